@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 use super::{AppliedState, Replica};
 use crate::error::Stopped;
-use crate::ports::runtime::{Instant, lock};
+use crate::ports::runtime::{self, Instant, lock};
 use crate::replica::stop::Stop;
 use crate::service::machine::Machine;
 use crate::service::panics::panic_text;
@@ -54,6 +54,8 @@ pub(super) struct Placement {
     allowed_from: Mutex<Option<Instant>>,
     /// Number of jobs that wait for the replica's thread.
     queued: AtomicUsize,
+    /// Number of jobs that the replica's thread has begun.
+    begun: AtomicUsize,
 }
 
 impl Placement {
@@ -103,12 +105,20 @@ impl Replica {
             // If an earlier job panicked, the lock is poisoned. The state may then be half-changed and must not be used.
             let Ok(machine) = applying.machine.lock() else { return };
             applying.placement.queued.fetch_sub(1, Ordering::SeqCst);
+            applying.placement.begun.fetch_add(1, Ordering::SeqCst);
             if let Some(value) = execute(machine, &applying, &stop, size, job) {
                 // An error means that the caller no longer waits.
                 let _ = done.send(value);
             }
         });
         result.await.map_err(|_| stopped())
+    }
+
+    /// Whether one job occupies the state machine for the whole of `patience`. A long queue of jobs does not count.
+    pub(crate) async fn is_blocked(&self, patience: Duration) -> bool {
+        let begun = || self.applying.placement.begun.load(Ordering::SeqCst);
+        let before = begun();
+        runtime::timeout(patience, self.run(JobSize::Large, |_, _| ())).await.is_err() && begun() == before
     }
 
     /// Queues a job for the replica's thread. Drops the job if the replica has ended.

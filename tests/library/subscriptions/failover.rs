@@ -1,6 +1,6 @@
 //! A subscriber must not stay on a node that gets no new records.
 
-use lovebird::Read;
+use lovebird::{Event, Read};
 use tokio::time::timeout;
 
 use lovebird_tests::in_memory::{
@@ -36,4 +36,20 @@ async fn a_subscriber_leaves_a_follower_whose_service_is_blocked() {
     gate.until_blocking().await;
     writer.propose(1).await.unwrap();
     timeout(LONG, subscription.next()).await.expect("two nodes have applied the record").unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn a_subscriber_gets_the_state_from_another_node_if_the_service_is_blocked() {
+    let gate = Gate::default();
+    let (make, _closed) = (HookedSum::blocked_in(ServiceCall::Query, &gate), gate.close());
+    let cluster = Cluster::start_with(3, quick(), make).await;
+    cluster.make_leader(2).await;
+    cluster.client_at("writer", &[2]).propose(7).await.unwrap();
+    let blocker = cluster.client_at("blocker", &[1]);
+    tokio::spawn(async move { blocker.query((), Read::Stale).await });
+    gate.until_blocking().await;
+    let reader = cluster.client_at("reader", &ALL);
+    let first = timeout(LONG, reader.subscribe_with_state().next()).await.expect("two nodes have the state");
+    assert!(matches!(first, Ok(Event::State { index: 1, .. })));
 }

@@ -70,6 +70,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 /// While a subscriber gets no records, its node checks at this interval that it still reaches a leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
+/// If one call of the service lasts this long, a subscriber that wants the state tries another node.
+const BLOCKED_MAX: Duration = Duration::from_secs(3);
+
 /// In a sleeping group, only one of this many checks asks the leader. The others rely on the pulses.
 const SLEEPING_CHECKS: u32 = 10;
 
@@ -323,6 +326,13 @@ impl Feed {
 
     /// Sends the state from a snapshot that covers the next record. Then continues with the first record after the snapshot.
     async fn send_state(&mut self) -> Result<(), End> {
+        // Only the present state needs the service. The snapshot itself has no time limit, because a large one is slow on every node.
+        if self.next == 0
+            && !self.is_pinned
+            && self.subscriber.wait(self.source.replica.is_blocked(BLOCKED_MAX)).await?
+        {
+            return Err(TransportError::Refused("this node's service is blocked".to_owned()).into());
+        }
         let file = self.subscriber.wait(self.source.snapshots.snapshot_with(self.next)).await??;
         let (index, version) = (file.meta().numbering.last_index, file.meta().service_version());
         let mut state = match self.subscriber.wait(StateReader::open(file)).await? {
