@@ -1,7 +1,7 @@
 //! Tests the command line as a user sees it.
 #![cfg(madsim)]
 
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
 fn sim(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_sim")).args(arguments).output().unwrap()
@@ -19,6 +19,22 @@ fn seed_is_replayed_to_the_same_end_in_two_processes() {
         assert!(output.status.success(), "{text}");
         assert!(text.contains("a second process gave the same"), "{text}");
     }
+}
+
+#[test]
+fn reader_that_leaves_changes_no_verdict_but_a_full_disk_is_an_error() {
+    let run = |stdout: Stdio| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
+        let output =
+            command.args(["disasters", "--seeds", "1", "--from", "1"]).stdout(stdout).output().unwrap();
+        (output.status.code(), printed(&output))
+    };
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    assert_eq!(run(writer.into()), (Some(0), String::new()));
+
+    let (code, text) = run(std::fs::File::options().write(true).open("/dev/full").unwrap().into());
+    assert!(code == Some(2) && text.starts_with("error: cannot write the output"), "{code:?}: {text}");
 }
 
 #[test]

@@ -157,7 +157,7 @@ fn search_all(scenarios: &[Scenario], bugs: &[Bug], options: &Options) -> Result
     let (mut jobs, mut searches) = (jobs.into_iter(), Vec::new());
     let work = |&(bug, sample): &(Bug, u64)| search(scenarios, bug, sample, options.seeds);
     let on_search = |_, search| {
-        bar.suspend(|| println!("{}", describe(&search, options.seeds)));
+        bar.suspend(|| say!("{}", describe(&search, options.seeds)));
         bar.inc(1);
         searches.push(search);
     };
@@ -198,12 +198,12 @@ pub(super) fn bugs(scenarios: &[Scenario], options: &Options) -> Result<Verdict,
         }
         writeln!(table, "{}", row(bug, &of_bug, needs, options)?)?;
     }
-    println!("\n{table}");
+    say!("\n{table}");
     if let Some(path) = &options.markdown {
         std::fs::write(path, &table)?;
     }
     if !missed.is_empty() {
-        println!("not found within {} seeds: {}", options.seeds, missed.join(", "));
+        say!("not found within {} seeds: {}", options.seeds, missed.join(", "));
     }
     Ok(Verdict::of(missed.is_empty()))
 }

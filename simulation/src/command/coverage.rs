@@ -20,12 +20,12 @@ pub(super) fn coverage(scenarios: &[Scenario], options: &Options) -> Result<Verd
     let totals = sweep(scenarios, &options.sweep)?;
     let mut points: Vec<_> = totals.points.iter().collect();
     points.sort_by_key(|((file, what), (_, runs))| (*runs, file, what));
-    println!("{:>6} {:>10}  mark", "runs", "times");
+    say!("{:>6} {:>10}  mark", "runs", "times");
     for ((file, what), (times, runs)) in &points {
         let note = if *runs == 0 { "  NEVER" } else { "" };
-        println!("{runs:>6} {times:>10}  {what} ({file}){note}");
+        say!("{runs:>6} {times:>10}  {what} ({file}){note}");
     }
     let never = points.iter().filter(|(_, (_, runs))| *runs == 0).count();
-    println!("{} of {} marks were reached in {} runs", points.len() - never, points.len(), totals.runs);
+    say!("{} of {} marks were reached in {} runs", points.len() - never, points.len(), totals.runs);
     Ok(Verdict::of(totals.broken.is_empty() && !(options.deny && never > 0)))
 }

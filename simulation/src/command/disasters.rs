@@ -42,7 +42,7 @@ pub(super) fn run(kind: Kind, options: &Options) -> Result<Verdict, Failure> {
     let bug = options.bug.as_deref();
     let plant = planter(bug)?;
     if let Some(seed) = options.apart {
-        println!("{}", serde_json::to_string(&(run_here(kind, seed, plant), processor_time()))?);
+        say!("{}", serde_json::to_string(&(run_here(kind, seed, plant), processor_time()))?);
         return Ok(Verdict::Pass);
     }
     let (from, stop) = (options.from.unwrap_or_else(random_seed), AtomicBool::new(false));
@@ -53,10 +53,10 @@ pub(super) fn run(kind: Kind, options: &Options) -> Result<Verdict, Failure> {
         (runs, cpu_time) = (runs + 1, cpu_time + took);
         summary.counts.into_iter().for_each(|(kind, count)| *counts.entry(kind).or_default() += count);
         if options.events {
-            println!("events of seed {seed}\n{}", summary.events.join("\n"));
+            say!("events of seed {seed}\n{}", summary.events.join("\n"));
         }
         if let Some(text) = summary.broken {
-            println!("seed {seed}: VIOLATION {text}");
+            say!("seed {seed}: VIOLATION {text}");
             broken.insert(seed);
             stop.store(!options.keep_going, Ordering::Relaxed);
         }
@@ -67,14 +67,14 @@ pub(super) fn run(kind: Kind, options: &Options) -> Result<Verdict, Failure> {
         |seed| run_apart(kind, *seed, bug),
         on_summary,
     )?;
-    println!("{runs} runs from seed {from} in {:.1} s of one core", cpu_time.as_secs_f64());
-    counts.iter().for_each(|(kind, count)| println!("{count:8} {kind}"));
+    say!("{runs} runs from seed {from} in {:.1} s of one core", cpu_time.as_secs_f64());
+    counts.iter().for_each(|(kind, count)| say!("{count:8} {kind}"));
     match broken.first() {
-        None => println!("every promise was kept"),
+        None => say!("every promise was kept"),
         Some(seed) => {
-            println!("{} runs broke a promise. To see the first one:", broken.len());
+            say!("{} runs broke a promise. To see the first one:", broken.len());
             let bug = bug.map(|name| format!(" --bug {name}")).unwrap_or_default();
-            println!("  {} {} --seeds 1 --from {seed} --events{bug}", program(), kind.name());
+            say!("  {} {} --seeds 1 --from {seed} --events{bug}", program(), kind.name());
         }
     }
     Ok(Verdict::of(broken.is_empty()))

@@ -2,6 +2,8 @@
 //!
 //! To test your own service, write a program that passes your scenarios to [`main`]. The program then has all commands of the simulator.
 
+#[macro_use]
+mod output;
 mod subprocess;
 mod sweep;
 mod coverage;

@@ -41,22 +41,22 @@ pub(super) struct ExplainOptions {
 pub(super) fn replay(scenarios: &[Scenario], options: &Options) -> Result<Verdict, Failure> {
     let plan = options.selector.plan(scenarios)?;
     if options.show_plan {
-        println!("{}", serde_json::to_string_pretty(&plan)?);
+        say!("{}", serde_json::to_string_pretty(&plan)?);
     }
     let run_options = RunOptions { keep_events: true, ..options.run_options.clone() };
     let (first, second) =
         (run_in_subprocess(&plan, &run_options)?.outcome, run_in_subprocess(&plan, &run_options)?.outcome);
-    println!("{first}");
+    say!("{first}");
     if let Some(path) = &options.trace {
         let lines: String = first.events.iter().map(|event| format!("{event}\n")).collect();
         std::fs::write(path, lines)?;
-        println!("{} events are in {}", first.events.len(), path.display());
+        say!("{} events are in {}", first.events.len(), path.display());
     }
     let same = first.stats.trace == second.stats.trace;
     if same {
-        println!("a second process gave the same {} events", first.stats.events);
+        say!("a second process gave the same {} events", first.stats.events);
     } else {
-        println!("{}", difference(&first.events, &second.events));
+        say!("{}", difference(&first.events, &second.events));
     }
     Ok(Verdict::of(same && first.broken().is_none()))
 }
@@ -99,10 +99,10 @@ pub(super) fn explain(scenarios: &[Scenario], options: &ExplainOptions) -> Resul
     let plan = options.selector.plan(scenarios)?;
     let outcome =
         run_in_subprocess(&plan, &RunOptions { keep_events: true, ..options.run_options.clone() })?.outcome;
-    println!("{outcome}");
+    say!("{outcome}");
     let path = options.out.clone().unwrap_or_else(|| format!("seed-{}.html", plan.seed).into());
     std::fs::write(&path, page(&heading(&plan, &outcome), &outcome.events))?;
-    println!("open {} in a browser", path.display());
+    say!("open {} in a browser", path.display());
     Ok(Verdict::of(outcome.broken().is_none()))
 }
 

@@ -116,10 +116,10 @@ pub(super) fn shrink(scenarios: &[Scenario], options: &Options) -> Result<Verdic
     let plan = options.selector.plan(scenarios)?;
     let outcome = run_in_subprocess(&plan, &options.run_options)?.outcome;
     let Some(broken) = outcome.stats.violations.first() else {
-        println!("{outcome}\nthis run keeps every promise: there is nothing to shrink");
+        say!("{outcome}\nthis run keeps every promise: there is nothing to shrink");
         return Ok(Verdict::Pass);
     };
-    println!("{broken}\nwith {}", size(&plan));
+    say!("{broken}\nwith {}", size(&plan));
     let (reduced, runs) =
         minimize(&plan, broken, &options.run_options, options.tries, Duration::from_secs(options.seconds))?;
     let outcome = run_in_subprocess(&reduced, &options.run_options)?.outcome;
@@ -134,14 +134,14 @@ pub(super) fn shrink(scenarios: &[Scenario], options: &Options) -> Result<Verdic
             arguments_of(&plan)
         )
     })?;
-    println!("{left}\nwith {}, after {runs} runs", size(&reduced));
+    say!("{left}\nwith {}, after {runs} runs", size(&reduced));
     let name = options.name.clone().unwrap_or_else(|| format!("{}-{}", plan.scenario, plan.seed));
     let path = options.keep_in.join(format!("{name}.json"));
     let description = left.message.clone();
     SavedPlan { description, invariant: broken.invariant, plan: reduced }.write(&path)?;
     let (path, program) = (path.display(), program());
-    println!("kept as {path}: run it again with `{program} replay --plan {path}`");
-    println!(
+    say!("kept as {path}: run it again with `{program} replay --plan {path}`");
+    say!(
         "Describe the defect in its `story`. Commit the plan once it passes: `run --kept FOLDER` runs all plans of a folder."
     );
     Ok(Verdict::Fail)

@@ -32,7 +32,7 @@ pub(super) fn speed(scenarios: &[Scenario], options: &Options) -> Result<Verdict
         cpu_time += report.took.as_secs_f64();
         acknowledged += report.outcome.stats.acknowledged;
         if report.outcome.broken().is_some() {
-            println!("{}", report.outcome);
+            say!("{}", report.outcome);
             broken += 1;
         }
     };
@@ -42,7 +42,7 @@ pub(super) fn speed(scenarios: &[Scenario], options: &Options) -> Result<Verdict
         || seeds.next().map(|seed| Plan::benchmark(seed, name, options.rate)),
         on_report,
     )?;
-    println!(
+    say!(
         "{} runs of {name} with five nodes, faults and {} commands a second: {:.0} simulated seconds a second of one core ({acknowledged} \
          commands acknowledged in {simulated:.0} simulated seconds, {cpu_time:.1} s of runs, {:.1} s in all)",
         options.seeds,

@@ -90,7 +90,7 @@ pub(super) fn run(scenarios: &[Scenario], options: &Options) -> Result<Verdict, 
     let totals = sweep(scenarios, options)?;
     let took = start.elapsed();
     if options.json {
-        println!("{}", summary(&totals, took));
+        say!("{}", summary(&totals, took));
     } else {
         print(&totals, took);
     }
@@ -127,7 +127,7 @@ pub(super) fn sweep(scenarios: &[Scenario], options: &Options) -> Result<Totals,
     };
     let on_report = |plan: Plan, report: Report| {
         if report.outcome.broken().is_some() {
-            bar.suspend(|| println!("{}", report.outcome));
+            bar.suspend(|| say!("{}", report.outcome));
             stop.store(!options.keep_going, std::sync::atomic::Ordering::Relaxed);
         }
         totals.add(selector(&plan), report);
@@ -165,7 +165,7 @@ fn print(totals: &Totals, took: Duration) {
         reads, subscriber_records, subscriber_states, restores, terms, stops, faults, changes, ..
     } = &totals.stats;
     let (simulated, cpu_time) = (totals.simulated.as_secs_f64(), totals.cpu_time.as_secs_f64());
-    println!(
+    say!(
         "{} runs in {:.1} s: {:.0} seeds an hour; {:.2} h simulated, {:.0} simulated seconds a second of one core",
         totals.runs,
         took.as_secs_f64(),
@@ -173,22 +173,22 @@ fn print(totals: &Totals, took: Duration) {
         simulated / 3600.0,
         simulated / cpu_time.max(0.001)
     );
-    println!(
+    say!(
         "{acknowledged} commands acknowledged, {repeated} again, {unknown} unknown, {not_committed} not committed, {expired} expired; \
          {} reads; {subscriber_records} records and {subscriber_states} states followed; {restores} snapshots restored; {terms} leaders; \
          {stops} stops after disk failures or removals",
         reads.values().sum::<u64>()
     );
     let faults: Vec<String> = faults.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
-    println!("faults: {}", faults.join(", "));
+    say!("faults: {}", faults.join(", "));
     let changes: Vec<String> = changes.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
-    println!("changes of the members: {}", changes.join(", "));
+    say!("changes of the members: {}", changes.join(", "));
     match totals.broken.first() {
-        None => println!("every promise was kept"),
+        None => say!("every promise was kept"),
         Some((selector, first)) => {
             let (count, seed, program) = (totals.broken.len(), first.seed, program());
-            println!("{count} runs broke a promise, first seed {seed}. To draw it, and to shrink it:");
-            println!("  {program} explain {selector}\n  {program} shrink {selector}");
+            say!("{count} runs broke a promise, first seed {seed}. To draw it, and to shrink it:");
+            say!("  {program} explain {selector}\n  {program} shrink {selector}");
         }
     }
 }
