@@ -1,5 +1,6 @@
 //! Asks running nodes for the identity of their cluster. A joining node needs this identity before it can start.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -53,13 +54,13 @@ pub(crate) async fn ask(
     Err(StartError::NoContact { contacts: contacts.join(", "), reason })
 }
 
-/// Whether a contact's directory has this name. A node with an empty disk has no directory of its own yet.
-pub(crate) async fn have_name(transport: &dyn Transport, contacts: &[String], name: &str) -> bool {
+/// The names in the contacts' directories. A node with an empty disk has no directory of its own yet.
+pub(crate) async fn names(transport: &dyn Transport, contacts: &[String]) -> BTreeSet<String> {
     let asked = contacts.iter().map(|contact| async move {
         let node = transport.endpoint(contact);
         runtime::timeout(ANSWER_TIMEOUT, node.groups(Default::default())).await.ok()?.ok()?.directory
     });
-    join_all(asked).await.into_iter().flatten().any(|directory| directory.names.contains_key(name))
+    join_all(asked).await.into_iter().flatten().flat_map(|directory| directory.names.into_keys()).collect()
 }
 
 async fn ask_one(

@@ -60,7 +60,7 @@ impl Feed {
     }
 
     /// Sets how much undelivered log each group keeps for this feed. The default is 1 GiB. A feed that falls further behind is *lost*: it
-    /// stops, and says so. The snapshots between the held records take room, too.
+    /// stops, and says so. The snapshots between the held records take room, too. If `ulimit -n` allows less, a node warns at its start.
     pub fn hold_bytes(self, bytes: u64) -> Feed {
         Feed { hold_bytes: bytes, ..self }
     }

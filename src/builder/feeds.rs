@@ -25,6 +25,13 @@ impl<S: Service> NodeBuilder<S> {
         self.groups(name, count, make)
     }
 
+    /// Like [`NodeBuilder::allow_feeds`], for a program that has dropped its last job: the cluster keeps the group `lovebird.jobs`, too.
+    /// Without this, a new node can be added only until its first restart.
+    pub fn allow_jobs(mut self) -> Self {
+        self.settings.feeds.allow_jobs();
+        self
+    }
+
     /// Prepares the cluster for feeds and links that run in other processes, with [`feeds::run`](crate::feeds::run). Call it on all nodes.
     /// It has the same consequences as a feed. It also lets this node's feeds use names that an operator has created.
     pub fn allow_feeds(mut self) -> Self {

@@ -10,6 +10,7 @@ use lovebird_core::history::{Keep, ReplayLimits};
 use lovebird_core::node::Audit;
 use lovebird_core::ports::runtime;
 use lovebird_core::service::Service;
+use lovebird_feeds::runner::Runner;
 use lovebird_storage::{Disk, LogOptions, ReadOnlyDisk};
 
 use super::NodeBuilder;
@@ -83,14 +84,15 @@ impl<S: Service> NodeBuilder<S> {
     }
 }
 
-/// The bytes of log that the history of one group may have. Warns if `keep` asks for more.
-pub(super) fn log_bytes_max(keep: Option<Keep>, further_groups: u64) -> u64 {
+/// The bytes of log that the history of one group may have. Warns if `keep` or a feed asks for more.
+pub(super) fn log_bytes_max(keep: Option<Keep>, feeds: &Runner, further_groups: u64) -> u64 {
     let files = lovebird_transport::files_max();
     let all = (files as u64 / FILES_DIVISOR).saturating_mul(LogOptions::default().segment_bytes);
     let bytes = all.checked_div(SHARED_LOG_FACTOR * further_groups).unwrap_or(all);
-    if keep.is_some_and(|keep| keep.bytes > bytes) {
+    let cuts_a_feed = feeds.limit_holds(bytes);
+    if cuts_a_feed || keep.is_some_and(|keep| keep.bytes > bytes) {
         tracing::warn!(
-            "this process may open only {files} files, so the history of a group keeps at most {} MiB of log: raise `ulimit -n` for more",
+            "this process may open only {files} files, so a group keeps at most {} MiB of log for its history and feeds: raise `ulimit -n` for more",
             bytes >> 20
         );
     }

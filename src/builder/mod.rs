@@ -369,7 +369,7 @@ impl<S: Service> NodeBuilder<S> {
             .flat_map(|hosting| &hosting.definitions)
             .filter(|name| ![FEEDS_NAME, KAFKA_NAME].contains(&&*name.name));
         let groups = names.map(|name| u64::from(name.count.max(1)));
-        options.history_log_bytes = history::log_bytes_max(options.keep, groups.sum());
+        options.history_log_bytes = history::log_bytes_max(options.keep, &feeds, groups.sum());
         let mut extras = Extras {
             repairs: Some(repairs),
             clock_jump_max,
@@ -424,7 +424,7 @@ impl Settings {
     }
 
     /// Opens the socket and the data directory. The future is boxed, so that the user's crate need not compile it.
-    fn open(self, model: Model) -> BoxFuture<'static, Result<Opened, StartError>> {
+    fn open(mut self, model: Model) -> BoxFuture<'static, Result<Opened, StartError>> {
         Box::pin(async move {
             let transport = Arc::new(GrpcTransport::with_security(self.security()));
             let Settings { cluster, id, mut members, mut contacts, replaces, listen, data_dir, .. } = self;
@@ -477,10 +477,13 @@ impl Settings {
                 true => Some(contacts::ask(&*transport, &contacts, GROUP).await?),
                 false => None,
             };
+            let mut undefined =
+                contacts::names(&*transport, if told.is_some() { &contacts } else { &[] }).await;
+            undefined.retain(|name| definitions.iter().all(|definition| definition.name != *name));
+            self.feeds.adopt(&undefined, was_emptied);
             if let Some((optional, is_wanted)) = self.optional
                 && definitions.iter().all(|definition| definition.name != optional.name)
-                && (is_wanted
-                    || (told.is_some() && contacts::have_name(&*transport, &contacts, &optional.name).await))
+                && (is_wanted || undefined.contains(&optional.name))
             {
                 definitions.push(optional);
             }

@@ -31,6 +31,10 @@ pub const FEEDS_NAME: &str = "lovebird.feeds";
 #[doc(hidden)]
 pub const KAFKA_NAME: &str = "lovebird.kafka";
 
+/// The name of the library's own group for the versions of jobs.
+#[doc(hidden)]
+pub const JOBS_NAME: &str = "lovebird.jobs";
+
 /// Maximum number of groups of all names together.
 pub const GROUPS_MAX: u32 = 4096;
 

@@ -24,7 +24,9 @@ use super::Groups;
 use super::directory::{CANCELLED, Command, changed};
 use super::leading::wanted;
 use super::planner::{Planner, groups};
-use crate::format::directory::{DIRECTORY_GROUP, Directory, FEEDS_NAME, Intent, KAFKA_NAME, Placement};
+use crate::format::directory::{
+    DIRECTORY_GROUP, Directory, FEEDS_NAME, Intent, JOBS_NAME, KAFKA_NAME, Placement,
+};
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
 use crate::format::versions::DELETION_VERSION;
 use crate::members::changer::to_reply;
@@ -268,6 +270,9 @@ impl Groups {
             ))),
             Some(machine) if machine == FEEDS_NAME => Err(Refusal::permanent(format!(
                 "the cluster has had feeds, but the program of node {node} has none: give it a feed, or call `NodeBuilder::allow_feeds`"
+            ))),
+            Some(machine) if machine == JOBS_NAME => Err(Refusal::permanent(format!(
+                "the cluster has had jobs, but the program of node {node} has none: give it a job, or call `NodeBuilder::allow_jobs`"
             ))),
             Some(machine) => Err(Refusal::permanent(format!(
                 "the program of node {node} does not define the groups of {machine:?}: start it with `NodeBuilder::groups`"

@@ -8,15 +8,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use lovebird_core::format::codec::Encoding;
+pub(crate) use lovebird_core::format::directory::JOBS_NAME;
 use lovebird_core::service::context::Context;
 use lovebird_core::service::state_machine::StateMachine;
 use serde::{Deserialize, Serialize};
 
 use super::progress::Lanes;
 use super::{VersionId, nanos, nanos_of, time_of};
-
-/// The name of the catalog's group.
-pub(crate) const JOBS_NAME: &str = "lovebird.jobs";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Catalog {

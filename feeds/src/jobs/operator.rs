@@ -75,6 +75,8 @@ impl<'a> JobOperator<'a> {
     }
 
     /// Deletes a version for good, with its groups, its feeds and its files. It is refused for the live version.
+    ///
+    /// If the groups cannot be deleted yet, as during a hold, the version ends all the same. The error says so.
     pub async fn delete(self, job: &str, version: u32) -> Result<(), OperatorError> {
         self.remove(job, version, false).await
     }
@@ -86,7 +88,12 @@ impl<'a> JobOperator<'a> {
 
     async fn remove(self, job: &str, version: u32, even_if_live: bool) -> Result<(), OperatorError> {
         self.insist::<()>(job, version, Request::Retire { even_if_live }).await?;
-        self.0.delete_groups(&VersionId::new(job, version).to_string()).await
+        self.0.delete_groups(&VersionId::new(job, version).to_string()).await.map_err(|error| match error {
+            OperatorError::Refused(reason) => OperatorError::Refused(format!(
+                "the version has ended for good, but its groups stay until you delete it again: {reason}"
+            )),
+            other => other,
+        })
     }
 
     async fn insist<T: Data>(self, job: &str, version: u32, request: Request) -> Result<T, OperatorError> {

@@ -28,7 +28,7 @@ pub struct FeedStatus {
     pub kind: Kind,
     /// What operators have ordered.
     pub mode: Mode,
-    /// Its cap in each group.
+    /// Its cap in each group. The limit on open files of the node that has answered can make it lower than the feed asks for.
     pub hold_bytes: u64,
     /// Why the node that has answered cannot start this feed.
     pub error: Option<String>,

@@ -44,7 +44,7 @@ fn list(place: &Place, board: &Board, registry: &Registry, own: &[Arc<Feed>]) ->
                 source,
                 kind,
                 mode,
-                hold_bytes,
+                hold_bytes: board.hold_bytes_max.get().copied().unwrap_or(u64::MAX).min(hold_bytes),
                 error,
                 groups: Vec::new(),
             },

@@ -1,7 +1,7 @@
 //! What one process knows of the registry, and what it still has to tell it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use lovebird_core::format::directory::FEEDS_NAME;
@@ -35,6 +35,8 @@ pub(crate) struct Board {
     copy: Mutex<Known>,
     /// A copy of the catalog of the jobs.
     pub(crate) jobs: Mutex<Arc<Catalog>>,
+    /// The log that a group of this node can hold, whatever a feed asks for.
+    pub(crate) hold_bytes_max: OnceLock<u64>,
     reports: Mutex<BTreeMap<(String, u32), Report>>,
     has_reports: Notify,
     /// Why a feed cannot start on this node.

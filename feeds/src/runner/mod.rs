@@ -45,6 +45,8 @@ pub struct Plan {
     works: Vec<Work>,
     jobs: Vec<Arc<Declared>>,
     allows_others: bool,
+    has_catalog: bool,
+    keeps_registry: bool,
 }
 
 /// The feeds of one node, from before its start.
@@ -76,6 +78,7 @@ impl Plan {
     pub fn add_job<S: StateMachine>(&mut self, version: &JobVersion<S>) {
         let (declared, feeds) = version.declare();
         self.jobs.push(Arc::new(declared));
+        self.has_catalog = true;
         feeds.into_iter().for_each(|feed| self.add(feed));
     }
 
@@ -92,9 +95,23 @@ impl Plan {
         self.allows_others = true;
     }
 
+    /// Gives the node the library's groups for feeds and jobs, even without a job.
+    pub fn allow_jobs(&mut self) {
+        (self.allows_others, self.has_catalog) = (true, true);
+    }
+
+    /// Gives a node with an empty disk those of the library's groups that its cluster has.
+    ///
+    /// Only a node that `returns` from a repair gets the registry so. Any other may lack its feeds by mistake, and is refused. A missing
+    /// job shows anyway, because it has groups of its own.
+    pub fn adopt(&mut self, names: &BTreeSet<String>, returns: bool) {
+        self.has_catalog |= names.contains(JOBS_NAME);
+        self.keeps_registry = returns && names.contains(FEEDS_NAME);
+    }
+
     /// Whether the node needs the registry's group.
     pub fn has_registry(&self) -> bool {
-        self.allows_others || self.feeds.iter().any(|feed| feed.view.is_none())
+        self.allows_others || self.keeps_registry || self.feeds.iter().any(|feed| feed.view.is_none())
     }
 
     /// Checks the plan against a node's groups.
@@ -107,7 +124,7 @@ impl Plan {
         let has_spare = !self.has_registry()
             && hosting.definitions.iter().all(|definition| definition.name != FEEDS_NAME);
         hosting.definitions.extend(self.has_registry().then(registry));
-        hosting.definitions.extend((!self.jobs.is_empty()).then(catalog));
+        hosting.definitions.extend(self.has_catalog.then(catalog));
         // A node that has had feeds keeps their group.
         let had_groups =
             parts.metadata.load().is_ok_and(|known| known.directory_index > 0 || !known.replicas.is_empty());
@@ -242,13 +259,15 @@ fn catalog() -> GroupDefinition {
 impl Runner {
     /// The parts with which the node must be opened.
     pub fn extras(self: &Arc<Self>) -> Extras {
-        let spare = self
-            .has_spare
-            .then(registry)
-            .into_iter()
-            .chain(self.plan.jobs.is_empty().then(catalog))
-            .collect();
+        let spare =
+            self.has_spare.then(registry).into_iter().chain((!self.plan.has_catalog).then(catalog)).collect();
         Extras { extension: Some(self.clone()), spare, ..Extras::default() }
+    }
+
+    /// Notes how much log a group of this node can hold. Returns whether a feed asks for more.
+    pub fn limit_holds(&self, bytes: u64) -> bool {
+        self.board.hold_bytes_max.get_or_init(|| bytes);
+        self.plan.feeds.iter().any(|feed| feed.hold_bytes > bytes)
     }
 
     /// Starts the feeds. They end with the node.

@@ -4,4 +4,5 @@ pub mod counts;
 mod declarations;
 mod joins;
 mod reprocessing;
+mod deletion;
 mod time;

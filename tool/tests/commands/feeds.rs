@@ -100,3 +100,15 @@ fn one_address_is_enough_to_see_that_the_view_of_another_node_fails() {
         (column(&nodes.json("feeds")["feeds"], "state") == json!(["running", "failing"])).then_some(())
     });
 }
+
+#[test]
+fn a_hold_that_needs_more_open_files_is_shown_as_it_is() {
+    let receiver = Receiver::start();
+    let mut cluster = Cluster::stopped_shared(1, &["--webhook", &receiver.url()]);
+    cluster.node(1).launcher = ["prlimit", "--nofile=90", "env", "RUST_LOG=warn"].map(Into::into).into();
+    cluster.start_all();
+    cluster.leader();
+    let command = format!("feeds {}", at(&cluster, &[1]));
+    assert_eq!(until("the feed is listed", || json(&command)["feeds"][0]["hold_bytes"].as_u64()), 960 << 20);
+    assert!(cluster.node(1).output().contains("at most 960 MiB of log for its history and feeds"));
+}

@@ -3,7 +3,8 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use lovebird_tests::harness::{Cluster, Layout};
+use lovebird_tests::harness::webhook::Receiver;
+use lovebird_tests::harness::{Cluster, Layout, until};
 
 use crate::damage::{Damage, Site};
 use crate::support::{at, run};
@@ -99,4 +100,21 @@ fn a_lone_node_gives_up_the_lost_end_of_its_log_only_on_request() {
     let rescue = format!("rescue --data {} --confirm test", node.data.display());
     assert!(run(&rescue).refused().contains("--cut-at-damage"));
     run(&format!("{rescue} --cut-at-damage")).done();
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_emptied_node_returns_although_its_program_has_dropped_the_last_feed() {
+    let receiver = Receiver::start();
+    let cluster = Cluster::stopped_shared(3, &["--no-repair", "--webhook", &receiver.url()]);
+    let mut site = Site::start(cluster, Layout::OneGroup);
+    until("the feed delivers", || receiver.accepted().pop());
+    site.cluster.node(2).terminate();
+    site.damage(2, Damage::Metadata);
+    let node = site.cluster.node(2);
+    node.flags.retain(|flag| flag != "--webhook" && *flag != receiver.url());
+    run(&format!("repair --data {}", node.data.display())).done();
+    node.start();
+    site.write();
+    assert_eq!(site.lost(), 0);
 }
