@@ -5,11 +5,12 @@
 
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use lovebird::{Client, Options, Read};
 use lovebird_core::ports::runtime::trace;
 
-use lovebird_tests::in_memory::{Cluster, LONG, Sum, without_timers};
+use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, without_timers};
 use lovebird_tests::network::faulty_network;
 use lovebird_tests::own_process;
 
@@ -73,6 +74,44 @@ async fn lone_calls() {
         assert_at_most(what, [4, 18, 0], async || _ = client.query((), Read::Linearizable).await.unwrap())
             .await;
     }
+}
+
+#[test]
+fn a_written_snapshot_waits_for_a_slow_command_without_spinning() {
+    alone(|runtime| runtime.block_on(snapshot_behind_a_slow_command()));
+}
+
+async fn snapshot_behind_a_slow_command() {
+    let gates = [Gate::default(), Gate::default()];
+    let [writing, applying] = gates.clone();
+    let make = HookedSum::factory(move |_, call| match call {
+        ServiceCall::WriteSnapshot => gates[0].pass(),
+        ServiceCall::Apply(2) => gates[1].pass(),
+        _ => {}
+    });
+    let cluster = Cluster::start_with(1, without_timers(), make).await;
+    let (client, operator) = (cluster.client_at("client", &[1]), cluster.operator());
+    client.propose(1).await.unwrap();
+    let (slow_write, slow_command) = (writing.close(), applying.close());
+    let snapshot = tokio::spawn(async move { operator.take_snapshot().await });
+    writing.until_blocking().await;
+    tokio::spawn(async move { client.propose(2).await });
+    applying.until_blocking().await;
+    drop(slow_write);
+    // A task that spins is polled in each turn of the runtime.
+    const TURNS: u64 = 1000;
+    for _ in 0..10 {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        trace::start();
+        for _ in 0..TURNS {
+            tokio::task::yield_now().await;
+        }
+        let polls = trace::stop().1;
+        assert!(polls < TURNS, "{polls} polls while nothing happens");
+    }
+    assert!(!snapshot.is_finished(), "the snapshot has not waited for the command");
+    drop(slow_command);
+    assert_eq!(snapshot.await.unwrap().unwrap(), 1);
 }
 
 /// Lets `callers` tasks propose `each` commands, one after the other.

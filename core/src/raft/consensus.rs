@@ -40,7 +40,7 @@ use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::{LogStore, Vote};
 use crate::ports::runtime::trace::{self, Point};
-use crate::ports::runtime::{Patience, Signal};
+use crate::ports::runtime::{self, Patience, Signal};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{
     AppendReply, AppendRequest, Replies, TransferRequest, TransportError, TransportResult,
@@ -51,6 +51,9 @@ use crate::replica::{AppliedEntry, Replica};
 /// The error text that other machines get after consensus has stopped. The text omits the actual reason, because the reason may contain
 /// file names.
 pub(crate) const STOPPED: &str = "consensus has stopped on this node";
+
+/// Pause between two attempts to register a snapshot.
+const TRIGGER_PAUSE: Duration = Duration::from_millis(50);
 
 /// The time settings of consensus.
 #[derive(Clone, Copy, Debug)]
@@ -317,12 +320,20 @@ impl Consensus {
         *self.machine.written() = Some(file);
         while self.snapshot() < Some(last) {
             // openraft ignores a trigger while it registers an earlier snapshot. So this loop repeats the trigger until openraft has taken
-            // the new snapshot file.
+            // the new snapshot file. Each trigger changes the metrics, so a mere change must not cause the next one.
             if self.machine.written().is_some() {
                 self.raft.trigger().snapshot().await.ok()?;
             }
-            if self.fatal().is_some() || metrics.changed().await.is_err() {
-                return None;
+            let registered = async {
+                while self.snapshot() < Some(last) {
+                    if self.fatal().is_some() || metrics.changed().await.is_err() {
+                        return None;
+                    }
+                }
+                Some(last)
+            };
+            if let Ok(outcome) = runtime::timeout(TRIGGER_PAUSE, registered).await {
+                return outcome;
             }
         }
         Some(last)
