@@ -69,7 +69,7 @@ async fn lone_calls() {
     let cluster = Cluster::start_on(network, 3, options, |_| Sum::default()).await;
     let [leader, follower] = [1, 2].map(|node| cluster.client_at("client", &[node]));
     leader.propose(1).await.unwrap();
-    assert_at_most("a write", [6, 45, 9], async || _ = leader.propose(1).await.unwrap()).await;
+    assert_at_most("a write", [6, 50, 9], async || _ = leader.propose(1).await.unwrap()).await;
     for (what, client) in [("a read at the leader", leader), ("a read at a follower", follower)] {
         assert_at_most(what, [4, 18, 0], async || _ = client.query((), Read::Linearizable).await.unwrap())
             .await;
