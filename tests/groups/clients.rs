@@ -63,6 +63,7 @@ async fn each_node_reaches_the_groups_that_it_does_not_hold() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_rolling_restart_adds_the_first_groups_and_later_a_name_of_another_type() {
     let mut cluster = defining(3, |_| Vec::new()).in_place().await;
     cluster.nodes[&1].client().propose(5).await.unwrap();

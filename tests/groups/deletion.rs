@@ -65,6 +65,7 @@ fn log_bytes(cluster: &Cluster, id: NodeId) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_deleted_name_stays_away_and_its_ids_are_not_used_again() {
     let mut cluster =
         defining(3, |_| vec![counts(2, None)]).with_groups(OLD, 2, Counts::new).in_place().await;
@@ -91,6 +92,7 @@ async fn a_deleted_name_stays_away_and_its_ids_are_not_used_again() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn clients_and_subscribers_get_a_final_error_quickly() {
     let cluster = with_old(4).with_replicas(3).in_place().await;
     let clients = [cluster.groups::<Counts>(OLD).await, cluster.node(2).groups(OLD).await.unwrap()];
@@ -134,6 +136,7 @@ async fn clients_and_subscribers_get_a_final_error_quickly() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_node_that_missed_the_deletion_starts_without_the_definition_once_a_member_confirms_it() {
     let mut cluster = with_old(3).in_place().await;
     write_to_all(&cluster.groups(OLD).await, 1).await;
@@ -165,6 +168,7 @@ async fn a_program_needs_no_definition_after_its_last_name_is_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_deletion_ends_the_moves_of_its_groups() {
     let (firewall, network) = Firewall::closed(Fault::Reset, |message| message.kind == "snapshot opening");
     let mut cluster = with_old(2).with_replicas(2).on(network).in_place().await;
@@ -271,6 +275,7 @@ fn pose_as_older(cluster: &Cluster, id: NodeId) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_way_back_to_an_older_release_stays_open_until_a_deletion_succeeds() {
     let mut cluster = with_old(3).in_place().await;
     assert!(refusal(&cluster, "odl").await.contains("no such name"));

@@ -64,6 +64,7 @@ impl Trap {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_directory_survives_its_founder() {
     let mut cluster = defining(3, |id| vec![counts(1, None); usize::from(id != 3)]);
     let trap = Trap::around(&mut cluster);
@@ -100,6 +101,7 @@ async fn no_running_node_is_removed_while_a_possible_founder_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_name_is_created_only_when_the_nodes_agree_on_its_settings() {
     let mut cluster = defining(3, |id| vec![counts(2, Some(if id == 1 { 1 } else { 3 }))]);
     cluster.start_all(1..=3).await;

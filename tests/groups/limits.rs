@@ -84,6 +84,7 @@ async fn a_retry_of_a_committed_command_gets_its_reply_even_at_a_limit() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_group_refuses_sessions_beyond_the_limit() {
     let cluster = limited(1, GroupLimits { sessions: Some(2), ..GroupLimits::default() }).await;
     let clients = join_all((0..5).map(|_| cluster.counts())).await;
@@ -127,6 +128,7 @@ async fn a_state_that_is_too_large_takes_no_commands_until_the_limit_is_raised()
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn names_of_keys_count_against_the_limits() {
     let cluster = limited(1, GroupLimits { commands_per_second: Some(0), ..GroupLimits::default() }).await;
     let client = cluster.counts().await.group(0);

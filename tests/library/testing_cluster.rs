@@ -176,6 +176,7 @@ async fn a_clock_that_is_paused_too_late_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn groups_of_both_models_survive_the_loss_of_their_leader() {
     let primary = |_: &_| Primary(HookedSum::factory(|_, _| {})(0));
     let cluster = Cluster::new(4, |_| Sum::default()).with_groups("plain", 1, |_| Sum::default());

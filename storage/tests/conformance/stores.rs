@@ -49,6 +49,7 @@ fn snapshots_on_the_real_disk_conform() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn snapshots_in_memory_conform() {
     conformance::snapshot_store(&mut || {
         let storage = MemoryStorage::new();

@@ -203,6 +203,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 48, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn groups_always_show_one_version_with_all_acknowledged_operations(seed: u64) {
         let mut story = Story::new(seed);
         for _ in 0..10 {

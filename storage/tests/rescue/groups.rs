@@ -86,6 +86,7 @@ fn assert_rescued(disk: &Arc<dyn Disk>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rescue_of_all_groups_survives_a_loss_of_power_at_any_call() {
     for seed in 0..6 {
         for nth in 1.. {

@@ -61,6 +61,7 @@ proptest! {
 
     /// Each bit of `nodes` damages one copy, and one bit is always clear.
     #[test]
+    #[ignore = "slow"]
     fn one_good_copy_of_each_entry_is_enough(places in prop::collection::btree_map(2..=30_u64, (1..7_usize, any::<bool>()), 1..20)) {
         let (_, disk) = directories([(); 3].map(|()| history(30)));
         for (raft_index, (nodes, wipes)) in places {

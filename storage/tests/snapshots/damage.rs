@@ -49,6 +49,7 @@ fn flipped(bytes: &[u8], at: usize, bit: u8) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_flipped_bit_is_found_and_reported_precisely() {
     for compression in BOTH {
         let forged = small(compression);

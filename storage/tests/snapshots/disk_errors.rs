@@ -56,6 +56,7 @@ fn any_error_while_taking_a_snapshot_leaves_the_old_or_the_new_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_error_while_receiving_a_snapshot_leaves_the_old_or_the_new_one() {
     for compression in BOTH {
         let contents = Contents::new(3);

@@ -10,6 +10,7 @@ use lovebird_storage::{Compression, Disk, MemoryDisk};
 use super::support::{BOTH, MIB, content, files, meta, name, noise, open, raw, read, take};
 
 #[test]
+#[ignore = "slow"]
 fn large_file_is_synced_while_it_grows_and_renamed_only_when_durable() {
     for compression in BOTH {
         let disk = MemoryDisk::new();

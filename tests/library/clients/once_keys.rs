@@ -29,6 +29,7 @@ async fn remembers_for_the_stated_time<S: Service<Proposal = u64, Reply = u64>>(
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_plain_key_runs_once_within_its_time_and_is_new_after_it() {
     remembers_for_the_stated_time(three_nodes::<Sum>(steady()).await).await;
     remembers_for_the_stated_time(

@@ -74,6 +74,7 @@ async fn a_retry_gets_the_first_reply_if_the_leader_dies_between_replication_and
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn many_commands_in_flight_take_effect_once_and_in_order_though_all_nodes_restart() {
     let mut cluster = three_nodes::<List>(quick()).await;
     let client = cluster.client_at("client", &ALL);

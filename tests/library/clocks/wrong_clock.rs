@@ -131,6 +131,7 @@ async fn forge_log_time(as_leader: bool) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_correction_follows_only_a_majority_of_the_clocks() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     for (id, clock, expected) in

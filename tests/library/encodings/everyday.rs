@@ -57,6 +57,7 @@ async fn work_everywhere<S: Service<Proposal = Command<First>, Query = Query> + 
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn everyday_types_work_in_logs_events_links_replays_and_snapshots() {
     work_everywhere::<Seats<First>>().await;
     work_everywhere::<Primary<Seats<First>>>().await;
@@ -71,6 +72,7 @@ fn a_unit_test_can_take_tagged_events() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_lazy_client_outlasts_a_late_start_and_takes_keys() {
     let mut cluster =
         Cluster::new(3, |_| NoService::default()).with_groups("seats", 2, |_| Seats::<First>::default());

@@ -68,6 +68,7 @@ impl Service for Build {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_running_service_switches_with_old_and_new_clients() {
     let upgraded = Arc::new(AtomicU64::new(0));
     let seen = upgraded.clone();

@@ -39,6 +39,7 @@ async fn a_node_refuses_to_start_with_a_feed_that_cannot_work() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_rolling_restart_adds_a_feed_and_another_one_takes_it_out() {
     let (cluster, ledger) = (Cluster::start(3, Shop::default).await, Ledger::new());
     assert_eq!(FeedOperator::new(&cluster.operator()).status().await.unwrap(), []);

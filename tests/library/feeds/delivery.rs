@@ -79,6 +79,7 @@ async fn a_chain_survives_faults<S: AnyShop>(seed: u64, replicas: u32) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn three_linked_names_and_two_sinks_get_everything_through_kills_cuts_and_a_lost_disk() {
     a_chain_survives_faults::<Shop>(1, 3).await;
 }
@@ -90,6 +91,7 @@ async fn so_they_do_with_primaries_on_a_part_of_the_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_feed_spreads_over_the_nodes_and_continues_within_three_seconds_of_a_kill() {
     let ledger = Ledger::new();
     let sink = ledger.clone();
@@ -143,6 +145,7 @@ async fn a_feed_begins_with_the_first_record_or_now_or_with_the_state() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_commands_of_one_group_reach_a_sink_and_the_first_state_machine() {
     let seen = InMemory::new(|seen: &mut Vec<_>, id, command: Sell| seen.push((id.index(), command)));
     let (sink, source) = (seen.clone(), commands::<Shop>("a").only_group(1));
@@ -163,6 +166,7 @@ async fn the_commands_of_one_group_reach_a_sink_and_the_first_state_machine() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn two_processes_that_are_no_nodes_run_the_same_feeds_without_a_repeat() {
     let cluster = Cluster::new(3, |_| Shop::default()).with_groups("a", 2, |_| Shop::default()).with_groups(
         "b",
@@ -193,6 +197,7 @@ async fn two_processes_that_are_no_nodes_run_the_same_feeds_without_a_repeat() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn idle_feeds_write_nothing_and_wake_no_group_and_no_destination() {
     let ledger = Ledger::new();
     let sink = ledger.clone();

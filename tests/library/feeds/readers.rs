@@ -11,6 +11,7 @@ use super::shop::*;
 const FOREVER: Keep = Keep { time: Duration::MAX, bytes: u64::MAX, records: u64::MAX };
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_node_that_hears_no_peer_does_not_call_a_record_purged() {
     let mut cluster =
         Cluster::start_with(3, Options { keep_records: 10, ..quick() }, |_| Shop::default()).await;

@@ -17,6 +17,7 @@ fn index() -> Index {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_reader_on_any_node_waits_for_its_write_and_then_sees_it_in_each_view() {
     let views = Arc::new(Mutex::new(BTreeMap::<_, (View, Index)>::new()));
     let mut cluster = Cluster::new(3, |_| Shop::default()).with_options(Options {

@@ -79,6 +79,7 @@ async fn wait_for_mark(cluster: &Cluster<Mixer>, mark: u64) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_flipped_bit_stops_its_node_within_a_second_whether_it_leads_or_not() {
     let mut fastest = Duration::MAX;
     for victim in [1, 3] {

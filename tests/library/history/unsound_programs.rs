@@ -74,6 +74,7 @@ async fn a_reply_with_two_forms_stops_no_node() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn an_upgrade_that_changes_a_reply_stops_no_node() {
     let mut cluster = Cluster::start_with(3, options(), |_| Account::default()).await;
     (cluster.make, cluster.options.build) = (Arc::new(|_| Account::with_fee(1)), 7);

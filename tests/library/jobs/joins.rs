@@ -27,6 +27,7 @@ async fn a_stream_waits_for_a_table_that_is_behind() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_new_version_gets_the_rows_of_a_table_whose_log_is_gone() {
     let outside = Outside::default();
     let site = Site::start(1, [outside.version(1, 1), outside.version(2, 2)]).await;

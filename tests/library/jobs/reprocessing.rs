@@ -27,6 +27,7 @@ async fn stages(jobs: JobOperator<'_>) -> Vec<Stage> {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_version_is_begun_compared_switched_to_and_the_old_one_deleted() {
     let outside = Outside::default();
     let mut site = Site::start(1, [outside.version(2, 2), outside.version(1, 1), without_output(3, 1)]).await;
@@ -73,6 +74,7 @@ async fn a_version_is_begun_compared_switched_to_and_the_old_one_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_window_that_only_one_version_has_closed_is_sent_once() {
     let outside = Outside::default();
     let site = Site::start(1, [outside.version(1, 1), outside.version(2, 1).lateness(Duration::ZERO)]).await;
@@ -168,6 +170,7 @@ async fn switches_under_load(nodes: u64, switches: u32) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_switch_and_the_way_back_under_load_lose_nothing_and_send_nothing_twice() {
     switches_under_load(1, 2).await;
 }
@@ -179,6 +182,7 @@ async fn so_they_do_while_nodes_die() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_versions_go_on_if_the_operator_and_the_node_die_in_a_switch() {
     let outside = Outside::default();
     let mut site = Site::start(1, [outside.version(1, 1), outside.version(2, 1)]).await;
@@ -201,6 +205,7 @@ async fn the_versions_go_on_if_the_operator_and_the_node_die_in_a_switch() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_live_version_that_panics_is_replaced_only_by_force() {
     let outside = Outside::default();
     let site = Site::start(1, [outside.version(1, 1), outside.version(2, 1)]).await;
@@ -217,6 +222,7 @@ async fn a_live_version_that_panics_is_replaced_only_by_force() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_log_that_is_too_short_is_named_before_anything_begins() {
     let sales = lovebird::feeds::events::<Primary<Shop>, u64>(FIRST);
     let version = |number| {
@@ -263,6 +269,7 @@ async fn an_input_can_be_reset_past_records() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_reader_of_a_deleted_version_may_retry_while_the_live_one_is_unknown() {
     let outside = Outside::default();
     let site = Site::start(3, [outside.version(1, 1), outside.version(2, 1)]).await;

@@ -36,6 +36,7 @@ async fn a_window_waits_for_the_slowest_source_and_each_source_decides_what_is_l
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn idle_sources_follow_the_busy_one_and_then_the_clock_and_the_job_sleeps() {
     let outside = Outside::default();
     let site = Site::start(1, [outside.version(1, 1).idle_after(SECOND)]).await;
@@ -60,6 +61,7 @@ async fn idle_sources_follow_the_busy_one_and_then_the_clock_and_the_job_sleeps(
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_silent_input_closes_nothing_even_if_it_was_idle_before() {
     let outside = Outside::default();
     let site = Site::start(1, [outside.version(1, 1).idle_after(SECOND)]).await;

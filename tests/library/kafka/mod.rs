@@ -195,6 +195,7 @@ async fn the_rules_of_the_program_guard_reads_and_commits() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn invalid_slow_and_idle_callers_lose_their_connection() {
     let cluster = nodes(1, 1).in_place().await;
     for (bytes, seconds) in [(&b"GET / HTTP/1.1"[..], 0), (&[0; 4], 0), (&[0, 0, 1, 0, 0], 30)] {

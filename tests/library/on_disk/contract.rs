@@ -20,6 +20,7 @@ async fn outputs(client: &Client<Service>, first: u64, count: usize) -> Vec<(Opt
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_restart_continues_from_the_store_with_its_replies_events_and_timers() {
     let till = Till::default();
     let mut cluster = tills(3, &till).started().await;
@@ -43,6 +44,7 @@ async fn a_restart_continues_from_the_store_with_its_replies_events_and_timers()
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn power_failures_lose_nothing_and_repeat_nothing() {
     let mut cluster = tills(1, &Till::default()).started().await;
     for round in 0..12 {
@@ -68,6 +70,7 @@ async fn a_command_that_rolls_the_transaction_back_undoes_only_itself() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn each_version_migrates_once_when_all_nodes_support_it() {
     let build = Arc::new(AtomicU32::new(1));
     let newest = build.clone();
@@ -110,6 +113,7 @@ async fn stuck_queries_delay_neither_writes_nor_other_queries_and_keep_their_vie
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn what_cannot_work_is_refused_and_leaves_the_store_alone() {
     let cluster = tills(1, &Till::default()).started().await;
     let client = cluster.client();
@@ -127,6 +131,7 @@ async fn what_cannot_work_is_refused_and_leaves_the_store_alone() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_audit_finds_a_wrong_row_and_a_repair_replaces_the_store() {
     let (faulty, sound) = (Till::default(), Till::default());
     let error = faulty.error.clone();

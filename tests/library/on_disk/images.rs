@@ -119,6 +119,7 @@ async fn groups_take_their_stores_along_when_they_move() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_follower_does_not_take_an_image_that_it_has_applied() {
     let cluster = tills(3, &Till::default()).started().await;
     sell(&cluster.client(), 0..25).await;

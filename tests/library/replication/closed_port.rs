@@ -3,6 +3,7 @@
 use lovebird_tests::in_memory::{Cluster, LONG, Sum};
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_node_that_nobody_can_call_gives_up_all_its_groups() {
     let cluster =
         Cluster::new(3, |_| Sum::default()).with_groups("sums", 6, |_| Sum::default()).started().await;

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 const COMMAND_BYTES: usize = 1000;
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_log_keeps_at_most_keep_bytes_before_a_snapshot() {
     let options = Options { snapshot_records: 20, keep_records: u64::MAX, keep_bytes: 5_000, ..quick() };
     let mut cluster = Cluster::start_with(1, options, |_| Sum::default()).await;

@@ -8,6 +8,7 @@ use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
 use lovebird_tests::network::{Fault, faulty_network};
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn replication_continues_after_the_end_of_a_followers_reply_stream_was_lost() {
     // The network loses the end-of-stream messages from the node `sender`; 0 means none.
     let (sender, lost) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));

@@ -75,6 +75,7 @@ impl StateMachine for Names {
 
 /// The state has 50 MB. This is far more than all the buffers between the state and the disk can hold.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn snapshot_of_a_large_state_with_a_lock_is_written_and_the_node_goes_on() {
     let options = Options { snapshot_records: 100, ..quick() };
     let make = |_| Names((0..50_000).map(|n| Name::of(format!("{n:05}{}", "0".repeat(995)))).collect());

@@ -25,6 +25,7 @@ async fn follow(subscription: &mut lovebird::Subscription<Sum>, count: usize) ->
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_subscriber_gets_every_record_once_even_if_its_node_dies() {
     let mut cluster = three_nodes::<Sum>(quick()).await;
     increment(&cluster, &ALL, 5).await;

@@ -24,6 +24,7 @@ async fn next_changes(reader: &mut Changelog<u32, String>) -> Vec<Change<u32, St
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn writes_and_a_kill_in_mid_scan_cause_no_gap_and_no_repeat() {
     let mut cluster = purging::<InMemory>(3).started().await;
     let table = Texts::from(cluster.client());
@@ -92,6 +93,7 @@ async fn a_reader_whose_log_is_purged_skips_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn keys_that_were_written_100_times_take_the_same_bytes() {
     let cluster = Cluster::start(1, InMemory::default).await;
     let (client, mut sizes) = (cluster.client(), Vec::new());

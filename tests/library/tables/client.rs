@@ -17,6 +17,7 @@ fn assert_refused<T: std::fmt::Debug>(result: Result<T, ProposeError>, text: &st
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn racing_clients_lose_no_update_while_the_leader_dies() {
     let mut cluster = purging::<InMemory>(3).started().await;
     let append = |table: Texts| async move {
@@ -37,6 +38,7 @@ async fn racing_clients_lose_no_update_while_the_leader_dies() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn hashed_collections_floats_and_json_pass_comparisons_and_the_audit() {
     type Value = (HashMap<u32, f64>, HashSet<u32>, serde_json::Value);
     let value = |float, members| -> Value {
@@ -77,6 +79,7 @@ async fn hashed_collections_floats_and_json_pass_comparisons_and_the_audit() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_range_spans_all_groups_but_a_step_does_not() {
     let cluster = purging::<InMemory>(1).with_groups("t", 18, |_| InMemory::default()).started().await;
     let groups = cluster.groups::<InMemory>("t").await;

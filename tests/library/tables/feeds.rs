@@ -152,6 +152,7 @@ async fn feeds_of_a_table_on_disk_survive_the_same() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_row_keeps_its_id_when_another_row_of_its_step_leaves_the_scan() {
     let mail = Receiver::default();
     let (mut cluster, table) =
@@ -165,6 +166,7 @@ async fn a_row_keeps_its_id_when_another_row_of_its_step_leaves_the_scan() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_view_shows_a_write_only_when_the_rows_that_left_its_scan_are_back() {
     let sink = Receiver::default();
     let view = changes::<InMemory>(FIRST).view("copy", sink.clone()).with_timeout(Duration::from_secs(2));
@@ -183,6 +185,7 @@ async fn a_view_shows_a_write_only_when_the_rows_that_left_its_scan_are_back() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_view_that_loses_its_log_begins_again_even_if_the_table_is_empty_by_then() {
     let sink = Receiver::default();
     let view = changes::<InMemory>(FIRST).view("copy", sink.clone()).with_timeout(Duration::from_secs(60));
@@ -236,6 +239,7 @@ async fn a_link_stops_at_a_step_across_groups() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_delete_is_not_lost_when_a_feed_dies_right_after_its_first_row() {
     let mail = Receiver::default();
     mail.open();

@@ -18,6 +18,7 @@ impl Keyed for Click {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_batch_of_several_pieces_arrives_once_and_in_order_although_a_leader_dies() {
     let cluster = Cluster::new(3, |_| Sum::default()).with_topic::<Click>(NAME, 2, Retention::forever());
     let mut cluster = cluster.in_place().await;

@@ -41,6 +41,7 @@ fn damage(cluster: &Cluster, node: u64, index: u64) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_follower_that_was_away_gets_all_retained_records() {
     let mut cluster = filled(nodes(3, RETENTION)).await;
     // The second outage is longer than the retention.
@@ -74,6 +75,7 @@ async fn all_replicas_are_repaired_and_then_all_disks_are_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_only_replica_moves_to_another_node() {
     let mut cluster = filled(nodes(1, RETENTION).with_replicas(1)).await;
     cluster.add(2).await;

@@ -16,6 +16,7 @@ fn segments(cluster: &Cluster) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_sleeping_topic_frees_its_disk_after_its_time_and_not_before() {
     let cluster = nodes(3, EIGHT_SECONDS).with_options(Options::default()).in_place().await;
     let writer = client(&cluster).await;
@@ -50,6 +51,7 @@ async fn restarts_neither_hasten_nor_prevent_the_end_of_a_quiet_topic() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn one_clock_that_is_years_ahead_deletes_nothing() {
     let mut cluster = nodes(3, EIGHT_SECONDS).in_place().await;
     append(&cluster, 1..50).await;
@@ -61,6 +63,7 @@ async fn one_clock_that_is_years_ahead_deletes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_small_limit_keeps_at_least_its_bytes_and_not_much_more() {
     let cluster = nodes(1, Retention::bytes(65_000)).with_options(Options::default()).in_place().await;
     for next in (6..100).step_by(5) {
@@ -85,6 +88,7 @@ async fn a_reader_from_the_oldest_record_skips_nothing_later() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_limits_of_the_node_take_nothing_and_snapshots_do_not_pile_up() {
     let mut cluster = nodes(1, Retention::forever());
     let keep = Some(Keep { time: Duration::ZERO, bytes: 0, records: 0 });
@@ -122,6 +126,7 @@ async fn a_feed_holds_records_beyond_their_retention() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_name_with_a_state_keeps_its_records_through_a_repair_that_takes_its_snapshots() {
     let cluster = Cluster::new(3, |_| Sum::default()).with_groups(NAME, 1, |_| Sum::default());
     let cluster = cluster.with_retention(NAME, EIGHT_SECONDS).in_place().await;

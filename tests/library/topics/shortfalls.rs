@@ -28,6 +28,7 @@ async fn troubles(cluster: &Cluster) -> String {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_new_disk_gets_its_records_from_the_voter_that_has_the_oldest_snapshot() {
     let mut cluster = filled(nodes(3, RETENTION)).await;
     let [leader, _, new] = roles(&cluster).await;

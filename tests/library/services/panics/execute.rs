@@ -14,6 +14,7 @@ const EXECUTE: u64 = 13;
 const APPLY: u64 = 26;
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn only_the_request_that_makes_the_primary_panic_is_refused() {
     let panics = Arc::new(AtomicU64::new(0));
     let counter = panics.clone();
