@@ -152,7 +152,8 @@ pub fn quick() -> Options {
 }
 
 impl<S: Service> Cluster<S> {
-    /// Starts `size` nodes. `make` creates the service of each node, as for [`NodeBuilder::new`](crate::NodeBuilder::new).
+    /// Starts `size` nodes, and waits until they have formed their cluster. `make` creates the service of each node, as for
+    /// [`NodeBuilder::new`](crate::NodeBuilder::new).
     pub async fn start(size: u64, make: impl Fn() -> S + Send + Sync + 'static) -> Cluster<S> {
         Cluster::start_with(size, quick(), move |_| make()).await
     }
@@ -163,9 +164,10 @@ impl<S: Service> Cluster<S> {
         options: Options,
         make: impl Fn(NodeId) -> S + Send + Sync + 'static,
     ) -> Cluster<S> {
-        Cluster::start_on(MemoryNetwork::new(), size, options, make).await
+        Cluster::new(size, make).with_options(options).started().await
     }
 
+    /// Does not wait until the cluster is formed, because the faults of `network` may prevent that.
     #[doc(hidden)]
     pub async fn start_on(
         network: MemoryNetwork,
@@ -175,7 +177,8 @@ impl<S: Service> Cluster<S> {
     ) -> Cluster<S> {
         let mut cluster = Cluster::new(size, make).with_options(options);
         cluster.network = network;
-        cluster.started().await
+        cluster.start_nodes().await;
+        cluster
     }
 
     /// Prepares `size` nodes with [`quick`] options. [`Cluster::started`] starts them. `make` creates the service of the node with this id.
@@ -210,17 +213,38 @@ impl<S: Service> Cluster<S> {
         self
     }
 
-    /// Starts the nodes of a [new](Cluster::new) cluster, and waits until they have created its groups.
+    /// Starts the nodes of a [new](Cluster::new) cluster, and waits until they have formed it and created its groups.
     pub async fn started(mut self) -> Self {
+        self.start_nodes().await;
+        self.wait_until_formed().await;
+        self.wait_for_groups().await;
+        self.wait_for_feeds().await;
+        self
+    }
+
+    async fn start_nodes(&mut self) {
         // A new network holds no former cluster, so the founder need not listen for one.
         let listens = std::mem::replace(&mut self.options.listens_before_founding, false);
         for id in self.ids() {
             self.restart(id).await;
         }
         self.options.listens_before_founding = listens;
-        self.wait_for_groups().await;
-        self.wait_for_feeds().await;
-        self
+    }
+
+    /// Forming a cluster and enabling its timers need every node. After that, a majority is enough. Does not wait for a cluster that
+    /// the test has already broken.
+    async fn wait_until_formed(&self) {
+        let nodes = || self.nodes.values();
+        let is_formed = || {
+            nodes().all(|node| node.status().version.is_some())
+                && nodes().any(|node| node.status().versions.allow_wakes())
+        };
+        let is_broken = || {
+            self.nodes.is_empty()
+                || self.has_cuts()
+                || nodes().any(|node| node.stopped().now_or_never().is_some())
+        };
+        self.until("the nodes have formed the cluster", || (is_formed() || is_broken()).then_some(())).await;
     }
 
     /// Creates a client that can reach all nodes. Its timeout is one minute.
@@ -268,7 +292,9 @@ impl<S: Service> Cluster<S> {
     pub async fn leader(&self) -> NodeId {
         self.check_clock();
         self.until("all nodes follow one leader", || {
-            let mut leaders = self.nodes.values().map(|node| node.status().leader);
+            // A heartbeat can overtake the first membership. Nodes without a membership cannot elect a successor.
+            let mut leaders =
+                self.nodes.values().map(Node::status).map(|status| status.version.and(status.leader));
             let first = leaders.next()??;
             (self.nodes.contains_key(&first) && leaders.all(|leader| leader == Some(first))).then_some(first)
         })

@@ -10,6 +10,7 @@ use lovebird::testing::Cluster;
 use lovebird::{Context, Primary, ProposeError, Read, StateMachine};
 
 use lovebird_tests::in_memory::{HookedSum, Sum, quick, restart_all, until};
+use lovebird_tests::network::{Fault, faulty_network};
 
 /// Remembers the time of the last command. A query returns the time since the last command.
 #[derive(Default)]
@@ -268,6 +269,42 @@ async fn advanced_time_fires_the_timers_of_a_sleeping_group_while_a_node_is_cut_
     cluster.advance_time(Duration::from_secs(3600)).await;
     assert!(!alarm.query((), Read::Linearizable).await.unwrap().answer);
     assert!(begun.elapsed() < Duration::from_secs(30), "the timer has fired by itself");
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_two_nodes_of_a_cluster_that_has_just_started_serve_and_fire_timers() {
+    for lost in 1..=3 {
+        let mut cluster = Cluster::start(3, Alarm::default).await;
+        cluster.kill_all().await;
+        for id in cluster.others(lost) {
+            cluster.restart(id).await;
+        }
+        let client = cluster.client().with_timeout(Duration::from_secs(5));
+        client.propose(()).await.unwrap();
+        cluster.advance_time(HOUR).await;
+        assert!(!client.query((), Read::Linearizable).await.unwrap().answer, "without node {lost}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_leader_may_fail_even_if_its_heartbeats_overtake_its_entries() {
+    let network = faulty_network(|message| {
+        (message.kind == "append opening").then_some(Fault::Delay(Duration::from_millis(150)))
+    });
+    let mut cluster = Cluster::start_on(network, 3, quick(), |_| Sum::default()).await;
+    let leader = cluster.leader().await;
+    cluster.isolate(leader);
+    cluster.kill(leader).await;
+    assert_eq!(cluster.client().with_timeout(Duration::from_secs(5)).propose(7).await.unwrap().reply, 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_starts_behind_a_cut_and_forms_when_it_heals() {
+    let cluster = Cluster::new(3, |_| Sum::default());
+    cluster.isolate(3);
+    let cluster = cluster.started().await;
+    cluster.rejoin(3);
+    assert_eq!(cluster.client().propose(7).await.unwrap().reply, 7);
 }
 
 #[tokio::test(start_paused = true)]

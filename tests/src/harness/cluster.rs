@@ -202,7 +202,10 @@ impl Cluster {
         until("all nodes follow one leader", || {
             let statuses = self.statuses()?;
             let leader = statuses.iter().find(|status| status.role == Role::Leader)?;
-            let agreed = statuses.iter().all(|s| s.leader == Some(leader.id) && s.term == leader.term);
+            // A heartbeat can overtake the first membership.
+            let agreed = statuses
+                .iter()
+                .all(|s| s.leader == Some(leader.id) && s.term == leader.term && !s.members.is_empty());
             let of_group = |group| {
                 let replicas = || statuses.iter().filter_map(move |s| Some((s.id, s.groups.get(&group)?)));
                 let (id, leader) = replicas().find(|(_, at)| at.leads)?;
