@@ -99,6 +99,9 @@ pub use node_parts::parts;
 /// Timeout for everything that a cluster waits for.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A start waits at most this long until its cluster is formed.
+const FORMING_TIME_MAX: Duration = Duration::from_secs(10);
+
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Name of the clients in the in-memory network.
@@ -231,20 +234,15 @@ impl<S: Service> Cluster<S> {
         self.options.listens_before_founding = listens;
     }
 
-    /// Forming a cluster and enabling its timers need every node. After that, a majority is enough. Does not wait for a cluster that
-    /// the test has already broken.
+    /// Forming a cluster and enabling its timers need every node. After that, a majority is enough.
     async fn wait_until_formed(&self) {
-        let nodes = || self.nodes.values();
-        let is_formed = || {
-            nodes().all(|node| node.status().version.is_some())
-                && nodes().any(|node| node.status().versions.allow_wakes())
-        };
-        let is_broken = || {
-            self.nodes.is_empty()
-                || self.has_cuts()
-                || nodes().any(|node| node.stopped().now_or_never().is_some())
-        };
-        self.until("the nodes have formed the cluster", || (is_formed() || is_broken()).then_some(())).await;
+        let statuses = || self.nodes.values().map(Node::status);
+        let formed = self.until("the nodes have formed the cluster", || {
+            let is_committed = statuses().any(|status| status.versions.allow_wakes());
+            statuses().all(|status| is_committed && status.version.is_some()).then_some(())
+        });
+        // A test may prevent this on purpose, with a cut link or a blocked service.
+        let _ = runtime::timeout(FORMING_TIME_MAX, formed).await;
     }
 
     /// Creates a client that can reach all nodes. Its timeout is one minute.

@@ -50,10 +50,4 @@ impl<S: Service> Cluster<S> {
             }
         }
     }
-
-    /// Whether a link between two nodes is cut.
-    pub(super) fn has_cuts(&self) -> bool {
-        let addresses = || self.hosts.values().map(|host| &host.address);
-        addresses().any(|from| addresses().any(|to| self.network.is_cut(from, to)))
-    }
 }

@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use lovebird::testing::Cluster;
 use lovebird::{Context, Primary, ProposeError, Read, StateMachine};
 
-use lovebird_tests::in_memory::{HookedSum, Sum, quick, restart_all, until};
+use lovebird_tests::in_memory::{Gate, HookedSum, ServiceCall, Sum, quick, restart_all, until};
 use lovebird_tests::network::{Fault, faulty_network};
 
 /// Remembers the time of the last command. A query returns the time since the last command.
@@ -304,6 +304,17 @@ async fn a_cluster_starts_behind_a_cut_and_forms_when_it_heals() {
     cluster.isolate(3);
     let cluster = cluster.started().await;
     cluster.rejoin(3);
+    assert_eq!(cluster.client().propose(7).await.unwrap().reply, 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_starts_although_its_service_holds_up_the_first_leader() {
+    let gate = Gate::default();
+    let closed = gate.close();
+    let make = HookedSum::blocked_in(ServiceCall::Clone, &gate);
+    let cluster = Cluster::start_with(1, quick(), move |id| Primary(make(id))).await;
+    assert!(!cluster.node(1).status().versions.allow_wakes(), "the leader was not held up");
+    drop(closed);
     assert_eq!(cluster.client().propose(7).await.unwrap().reply, 7);
 }
 
