@@ -5,14 +5,13 @@
 //! If the variable is not set, all nodes run the same build before and after the restarts.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use lovebird_tests::harness::node::LONG;
 use lovebird_tests::harness::{Cluster, Layout, Load, Role, program, until};
 
 const CLIENTS: usize = 4;
 
-/// A long election timeout, so that even on a busy machine a hand-over is clearly faster than an election.
+/// A long election timeout, so that even on a busy machine a hand-over ends in time, and no election begins.
 const ELECTION_MS: &str = "2000";
 
 /// Each client always has a command in flight. No client may see a failure.
@@ -79,7 +78,15 @@ fn restart_in_turn(layout: Layout, older: Option<PathBuf>) {
     for id in order {
         let (led, _) = cluster.leadership();
         let node = cluster.node(id);
+        let earlier = node.output().len();
         assert!(node.terminate().success(), "node {id} failed; output: {}", node.output());
+        // This line is about the first group. `a_node_hands_its_groups_over_before_it_shuts_down` checks the others.
+        if led == id && older.is_none() {
+            assert!(
+                node.output()[earlier..].contains("handed leadership over"),
+                "node {id} has not handed over"
+            );
+        }
         node.program = program::arithmetic();
         load.run(20);
         cluster.node(id).start();
@@ -88,13 +95,6 @@ fn restart_in_turn(layout: Layout, older: Option<PathBuf>) {
         let gap = load.worst_gap();
         let role = if led == id { "leader" } else { "follower" };
         println!("measured: worst gap between writes {} ms, by the restart of a {role}", gap.as_millis());
-        // An election takes about three seconds or more. A shorter gap shows that the leader has handed over its leadership.
-        if older.is_none() {
-            assert!(
-                led != id || gap < Duration::from_millis(2500),
-                "the leader has not handed over: {gap:?}"
-            );
-        }
     }
     let histories = load.stop();
     histories.check(&cluster);
