@@ -12,14 +12,16 @@ use crate::ports::runtime;
 ///
 /// After a panic, do not use any value that `code` may have left half-changed.
 pub(crate) fn contain<T>(code: impl FnOnce() -> T) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(code)).map_err(|panic| {
-        let text = panic_text(&*panic);
-        // The panic may contain a value of a user's type. Dropping that value may panic, too.
-        if let Err(another) = catch_unwind(AssertUnwindSafe(|| drop(panic))) {
-            std::mem::forget(another);
-        }
-        text
-    })
+    catch_unwind(AssertUnwindSafe(code)).map_err(into_text)
+}
+
+fn into_text(panic: Box<dyn Any + Send>) -> String {
+    let text = panic_text(&*panic);
+    // The panic may contain a value of a user's type. Dropping that value may panic, too.
+    if let Err(another) = catch_unwind(AssertUnwindSafe(|| drop(panic))) {
+        std::mem::forget(another);
+    }
+    text
 }
 
 /// The text of a panic.
@@ -59,12 +61,17 @@ impl<T: Send> DerefMut for UserValue<T> {
 
 impl<T: Send> Drop for UserValue<T> {
     fn drop(&mut self) {
-        runtime::on_large_stack(&mut || {
-            if let Err(panic) = contain(|| drop(self.0.take())) {
-                crate::throttled!(error, %panic, "`drop` of {} panicked; the node goes on", std::any::type_name::<T>());
-            }
-        });
+        drop_contained(std::any::type_name::<T>(), &mut || drop(self.0.take()));
     }
+}
+
+/// Not generic, so that a user's crate does not compile it again for each type.
+fn drop_contained(type_name: &str, drop: &mut (dyn FnMut() + Send)) {
+    runtime::on_large_stack(&mut || {
+        if let Err(panic) = contain(&mut *drop) {
+            crate::throttled!(error, %panic, "`drop` of {type_name} panicked; the node goes on");
+        }
+    });
 }
 
 #[cfg(all(test, not(madsim)))]

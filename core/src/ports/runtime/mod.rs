@@ -111,7 +111,7 @@ pub(crate) fn give_way() {
 }
 
 /// Runs `job` on a stack as large as that of a [`Worker`]. Blocks this thread until the job has ended.
-pub(crate) fn on_large_stack(job: &mut (impl FnMut() + Send)) {
+pub(crate) fn on_large_stack(job: &mut (dyn FnMut() + Send)) {
     chosen::on_large_stack(job);
 }
 

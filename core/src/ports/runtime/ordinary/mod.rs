@@ -171,7 +171,7 @@ pub(super) fn rest(duration: Duration) {
     }
 }
 
-pub(super) fn on_large_stack(job: &mut (impl FnMut() + Send)) {
+pub(super) fn on_large_stack(job: &mut (dyn FnMut() + Send)) {
     let is_done = !IS_DEEP.get()
         && thread::scope(|scope| {
             // The scope waits for the thread. If the system cannot start a thread, this thread runs the job itself.

@@ -83,7 +83,7 @@ pub(super) fn random_u64() -> u64 {
     node::current().random_u64()
 }
 
-pub(super) fn on_large_stack(job: &mut (impl FnMut() + Send)) {
+pub(super) fn on_large_stack(job: &mut (dyn FnMut() + Send)) {
     job();
 }
 
