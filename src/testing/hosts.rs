@@ -46,6 +46,11 @@ impl Host {
         Host { address, disk: MemoryDisk::new(), incarnation, has_log: false, stores: None }
     }
 
+    /// The hosts of a new cluster. Collecting a map takes much code, so this stays out of the generic [`Cluster::new`].
+    pub(super) fn initial(size: u64) -> BTreeMap<NodeId, Host> {
+        (1..=size).map(|id| (id, Host::new(format!("node-{id}"), id))).collect()
+    }
+
     fn log(&self) -> Arc<dyn LogStore> {
         self.stores.as_ref().and_then(|(log, _)| log.upgrade()).expect("the node runs in memory")
     }
@@ -171,7 +176,11 @@ impl<S: Service> Cluster<S> {
     fn members_and_contacts(&self, id: NodeId) -> (BTreeMap<NodeId, String>, Vec<String>) {
         let with_address = |id: &NodeId| (*id, self.address(*id));
         match self.initial_members.contains(&id) {
-            true => (self.initial_members.iter().map(with_address).collect(), Vec::new()),
+            true => {
+                // Through a vector, all services share the code that builds the map.
+                let members: Vec<_> = self.initial_members.iter().map(with_address).collect();
+                (BTreeMap::from_iter(members), Vec::new())
+            }
             false => {
                 ([with_address(&id)].into(), self.others(id).iter().map(|id| self.address(*id)).collect())
             }

@@ -199,7 +199,7 @@ impl<S: Service> Cluster<S> {
             names: Vec::new(),
             replicas: None,
             feeds: Vec::new(),
-            hosts: (1..=size).map(|id| (id, Host::new(format!("node-{id}"), id))).collect(),
+            hosts: Host::initial(size),
             machine: None,
             clocks: BTreeMap::new(),
             starts: 0,
