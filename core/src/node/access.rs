@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 
 use super::clients::OwnClients;
+pub use super::extras::Extras;
 use super::handler::Handler;
 use super::lifecycle::UntypedNode;
 use super::router::Router;
@@ -14,36 +15,16 @@ use crate::client::subscription::reader::Reader;
 use crate::client::{Client, ClientOptions, GroupClient, Nodes};
 use crate::format::directory::Directory;
 use crate::format::identity::{GroupId, NodeId};
-use crate::groups::{GroupDefinition, Groups};
+use crate::groups::Groups;
 use crate::instance::Instance;
 use crate::monitoring::metrics;
-use crate::ports::extension::{Backlog, Extension};
+use crate::ports::extension::Backlog;
 use crate::ports::runtime::Task;
 use crate::ports::transport::{Endpoint, Health, calls};
-use crate::repair::Repairs;
 use crate::service::Service;
 
 /// A feed's trouble shows in the node's reports for this time after it was last published.
 const ALARM_TIME: Duration = Duration::from_secs(3);
-
-/// The further parts of a node.
-#[derive(Default)]
-pub struct Extras {
-    /// The node's feeds.
-    pub extension: Option<Arc<dyn Extension>>,
-    /// Definitions that count only if the node's directory has their names already. So a node starts after its last feed was taken out.
-    pub spare: Vec<GroupDefinition>,
-    /// Without this, the node cannot repair itself.
-    pub repairs: Option<Repairs>,
-    /// Log time follows a jump of the wall clocks up to this length.
-    pub clock_jump_max: Duration,
-    /// The budget for the logs of all named groups. `None` takes the default.
-    pub log_bytes: Option<u64>,
-    /// Whether all groups switch to the version for plain keys at once. The first such key then needs only a majority.
-    pub expects_keys: bool,
-    /// Whether a node's certificate is enough to add that node to the members.
-    pub admits_nodes: bool,
-}
 
 /// A running replica on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, OptionFuture};
 
-use super::access::Extras;
 use super::clients::{OwnClients, local_client};
 use super::clock_jumps;
+use super::extras::Extras;
 use super::handler::Handler;
 use super::history::watch_subscribers;
 use super::mender::Mender;

@@ -14,6 +14,7 @@ mod scrub;
 mod stores;
 mod receipts;
 mod router;
+mod extras;
 mod handler;
 mod calls;
 mod appends;

@@ -1,0 +1,28 @@
+//! What a node gets at its start beside its `Parts` and `Options`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::groups::GroupDefinition;
+use crate::ports::extension::Extension;
+use crate::repair::Repairs;
+
+/// The further parts of a node.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct Extras {
+    /// The node's feeds.
+    pub extension: Option<Arc<dyn Extension>>,
+    /// Definitions that count only if the node's directory has their names already. So a node starts after its last feed was taken out.
+    pub spare: Vec<GroupDefinition>,
+    /// Without this, the node cannot repair itself.
+    pub repairs: Option<Repairs>,
+    /// Log time follows a jump of the wall clocks up to this length.
+    pub clock_jump_max: Duration,
+    /// The budget for the logs of all named groups. `None` takes the default.
+    pub log_bytes: Option<u64>,
+    /// Whether all groups switch to the version for plain keys at once. The first such key then needs only a majority.
+    pub expects_keys: bool,
+    /// Whether a node's certificate is enough to add that node to the members.
+    pub admits_nodes: bool,
+}
