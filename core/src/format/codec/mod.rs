@@ -53,7 +53,7 @@ pub enum Encoding {
     SelfDescribing,
 }
 
-/// Ends each error about a type that bincode cannot hold.
+/// Ends each error about a type that bincode cannot hold. Clients look for it, so never change it.
 pub(crate) const REMEDY: &str = "add `const ENCODING: Encoding = Encoding::SelfDescribing;` to the service, and `ENCODING_SINCE` if it already runs";
 
 /// Says that bincode cannot read this type.

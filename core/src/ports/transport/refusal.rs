@@ -131,6 +131,18 @@ mod tests {
     }
 
     #[test]
+    fn the_sentences_without_a_code_keep_their_wording() {
+        assert_eq!(
+            crate::ports::transport::ReplicaActivity::STARTING,
+            "the group is still starting on this node"
+        );
+        assert_eq!(
+            crate::format::codec::REMEDY,
+            "add `const ENCODING: Encoding = Encoding::SelfDescribing;` to the service, and `ENCODING_SINCE` if it already runs"
+        );
+    }
+
+    #[test]
     fn the_code_of_a_newer_build_is_passed_on() {
         let reason = join(NO_REPLAY_FREE.to_owned(), "disk-full");
         assert_eq!((Code::of(&reason), split(&reason)), (Code::Other, (NO_REPLAY_FREE, "disk-full")));
