@@ -4,6 +4,10 @@ on:
   push:
     branches: [main]
   pull_request:
+  # Each night, and on request, all parts run.
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -11,7 +15,7 @@ permissions:
 jobs:
   checks:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 90 || 180 }}
     # The script runs as root: it installs missing packages, and mounts a small file system in a namespace of its own.
     container:
       image: rust:1.95
@@ -22,4 +26,7 @@ jobs:
           # The checks of compatibility build programs of older commits.
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      - if: github.event_name == 'push' || github.event_name == 'pull_request'
+        run: .ci/run
+      - if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+        run: .ci/run full

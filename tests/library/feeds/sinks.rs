@@ -94,7 +94,7 @@ async fn sqlite_conforms() {
 }
 
 #[tokio::test]
-#[ignore = "needs PostgreSQL; `.ci/run` runs it"]
+#[ignore = "needs PostgreSQL; `.ci/run servers` runs it"]
 async fn postgres_conforms_and_keeps_the_order() {
     let server = PostgresServer::new().await;
     check(&Store(|| postgres(&server.url()), async || in_postgres(&server).await, Some(BAD))).await;
@@ -179,7 +179,7 @@ async fn a_webhook_posts_until_the_status_is_2xx() {
 }
 
 #[tokio::test]
-#[ignore = "needs PostgreSQL; `.ci/run` runs it"]
+#[ignore = "needs PostgreSQL; `.ci/run servers` runs it"]
 async fn a_locked_table_costs_postgres_no_further_connections() {
     let server = PostgresServer::new().await;
     let feed = sales("a").exactly_once("report", postgres(&server.url())).timeout(Duration::from_secs(1));

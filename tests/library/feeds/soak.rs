@@ -102,7 +102,7 @@ impl Setup {
 }
 
 #[tokio::test]
-#[ignore = "needs PostgreSQL; `.ci/run` runs it"]
+#[ignore = "needs PostgreSQL; `.ci/run servers` runs it"]
 async fn three_linked_names_and_three_sinks_get_every_record() {
     if let Ok(text) = std::env::var(VARIABLE) {
         let (setup, id, replaces): (Setup, _, _) = serde_json::from_str(&text).unwrap();

@@ -55,7 +55,7 @@ fn both_views_show_a_dead_node() {
 
 /// With `LOVEBIRD_SCREENSHOT=FILE`, the test also saves a picture of the page.
 #[test]
-#[ignore = "needs Chromium; `.ci/run` runs it"]
+#[ignore = "needs Chromium; `.ci/run clients` runs it"]
 fn the_page_shows_the_death_and_the_return_of_the_leader() {
     let mut cluster = Cluster::start(3, &["--snapshot-records", "2000", "--election-ms", "1000"]);
     let (mut tool, http) = start_dashboard(&cluster, 1);
@@ -92,7 +92,7 @@ fn the_page_shows_the_death_and_the_return_of_the_leader() {
 
 /// With `LOVEBIRD_GROUPS_SCREENSHOT=FILE`, the test also saves a picture of the page.
 #[test]
-#[ignore = "needs Chromium; `.ci/run` runs it"]
+#[ignore = "needs Chromium; `.ci/run clients` runs it"]
 fn the_page_shows_a_map_of_groups_and_leaders() {
     let mut nodes = Nodes::start(4, 24, Some(3));
     nodes.tool("groups create sessions --machine orders --count 8 --replicas 1").done();
@@ -122,7 +122,7 @@ fn the_page_shows_a_map_of_groups_and_leaders() {
 }
 
 #[test]
-#[ignore = "needs Chromium; `.ci/run` runs it"]
+#[ignore = "needs Chromium; `.ci/run clients` runs it"]
 fn the_page_shows_a_feed_and_its_error_as_text() {
     let receiver = Receiver::start();
     receiver.answer(500);
