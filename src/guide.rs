@@ -1,11 +1,12 @@
-//! The guide: from an empty folder to a service in production. Begin with [your first service](first_service). Each page names the next.
+//! The guide takes you from an empty folder to a service in production. Begin with the tutorial, [your first service](first_service).
+//! Then read the [concepts], and [which one do I need?](choosing) Each page links to the next.
 //!
 //! The pages are the files in `docs/guide`, which you can also read without a build.
 //!
 //! # Other pages
 //!
 //! The glossary, the guarantees, the audit, the simulator's reference and the pages for operators are Markdown files in the folder `docs`
-//! of the repository and of this crate's package. `README.md` lists them. For certificates, also see [`crate::security`].
+//! of the repository and of this crate's package. `docs/README.md` is their index. For certificates, also see [`crate::security`].
 
 /// A page in `docs/guide` as the documentation of a module. So rustdoc shows the page, and compiles its examples.
 ///
@@ -18,10 +19,17 @@ macro_rules! page {
             "[server]: crate::guide::server\n",
             "[testing]: crate::guide::testing\n",
             "[simulator]: crate::guide::simulator\n",
+            "[concepts]: crate::guide::concepts\n",
+            "[choosing]: crate::guide::choosing\n",
             "[reads]: crate::guide::reads\n",
             "[retries]: crate::guide::retries\n",
             "[timers]: crate::guide::timers\n",
             "[primary-backup]: crate::guide::primary_backup\n",
+            "[upgrades]: crate::guide::upgrades\n",
+            "[groups]: crate::guide::groups\n",
+            "[large-states]: crate::guide::large_states\n",
+            "[on-disk]: crate::guide::on_disk\n",
+            "[sqlite]: crate::guide::sqlite\n",
             "[subscriptions]: crate::guide::subscriptions\n",
             "[feeds]: crate::guide::feeds\n",
             "[topics]: crate::guide::topics\n",
@@ -29,25 +37,29 @@ macro_rules! page {
             "[jobs]: crate::guide::jobs\n",
             "[reprocessing]: crate::guide::reprocessing\n",
             "[kafka]: crate::guide::kafka\n",
-            "[upgrades]: crate::guide::upgrades\n",
-            "[large-states]: crate::guide::large_states\n",
-            "[on-disk]: crate::guide::on_disk\n",
-            "[groups]: crate::guide::groups\n",
             "[members]: crate::guide::members\n",
             "[monitoring]: crate::guide::monitoring\n",
             "[history]: crate::guide::history\n",
             "[limits]: crate::guide::limits\n",
             "[connection-limits]: mod@crate::limits\n",
             "[audit]: crate::guide#other-pages\n",
-            "[benchmarks]: crate::guide#other-pages\n",
             "[backups]: crate::guide#other-pages\n",
+            "[benchmarks]: crate::guide#other-pages\n",
+            "[examples]: crate::guide#other-pages\n",
+            "[features]: crate::guide#other-pages\n",
+            "[formats]: crate::guide#other-pages\n",
+            "[glossary]: crate::guide#other-pages\n",
             "[guarantees]: crate::guide#other-pages\n",
+            "[kubernetes]: crate::guide#other-pages\n",
+            "[manual]: crate::guide#other-pages\n",
             "[operate-groups]: crate::guide#other-pages\n",
             "[operations]: crate::guide#other-pages\n",
             "[recovery]: crate::guide#other-pages\n",
+            "[reference]: crate::guide#other-pages\n",
             "[rolling-upgrades]: crate::guide#other-pages\n",
             "[security]: crate::guide#other-pages\n",
             "[simulation]: crate::guide#other-pages\n",
+            "[sizing]: crate::guide#other-pages\n",
             "[tool]: crate::guide#other-pages\n",
             "[watching]: crate::guide#other-pages\n",
             "\n",
@@ -64,6 +76,10 @@ pub mod server {}
 pub mod testing {}
 #[doc = page!("simulator.md")]
 pub mod simulator {}
+#[doc = page!("concepts.md")]
+pub mod concepts {}
+#[doc = page!("choosing.md")]
+pub mod choosing {}
 #[doc = page!("reads.md")]
 pub mod reads {}
 #[doc = page!("retries.md")]
@@ -72,6 +88,16 @@ pub mod retries {}
 pub mod timers {}
 #[doc = page!("primary-backup.md")]
 pub mod primary_backup {}
+#[doc = page!("upgrades.md")]
+pub mod upgrades {}
+#[doc = page!("groups.md")]
+pub mod groups {}
+#[doc = page!("large-states.md")]
+pub mod large_states {}
+#[doc = page!("on-disk.md")]
+pub mod on_disk {}
+#[doc = page!("sqlite.md")]
+pub mod sqlite {}
 #[doc = page!("subscriptions.md")]
 pub mod subscriptions {}
 #[doc = page!("feeds.md")]
@@ -86,14 +112,6 @@ pub mod jobs {}
 pub mod reprocessing {}
 #[doc = page!("kafka.md")]
 pub mod kafka {}
-#[doc = page!("upgrades.md")]
-pub mod upgrades {}
-#[doc = page!("large-states.md")]
-pub mod large_states {}
-#[doc = page!("on-disk.md")]
-pub mod on_disk {}
-#[doc = page!("groups.md")]
-pub mod groups {}
 #[doc = page!("members.md")]
 pub mod members {}
 #[doc = page!("monitoring.md")]

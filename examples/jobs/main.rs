@@ -1,4 +1,4 @@
-//! The job queue of the guide (`lovebird::guide`). `cargo run --example jobs -- 1` starts node 1. Start nodes 2 and 3 in the same way, each
+//! The task queue of the guide (`lovebird::guide`). `cargo run --example jobs -- 1` starts node 1. Start nodes 2 and 3 in the same way, each
 //! in its own terminal.
 //!
 //! The guide shows `service.rs` and `server.rs` as one program. Here `node.rs` takes the place of `server.rs`: it starts the node by hand, as
@@ -9,6 +9,18 @@
 
 include!("service.rs");
 include!("node.rs");
+
+// The guide's reader has the service in a library of this name.
+#[cfg(test)]
+extern crate self as tasks;
+
+// Two more programs that the guide quotes. Each has its own `main`, so here they are only compiled.
+#[cfg(test)]
+#[allow(dead_code)]
+mod routes;
+#[cfg(test)]
+#[allow(dead_code)]
+mod worker;
 
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,7 @@ use lovebird::{NodeBuilder, Read};
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let id: u64 = std::env::args().nth(1).ok_or("name the node, for example 1")?.parse()?;
-    let mut builder = NodeBuilder::new(Jobs::default).repair_automatically()
+    let mut builder = NodeBuilder::new(Tasks::default).repair_automatically()
         .cluster("jobs")
         .id(id)
         .listen(format!("127.0.0.1:{}", 7000 + id))
@@ -31,7 +31,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             ("finish", id) => Command::Finish { id: id.parse().unwrap_or(0) },
             _ => {
                 match client.query((), Read::Linearizable).await {
-                    Ok(jobs) => jobs.answer.iter().for_each(|(id, job)| println!("{id}: {}", job.task)),
+                    Ok(tasks) => tasks.answer.iter().for_each(|(id, entry)| println!("{id}: {}", entry.task)),
                     Err(error) => println!("{error}"),
                 }
                 continue;

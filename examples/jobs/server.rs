@@ -1,3 +1,3 @@
 fn main() -> std::process::ExitCode {
-    lovebird::serve::main(Jobs::default)
+    lovebird::serve::main(Tasks::default)
 }

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use lovebird_simulation::workload::{CheckInput, Rng, Workload};
 
-use super::{Command, Jobs, Reply, TIMEOUT};
+use super::{Command, Reply, TIMEOUT, Tasks};
 
 pub fn main() -> ExitCode {
     lovebird_simulation::simulate::<Workers>()
@@ -13,23 +13,23 @@ pub fn main() -> ExitCode {
 pub struct Workers;
 
 impl Workload for Workers {
-    type Machine = Jobs;
+    type Machine = Tasks;
     type Proposal = Command;
-    /// The log time at which each job was last taken.
+    /// The log time at which each task was last taken.
     type Notes = BTreeMap<u64, SystemTime>;
 
-    fn machine() -> Jobs {
-        Jobs::default()
+    fn machine() -> Tasks {
+        Tasks::default()
     }
 
-    fn describe(jobs: &Jobs) -> String {
-        format!("{jobs:#?}")
+    fn describe(tasks: &Tasks) -> String {
+        format!("{tasks:#?}")
     }
 
     fn next(client: u64, rng: &mut Rng) -> Command {
         match rng.below(4) {
             0 => Command::Add { task: format!("a task of client {client}") },
-            // Ids are log indexes, so some of these guesses find a job.
+            // Ids are log indexes, so some of these guesses find a task.
             1 => Command::Finish { id: rng.below(100) },
             _ => Command::Take,
         }
@@ -43,7 +43,7 @@ impl Workload for Workers {
             && let Some(before) = taken.insert(*id, now)
             && now < before + TIMEOUT
         {
-            return Err(format!("two workers have job {id} at the same time"));
+            return Err(format!("two workers have task {id} at the same time"));
         }
         Ok(())
     }

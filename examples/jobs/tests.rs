@@ -2,8 +2,9 @@
 
 #![allow(clippy::unwrap_used)]
 
+use lovebird::{Key, OnceKey, ProposeError};
+
 use lovebird::testing::Cluster;
-use lovebird::{Key, ProposeError};
 
 use super::*;
 
@@ -12,20 +13,20 @@ fn add() -> Command {
 }
 
 #[test]
-fn a_job_that_is_not_finished_goes_to_another_worker() {
+fn a_task_that_is_not_finished_goes_to_another_worker() {
     let start = SystemTime::now();
     let at = |index, seconds| Context::for_test(index, start + Duration::from_secs(seconds));
     let taken = Reply::Taken { id: 1, task: "call the bank".to_owned() };
-    let mut jobs = Jobs::default();
-    jobs.apply(&at(1, 0), add());
-    assert_eq!(jobs.apply(&at(2, 0), Command::Take), taken);
-    assert_eq!(jobs.apply(&at(3, 59), Command::Take), Reply::NothingToDo);
-    assert_eq!(jobs.apply(&at(4, 60), Command::Take), taken);
+    let mut tasks = Tasks::default();
+    tasks.apply(&at(1, 0), add());
+    assert_eq!(tasks.apply(&at(2, 0), Command::Take), taken);
+    assert_eq!(tasks.apply(&at(3, 59), Command::Take), Reply::NothingToDo);
+    assert_eq!(tasks.apply(&at(4, 60), Command::Take), taken);
 }
 
 #[tokio::test]
-async fn a_taken_job_stays_taken_if_the_leader_fails() {
-    let mut cluster = Cluster::start(3, Jobs::default).await;
+async fn a_taken_task_stays_taken_if_the_leader_fails() {
+    let mut cluster = Cluster::start(3, Tasks::default).await;
     let client = cluster.client();
     client.propose(add()).await.unwrap();
     client.propose(Command::Take).await.unwrap();
@@ -43,27 +44,34 @@ async fn a_taken_job_stays_taken_if_the_leader_fails() {
 
 #[tokio::test]
 async fn reads_on_another_node_see_a_write() -> Result<(), Box<dyn std::error::Error>> {
-    let cluster = Cluster::start(3, Jobs::default).await;
+    let cluster = Cluster::start(3, Tasks::default).await;
     let (alice, bob) = (cluster.node(1).client(), cluster.node(2).client());
     let added = alice.propose(add()).await?;
-    // Node 2 waits until it has Alice's job, and asks nobody.
-    let jobs = bob.query((), Read::AtLeast(added.index)).await?;
-    assert!(jobs.answer.contains_key(&added.index));
+    // Node 2 waits until it has applied Alice's command. It does not contact the leader.
+    let tasks = bob.query((), Read::AtLeast(added.index)).await?;
+    assert!(tasks.answer.contains_key(&added.index));
+    println!("at index {}: {:?}", tasks.index, tasks.answer);
 
+    // A linearizable read needs no index, because the node asks the leader how far the log is committed.
     let added = alice.propose(add()).await?;
     assert!(bob.query((), Read::Linearizable).await?.answer.contains_key(&added.index));
+    Ok(())
+}
 
+#[tokio::test]
+async fn a_monotonic_client_sees_its_own_write() -> Result<(), Box<dyn std::error::Error>> {
+    let cluster = Cluster::start(3, Tasks::default).await;
     let client = cluster.client().monotonic();
     let added = client.propose(add()).await?;
-    let jobs = client.query((), Read::Stale).await?;
-    assert!(jobs.index >= added.index);
-    assert_eq!(client.seen(), jobs.index);
+    let tasks = client.query((), Read::Stale).await?;
+    assert!(tasks.index >= added.index);
+    assert_eq!(client.seen(), tasks.index);
     Ok(())
 }
 
 #[tokio::test]
 async fn an_attempt_outlasts_its_leader() -> Result<(), ProposeError> {
-    let mut cluster = Cluster::start(3, Jobs::default).await;
+    let mut cluster = Cluster::start(3, Tasks::default).await;
     let client = cluster.client();
     let leader = cluster.leader().await;
     cluster.kill(leader).await;
@@ -82,8 +90,19 @@ async fn an_attempt_outlasts_its_leader() -> Result<(), ProposeError> {
 
 #[tokio::test]
 async fn a_key_gives_the_same_reply_through_any_node() -> Result<(), ProposeError> {
-    let cluster = Cluster::start(3, Jobs::default).await;
-    let key = Key { name: "invoice-4711".to_owned(), number: 1 };
+    let cluster = Cluster::start(3, Tasks::default).await;
+    let key = OnceKey::plain("invoice-4711");
+    let first = cluster.node(1).client().propose_once(&key, add()).await?;
+    let again = cluster.node(2).client().propose_once(&key, add()).await?;
+    println!("first: {:?}, again: {:?}", first.reply, again.reply);
+    assert_eq!(first, again);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_numbered_key_gives_the_same_reply_through_any_node() -> Result<(), ProposeError> {
+    let cluster = Cluster::start(3, Tasks::default).await;
+    let key = Key { name: "importer-7".to_owned(), number: 1 };
     let first = cluster.node(1).client().propose_as(&key, add()).await?;
     let again = cluster.node(2).client().propose_as(&key, add()).await?;
     assert_eq!(first, again);

@@ -34,3 +34,9 @@ mod jobs {
         assert!(outcome.stats.violations.is_empty(), "{outcome:#?}");
     }
 }
+
+// Only type-checked, because each scenario that runs compiles another copy of the cluster.
+#[cfg(madsim)]
+#[allow(unreachable_pub, dead_code)]
+#[path = "guide/dice.rs"]
+mod dice;
