@@ -4,13 +4,14 @@ use super::none;
 use super::source::{Source, bare, line_of, sources_in};
 
 /// The source folders of the published crates.
-const PUBLISHED: [(&str, &str); 12] = [
+const PUBLISHED: [(&str, &str); 13] = [
     ("lovebird", "src"),
     ("lovebird_core", "core/src"),
     ("lovebird_storage", "storage/src"),
     ("lovebird_transport", "transport/src"),
     ("lovebird_feeds", "feeds/src"),
     ("lovebird_sqlite", "integrations/sqlite/src"),
+    ("lovebird_redb", "integrations/redb/src"),
     ("lovebird_postgres", "integrations/postgres/src"),
     ("lovebird_webhook", "integrations/webhook/src"),
     ("lovebird_kafka", "integrations/kafka/src"),

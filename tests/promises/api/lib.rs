@@ -1,4 +1,4 @@
-//! A program that uses everything that the newest release lets a program use. It must compile against the present crates.
+//! A program that uses everything that the releases let a program use. It must compile against the present crates.
 //!
 //! `scripts/api.py` type-checks it three times: `plain` without the crates' features, `featured` with them, and `madsim` for the simulator.
 //! An error here means that the change breaks programs. Mend the change, never these files.
@@ -14,6 +14,18 @@ mod of_core;
 mod of_storage;
 #[path = "lovebird_transport.rs"]
 mod of_transport;
+#[path = "lovebird_feeds.rs"]
+mod of_feeds;
+#[path = "lovebird_sqlite.rs"]
+mod of_sqlite;
+#[path = "lovebird_redb.rs"]
+mod of_redb;
+#[path = "lovebird_postgres.rs"]
+mod of_postgres;
+#[path = "lovebird_webhook.rs"]
+mod of_webhook;
+#[path = "lovebird_kafka.rs"]
+mod of_kafka;
 #[path = "lovebird.rs"]
 mod of_lovebird;
 #[path = "lovebird_tool.rs"]
@@ -26,6 +38,12 @@ mod macros {
     fn marks(condition: bool) {
         lovebird_sometimes::sometimes!("reached");
         lovebird_core::sometimes!(condition, "reached with a condition");
+    }
+
+    #[cfg(not(madsim))]
+    fn parameters() -> [lovebird_postgres::Params; 3] {
+        use lovebird_postgres::params;
+        [params![], params![1_i64], params![1_i64, String::new(),]]
     }
 
     #[cfg(featured)]

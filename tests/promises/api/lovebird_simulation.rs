@@ -1,4 +1,4 @@
-// Written by `scripts/generate.py f63b0d3f`. Do not edit.
+// Written by `scripts/generate.py ed78cb42`. Do not edit.
 
 #[cfg(any(madsim))]
 mod madsim {
@@ -394,6 +394,15 @@ use lovebird_simulation::workload::WakeInput as _;
 use lovebird_simulation::workload::Workload as _;
 use lovebird_simulation::workload::all as _;
 use lovebird_simulation::workload::mix as _;
+}
+
+#[cfg(any(plain, featured))]
+mod plain_featured {
+use crate::*;
+const _: () = { fn f(a0: u64, a1: &str) -> Exactly<lovebird_simulation::plan::Plan> { call2(Exactly((a0, a1, )), <lovebird_simulation::plan::Plan>::with_feeds) } };
+const _: () = { fn f(a0: u64, a1: &str) -> Exactly<lovebird_simulation::plan::Plan> { call2(Exactly((a0, a1, )), <lovebird_simulation::plan::Plan>::with_groups_and_feeds) } };
+const _: () = { fn f<'this>(a0: &'this lovebird_simulation::plan::Plan) -> Exactly<&'this str> { call1(Exactly((a0, )), <lovebird_simulation::plan::Plan>::scenario_name) } };
+const _: () = { fn f<'this>(a0: &'this lovebird_simulation::plan::Plan) -> Exactly<bool> { call1(Exactly((a0, )), <lovebird_simulation::plan::Plan>::has_feeds) } };
 }
 
 #[cfg(any(plain, featured, madsim))]

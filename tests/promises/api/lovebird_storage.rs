@@ -1,4 +1,4 @@
-// Written by `scripts/generate.py f63b0d3f`. Do not edit.
+// Written by `scripts/generate.py ed78cb42`. Do not edit.
 
 #[cfg(any(featured))]
 mod featured {
@@ -10,6 +10,28 @@ use lovebird_storage::conformance as _;
 use lovebird_storage::conformance::Open as _;
 use lovebird_storage::conformance::log_store as _;
 use lovebird_storage::conformance::snapshot_store as _;
+}
+
+#[cfg(any(plain, featured))]
+mod plain_featured {
+use crate::*;
+const _: () = { fn f() where lovebird_storage::rescue::Join: std::fmt::Debug + std::marker::Send + std::marker::Sync + std::marker::Unpin {} };
+const _: () = { fn f() where lovebird_storage::rescue::JoinedGroup: std::clone::Clone + std::cmp::Eq + std::cmp::PartialEq + std::fmt::Debug + std::marker::Copy + std::marker::Send + std::marker::Sync + std::marker::Unpin + std::panic::RefUnwindSafe + std::panic::UnwindSafe {} };
+const _: () = { fn f(a0: &(dyn lovebird_storage::Disk), a1: &[std::path::PathBuf]) -> Exactly<std::result::Result<lovebird_storage::rescue::Join, lovebird_storage::rescue::RescueError>> { call2(Exactly((a0, a1, )), <lovebird_storage::rescue::Join>::lock) } };
+const _: () = { fn f(a0: &(dyn lovebird_storage::Disk), a1: &[std::path::PathBuf]) -> Exactly<std::result::Result<lovebird_storage::rescue::Join, lovebird_storage::rescue::RescueError>> { call2(Exactly((a0, a1, )), <lovebird_storage::rescue::Join>::look) } };
+const _: () = { fn f(a0: lovebird_storage::rescue::Join, a1: std::sync::Arc<dyn lovebird_storage::Disk>, a2: lovebird_core::format::identity::ClusterId) -> Exactly<std::result::Result<lovebird_storage::rescue::RescueReport, lovebird_storage::rescue::RescueError>> { call3(Exactly((a0, a1, a2, )), <lovebird_storage::rescue::Join>::rescue) } };
+const _: () = { fn f(it: lovebird_storage::rescue::JoinedGroup) -> (std::option::Option<u64>, std::option::Option<u64>, bool, ) { let lovebird_storage::rescue::JoinedGroup { last_index, lost_from, has_hole, .. } = it else { loop {} }; let fields = (last_index, lost_from, has_hole, ); fields } };
+const _: () = { fn f<'this, This>(a0: &'this This) -> Exactly<bool> where This: lovebird_storage::Disk { call1(Exactly((a0, )), <This as lovebird_storage::Disk>::is_simulated) } };
+const _: () = { fn f<'this, This>(a0: &'this This, a1: &std::path::Path) -> Exactly<std::option::Option<u64>> where This: lovebird_storage::Disk { call2(Exactly((a0, a1, )), <This as lovebird_storage::Disk>::free_bytes) } };
+const _: () = { fn f<'this, This>(a0: &'this This, a1: &std::path::Path, a2: &std::path::Path) -> Exactly<std::io::Result<()>> where This: lovebird_storage::Disk { call3(Exactly((a0, a1, a2, )), <This as lovebird_storage::Disk>::relocate) } };
+const _: () = { fn f<'this, This>(a0: &'this This, a1: u64, a2: u64) -> Exactly<()> where This: lovebird_storage::DiskFile { call3(Exactly((a0, a1, a2, )), <This as lovebird_storage::DiskFile>::forget_cached) } };
+const _: () = { fn f<'this>(a0: &'this lovebird_storage::rescue::Join) -> Exactly<&'this lovebird_core::format::identity::Identity> { call1(Exactly((a0, )), <lovebird_storage::rescue::Join>::identity) } };
+const _: () = { fn f<'this>(a0: &'this lovebird_storage::rescue::Join) -> Exactly<&'this std::collections::BTreeMap<lovebird_core::format::identity::GroupId, lovebird_storage::rescue::JoinedGroup>> { call1(Exactly((a0, )), <lovebird_storage::rescue::Join>::groups) } };
+const _: () = { fn f<'this>(a0: &'this lovebird_storage::rescue::Join) -> Exactly<&'this std::path::Path> { call1(Exactly((a0, )), <lovebird_storage::rescue::Join>::directory) } };
+const _: () = { struct It<This>(This, PhantomData<fn()>); impl<This> lovebird_storage::Disk for It<This> where Self: std::marker::Send + std::marker::Sync + 'static { fn create(self: &Self, _: &std::path::Path) -> std::io::Result<std::sync::Arc<dyn lovebird_storage::DiskFile>> { loop {} } fn open(self: &Self, _: &std::path::Path) -> std::io::Result<std::sync::Arc<dyn lovebird_storage::DiskFile>> { loop {} } fn exists(self: &Self, _: &std::path::Path) -> std::io::Result<bool> { loop {} } fn list(self: &Self, _: &std::path::Path) -> std::io::Result<std::vec::Vec<std::string::String>> { loop {} } fn rename(self: &Self, _: &std::path::Path, _: &std::path::Path) -> std::io::Result<()> { loop {} } fn relocate(self: &Self, _: &std::path::Path, _: &std::path::Path) -> std::io::Result<()> { loop {} } fn remove(self: &Self, _: &std::path::Path) -> std::io::Result<()> { loop {} } fn remove_dir(self: &Self, _: &std::path::Path) -> std::io::Result<()> { loop {} } fn create_dir(self: &Self, _: &std::path::Path) -> std::io::Result<()> { loop {} } fn sync_dir(self: &Self, _: &std::path::Path) -> std::io::Result<()> { loop {} } fn lock(self: &Self, _: &std::path::Path) -> std::io::Result<lovebird_storage::disk::DiskLock> { loop {} } fn free_bytes(self: &Self, _: &std::path::Path) -> std::option::Option<u64> { loop {} } fn is_simulated(self: &Self) -> bool { loop {} } } };
+const _: () = { struct It<This>(This, PhantomData<fn()>); impl<This> lovebird_storage::DiskFile for It<This> where Self: std::marker::Send + std::marker::Sync + 'static { fn write_at(self: &Self, _: u64, _: &[u8]) -> std::io::Result<()> { loop {} } fn read_at(self: &Self, _: u64, _: &mut [u8]) -> std::io::Result<usize> { loop {} } fn sync_data(self: &Self) -> std::io::Result<()> { loop {} } fn set_len(self: &Self, _: u64) -> std::io::Result<()> { loop {} } fn allocate(self: &Self, _: u64) -> std::io::Result<()> { loop {} } fn forget_cached(self: &Self, _: u64, _: u64) -> () { loop {} } fn len(self: &Self) -> std::io::Result<u64> { loop {} } fn is_empty(self: &Self) -> std::io::Result<bool> { loop {} } } };
+use lovebird_storage::rescue::Join as _;
+use lovebird_storage::rescue::JoinedGroup as _;
 }
 
 #[cfg(any(plain, featured, madsim))]

@@ -1,4 +1,4 @@
-// Written by `scripts/generate.py f63b0d3f`. Do not edit.
+// Written by `scripts/generate.py ed78cb42`. Do not edit.
 
 #[cfg(any(featured))]
 mod featured {
@@ -217,28 +217,45 @@ const _: () = { async fn f(a0: tokio::net::TcpListener, a1: std::sync::Arc<dyn l
 const _: () = { fn f() -> Exactly<lovebird_transport::GrpcTransport> { call0(Exactly(()), <lovebird_transport::GrpcTransport>::new) } };
 const _: () = { fn f() -> lovebird_transport::Security { lovebird_transport::Security::Plaintext } };
 const _: () = { fn f() where lovebird_transport::GrpcTransport: lovebird_core::ports::transport::Transport + std::default::Default + std::fmt::Debug + std::marker::Send + std::marker::Sync + std::marker::Unpin + std::panic::RefUnwindSafe + std::panic::UnwindSafe {} };
+const _: () = { fn f() where lovebird_transport::Identities: std::clone::Clone + std::default::Default + std::fmt::Debug + std::marker::Send + std::marker::Sync + std::marker::Unpin {} };
 const _: () = { fn f() where lovebird_transport::Security: std::clone::Clone + std::default::Default + std::fmt::Debug + std::marker::Send + std::marker::Sync + std::marker::Unpin + std::panic::RefUnwindSafe + std::panic::UnwindSafe {} };
 const _: () = { fn f() where lovebird_transport::Tls: std::clone::Clone + std::fmt::Debug + std::marker::Send + std::marker::Sync + std::marker::Unpin + std::panic::RefUnwindSafe + std::panic::UnwindSafe {} };
 const _: () = { fn f() where lovebird_transport::TlsError: std::clone::Clone + std::cmp::Eq + std::cmp::PartialEq + std::error::Error + std::fmt::Debug + std::fmt::Display + std::marker::Send + std::marker::Sync + std::marker::Unpin + std::panic::RefUnwindSafe + std::panic::UnwindSafe {} };
 const _: () = { fn f(_0: lovebird_transport::Tls) -> lovebird_transport::Security { lovebird_transport::Security::Mixed(_0) } };
 const _: () = { fn f(_0: lovebird_transport::Tls) -> lovebird_transport::Security { lovebird_transport::Security::Tls(_0) } };
 const _: () = { fn f(a0: &str, a1: &lovebird_core::ports::access::Caller) -> Exactly<std::string::String> { call2(Exactly((a0, a1, )), lovebird_transport::certificate_uri) } };
+const _: () = { fn f(a0: impl std::convert::AsRef<std::path::Path>) -> Exactly<std::result::Result<lovebird_transport::Identities, lovebird_transport::TlsError>> { call1(Exactly((a0, )), <lovebird_transport::Identities>::from_file) } };
 const _: () = { fn f(a0: impl std::convert::Into<std::path::PathBuf>, a1: impl std::convert::Into<std::path::PathBuf>, a2: impl std::convert::Into<std::path::PathBuf>) -> Exactly<std::result::Result<lovebird_transport::Tls, lovebird_transport::TlsError>> { call3(Exactly((a0, a1, a2, )), <lovebird_transport::Tls>::from_files) } };
+const _: () = { fn f(a0: impl std::convert::Into<std::path::PathBuf>, a1: impl std::convert::Into<std::path::PathBuf>, a2: impl std::convert::Into<std::path::PathBuf>, a3: lovebird_transport::Identities) -> Exactly<std::result::Result<lovebird_transport::Tls, lovebird_transport::TlsError>> { call4(Exactly((a0, a1, a2, a3, )), <lovebird_transport::Tls>::from_files_with) } };
+const _: () = { fn f(a0: impl std::convert::Into<std::string::String>, a1: impl std::ops::Fn(&str) -> std::option::Option<lovebird_core::ports::access::Caller> + std::marker::Send + std::marker::Sync + 'static) -> Exactly<lovebird_transport::Identities> { call2(Exactly((a0, a1, )), <lovebird_transport::Identities>::new) } };
 const _: () = { fn f(a0: lovebird_transport::Security) -> Exactly<lovebird_transport::GrpcTransport> { call1(Exactly((a0, )), <lovebird_transport::GrpcTransport>::with_security) } };
 const _: () = { fn f(a0: std::time::Duration) -> Exactly<lovebird_transport::GrpcTransport> { call1(Exactly((a0, )), <lovebird_transport::GrpcTransport>::with_connect_timeout) } };
 const _: () = { fn f(a0: tokio::net::TcpListener, a1: std::sync::Arc<dyn lovebird_core::ports::transport::Endpoint>, a2: lovebird_transport::Security, a3: usize, a4: impl std::future::Future<Output = ()> + std::marker::Send + Send + Sync) { send(lovebird_transport::serve(a0, a1, a2, a3, a4, )) } };
 const _: () = { fn f(it: lovebird_transport::Security) -> (lovebird_transport::Tls, ) { let lovebird_transport::Security::Mixed { 0: _0, .. } = it else { loop {} }; let fields = (_0, ); fields } };
 const _: () = { fn f(it: lovebird_transport::Security) -> (lovebird_transport::Tls, ) { let lovebird_transport::Security::Tls { 0: _0, .. } = it else { loop {} }; let fields = (_0, ); fields } };
 const _: () = { fn f(it: lovebird_transport::Security) { match it { lovebird_transport::Security::Plaintext { .. } => {} lovebird_transport::Security::Mixed { .. } => {} lovebird_transport::Security::Tls { .. } => {} } } };
+const _: () = { fn f<'this, This>(a0: &'this This) -> Exactly<u32> where This: lovebird_transport::Conditions { call1(Exactly((a0, )), <This as lovebird_transport::Conditions>::window_divisor) } };
 const _: () = { fn f<'this>(a0: &'this lovebird_transport::Tls) -> Exactly<lovebird_core::ports::access::Caller> { call1(Exactly((a0, )), <lovebird_transport::Tls>::owner) } };
 const _: () = { fn f<'this>(a0: &'this lovebird_transport::Tls) -> Exactly<std::result::Result<(), lovebird_transport::TlsError>> { call1(Exactly((a0, )), <lovebird_transport::Tls>::reload) } };
 const _: () = { fn f<'this>(a0: &'this lovebird_transport::Tls) -> Exactly<std::string::String> { call1(Exactly((a0, )), <lovebird_transport::Tls>::cluster) } };
 const _: () = { fn f<'this>(a0: &'this lovebird_transport::Tls) -> Exactly<std::time::SystemTime> { call1(Exactly((a0, )), <lovebird_transport::Tls>::expiry) } };
+const _: () = { struct It<This>(This, PhantomData<fn()>); impl<This> lovebird_transport::Conditions for It<This> where Self: std::marker::Send + std::marker::Sync + 'static { fn delivery(self: &Self, _: &lovebird_transport::Envelope<'_>) -> lovebird_transport::Delivery { loop {} } fn until(self: &Self, _: std::time::Duration) -> futures_util::future::BoxFuture<'static, ()> { loop {} } fn window_divisor(self: &Self) -> u32 { loop {} } } };
+const _: std::time::Duration = lovebird_transport::limits::UNACKNOWLEDGED_TIMEOUT;
+const _: std::time::Duration = lovebird_transport::limits::UNREAD_TIMEOUT;
+const _: u32 = lovebird_transport::limits::BULK_STREAM_WINDOW_BYTES;
+const _: usize = lovebird_transport::limits::BULK_STREAMS_MAX;
+const _: usize = lovebird_transport::limits::MAIN_BULK_STREAMS_MAX;
 use lovebird_transport::GrpcTransport as _;
+use lovebird_transport::Identities as _;
 use lovebird_transport::Security as _;
 use lovebird_transport::Tls as _;
 use lovebird_transport::TlsError as _;
 use lovebird_transport::certificate_uri as _;
+use lovebird_transport::limits::BULK_STREAMS_MAX as _;
+use lovebird_transport::limits::BULK_STREAM_WINDOW_BYTES as _;
+use lovebird_transport::limits::MAIN_BULK_STREAMS_MAX as _;
+use lovebird_transport::limits::UNACKNOWLEDGED_TIMEOUT as _;
+use lovebird_transport::limits::UNREAD_TIMEOUT as _;
 use lovebird_transport::serve as _;
 }
 

@@ -20,6 +20,11 @@ PUBLISHED = {
     "lovebird-storage": "storage",
     "lovebird-transport": "transport",
     "lovebird-feeds": "feeds",
+    "lovebird-sqlite": "integrations/sqlite",
+    "lovebird-redb": "integrations/redb",
+    "lovebird-postgres": "integrations/postgres",
+    "lovebird-webhook": "integrations/webhook",
+    "lovebird-kafka": "integrations/kafka",
     "lovebird": ".",
     "lovebird-tool": "tool",
     "lovebird-simulation": "simulation",
@@ -78,16 +83,24 @@ class Built:
         externs = [f"--extern={name}={file}" for name, file in crates.items()]
         return ["rustc", str(source), *self.flags, *externs, *arguments]
 
+    def environment(self, package: str) -> dict[str, str]:
+        """The variables with which cargo compiles a published package."""
+        version = read_toml(self.root / "Cargo.toml")["workspace"]["package"]["version"]
+        folder = self.root / PUBLISHED[package]
+        return os.environ | {"CARGO_PKG_NAME": package, "CARGO_PKG_VERSION": version, "CARGO_MANIFEST_DIR": str(folder)}
+
+    def features(self, package: str) -> list[str]:
+        """All features that a published package declares."""
+        return list(read_toml(self.root / PUBLISHED[package] / "Cargo.toml").get("features", {}))
+
     def without_features(self, out: Path) -> Crates:
         """Type-checks the published crates without their features. The tests turn the features on, so cargo has not done that."""
         plain: Crates = {}
-        version = read_toml(self.root / "Cargo.toml")["workspace"]["package"]["version"]
         for package, folder in PUBLISHED.items():
             name = crate_of(package)
             crates = {other: file for other, file in self.crates(package).items() if not other.startswith("lovebird")}
             arguments = ["--crate-type=lib", f"--crate-name={name}", "--emit=metadata", "--cap-lints=allow", "-Cmetadata=plain"]
             command = self.rustc(self.root / folder / "src/lib.rs", crates | plain, *arguments, f"--out-dir={out}", f"-L{out}")
-            told = {"CARGO_PKG_NAME": package, "CARGO_PKG_VERSION": version, "CARGO_MANIFEST_DIR": str(self.root / folder)}
-            subprocess.run(command, check=True, env=os.environ | told)
+            subprocess.run(command, check=True, env=self.environment(package))
             plain[name] = out / f"lib{name}.rmeta"
         return self.crates() | plain

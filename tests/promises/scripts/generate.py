@@ -1,4 +1,4 @@
-"""`python3 tests/promises/scripts/generate.py COMMIT` writes `tests/promises/api` for a release.
+"""`python3 tests/promises/scripts/generate.py COMMIT` adds a release to `tests/promises/api`. The lines of earlier releases stay.
 
 Each line of the result uses one item of the release in a way in which a program can use it. The lines are only type-checked, never run.
 rustdoc does not tell everything, for example whether a future is `Send`. Such lines are guesses, and are kept if they compile against the
@@ -15,7 +15,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from built import PUBLISHED, ROOT, Built, Crates, crate_of, read_toml
+from built import PUBLISHED, ROOT, Built, Crates, crate_of
 from syntax import Api, Generics, Json, Syntax, Unnameable, angled, kind_of
 
 OUT = ROOT / "tests/promises/api"
@@ -314,53 +314,72 @@ def compiling(built: Built, crates: Crates, lines: set[str], scratch: Path) -> s
         lines = lines - failed.keys()
 
 
-def write(commit: str, release: Path, builds: dict[str, tuple[Api, Built]], scratch: Path) -> None:
+def earlier_lines(crate: str) -> dict[str, set[str]]:
+    """The lines that a crate's file has already, each with its builds."""
+    file = OUT / f"{crate}.rs"
+    text = file.read_text() if file.exists() else ""
+    builds_of: dict[str, set[str]] = defaultdict(set)
+    for names, body in re.findall(r"^mod (\w+) \{\nuse crate::\*;\n(.*?)\n\}$", text, re.MULTILINE | re.DOTALL):
+        for line in body.splitlines():
+            builds_of[line].update(names.split("_"))
+    return builds_of
+
+
+def write(commit: str, builds: dict[str, tuple[Api, Built]], scratch: Path) -> None:
     """Writes a file for each crate. A line stands in a module for the builds in which the release has its item."""
     notice = f"Written by `scripts/generate.py {commit}`. Do not edit."
-    found: dict[str, dict[str, list[str]]] = {crate: defaultdict(list) for crate in CRATES}
+    found = {crate: earlier_lines(crate) for crate in CRATES}
     for build, (api, built) in builds.items():
         lines = {crate: set(uses(api, crate)) for crate in api.crates}
         crates = built.without_features(scratch) if build == "plain" else built.crates()
         kept = compiling(built, crates, set().union(*lines.values()), scratch)
         for crate in lines:
             for line in lines[crate] & kept:
-                found[crate][line].append(build)
+                found[crate][line].add(build)
     for crate, builds_of in found.items():
         text = f"// {notice}\n"
-        for names in sorted({tuple(names) for names in builds_of.values()}):
-            body = "\n".join(sorted(line for line in builds_of if tuple(builds_of[line]) == names))
+        for names in sorted({tuple(build for build in builds if build in names) for names in builds_of.values()}):
+            body = "\n".join(sorted(line for line in builds_of if builds_of[line] == set(names)))
             text += f"\n#[cfg(any({', '.join(names)}))]\nmod {'_'.join(names)} {{\nuse crate::*;\n{body}\n}}\n"
         (OUT / f"{crate}.rs").write_text(text)
     updates = [line for builds_of in found.values() for line in builds_of if "..it" in line]
     closed = sorted({name for api, _ in builds.values() for name in closed_types(api, updates)})
     (OUT / "closed_types.txt").write_text("\n".join([f"# {notice}", *closed, ""]))
-    manifests = {package: read_toml(release / folder / "Cargo.toml") for package, folder in PUBLISHED.items()}
-    features = [f"{package}/{name}" for package, manifest in manifests.items() for name in manifest.get("features", {})]
+    _, ordinary = builds["featured"]
+    features = [f"{package}/{name}" for package in PUBLISHED for name in ordinary.features(package)]
     (OUT / "features.txt").write_text("\n".join([f"# {notice}", *features, ""]))
+
+
+def describe(built: Built, out: Path, with_features: bool) -> Api:
+    """Lets rustdoc describe each published crate of a build as JSON."""
+    for package, folder in PUBLISHED.items():
+        name = crate_of(package)
+        crates = built.crates(package)
+        if not crates.pop(name, None):
+            continue
+        _, *arguments = built.rustc(built.root / folder / "src/lib.rs", crates, f"--crate-name={name}", f"--out-dir={out}")
+        if with_features:
+            arguments += [f'--cfg=feature="{feature}"' for feature in built.features(package)]
+        command = ["rustdoc", *arguments, "-Zunstable-options", "--output-format=json", "--cap-lints=allow"]
+        # Only rustdoc sees RUSTC_BOOTSTRAP. If cargo saw it, cargo would compile many dependencies again.
+        subprocess.run(command, check=True, env=built.environment(package) | {"RUSTC_BOOTSTRAP": "1"})
+    return Api(out, CRATES)
 
 
 def main(commit: str) -> None:
     release = Path(subprocess.run([ROOT / ".ci/extract", commit], check=True, stdout=subprocess.PIPE, text=True).stdout.strip())
     target = release.parents[1]
-    common = ["--locked", "--lib", "--manifest-path", str(release / "Cargo.toml")]
-    simulated = [f"--package={package}" for package in PUBLISHED if package != "lovebird-tool"]
-
-    def describe(json_folder: Path, flags: list[str]) -> Built:
-        told = {"RUSTDOC": str(Path(__file__).with_name("rustdoc")), "JSON": str(json_folder)}
-        subprocess.run(["cargo", "doc", "--no-deps", *common, *flags], check=True, env=os.environ | told)
-        return Built(release, ["cargo", "check", *common, *flags])
+    check = ["cargo", "check", "--locked", "--lib", "--manifest-path", str(release / "Cargo.toml")]
+    ordinary = Built(release, [*check, *(f"--package={package}" for package in PUBLISHED), "--all-features", f"--target-dir={target}"])
+    os.environ["RUSTFLAGS"] = "--cfg madsim"
+    simulated = ["--package=lovebird", "--package=lovebird-simulation", "--profile=simulation", f"--target-dir={target}/madsim"]
+    madsim = Built(release, [*check, *simulated])
 
     with tempfile.TemporaryDirectory() as name:
         scratch = Path(name)
-        ordinary = describe(scratch / "ordinary", ["--workspace", "--all-features", f"--target-dir={target}"])
-        os.environ["RUSTFLAGS"] = os.environ["RUSTDOCFLAGS"] = "--cfg madsim"
-        madsim = describe(scratch / "simulated", [*simulated, "--profile=simulation", f"--target-dir={target}/madsim"])
-        builds = {
-            "plain": (Api(scratch / "ordinary/none", CRATES), ordinary),
-            "featured": (Api(scratch / "ordinary/all", CRATES), ordinary),
-            "madsim": (Api(scratch / "simulated/none", CRATES), madsim),
-        }
-        write(commit, release, builds, scratch)
+        builds = {"plain": ordinary, "featured": ordinary, "madsim": madsim}
+        described = {build: (describe(built, scratch / build, build == "featured"), built) for build, built in builds.items()}
+        write(commit, described, scratch)
 
 
 if __name__ == "__main__":

@@ -16,6 +16,8 @@ FOREIGN = {
     "futures_core::future": "futures_util::future",
     "futures_core::stream": "futures_util::stream",
     "tokio::net": "tokio::net",
+    "axum_core::response": "axum::response",
+    "axum_core::extract": "axum::extract",
     "madsim::sim::task": "madsim::task",
     "madsim::sim::runtime": "madsim::runtime",
 }
