@@ -7,6 +7,7 @@ mod clients;
 mod clocks;
 mod encodings;
 mod feeds;
+mod guide;
 mod history;
 mod jobs;
 mod kafka;
