@@ -1,6 +1,6 @@
 //! The declarations of ready-made sinks in `docs/guide/feeds.md`.
 
-use lovebird::feeds::{Feed, SinkError, Source};
+use lovebird::feeds::{Feed, Source};
 
 #[derive(serde::Serialize)]
 pub struct Sale {
@@ -8,9 +8,7 @@ pub struct Sale {
     pub cents: u32,
 }
 
-fn declare<S: lovebird::Service<Snapshot = Vec<Sale>>>(
-    sales: Source<S, Sale>,
-) -> Result<[Feed; 3], SinkError> {
+fn declare<S: lovebird::Service<Snapshot = Vec<Sale>>>(sales: Source<S, Sale>) -> [Feed; 3] {
     use lovebird_postgres::{Postgres, params};
     use lovebird_sqlite::Sqlite;
     use lovebird_webhook::Webhook;
@@ -31,8 +29,8 @@ fn declare<S: lovebird::Service<Snapshot = Vec<Sale>>>(
     let copy = sales.clone().starting_with_state(|snapshot| snapshot).view("copy", sqlite).feed();
 
     // At least once to a URL. Each request is a JSON array of the values that the closure returns.
-    let webhook = Webhook::new("http://localhost:9000/sales")?;
-    let hook = webhook.at_least_once("hook", sales, |id, sale| (id.to_string(), sale));
+    let webhook = Webhook::new("http://localhost:9000/sales").expect("the URL is valid");
+    let hook = webhook.at_least_once("hook", sales.clone(), |id, sale| (id.to_string(), sale));
 
-    Ok([report, copy, hook])
+    [report, copy, hook]
 }
