@@ -33,6 +33,19 @@ mod of_tool;
 #[path = "lovebird_simulation.rs"]
 mod of_simulation;
 
+/// Futures that are `Send` under a bound that the generator does not guess.
+mod futures {
+    use lovebird::{Client, GroupClient, Keyed, Service};
+
+    fn of_one_group<S: Service<Proposal: Sync>>(client: &Client<S>, proposals: &[S::Proposal]) {
+        crate::send(client.propose_all(proposals));
+    }
+
+    fn of_many_groups<S: Service<Proposal: Keyed + Sync>>(client: &GroupClient<S>, proposals: &[S::Proposal]) {
+        crate::send(client.propose_all(proposals));
+    }
+}
+
 /// The generator knows only the paths of macros.
 mod macros {
     fn marks(condition: bool) {

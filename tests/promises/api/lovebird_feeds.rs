@@ -1,7 +1,7 @@
 // Written by `scripts/generate.py ed78cb42`. Do not edit.
 
-#[cfg(any(plain, featured))]
-mod plain_featured {
+#[cfg(any(plain, featured, madsim))]
+mod plain_featured_madsim {
 use crate::*;
 // Not checked in full, because programs cannot name `Sealed`: lovebird_feeds::table::AnyTable
 const _: &str = lovebird_feeds::FIRST;
