@@ -1,7 +1,7 @@
 """Checks that the programs still offer what scripts rely on: flags, defaults, routes, statuses, exit codes and JSON fields.
 
 A *tour* (`tours.py`) uses the programs as a script would, and notes *facts*, such as `lovebird status: .nodes[].term is a number`.
-`tests/promises/interface` holds the facts of the newest release. Each of them must still hold. New facts are welcome.
+`tests/promises/interface` holds the facts of the releases. Each of them must still hold. New facts are welcome.
 
     interface.py check  TOUR,… NAME=PROGRAM…
     interface.py record TOUR,… NAME=PROGRAM…     with the programs of a new release; adds its facts
@@ -163,7 +163,7 @@ class Tour:
             reply = connection.getresponse()
             content = reply.getheader("content-type", "").split(";")[0]
             text = b"".join(iter(reply.readline, b"\n")) if content == "text/event-stream" else reply.read()
-            return reply.status, content, text.decode()
+            return reply.status, content, text.decode(errors="replace")
         except ConnectionError:
             return 0, "", ""
         finally:
@@ -178,7 +178,9 @@ class Tour:
             self.note(subject, shape(json.loads(text)))
         elif content == "text/event-stream":
             event = dict(line.split(": ", 1) for line in text.splitlines())
-            self.note(subject, [f"begins with the id {event['id']}", *shape(json.loads(event["data"]), "data")])
+            # An id that is more than a log index differs from run to run.
+            first = f"the id {event['id']}" if event["id"].isdigit() else "an id"
+            self.note(subject, [f"begins with {first}", *shape(json.loads(event["data"]), "data")])
 
 
 def facts_of(tour: Callable[[Tour], None], programs: dict[str, str]) -> tuple[set[str], bool]:

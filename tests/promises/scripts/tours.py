@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
 
 from interface import Tour, shape, until
@@ -53,6 +54,15 @@ def dashboard(tour: Tour) -> None:
     tour.note("lovebird dashboard --json", shape(json.loads((tour.folder / "dashboard.log").read_text().splitlines()[0])))
 
 
+def top_under_load(tour: Tour) -> None:
+    """Without recent commands, the latencies are null."""
+    with ThreadPoolExecutor(1) as pool:
+        top = pool.submit(tool, tour, "top --once")
+        while wait([top], timeout=0.2).not_done:
+            tour.send("http1", "POST / x+=1")
+        top.result()
+
+
 def routes(tour: Tour) -> None:
     for request in (
         *("POST / x+=5", "POST / x?", "POST / x/=0", "POST / x+=five", "POST / x+=" + "1" * 5000, "POST /?timeout_ms=0 x+=1"),
@@ -78,7 +88,8 @@ def one_group(tour: Tour) -> None:
     for command in ("", "at 1", "at last x", "diff 1 2", "step 1 2", "blame x", "at 999"):
         tour.run(f"arithmetic history {command} --node {{raft1}}")
     routes(tour)
-    tool(tour, "status", "members", "top --once", "versions", "versions --hold 1", "versions --release", "history", "audit", "groups")
+    top_under_load(tour)
+    tool(tour, "status", "members", "versions", "versions --hold 1", "versions --release", "history", "audit", "groups")
     dashboard(tour)
     tool(tour, "snapshot", "export state", "export --out backups --keep 1")
     tool(tour, "export state", case="the file exists")
@@ -101,11 +112,14 @@ def one_group(tour: Tour) -> None:
     # The majority is lost.
     tour.send("http1", "POST / x+=1")
     tour.kill("node2")
+    # The tool names the leader only until that node notices the loss, so this step comes first.
+    tour.run("lovebird status --json --node {raft1} --node {raft2} --patience 1", "no majority")
     tour.ask("http1", "POST /?timeout_ms=300 x+=1", "no majority")
     tour.ask("http1", "GET /variables/x?at-least=999&timeout_ms=300")
     until("node 1 is not ready", lambda: tour.send("http1", "GET /ready")[0] != 200)
     tour.ask("http1", "GET /ready", "no majority")
-    tour.run("lovebird status --json --node {raft1} --node {raft2} --patience 1", "no majority")
+    until("node 1 has noticed", lambda: "leader" in json.loads(tour.send("http1", "GET /health")[2])["health"])
+    tour.run("lovebird status --json --node {raft1} --node {raft2} --patience 1", "the leader has noticed")
     tour.stop("node1", "arithmetic node")
     tour.run("arithmetic node --id 2 --data data1 --http {http1} --raft {raft1} --peer 2={raft1}", "the directory of another node")
     log_files(tour, "data1")
@@ -161,6 +175,141 @@ def many_groups(tour: Tour) -> None:
     until("the group is lost", lambda: '"state":"lost"' in tour.quietly("lovebird groups --json --node {raft}").stdout)
     tour.run("lovebird groups --json --node {raft}", "a group is lost")
     tour.run("lovebird groups recreate --lost --destroy-data --json --node {raft}")
+
+
+def start_server(tour: Tour, program: str, more: str = "", nodes: tuple[int, ...] = (1,)) -> None:
+    peers = " ".join(f"--peer {node}={{raft{node}}}" for node in nodes)
+    for node in nodes:
+        own = f"--id {node} --data data{node} --http {{http{node}}} --raft {{raft{node}}}"
+        tour.start(f"node{node}", f"{program} node {own} {peers} --cluster tour --election-ms 1000 --until-stdin-ends {more}")
+    for node in nodes:
+        until(f"node {node} is ready", lambda: tour.send(f"http{node}", "GET /ready")[0] == 200)
+
+
+def until_taken(tour: Tour, request: str) -> None:
+    until(f"`{request}` succeeds", lambda: tour.send("http1", request)[0] == 200)
+
+
+def until_shown(tour: Tour, command: str, text: str) -> None:
+    until(f"`{command}` shows {text}", lambda: text in tour.quietly(f"lovebird {command} --json --node {{raft1}}").stdout)
+
+
+def server(tour: Tour) -> None:
+    """The flags and routes of `lovebird::serve`, and a table as JSON."""
+    tour.flags("table")
+    tour.flags("table history", has_commands=False)
+    tour.run("table node --no-such-flag")
+    start_server(tour, "table", "--groups 1 --body-bytes 1000")
+    put = 'POST /commands {"put":{"key":"a","value":1}}'
+    until_taken(tour, put)
+    for request in (
+        *(put, "POST /commands {", 'POST /commands {"put":{"key":1}}', "POST /commands " + "1" * 2000, "GET /commands"),
+        'POST /commands {"step":{"if":[{"version":{"key":"a","is":999}}],"then":[{"delete":{"key":"a"}}]}}',
+        'POST /commands {"step":{"if":[{"absent":{"key":"b"}},{"present":{"key":"a"}}],"then":[{"delete":{"key":"b"}}]}}',
+        'POST /queries?group=0 {"range":{"from":"a","before":"b","limit":9}}',
+        'POST /queries?group=0 {"range":{"after":"","through":"b"}}',
+        *(f"GET /events{query}" for query in ("", "?group=0&from=1", "?from=never", "?after=nothing")),
+        *("GET /status", "GET /metrics", "GET /health", "GET /ready", "GET /nowhere"),
+    ):
+        tour.ask("http1", request)
+    for query in ("", "?read=lease", "?read=stale", "?read=never", "?at-least=1", "?at=1", "?key=a", "?group=9", "?at-least=999&timeout_ms=100"):
+        tour.ask("http1", f'POST /queries{query} {{"get":{{"key":"a"}}}}')
+    for key in ("plain", '"quoted"', "ann/1"):
+        for request in (put, put, put.replace("1", "2")):
+            tour.ask("http1", request, f"Idempotency-Key: {key}", {"Idempotency-Key": key})
+    tool(tour, "correct-time", "groups delete rows", "groups delete rows --destroy-data", "groups")
+    until("the name is deleted", lambda: tour.send("http1", put)[0] == 403)
+    tour.ask("http1", put, "deleted")
+    tour.stop("node1", "table node")
+
+
+def sql(tour: Tour) -> None:
+    start_server(tour, "sql-service")
+    until_taken(tour, 'POST /db/execute ["CREATE TABLE IF NOT EXISTS t (a INTEGER, b BLOB)"]')
+    options = ("", "&associative", "&blob_array", "&timings", "&pretty", "&level=none", "&level=strong")
+    for request in (
+        'POST /db/execute [["INSERT INTO t VALUES (?, ?)", 1, [1, 255]]]',
+        'POST /db/execute?transaction ["DELETE FROM t", "nonsense"]',
+        'POST /db/request [["SELECT :a", {"a": 1}], "UPDATE t SET a = 2"]',
+        *('POST /db/query ["SELECT a FROM t"]', 'POST /db/query ["DELETE FROM t"]', "POST /db/execute {"),
+        *(f"GET /db/query?q=SELECT+*+FROM+t{option}" for option in options),
+        *("GET /db/backup", "POST /db/load nonsense"),
+    ):
+        tour.ask("http1", request)
+    tool(tour, "status", "export state")
+    tour.run("lovebird unpack state state.sqlite --json")
+    tour.run("lovebird unpack nowhere other.sqlite --json")
+    # `http.client` sends a text as Latin-1, so each byte arrives as it is.
+    status, content, text = tour.send("http1", "POST /db/load " + (tour.folder / "state.sqlite").read_bytes().decode("latin-1"))
+    tour.note("POST /db/load", [f"answers {status} with {content}", *shape(json.loads(text))])
+    tour.stop("node1", "sql-service node")
+    log_files(tour, "data1")
+
+
+ENTRY = 'POST /commands {"account":"a","bytes":1}'
+
+
+def feeds(tour: Tour) -> None:
+    (tour.folder / "sink").mkdir()
+    start_server(tour, "ledger", "--sink sink")
+    until_taken(tour, 'POST /queries "a"')
+    for request in (ENTRY, 'POST /queries "a"', "GET /status"):
+        tour.ask("http1", request)
+    until("the feed delivers", (tour.folder / "sink/events.json").exists)
+    tool(tour, "feeds pause nothing", "feeds pause entries")
+    until_shown(tour, "feeds", '"state":"paused"')
+
+    # The sink can read its cursor, but not write its next file.
+    (tour.folder / "sink/next").mkdir()
+    record = json.loads(tour.send("http1", ENTRY)[2])["index"]
+    tool(tour, "feeds", case="paused")
+    backup = tour.folder / tool(tour, "export --out backups")[-1]["file"]
+    tour.note("backup.json", shape(json.loads((backup / "backup.json").read_text())))
+    tool(tour, "feeds resume entries")
+    until_shown(tour, "feeds", '"state":"failing"')
+    tool(tour, "feeds", case="failing")
+    tour.addresses["record"] = str(record)
+    tool(tour, "feeds skip entries {record} --group 0")
+    (tour.folder / "sink/next").rmdir()
+    tool(tour, "feeds reset entries --group 0 --from now")
+    tour.stop("node1", "ledger node")
+    start_server(tour, "ledger")
+    tool(tour, "feeds remove entries")
+
+
+def repairs(tour: Tour) -> None:
+    start_server(tour, "ledger", "--groups 1 --replicas 2", nodes=(1, 2, 3))
+    until_taken(tour, ENTRY)
+    tool(tour, "repair 3 --group 0", "repair 9")
+
+    # The group is on two nodes, so it loses its majority with either.
+    lost = max(tool(tour, "groups accounts/0")[-1]["groups"][0]["voters"])
+    tour.stop(f"node{lost}", "ledger node")
+    tour.addresses["lost"] = str(lost)
+    # The first attempt can fail so soon after the repair and the loss.
+    until("the group is revived", lambda: any("done" in line for line in tool(tour, "groups revive accounts/0 --lost {lost}")))
+    for name in list(tour.running):
+        tour.kill(name)
+    tour.run("lovebird rescue --json --data data1 --data data2 --look")
+    tour.run("lovebird repair --json --data data3")
+    tour.run("lovebird repair --json --data nowhere")
+
+
+def jobs(tour: Tour) -> None:
+    start_server(tour, "pipeline")
+    until_taken(tour, 'POST /prices ["tea",1]')
+    for second, item in enumerate(("tea", "jam", "rye", "fig"), start=1):
+        until_taken(tour, f'POST /sales {{"item":"{item}","second":{second}}}')
+    until("the job has the sale", lambda: tour.send("http1", 'POST /totals "tea"')[2] == "1")
+    tool(tour, "jobs reprocess nothing 1", "jobs reprocess revenue 2", 'jobs compare revenue 2 "tea"', "jobs switch revenue 2", "jobs")
+    tool(tour, "feeds", "jobs delete revenue 2", "jobs delete revenue 1")
+    tool(tour, "jobs", case="a version is deleted")
+
+
+def user_simulator(tour: Tour) -> None:
+    """A user's simulator has all commands but `bugs`."""
+    tour.flags("lock-service")
+    tour.run("lock-service run --seeds 1 --from 1 --json", depth=2)
 
 
 def simulator(tour: Tour) -> None:
