@@ -1,19 +1,31 @@
 //! The two promises of each release: programs keep working, and data keeps opening. `.ci/promises` runs all checks that need more than
-//! `cargo test`.
+//! `cargo test`. The releases are 0.2.0 (commit f63b0d3f) and 0.2.1 (commit ed78cb42).
 //!
 //! | promise | check |
 //! |---|---|
 //! | the public items of all crates | `api/`, a program that uses each of them. `scripts/api.py` type-checks it |
-//! | the release's examples | `scripts/examples.py` builds them against the present crates, and runs their tests |
+//! | the releases' examples | `scripts/examples.py` builds them against the present crates, and runs their tests |
 //! | flags, routes, exit codes, JSON fields | `interface/` lists them. `scripts/interface.py` uses the programs, and compares |
 //! | no new closed type | `tests/rules/open_types.rs` |
 //! | data directories and backups | [`data`] and `format_5` to `format_8` open `fixtures/`. Those of 0.1 are in `tests/library/upgrades`. `tests/library/feeds` opens format 3, and `tool/tests/commands/feeds_restored.rs` format 4 |
-//! | old and new nodes in one cluster | `.ci/upgrade` |
+//! | old and new nodes in one cluster | `.ci/upgrade` builds the old programs, and runs `tool/tests/commands/upgrades` |
+//! | the same with feeds, a stream job and states on disk | `.ci/upgrade` also runs `scripts/test_upgrade.py`, from 0.2.1 |
+//!
+//! Release 0.2.1 writes formats up to 8. The fixtures of formats 3 to 8 come from commits before it. What the
+//! release itself writes is checked by `scripts/test_upgrade.py`, which opens its directories and restores its backups.
+//!
+//! # Not checked
+//!
+//! - The API of the integrations and of the tool in the simulated build.
+//! - The routes of `job-views`, and the consoles of the other examples.
+//! - Upgrades with TLS, with Kafka's clients, or with the sinks for SQLite, PostgreSQL and webhooks.
 //!
 //! # After a release
 //!
-//! 1. `python3 tests/promises/scripts/generate.py COMMIT` writes `api/` again. A release keeps all that earlier ones had.
+//! 1. `python3 tests/promises/scripts/generate.py COMMIT` adds the release to `api/`. Add a new crate to
+//!    `scripts/built.py`, `api/lib.rs` and `tests/rules/open_types.rs` first.
 //! 2. Extend `scripts/tours.py` by the new commands and routes. `scripts/interface.py record` adds what the release's programs do.
+//!    Delete the new facts that depend on timing, such as a latency that is `null` in an idle second.
 //! 3. If the release writes a new format, extend `fixtures/writer`, and run `fixtures/write COMMIT VERSION`.
 //! 4. Add the commit to `.ci/promises` and `.ci/upgrade`.
 

@@ -1,6 +1,10 @@
 """Type-checks `tests/promises/api` against the present crates.
 
-`api.py CARGO_COMMAND…` uses the libraries that the command builds. With `--cfg madsim` in RUSTFLAGS, it checks the simulated build.
+`api.py BUILD CARGO_COMMAND…` uses the libraries that the command builds. BUILD is one of these:
+
+    featured    the crates as the tests have them
+    madsim      the simulated build; RUSTFLAGS must have `--cfg madsim`
+    plain       the crates without their features; this is slower, because it type-checks all of them first
 """
 
 import subprocess
@@ -8,7 +12,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from built import PUBLISHED, ROOT, Built, Crates, read_toml
+from built import ROOT, Built, Crates
 
 API = ROOT / "tests/promises/api"
 
@@ -21,25 +25,22 @@ def compiles(built: Built, crates: Crates, build: str, out: Path) -> bool:
     return is_good
 
 
-def has_all_features() -> bool:
+def has_all_features(built: Built) -> bool:
     released = [line.split("/") for line in (API / "features.txt").read_text().splitlines() if not line.startswith("#")]
-    present = {package: read_toml(ROOT / folder / "Cargo.toml").get("features", {}) for package, folder in PUBLISHED.items()}
-    gone = [f"{package}/{feature}" for package, feature in released if feature not in present[package]]
+    gone = [f"{package}/{feature}" for package, feature in released if feature not in built.features(package)]
     print(f"the released features: {'BROKEN, these are gone: ' + ', '.join(gone) if gone else 'kept'}", flush=True)
     return not gone
 
 
-def check(built: Built) -> bool:
+def check(build: str, built: Built) -> bool:
+    # With a wrong name, no generated line would be compiled.
+    assert build in ("featured", "madsim", "plain"), f"unknown build {build}"
+    assert (build == "madsim") == any("madsim" in flag for flag in built.flags), f"RUSTFLAGS does not fit the build {build}"
     with tempfile.TemporaryDirectory() as name:
         out = Path(name)
-        if any("madsim" in flag for flag in built.flags):
-            return compiles(built, built.crates(), "madsim", out)
-        return (
-            has_all_features()
-            and compiles(built, built.crates(), "featured", out)
-            and compiles(built, built.without_features(out), "plain", out)
-        )
+        crates = built.without_features(out) if build == "plain" else built.crates()
+        return has_all_features(built) and compiles(built, crates, build, out)
 
 
 if __name__ == "__main__":
-    sys.exit(not check(Built(ROOT, sys.argv[1:])))
+    sys.exit(not check(sys.argv[1], Built(ROOT, sys.argv[2:])))

@@ -1,6 +1,6 @@
-"""Builds the examples of a release against the present crates, and runs their tests.
+"""Builds the examples of releases against the present crates, and runs their tests.
 
-`examples.py COMMIT CARGO_COMMAND…` uses the libraries that the command builds. With `--cfg madsim` in RUSTFLAGS, it type-checks the
+`examples.py COMMIT,… CARGO_COMMAND…` uses the libraries that the command builds. With `--cfg madsim` in RUSTFLAGS, it type-checks the
 examples' simulators instead.
 
 Each program and each test is type-checked. Linking takes several times as long, so the script builds and runs only the tests.
@@ -24,6 +24,8 @@ def check(built: Built, example: Path, out: Path) -> bool:
     out = out / example.name
     is_simulated = any("madsim" in flag for flag in built.flags)
     is_package = (example / "Cargo.toml").exists()
+    if is_simulated and not (example / "src/simulation.rs").exists():
+        return True
     crates = built.crates(example.name if is_package else "lovebird")
     told = os.environ | {"CARGO_PKG_NAME": example.name, "CARGO_PKG_VERSION": "0.0.0", "CARGO_MANIFEST_DIR": str(example)}
 
@@ -41,31 +43,39 @@ def check(built: Built, example: Path, out: Path) -> bool:
         if is_package:
             name = crate_of(example.name)
             crates.pop(name, None)
-            rustc(example / "src/lib.rs", name, "--crate-type=lib", "--emit=metadata" if is_simulated else "--emit=link")
-            crates[name] = next(out.glob(f"lib{name}.*"))
+            library = example / "src/lib.rs"
+            tests = [*example.glob("tests/*.rs"), *example.glob("tests/*/main.rs")]
+            if library.exists():
+                rustc(library, name, "--crate-type=lib", "--emit=metadata" if is_simulated else "--emit=link")
+                crates[name] = next(out.glob(f"lib{name}.*"))
+                tests += [library] * has_tests(library.parent)
             rustc(example / "src/main.rs", "program", "--emit=metadata")
             if not is_simulated:
-                for source in [example / "src/lib.rs", *example.glob("tests/*.rs")]:
+                for source in tests:
                     test(source, f"tests_of_{source.stem}")
-        elif not is_simulated:
+        else:
             rustc(example / "main.rs", "program", "--emit=metadata")
             if has_tests(example):
                 test(example / "main.rs", "tests")
     except subprocess.CalledProcessError:
         print(f"the released example {example.name}: BROKEN", flush=True)
         return False
-    if is_package or not is_simulated:
-        print(f"the released example {example.name}: kept", flush=True)
+    print(f"the released example {example.name}: kept", flush=True)
     return True
 
 
-def main(commit: str, *command: str) -> bool:
-    built = Built(ROOT, list(command))
+def check_release(built: Built, commit: str) -> bool:
+    print(f"the examples of {commit}", flush=True)
     with tempfile.TemporaryDirectory() as name, ThreadPoolExecutor(os.cpu_count()) as pool:
         archive = subprocess.run(["git", "archive", commit, "examples"], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
         subprocess.run(["tar", "-x", "-C", name], input=archive, check=True)
         examples = sorted(Path(name, "examples").iterdir())
         return all(list(pool.map(lambda example: check(built, example, Path(name, "out")), examples)))
+
+
+def main(commits: str, *command: str) -> bool:
+    built = Built(ROOT, list(command))
+    return all([check_release(built, commit) for commit in commits.split(",")])
 
 
 if __name__ == "__main__":

@@ -50,13 +50,13 @@ fn upgrade_from(release: &str, layout: Layout, meanwhile: impl Fn(&Deployment)) 
     deployment
 }
 
-/// The tool of 0.2.0 operates the cluster through node 1, which runs the new build.
-fn use_the_older_tool(deployment: &Deployment) {
+/// The tool of a release operates the cluster through node 1, which runs the new build.
+fn use_the_older_tool(release: &str, deployment: &Deployment) {
     let older_tool = |command: &str| {
         let arguments = format!("{command} --json {}", at(&deployment.cluster, &[1]));
         // The leader refuses a successor that was silent for a while, which happens on a busy machine.
         until(&format!("the older tool does `{arguments}`"), || {
-            let mut tool = Command::new(older_program("0.2.0", "lovebird"));
+            let mut tool = Command::new(older_program(release, "lovebird"));
             let output = tool.args(arguments.split_whitespace()).output().unwrap();
             eprint!("{}", String::from_utf8_lossy(&output.stderr));
             json_lines(&String::from_utf8(output.stdout).unwrap()).pop().filter(|_| output.status.success())
@@ -79,14 +79,30 @@ fn use_the_older_tool(deployment: &Deployment) {
 
 #[test]
 #[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
+fn an_older_program_of_0_2_1_is_upgraded_with_one_group() {
+    let use_its_tool = |deployment: &Deployment| use_the_older_tool("0.2.1", deployment);
+    use_its_tool(&upgrade_from("0.2.1", Layout::OneGroup, use_its_tool));
+}
+
+#[test]
+#[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
+fn an_older_program_of_0_2_1_is_upgraded_with_many_groups() {
+    let use_its_tool = |deployment: &Deployment| use_the_older_tool("0.2.1", deployment);
+    upgrade_from("0.2.1", Layout::FewGroups, use_its_tool);
+}
+
+#[test]
+#[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
 fn an_older_program_of_0_2_0_is_upgraded_with_one_group() {
-    use_the_older_tool(&upgrade_from("0.2.0", Layout::OneGroup, use_the_older_tool));
+    let use_its_tool = |deployment: &Deployment| use_the_older_tool("0.2.0", deployment);
+    use_its_tool(&upgrade_from("0.2.0", Layout::OneGroup, use_its_tool));
 }
 
 #[test]
 #[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
 fn an_older_program_of_0_2_0_is_upgraded_with_many_groups() {
-    upgrade_from("0.2.0", Layout::FewGroups, use_the_older_tool);
+    let use_its_tool = |deployment: &Deployment| use_the_older_tool("0.2.0", deployment);
+    upgrade_from("0.2.0", Layout::FewGroups, use_its_tool);
 }
 
 #[test]
