@@ -34,8 +34,8 @@
 //!
 //! To change the file, a node writes a new file `identity.new`, syncs it and renames it. So the file `identity` is always complete.
 
-use std::io;
 use std::path::Path;
+use std::{fmt, io};
 
 use lovebird_core::error::StartError;
 use lovebird_core::format::identity::{ClusterId, Identity, NodeId, RaftId};
@@ -56,8 +56,23 @@ const FORMAT: u32 = 1;
 /// Format of a directory with an unfinished task.
 const FORMAT_UNFINISHED: u32 = 2;
 
-/// Error text for an unreadable identity file. In the error message, this text follows the directory's name.
-const DAMAGED: &str = "has a damaged identity file";
+/// Why an identity file cannot be read.
+#[derive(Debug)]
+enum Unreadable {
+    Damaged,
+    /// The file seems to come from another program or a newer build. In a message, this text follows the
+    /// directory's name.
+    Unknown(String),
+}
+
+impl fmt::Display for Unreadable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Unreadable::Damaged => "has a damaged identity file",
+            Unreadable::Unknown(text) => text,
+        })
+    }
+}
 
 /// A task that was started for the directory and is not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,10 +121,12 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<IdentityFile, StartEr
         // Damage can also hit the title or the format. A log shows that a node has used the directory.
         let may_be_damage =
             text_file::unseal(&text).is_none() && disk.exists(&path.join(super::LOG)).unwrap_or(false);
-        match (reason == DAMAGED, may_be_damage) {
-            (true, _) => foreign(path, format!("{reason}. {ADVICE}")),
-            (false, true) => foreign(path, format!("{reason}. Or the file is damaged. {ADVICE}")),
-            (false, false) => foreign(path, reason),
+        match reason {
+            Unreadable::Damaged => foreign(path, format!("{reason}. {ADVICE}")),
+            Unreadable::Unknown(text) if may_be_damage => {
+                foreign(path, format!("{text}. Or the file is damaged. {ADVICE}"))
+            }
+            Unreadable::Unknown(text) => foreign(path, text),
         }
     })
 }
@@ -152,37 +169,38 @@ fn encode(identity_file: &IdentityFile) -> String {
     ))
 }
 
-/// Decodes an identity. In the error message, the returned text follows the directory's name.
-fn decode(text: &str) -> Result<IdentityFile, String> {
+/// Decodes an identity.
+fn decode(text: &str) -> Result<IdentityFile, Unreadable> {
     let lines = &mut text.lines().peekable();
     if lines.next() != Some(TITLE) {
-        return Err(
-            "has an identity file that does not belong to a node: choose another directory".to_owned()
-        );
+        return Err(Unreadable::Unknown(
+            "has an identity file that does not belong to a node: choose another directory".to_owned(),
+        ));
     }
-    let format: u32 = field(lines, "format")?.parse().map_err(|_| DAMAGED)?;
+    let format: u32 = field(lines, "format")?.parse().map_err(|_| Unreadable::Damaged)?;
     let unfinished = match format {
         FORMAT => None,
         FORMAT_UNFINISHED => Some(field(lines, "unfinished")?),
         _ => {
-            return Err(format!(
+            return Err(Unreadable::Unknown(format!(
                 "has format {format}; this build knows {FORMAT} and {FORMAT_UNFINISHED}: upgrade this node"
-            ));
+            )));
         }
     };
-    let cluster = cluster_of(field(lines, "cluster")?).ok_or(DAMAGED)?;
+    let cluster = cluster_of(field(lines, "cluster")?).ok_or(Unreadable::Damaged)?;
     let cluster_name = field(lines, "name")?.to_owned();
     let initial_members: Result<_, _> = field(lines, "members")?.split(' ').map(str::parse).collect();
-    let node = field(lines, "node")?.parse().map_err(|_| DAMAGED)?;
-    let incarnation = u64::from_str_radix(field(lines, "incarnation")?, 16).map_err(|_| DAMAGED)?;
+    let node = field(lines, "node")?.parse().map_err(|_| Unreadable::Damaged)?;
+    let incarnation =
+        u64::from_str_radix(field(lines, "incarnation")?, 16).map_err(|_| Unreadable::Damaged)?;
     let model = lines.next_if(|line| line.starts_with("model ")).map(|line| &line["model ".len()..]);
-    let starts = field(lines, "starts")?.parse().map_err(|_| DAMAGED)?;
+    let starts = field(lines, "starts")?.parse().map_err(|_| Unreadable::Damaged)?;
     field(lines, "checksum")?;
-    text_file::unseal(text).ok_or(DAMAGED)?;
+    text_file::unseal(text).ok_or(Unreadable::Damaged)?;
     let identity = Identity {
         cluster,
         cluster_name,
-        initial_members: initial_members.map_err(|_| DAMAGED)?,
+        initial_members: initial_members.map_err(|_| Unreadable::Damaged)?,
         id: RaftId::new(node, incarnation),
         // Check the model only after the checksum. Otherwise a damaged line could look like a line of a later version.
         model: model.map_or(Ok(Model::StateMachine), model_of)?,
@@ -192,16 +210,16 @@ fn decode(text: &str) -> Result<IdentityFile, String> {
 }
 
 /// Returns the value in the next line. The line must begin with `name`.
-fn field<'a>(lines: &mut impl Iterator<Item = &'a str>, name: &str) -> Result<&'a str, String> {
+fn field<'a>(lines: &mut impl Iterator<Item = &'a str>, name: &str) -> Result<&'a str, Unreadable> {
     let line = lines.next();
-    line.and_then(|line| line.strip_prefix(name)?.strip_prefix(' ')).ok_or_else(|| DAMAGED.to_owned())
+    line.and_then(|line| line.strip_prefix(name)?.strip_prefix(' ')).ok_or(Unreadable::Damaged)
 }
 
 /// Returns the model with this name.
-fn model_of(name: &str) -> Result<Model, String> {
+fn model_of(name: &str) -> Result<Model, Unreadable> {
     let mut known = [Model::StateMachine, Model::PrimaryBackup].into_iter();
     known.find(|model| model.to_string() == name).ok_or_else(|| {
-        format!("holds the log of a service in the {name} model, which this build does not know: upgrade this node")
+        Unreadable::Unknown(format!("holds the log of a service in the {name} model, which this build does not know: upgrade this node"))
     })
 }
 
@@ -210,12 +228,14 @@ fn cluster_of(text: &str) -> Option<ClusterId> {
 }
 
 /// Decodes the value of the `unfinished` line.
-fn unfinished_of(text: &str) -> Result<UnfinishedTask, String> {
+fn unfinished_of(text: &str) -> Result<UnfinishedTask, Unreadable> {
     let rescue = |text: &str| cluster_of(text.strip_prefix("rescue ")?).map(UnfinishedTask::Rescue);
     match text {
         "import" => Ok(UnfinishedTask::Import),
         text => rescue(text).ok_or_else(|| {
-            format!("has an unfinished task that this build does not know, {text:?}: upgrade this node")
+            Unreadable::Unknown(format!(
+                "has an unfinished task that this build does not know, {text:?}: upgrade this node"
+            ))
         }),
     }
 }
@@ -283,10 +303,14 @@ mod tests {
         assert!(
             decode(&later)
                 .unwrap_err()
+                .to_string()
                 .contains("in the chain model, which this build does not know: upgrade")
         );
         let flipped = later.replace("chain", "chair");
-        assert!(decode(&flipped).unwrap_err().contains("damaged"), "a wrong checksum means damage");
+        assert!(
+            decode(&flipped).unwrap_err().to_string().contains("damaged"),
+            "a wrong checksum means damage"
+        );
         for (from, to) in [
             ("model primary-backup", "model"),
             ("model primary-backup\n", "model primary-backup\nmodel primary-backup\n"),
@@ -295,7 +319,7 @@ mod tests {
                 "model primary-backup\nincarnation 0000000000000009",
             ),
         ] {
-            assert!(decode(&altered(from, to)).unwrap_err().contains("damaged"), "{to}");
+            assert!(decode(&altered(from, to)).unwrap_err().to_string().contains("damaged"), "{to}");
         }
     }
 
@@ -324,7 +348,9 @@ mod tests {
         let with = |line: &str| {
             let text = text.replace("unfinished import\n", line);
             let covered = &text[..text.rfind("checksum").unwrap()];
-            decode(&format!("{covered}checksum {:08x}\n", crc32c::crc32c(covered.as_bytes()))).unwrap_err()
+            decode(&format!("{covered}checksum {:08x}\n", crc32c::crc32c(covered.as_bytes())))
+                .unwrap_err()
+                .to_string()
         };
         assert!(with("unfinished move 7\n").contains("\"move 7\": upgrade this node"));
         assert!(with("unfinished rescue x\n").contains("upgrade this node"));

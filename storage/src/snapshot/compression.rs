@@ -7,7 +7,7 @@
 //!
 //! The LZ4 library is written in safe Rust, while zstd needs a C compiler and slows a clean build. zstd makes smaller files. But a node has
 //! only a few cores, and it needs them to execute commands. A replica must also decompress a snapshot before it can continue, for example
-//! after a start, and LZ4 decompresses several times as fast. `docs/benchmarks.md` has the figures.
+//! after a start, and LZ4 decompresses several times as fast.
 //!
 //! # Why it is the default
 //!
