@@ -48,6 +48,7 @@ impl fmt::Display for SourceId {
 
 /// How far a sink has come in one group. Store it with serde, or as text (`to_string` and `parse`) of at most 80 ASCII characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[doc(alias("offset"))]
 pub struct Cursor {
     /// Grows with each reset. The cursor of an earlier epoch says nothing about the present one.
     pub(crate) epoch: u64,

@@ -21,6 +21,7 @@ pub(crate) const HOLD_BYTES: u64 = 1 << 30;
 /// The name has up to 64 ASCII letters, digits, `-`, `_` and `.`. The cursors belong to the name, so a feed with a new name is a new feed.
 #[derive(Clone)]
 #[must_use = "a feed does nothing until a node or `feeds::run` has it"]
+#[doc(alias("cdc", "outbox", "connector"))]
 pub struct Feed {
     pub(crate) name: String,
     pub(crate) definition: Definition,
@@ -61,6 +62,7 @@ impl Feed {
 
     /// Sets how much undelivered log each group keeps for this feed. The default is 1 GiB. A feed that falls further behind is *lost*: it
     /// stops, and says so. The snapshots between the held records take room, too. If `ulimit -n` allows less, a node warns at its start.
+    #[doc(alias("retention_pin"))]
     pub fn hold_bytes(self, bytes: u64) -> Feed {
         Feed { hold_bytes: bytes, ..self }
     }

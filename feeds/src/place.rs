@@ -99,11 +99,15 @@ impl Place {
         let (transport, addresses) = (transport.clone(), addresses.clone());
         let groups = match name {
             FIRST => Groups::First(Client::discovering(transport, addresses, *options)),
-            _ => Groups::Named(
-                GroupClient::connect(transport, addresses, name, *options)
-                    .await
-                    .map_err(|error| error.to_string())?,
-            ),
+            _ => {
+                let connected = GroupClient::connect(transport, addresses, name, *options).await;
+                let groups = connected.map_err(|error| error.to_string())?;
+                if name == FEEDS_NAME {
+                    // The reported cursors count the records of one cluster. They would overwrite those of a restored one.
+                    groups.bind_to_cluster();
+                }
+                Groups::Named(groups)
+            }
         };
         Ok(lock(known).entry(name.to_owned()).or_insert(groups).clone())
     }

@@ -62,6 +62,7 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
 
     /// Begins with each group's present state, which `items` turns into one batch. The records after that state follow. If the feed
     /// moves or restarts before that batch is delivered, it takes a newer state, whose items have other ids.
+    #[doc(alias("initial_snapshot", "backfill"))]
     pub fn starting_with_state<I: IntoIterator<Item = T>>(
         self,
         items: impl Fn(S::Snapshot) -> I + Send + Sync + 'static,

@@ -17,6 +17,7 @@ pub(crate) type Progress = Arc<watch::Sender<BTreeMap<u32, Lane>>>;
 /// A feed that runs on every node. Create one for each node, and pass [`View::feed`] to its builder.
 #[derive(Clone, Debug)]
 #[must_use = "a view does nothing until a node has its feed"]
+#[doc(alias("materialized_view", "projection"))]
 pub struct View {
     feed: Feed,
     progress: Progress,

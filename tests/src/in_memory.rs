@@ -69,13 +69,16 @@ pub async fn stop_reason<S: Service>(node: &Node<S>) -> Stopped {
 
 /// Waits until `condition` returns a value, and returns this value.
 pub async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let waiting = async {
-        loop {
-            if let Some(found) = condition() {
-                return found;
-            }
-            tokio::time::sleep(Duration::from_millis(2)).await;
+    let deadline = tokio::time::Instant::now() + LONG;
+    loop {
+        if let Some(found) = condition() {
+            return found;
         }
-    };
-    tokio::time::timeout(LONG, waiting).await.unwrap_or_else(|_| panic!("timed out, waiting until {what}"))
+        pause_before(deadline, what).await;
+    }
+
+    async fn pause_before(deadline: tokio::time::Instant, what: &str) {
+        assert!(tokio::time::Instant::now() < deadline, "timed out, waiting until {what}");
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
 }

@@ -6,16 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{join_all, select};
+use futures_util::future::select;
 
 use super::verdict::{Ballot, Poll, Verdict};
 use super::{Audit, Audited, Auditor, Finding, alarm_subject};
 use crate::format::entry::EntryKind;
 use crate::format::identity::{NodeId, RaftId};
+use crate::format::maps::CollectMap;
 use crate::format::record::records_in;
 use crate::format::reply::{Reply, replies};
 use crate::monitoring::metrics;
-use crate::ports::runtime::{self, Instant, lock};
+use crate::ports::runtime::{self, Instant, join_all, lock};
 use crate::ports::transport::{Comparison, Divergence, EntryOutcomes, Probe, Proof, Testimony};
 use crate::service::events::first_bytes;
 
@@ -180,7 +181,7 @@ impl Auditor {
                 },
             ))
         };
-        Some(Poll { membership, own, ballots: answers.iter().filter_map(ballot).collect() })
+        Some(Poll { membership, own, ballots: answers.iter().filter_map(ballot).collect_map() })
     }
 
     /// Describes a difference. If both replicas still have the replies and events of its entry, finds the exact record.

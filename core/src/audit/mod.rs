@@ -28,8 +28,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::join_all;
-
 use crate::client::history::ask_node;
 use crate::format::directory::{GROUPS_MAX, is_on_disk};
 use crate::format::identity::{ClusterName, GroupId, NodeId, RaftId};
@@ -39,7 +37,7 @@ use crate::peers::Peers;
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::log_store::LogStore;
 use crate::ports::medium::Receipt;
-use crate::ports::runtime::{self, Instant, lock};
+use crate::ports::runtime::{self, Instant, join_all, lock};
 use crate::ports::transport::{
     Comparison, Divergence, HistoryReply, HistoryRequest, Probe, Proof, Question, Testimony,
 };

@@ -40,6 +40,7 @@ const NAMES_MAX: usize = 16 << 10;
 /// for names is full, the cluster refuses new names with an error that says so. If you need more names, let them expire sooner. Or use one
 /// name per process, and number the requests of the process. The memory is enough for about 2,000 such busy names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[doc(alias("idempotency_key", "sequence_number"))]
 pub struct Key {
     /// The name of the caller, from 1 to [`crate::session::NAME_BYTES_MAX`] bytes.
     pub name: String,

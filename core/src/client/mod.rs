@@ -52,7 +52,7 @@ mod options;
 mod outcomes;
 mod query;
 mod groups;
-mod feeds;
+mod extension;
 pub(crate) mod history;
 pub mod subscription;
 pub mod operator;

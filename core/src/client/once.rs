@@ -25,6 +25,7 @@ use crate::session::EXPIRY_MS_MAX;
 ///
 /// The first such key switches its group to [version 4](crate::format::versions) of the library's rules. All members must answer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[doc(alias("idempotency_key", "deduplication"))]
 pub struct OnceKey {
     text: String,
     life: Life,

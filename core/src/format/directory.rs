@@ -66,6 +66,7 @@ pub const MOVES_AT_ONCE: u32 = 8;
 ///
 /// # Panics
 /// Panics if `count` is 0.
+#[doc(alias("shard_of", "partitioner"))]
 pub fn group_of(key: &[u8], count: u32) -> u32 {
     let mut hash = fnv::FnvHasher::default();
     hash.write(key);
@@ -95,6 +96,7 @@ pub fn is_on_disk(replica: RaftId, disk: RaftId) -> bool {
 
 /// The state of the directory after one of its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(alias("placement_catalog"))]
 pub struct Directory {
     /// Counts the changes. A directory with a higher index is newer.
     pub index: u64,
@@ -235,6 +237,7 @@ impl Name {
 
 /// The limits of one name. `None` stands for no limit. A leader refuses commands beyond a limit, so they never enter the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(alias("quota", "rate_limit"))]
 pub struct GroupLimits {
     /// Commands a second. A node that leads a third of the groups admits a third of this number. It saves up for at most a second.
     pub commands_per_second: Option<u64>,

@@ -17,3 +17,4 @@ pub mod position;
 #[doc(hidden)]
 pub mod link;
 pub(crate) mod once;
+pub(crate) mod maps;

@@ -34,6 +34,7 @@ use tokio::sync::{RwLock, watch};
 use crate::error::StartError;
 use crate::format::entry::EntryId;
 use crate::format::identity::{Identity, NodeId, RaftId};
+use crate::format::maps::CollectMap;
 use crate::format::versions::Versions;
 use crate::peers::Peers;
 use crate::peers::cluster::Cluster;
@@ -212,7 +213,7 @@ impl Formation {
             node != own && (!self.is_formed() || membership.members.keys().any(|member| member.node == node))
         };
         let given = peers.configured().iter().filter(|(node, _)| is_expected(**node));
-        let given: BTreeMap<&String, NodeId> = given.map(|(node, address)| (address, *node)).collect();
+        let given: BTreeMap<&String, NodeId> = given.map(|(node, address)| (address, *node)).collect_map();
         let members_at = version.filter(|_| is_member || was_member).map(id);
         let others = peers.others(&membership);
         let mut round = self.send_hellos(

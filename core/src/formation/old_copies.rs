@@ -27,7 +27,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
 
 use super::{Formation, REPLY_TIMEOUT};
 use crate::error::{StartError, Stopped};
@@ -38,7 +37,7 @@ use crate::planted::{self, Bug};
 use crate::ports::access::CallerRole;
 use crate::ports::log_store::Vote;
 use crate::ports::runtime::lock;
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime::{self, Instant, join_all};
 use crate::ports::transport::{Acknowledged, AppendRequest, Hello, HelloReply};
 use crate::raft::Consensus;
 use crate::replica::stop::Stop;

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-
 use crate::format::identity::{NodeId, RaftId};
 use crate::format::model::Model;
 use crate::instance::Instance;
+use crate::ports::runtime::join_all;
 use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{TransportError, calls};
 

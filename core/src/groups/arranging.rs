@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures_util::future::join_all;
-
 use super::Groups;
 use super::directory::{Command, Move, NO_GROUP, no_such_name};
 use super::operating::REPLY_TIMEOUT;
 use super::planner::Planner;
 use crate::format::directory::{Arrangement, Directory, Placement, check_name, deleted_reason, is_on_disk};
 use crate::format::identity::{GroupId, RaftId, Standing};
+use crate::ports::runtime::join_all;
 use crate::ports::transport::{ArrangeReply, Status};
 use crate::raft::Refusal;
 

@@ -13,6 +13,7 @@ use crate::format::directory::{
     check_name, deleted_reason, replica_id, tombstone,
 };
 use crate::format::identity::{ClusterId, GroupId, NodeId, RaftId};
+use crate::format::maps::CollectMap;
 use crate::format::versions::Versions;
 use crate::history::Archive;
 use crate::ports::past::Past;
@@ -191,7 +192,7 @@ pub(super) fn changed(before: &Directory, command: Command) -> Result<Directory,
         Command::Members { version, nodes } => {
             directory.members_version = Some(version);
             directory.nodes =
-                nodes.into_iter().map(|node| (node.disk.node, with_intent(node, before))).collect();
+                nodes.into_iter().map(|node| (node.disk.node, with_intent(node, before))).collect_map();
             if !directory.nodes.values().any(ClusterNode::should_vote) {
                 directory.nodes.values_mut().for_each(|node| node.intent = None);
             }

@@ -15,6 +15,7 @@ use super::stores::OpenStores;
 use crate::error::{StartError, Stopped};
 use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, Identity, RaftId};
+use crate::format::maps::CollectMap;
 use crate::history::Retention;
 use crate::instance::{Foundation, GroupKind, Instance, Lifecycle, Options, spawn_critical};
 use crate::monitoring::journal::Severity;
@@ -64,7 +65,7 @@ pub(super) struct NotRunning {
 impl NotRunning {
     pub(super) fn new(groups: BTreeSet<GroupId>) -> Self {
         NotRunning {
-            groups: Mutex::new(groups.into_iter().map(|group| (group, false)).collect()),
+            groups: Mutex::new(groups.into_iter().map(|group| (group, false)).collect_map()),
             damaged: Mutex::default(),
             changes: Signal::default(),
         }

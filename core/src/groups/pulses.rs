@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use tokio::sync::oneshot;
 
@@ -16,7 +15,7 @@ use super::Groups;
 use super::deletion::CAN_DELETE;
 use crate::error::Stopped;
 use crate::format::identity::RaftId;
-use crate::ports::runtime::{self, Task, lock};
+use crate::ports::runtime::{self, Task, join_all, lock};
 use crate::ports::transport::{GroupsRequest, Pulse, Replies, TransportError};
 
 /// Number of pulses in one election timeout.

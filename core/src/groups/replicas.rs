@@ -24,6 +24,7 @@ use super::{Group, GroupDefinition, deletion};
 use crate::error::{StartError, Stopped};
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Name, Placement};
 use crate::format::identity::{GroupId, RaftId};
+use crate::format::maps::CollectMap;
 use crate::history::MakeService;
 use crate::instance::{Servers, spawn_critical};
 use crate::monitoring::metrics;
@@ -242,7 +243,7 @@ impl Replicas {
         let own = |(group, placement): (&GroupId, &Placement)| {
             Some((*group, placement.replica_on(self.parts.first.identity.id)?.incarnation))
         };
-        let wanted: BTreeMap<GroupId, u64> = directory.placements.iter().filter_map(own).collect();
+        let wanted: BTreeMap<GroupId, u64> = directory.placements.iter().filter_map(own).collect_map();
         let (index, metadata) = (directory.index, &self.parts.metadata);
         let gone: Vec<GroupId> = {
             let listed = metadata.get();

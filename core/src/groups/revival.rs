@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
 
 use super::Groups;
 use super::directory::{Command, Move, NO_GROUP};
@@ -24,7 +23,7 @@ use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::format::position::TERMS_PER_LIFE;
 use crate::instance::Instance;
 use crate::monitoring::journal::Severity;
-use crate::ports::runtime;
+use crate::ports::runtime::{self, join_all};
 use crate::ports::transport::calls::{self, LogEnd};
 use crate::ports::transport::{Change, ChangeReply, ChangeRequest};
 

@@ -24,6 +24,7 @@ use super::hosted::SharedParts;
 use crate::error::Stopped;
 use crate::format::directory::{Placement, mix};
 use crate::format::identity::RaftId;
+use crate::format::maps::CollectMap;
 use crate::instance::Instance;
 use crate::peers::liveness::Liveness;
 use crate::planted::{self, Bug};
@@ -167,7 +168,7 @@ impl Sleeper {
         if let Some(Founding { founders, .. }) = &self.founding {
             // The first entry begins an election.
             let end = self.take_turn().await;
-            let members = founders.iter().map(|id| (*id, String::new())).collect();
+            let members = founders.iter().map(|id| (*id, String::new())).collect_map();
             // Consensus refuses this if the replica has voted already. That candidate will send the first entry.
             if let Err(error) = consensus.initialize(members).await
                 && !formation.is_formed()

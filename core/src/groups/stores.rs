@@ -5,14 +5,13 @@ use std::collections::btree_map::Entry;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use futures_util::future::try_join_all;
 use tokio::sync::oneshot;
 
 use crate::format::directory::Directory;
 use crate::format::identity::GroupId;
 use crate::ports::group_stores::GroupStores;
 use crate::ports::log_store::LogStore;
-use crate::ports::runtime::{self, lock};
+use crate::ports::runtime::{self, lock, try_join_all};
 use crate::ports::snapshot_store::SnapshotStore;
 
 pub(super) type Stores = (Arc<dyn LogStore>, Arc<dyn SnapshotStore>);

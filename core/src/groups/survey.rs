@@ -12,6 +12,7 @@ use super::readiness::Readiness;
 use super::replicas::STARTING;
 use crate::format::directory::{Directory, Name, tombstone};
 use crate::format::identity::GroupId;
+use crate::format::maps::CollectMap;
 use crate::instance::Instance;
 use crate::monitoring::metrics;
 use crate::ports::runtime::{self, Instant, lock};
@@ -122,13 +123,13 @@ impl Groups {
             ReplicaStatus { group, role: Role::Follower, term: 0, leader: None, applied: 0, activity }
         });
         let statuses = self.replicas.all().into_iter().map(|hosted| status(&hosted.instance)).chain(unopened);
-        statuses.map(|status| (status.group, status)).collect()
+        statuses.map(|status| (status.group, status)).collect_map()
     }
 
     fn set_gauges(&self, directory: &Directory, measured: &mut BTreeMap<String, Name>) {
         let mut statuses = self.statuses();
         statuses.retain(|group, _| directory.placements.contains_key(group));
-        let live = directory.live_names().map(|(text, name)| (text.clone(), name.clone())).collect();
+        let live = directory.live_names().map(|(text, name)| (text.clone(), name.clone())).collect_map();
         let before = std::mem::replace(measured, live);
         // Deleted groups leave their metrics to later ones.
         let last_with_metrics = directory.placements.keys().nth(GROUPS_WITH_METRICS - 1).copied();

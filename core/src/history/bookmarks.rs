@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::format::identity::GroupId;
+use crate::format::maps::CollectMap;
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::limits::{SUBSCRIBER_NAME_BYTES_MAX, SUBSCRIBERS_MAX};
 use crate::ports::metadata_store::Need;
@@ -56,7 +57,7 @@ impl Bookmarks {
         let all = loaded
             .into_iter()
             .map(|(key, need)| (key, Bookmark { need, moved: None, behind_since: None }))
-            .collect();
+            .collect_map();
         Bookmarks {
             metadata,
             all: Arc::new(Mutex::new(all)),
@@ -123,7 +124,7 @@ impl Bookmarks {
         // The job owns the lock, because it continues when its caller gives up.
         runtime::blocking(move || {
             let covered = changes.load(Ordering::SeqCst);
-            let current = lock(&all).iter().map(|(key, bookmark)| (key.clone(), bookmark.need)).collect();
+            let current = lock(&all).iter().map(|(key, bookmark)| (key.clone(), bookmark.need)).collect_map();
             metadata.save_registrations(&current).map(|()| *saved = covered)
         })
         .await

@@ -31,6 +31,7 @@ use super::holds::oldest_held;
 use super::{LivePast, NodeHistory, Retention};
 use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
+use crate::format::maps::CollectMap;
 use crate::ports::extension::Hold;
 use crate::ports::metadata_store::Need;
 use crate::ports::past::{Base, Past};
@@ -170,7 +171,7 @@ impl Keeper {
             let ages =
                 ages_at_start(&taken, time, |taken| age_at_start(taken, (settings.wall_clock)(), last_time));
             let known = |(file, age): (&Base, Duration)| Some((file.last?, (Instant::now(), age)));
-            state.ages = files.iter().zip(ages).filter_map(known).collect();
+            state.ages = files.iter().zip(ages).filter_map(known).collect_map();
         }
         let keeper = Keeper { past, node, settings, state: Mutex::new(state) };
         if keeper.keeps_old_snapshots() {
@@ -256,7 +257,11 @@ impl Keeper {
     }
 
     fn holds(&self) -> Vec<Hold> {
-        self.node.extension.as_ref().map(|feeds| feeds.holds(&self.settings.label)).unwrap_or_default()
+        self.node
+            .extension
+            .as_ref()
+            .map(|extension| extension.holds(&self.settings.label))
+            .unwrap_or_default()
     }
 
     /// The oldest state that a feed needs. `None` if no feed follows this group.

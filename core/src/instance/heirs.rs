@@ -5,12 +5,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-
 use super::Instance;
 use crate::format::identity::{RaftId, Standing};
 use crate::history::shortfall::Shortfall;
-use crate::ports::runtime;
+use crate::ports::runtime::{self, join_all};
 
 /// Number of attempts to find a voter that takes over, one election timeout apart.
 const ATTEMPTS: u32 = 5;

@@ -116,7 +116,8 @@ impl Foundation {
         let digests = (options.audit != Audit::Off).then(|| Digests::new(options.audit_states_every));
         let mut replica =
             Replica::new(&identity, group, machine, policy, digests, stop.clone(), surroundings);
-        replica.offers_links = shared_history.extension.as_ref().is_some_and(|feeds| feeds.uses_links());
+        replica.offers_links =
+            shared_history.extension.as_ref().is_some_and(|extension| extension.uses_links());
         if shared_history.expects_keys {
             replica.needs_keys.set();
         }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::format::identity::{Membership, NodeId, RaftId};
+use crate::format::maps::CollectMap;
 use crate::ports::transport::{Change, Standing};
 use crate::raft::Refusal;
 
@@ -138,7 +139,7 @@ impl Goal {
         let stays =
             |id: &RaftId| voters.contains(id) || (!now.is_voter(*id) && now.replacement(*id).is_none());
         let members =
-            now.members.iter().filter(|(id, _)| stays(id)).map(|(id, a)| (*id, a.clone())).collect();
+            now.members.iter().filter(|(id, _)| stays(id)).map(|(id, a)| (*id, a.clone())).collect_map();
         Goal { voters, members, replaces: now.replaces.clone(), learner: None }
     }
 }

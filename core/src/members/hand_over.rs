@@ -16,14 +16,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::sync::Notify;
 
 use super::catch_up::{LearnerProgress, Rounds};
 use crate::format::identity::{NodeId, RaftId};
 use crate::peers::Peers;
 use crate::ports::log_store::LogStore;
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime::{self, Instant, join_all};
 use crate::ports::transport::{Confirm, HandOverReply, HandOverRequest, Role, Standing};
 use crate::raft::Refusal;
 use crate::raft::{Consensus, STOPPED};

@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use super::changer::Changer;
 use super::goal::Goal;
 use crate::format::identity::{Membership, RaftId};
+use crate::format::maps::CollectMap;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::Confirm;
 use crate::raft::Refusal;
@@ -29,7 +30,7 @@ impl WantedMembers {
     }
 
     fn goal(&self) -> Goal {
-        let members = self.voters.union(&self.learners).map(|id| (*id, String::new())).collect();
+        let members = self.voters.union(&self.learners).map(|id| (*id, String::new())).collect_map();
         Goal { voters: self.voters.clone(), members, replaces: BTreeMap::new(), learner: None }
     }
 }
@@ -69,7 +70,7 @@ impl Changer {
         let (progress, _unread) = mpsc::channel(1);
         let joining: Vec<RaftId> = goal.voters.iter().copied().filter(|id| !now.is_voter(*id)).collect();
         if !joining.is_empty() {
-            let members = now.members.clone().into_iter().chain(goal.members.clone()).collect();
+            let members = now.members.clone().into_iter().chain(goal.members.clone()).collect_map();
             let learning = Goal { members, ..Goal::of_joint(&now) };
             self.take_steps(version, now, learning, &progress).await?;
             (version, now) = self.latest_membership().await?;

@@ -5,12 +5,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-
 use super::changer::Changer;
 use super::goal::Goal;
 use crate::format::identity::{Membership, NodeId, RaftId};
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime::{self, Instant, join_all};
 use crate::raft::Refusal;
 
 /// Pause before the voters are checked again.

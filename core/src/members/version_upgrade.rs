@@ -4,14 +4,13 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::sync::{Notify, oneshot};
 
 use super::changer::Changer;
 use crate::format::identity::Membership;
 use crate::format::versions::{DELETION_VERSION, Versions, unsupported_reason};
 use crate::planted::{self, Bug};
-use crate::ports::runtime::lock;
+use crate::ports::runtime::{join_all, lock};
 use crate::ports::transport::{Confirm, Role};
 use crate::raft::Refusal;
 

@@ -6,7 +6,7 @@ use crate::format::identity::Identity;
 
 /// The name of a metric, which ends with its unit if it has one, and its description.
 #[derive(Clone, Copy)]
-pub(crate) struct Metric(&'static str, &'static str);
+pub(crate) struct Metric(pub(crate) &'static str, pub(crate) &'static str);
 
 pub(crate) const ROLE: Metric =
     Metric("lovebird_role", "1 for the current role of the node, 0 for the other roles");
@@ -104,16 +104,6 @@ pub(crate) const GROUP_LEADER: Metric = Metric(
     "lovebird_group_leader",
     "Id of a group's leader, or 0 if the node knows none; only for the first 128 groups",
 );
-pub(crate) const FEED_LAG_RECORDS: Metric = Metric(
-    "lovebird_feed_lag_records",
-    "Records that a feed has not delivered, in the groups that this node leads",
-);
-pub(crate) const FEED_LAG_SECONDS: Metric =
-    Metric("lovebird_feed_lag_seconds", "Age of the oldest such record");
-pub(crate) const FEED_HELD_BYTES: Metric =
-    Metric("lovebird_feed_held_bytes", "Size of these records in the log");
-pub(crate) const FEED_STOPPED: Metric =
-    Metric("lovebird_feed_stopped", "Groups that this node leads, and in which a feed is failing or lost");
 
 /// The labels of some metrics. Its methods register a metric with the program's recorder. Without a recorder, the metrics do nothing.
 #[derive(Clone, Debug, Default)]

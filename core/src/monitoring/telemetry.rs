@@ -44,8 +44,8 @@ pub(crate) struct Telemetry {
     pub(crate) store_bytes: AtomicU64,
     /// Whether the latest attempt to write a snapshot has failed.
     pub(crate) snapshot_fails: AtomicBool,
-    /// The reason for the last failure.
-    pub(crate) snapshot_failure: Mutex<String>,
+    /// The error of the last failed snapshot, if the state does not fit its encoding.
+    pub(crate) unfit_state: Mutex<Option<String>>,
     pub(crate) free_disk_bytes: Mutex<Option<u64>>,
     rejections: BTreeMap<Rejection, (Counter, Throttle)>,
     slow_copy_warnings: Throttle,
@@ -102,7 +102,7 @@ impl Telemetry {
             store_bytes: AtomicU64::new(0),
             snapshot_bytes: AtomicU64::new(0),
             snapshot_fails: AtomicBool::new(false),
-            snapshot_failure: Mutex::default(),
+            unfit_state: Mutex::default(),
             free_disk_bytes: Mutex::default(),
             rejections: rejections.into(),
             slow_copy_warnings: Throttle::new(),

@@ -1,10 +1,11 @@
-//! The node as `lovebird-feeds` and `lovebird-kafka` see it.
+//! The node as the library's extensions see it.
 
+use std::borrow::Borrow;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 
 use super::clients::OwnClients;
 pub use super::extras::Extras;
@@ -17,13 +18,13 @@ use crate::format::directory::Directory;
 use crate::format::identity::{GroupId, NodeId};
 use crate::groups::Groups;
 use crate::instance::Instance;
-use crate::monitoring::metrics;
+use crate::monitoring::metrics::Metric;
 use crate::ports::extension::Backlog;
-use crate::ports::runtime::Task;
+use crate::ports::runtime::{Task, join_all};
 use crate::ports::transport::{Endpoint, Health, calls};
 use crate::service::Service;
 
-/// A feed's trouble shows in the node's reports for this time after it was last published.
+/// An extension's trouble shows in the node's reports for this time after it was last published.
 const ALARM_TIME: Duration = Duration::from_secs(3);
 
 /// A running replica on this node.
@@ -35,24 +36,14 @@ pub struct LocalReplica {
     pub leads: bool,
 }
 
-/// The figures of one feed, over the groups for which this node answers.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct FeedFigures {
-    /// Records that are not delivered yet.
-    pub lag_records: u64,
-    /// The age of the oldest one.
-    pub lag: Duration,
-    /// Their size in the log.
-    pub held_bytes: u64,
-    /// Number of groups in which the feed is failing or lost.
-    pub stopped: u64,
-    /// Describes one of them.
-    pub trouble: Option<String>,
-}
-
 /// A handle that does not keep its node running.
 #[derive(Clone)]
 pub struct NodeAccess {
+    /// Behind a trait object, the compiler need not prove for each of an extension's futures that a whole node is `Sync`.
+    inner: Arc<dyn Borrow<Inner> + Send + Sync>,
+}
+
+struct Inner {
     handler: Handler,
     clients: Arc<OwnClients>,
     groups: Option<Weak<Groups>>,
@@ -69,12 +60,12 @@ impl NodeAccess {
     pub(super) fn of(node: &Arc<UntypedNode>) -> Self {
         let (handler, clients, groups) =
             (node.handler.clone(), node.clients.clone(), node.groups.as_ref().map(Arc::downgrade));
-        NodeAccess { handler, clients, groups, node: Arc::downgrade(node) }
+        NodeAccess { inner: Arc::new(Inner { handler, clients, groups, node: Arc::downgrade(node) }) }
     }
 
     /// See [`Node::attach`](super::Node::attach).
     pub fn attach(&self, task: Task) {
-        match self.node.upgrade() {
+        match self.inner().node.upgrade() {
             Some(node) => node.life.tasks.add(task),
             None => task.abort(),
         }
@@ -82,30 +73,31 @@ impl NodeAccess {
 
     /// Says that an operator has asked for a repair. Call this before [`Node::join`](super::Node::join).
     pub fn note_repair_request(&self) {
-        self.handler.instance.formation.is_repair_requested.store(true, Ordering::Relaxed);
+        self.inner().handler.instance.formation.is_repair_requested.store(true, Ordering::Relaxed);
     }
 
     /// The node's id.
     pub fn id(&self) -> NodeId {
-        self.handler.instance.identity.id.node
+        self.inner().handler.instance.identity.id.node
     }
 
     /// Waits until the node has stopped.
     pub async fn stopped(&self) {
-        self.handler.instance.stop.wait().await;
+        self.inner().handler.instance.stop.wait().await;
     }
 
     /// The term in which this node leads the first group, while a majority answers it.
     pub fn leading_term(&self) -> Option<u64> {
-        let (first, leadership) = (&self.handler.instance, self.handler.instance.consensus.leadership());
+        let (first, leadership) =
+            (&self.inner().handler.instance, self.inner().handler.instance.consensus.leadership());
         let leads = leadership.leader == Some(first.identity.id) && first.leads();
-        (leads && matches!(self.handler.health(), Health::Ready | Health::CatchingUp))
+        (leads && matches!(self.inner().handler.health(), Health::Ready | Health::CatchingUp))
             .then_some(leadership.term)
     }
 
     /// The first group's log time now, in nanoseconds since the Unix epoch. Unlike the wall clock, one machine cannot make it wrong.
     pub fn log_time_ns(&self) -> Option<u64> {
-        self.handler.instance.consensus.clock().reading().log_time_ns
+        self.inner().handler.instance.consensus.clock().reading().log_time_ns
     }
 
     /// Whether this node's files show that the name exists, or has existed.
@@ -137,56 +129,58 @@ impl NodeAccess {
 
     /// See [`Node::client`](super::Node::client).
     pub fn client<S: Service>(&self) -> Client<S> {
-        Client::of(self.clients.first.clone())
+        Client::of(self.inner().clients.first.clone())
     }
 
     /// See [`Node::groups`](super::Node::groups). The error is a sentence.
     pub fn groups<'a, S: Service>(&'a self, name: &'a str) -> BoxFuture<'a, Result<GroupClient<S>, String>> {
         Box::pin(async move {
-            let clients = self.clients.of_name(name, &self.handler.instance, self.endpoint()).await;
+            let clients =
+                self.inner().clients.of_name(name, &self.inner().handler.instance, self.endpoint()).await;
             clients.map(GroupClient::of).map_err(|error| error.to_string())
         })
     }
 
-    /// Shows the figures of a feed in the metrics, and its trouble in the reports.
-    pub fn publish(&self, feed: &str, figures: FeedFigures) {
-        let telemetry = self.handler.instance.replica.telemetry();
-        let labels = telemetry.labels.and("feed", feed);
-        labels.gauge(metrics::FEED_LAG_RECORDS).set(figures.lag_records as f64);
-        labels.gauge(metrics::FEED_LAG_SECONDS).set(figures.lag);
-        labels.gauge(metrics::FEED_HELD_BYTES).set(figures.held_bytes as f64);
-        labels.gauge(metrics::FEED_STOPPED).set(figures.stopped as f64);
-        let subject = format!("feed {feed}");
-        match figures.trouble {
-            Some(text) => telemetry.raise_alarm(&subject, text, ALARM_TIME),
-            None => telemetry.end_alarm(&subject),
+    /// Sets a gauge that has the node's labels and one more, which is given as its key and its value.
+    pub fn set_gauge(&self, name: &'static str, help: &'static str, label: (&'static str, &str), value: f64) {
+        let labels = self.inner().handler.instance.replica.telemetry().labels.and(label.0, label.1);
+        labels.gauge(Metric(name, help)).set(value);
+    }
+
+    /// Shows a trouble in the node's reports for a few seconds, or ends the trouble of this subject.
+    pub fn set_alarm(&self, subject: &str, trouble: Option<String>) {
+        let telemetry = self.inner().handler.instance.replica.telemetry();
+        match trouble {
+            Some(text) => telemetry.raise_alarm(subject, text, ALARM_TIME),
+            None => telemetry.end_alarm(subject),
         }
     }
 
     /// See [`Node::health`](super::Node::health).
     pub fn health(&self) -> Health {
-        self.handler.health()
+        self.inner().handler.health()
     }
 
     /// The address at which the other nodes reach this one.
     pub fn address(&self) -> String {
-        self.handler.instance.peers.own_address()
+        self.inner().handler.instance.peers.own_address()
     }
 
     /// The leader of the first group, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
-        Some(self.handler.instance.consensus.leadership().leader?.node)
+        Some(self.inner().handler.instance.consensus.leadership().leader?.node)
     }
 
-    /// Sets this node's answer to [`calls::kafka_port`]. Only the first call counts.
-    pub fn announce_kafka_port(&self, host: String, port: u16) {
-        self.handler.kafka_address.get_or_init(|| (host, port));
+    /// Tells the other members where this node serves another protocol. Only the first call counts.
+    pub fn announce_gateway(&self, host: String, port: u16) {
+        self.inner().handler.gateway.get_or_init(|| (host, port));
     }
 
-    /// Makes the call [`calls::kafka_port`] to all other members. One that fails to answer has `None`, too.
-    pub async fn kafka_ports(&self, timeout: Duration) -> Vec<(NodeId, Option<(String, u16, bool)>)> {
+    /// Asks all other members for the host and the port of their gateway, and whether they have a leader.
+    /// One that fails to answer has `None`, too.
+    pub async fn gateways(&self, timeout: Duration) -> Vec<(NodeId, Option<(String, u16, bool)>)> {
         let (peers, membership) =
-            (&self.handler.instance.peers, &self.handler.instance.consensus.membership());
+            (&self.inner().handler.instance.peers, &self.inner().handler.instance.consensus.membership());
         let others = membership.members.keys().filter(|id| id.node != self.id());
         join_all(others.map(|&id| async move {
             let node = peers.endpoint_of(id, membership);
@@ -196,13 +190,17 @@ impl NodeAccess {
         .await
     }
 
+    fn inner(&self) -> &Inner {
+        (*self.inner).borrow()
+    }
+
     fn further(&self) -> Option<Arc<Groups>> {
-        self.groups.as_ref()?.upgrade()
+        self.inner().groups.as_ref()?.upgrade()
     }
 
     fn instance(&self, group: GroupId) -> Option<Arc<Instance>> {
         let instance = match group {
-            0 => self.handler.instance.clone(),
+            0 => self.inner().handler.instance.clone(),
             _ => self.further()?.replicas.servers_of(group).ok()?.instance.clone(),
         };
         instance.stop.refusal().is_none().then_some(instance)
@@ -210,8 +208,8 @@ impl NodeAccess {
 
     fn endpoint(&self) -> Arc<dyn Endpoint> {
         match self.further() {
-            Some(groups) => Arc::new(Router { first: self.handler.clone(), groups }),
-            None => Arc::new(self.handler.clone()),
+            Some(groups) => Arc::new(Router { first: self.inner().handler.clone(), groups }),
+            None => Arc::new(self.inner().handler.clone()),
         }
     }
 }

@@ -58,15 +58,15 @@ impl Handler {
     }
 
     async fn ask_feeds(&self, _: GroupId, question: Bytes) -> TransportResult<Bytes> {
-        self.feeds()?.ask(question).await.map_err(TransportError::Refused)
+        self.extension()?.ask(question).await.map_err(TransportError::Refused)
     }
 
     async fn change_feeds(&self, _: GroupId, change: Bytes) -> TransportResult<Bytes> {
-        self.feeds()?.change(change).await.map_err(TransportError::Refused)
+        self.extension()?.change(change).await.map_err(TransportError::Refused)
     }
 
     async fn export_feeds(&self, _: GroupId, request: Bytes) -> TransportResult<Bytes> {
-        self.feeds()?.export(request).await.map_err(TransportError::Refused)
+        self.extension()?.export(request).await.map_err(TransportError::Refused)
     }
 
     async fn export_records(&self, _: GroupId, from: u64, last: u64) -> TransportResult<Retained> {
@@ -173,10 +173,10 @@ impl Handler {
 
     async fn kafka_port(&self, _: Route) -> TransportResult<Option<(String, u16, bool)>> {
         let has_leader = self.has_majority(0).await?;
-        Ok(self.kafka_address.get().map(|(host, port)| (host.clone(), *port, has_leader)))
+        Ok(self.gateway.get().map(|(host, port)| (host.clone(), *port, has_leader)))
     }
 
-    fn feeds(&self) -> TransportResult<Arc<dyn Extension>> {
+    fn extension(&self) -> TransportResult<Arc<dyn Extension>> {
         self.running()?;
         self.instance.history.node.extension.clone().ok_or_else(unknown_call)
     }
@@ -217,7 +217,7 @@ macro_rules! serve {
                 &self,
                 name: &str,
                 request: Bytes,
-                handler_for: impl FnOnce(Receiver) -> TransportResult<Handler>,
+                handler_for: &(dyn Fn(Receiver) -> TransportResult<Handler> + Sync),
             ) -> TransportResult<Replies<Bytes>> {
                 let reply = match name {
                     $(stringify!($name) => {

@@ -5,12 +5,11 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::join_all;
-
+use crate::format::maps::CollectMap;
 use crate::groups::Groups;
 use crate::instance::Instance;
 use crate::monitoring::journal::Severity;
-use crate::ports::runtime;
+use crate::ports::runtime::{self, join_all};
 use crate::ports::transport::{Role, calls};
 use crate::raft::log_time::rules::{CLOCKS_APART_MAX, agreed_time};
 
@@ -52,7 +51,7 @@ pub(super) async fn catch_up(
         .into_iter()
         .flatten()
         .map(|(id, wall, at)| (id, wall.saturating_add(at.until(now).as_nanos() as u64)));
-    let clocks = others.chain([(peers.local(), consensus.clock().reading().wall_ns)]).collect();
+    let clocks = others.chain([(peers.local(), consensus.clock().reading().wall_ns)]).collect_map();
     let time = agreed_time(&clocks, membership).ok_or_else(|| {
         format!("no majority of the voters answers with clocks within {CLOCKS_APART_MAX:?} of each other")
     })?;

@@ -11,9 +11,9 @@ use crate::repair::Repairs;
 #[doc(hidden)]
 #[derive(Default)]
 pub struct Extras {
-    /// The node's feeds.
+    /// Follows the node's logs.
     pub extension: Option<Arc<dyn Extension>>,
-    /// Definitions that count only if the node's directory has their names already. So a node starts after its last feed was taken out.
+    /// Definitions that count only if the node's directory has their names already. So a node starts after its program has dropped an extension.
     pub spare: Vec<GroupDefinition>,
     /// Without this, the node cannot repair itself.
     pub repairs: Option<Repairs>,

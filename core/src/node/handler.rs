@@ -2,12 +2,14 @@
 
 use std::sync::{Arc, Weak};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use tokio::sync::watch;
 
+use super::endpoint::{Reply, delegate_calls};
+use crate::format::directory::Arrangement;
 use crate::format::entry::EntryId;
 use crate::format::identity::{ClusterName, GroupId};
 use crate::groups::Groups;
@@ -19,12 +21,12 @@ use crate::ports::budget::{Account, Budget};
 use crate::ports::limits::{Limits, OPERATOR_HELD_BYTES};
 use crate::ports::runtime::lock;
 use crate::ports::transport::{
-    AppendReply, AppendRequest, Change, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece,
-    GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Health, Hello, HelloReply, HistoryReply,
-    HistoryRequest, Measurements, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen, QueryReply,
-    QueryRequest, ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer,
-    SnapshotPiece, SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest, TransportError,
-    TransportResult, VoteReply, VoteRequest,
+    AppendReply, AppendRequest, ArrangeReply, Change, ChangeReply, ChangeRequest, Confirm, Endpoint,
+    ExportPiece, GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Health, Hello, HelloReply,
+    HistoryReply, HistoryRequest, Measurements, NO_GROUPS, ProposeOpen, ProposeReply, ProposeRequest, Pulse,
+    QueryOpen, QueryReply, QueryRequest, ReadIndex, Replies, Report, RoundReply, RoundRequest, Route,
+    SnapshotChunk, SnapshotOffer, SnapshotPiece, SnapshotReply, Status, SubscribeReply, SubscribeRequest,
+    TransferRequest, TransportError, TransportResult, VoteReply, VoteRequest,
 };
 use crate::raft::snapshots;
 use crate::raft::{check_candidate, check_leader};
@@ -46,8 +48,8 @@ pub(super) struct Handler {
     pub(super) states: watch::Receiver<NodeState>,
     /// The node's further groups. The router sets them for a named call.
     pub(super) groups: Weak<Groups>,
-    /// The host and the port at which Kafka's clients reach this node.
-    pub(super) kafka_address: Arc<std::sync::OnceLock<(String, u16)>>,
+    /// The host and the port at which this node serves the clients of another protocol.
+    pub(super) gateway: Arc<std::sync::OnceLock<(String, u16)>>,
 }
 
 impl Handler {
@@ -66,7 +68,7 @@ impl Handler {
             permissions,
             states,
             groups: Weak::new(),
-            kafka_address: Arc::default(),
+            gateway: Arc::default(),
         }
     }
 
@@ -183,7 +185,8 @@ impl Handler {
     }
 }
 
-#[async_trait]
+type This = Handler;
+
 impl Endpoint for Handler {
     fn connected(&self, caller: Caller) -> Option<(Arc<dyn Endpoint>, Account)> {
         let (handler, account) = self.for_connection(caller);
@@ -198,6 +201,11 @@ impl Endpoint for Handler {
         self.instance.replica.telemetry().reject(reason, 1, text);
     }
 
+    crate::table_of_calls!(delegate_calls);
+}
+
+/// The answers to the calls of [`Endpoint`].
+impl Handler {
     async fn append(
         &self,
         route: Route,
@@ -360,7 +368,7 @@ impl Endpoint for Handler {
     }
 
     async fn call(&self, name: String, request: Bytes) -> TransportResult<Replies<Bytes>> {
-        self.serve_call(&name, request, |_| Ok(self.clone())).await
+        self.serve_call(&name, request, &|_| Ok(self.clone())).await
     }
 
     async fn status(&self, group: GroupId) -> TransportResult<Status> {
@@ -371,6 +379,14 @@ impl Endpoint for Handler {
     async fn groups(&self, request: GroupsRequest) -> TransportResult<GroupsReport> {
         self.check_cluster(request.cluster)?;
         Ok(GroupsReport { node: self.instance.identity.id.node, ..GroupsReport::default() })
+    }
+
+    async fn pulses(&self, _route: Route) -> TransportResult<Replies<Pulse>> {
+        Err(TransportError::Refused(NO_GROUPS.to_owned()))
+    }
+
+    async fn arrange(&self, _arrangement: Arrangement) -> TransportResult<ArrangeReply> {
+        Ok(ArrangeReply::Refused { reason: NO_GROUPS.to_owned(), retry: false })
     }
 
     async fn report(&self, group: GroupId) -> TransportResult<Report> {

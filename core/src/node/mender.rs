@@ -3,7 +3,6 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use crate::format::identity::{GroupId, RaftId};
@@ -11,7 +10,7 @@ use crate::groups::Groups;
 use crate::instance::Servers;
 use crate::monitoring::Telemetry;
 use crate::ports::medium::Scrubbed;
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime::{self, Instant, join_all};
 use crate::repair::files::{BorrowedEntries, borrow_entries};
 use crate::repair::lenders::Lenders;
 use crate::repair::{Mend, Upkeep, WAYS_OUT};

@@ -13,6 +13,7 @@ mod mender;
 mod scrub;
 mod stores;
 mod receipts;
+mod endpoint;
 mod router;
 mod extras;
 mod handler;
@@ -31,7 +32,6 @@ use std::sync::Arc;
 pub use crate::audit::Audit;
 use crate::client::{Client, GroupClient, LazyGroups};
 use crate::error::{GroupsError, StartError, Stopped};
-use crate::format::codec::REMEDY;
 use crate::format::identity::{GroupId, Identity, NodeId};
 use crate::formation::IfEmpty;
 use crate::groups::Hosting;
@@ -41,12 +41,12 @@ use crate::monitoring::NodeWatch;
 use crate::ports::access::Authorizer;
 use crate::ports::log_store::LogStore;
 use crate::ports::metadata_store::MetadataStore;
-use crate::ports::runtime::{Task, lock};
+use crate::ports::runtime::{Task, lock, try_join_all};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{
     Divergence, Endpoint, GroupsReport, GroupsRequest, Health, Status, Transport, calls::binds_keys,
 };
-use crate::service::Service;
+use crate::service::{Erased, Service};
 pub use crate::{formation, groups};
 use access::{Extras, NodeAccess};
 use lifecycle::UntypedNode;
@@ -144,7 +144,7 @@ impl<S: Service> Node<S> {
         Node::open_with_extras(service, parts, options, hosting, Extras::default()).await
     }
 
-    /// Like [`Node::open_with`], for a node with feeds.
+    /// Like [`Node::open_with`], for a service whose types are erased, and with the further parts of a node.
     #[doc(hidden)]
     pub async fn open_with_extras(
         service: S,
@@ -157,7 +157,13 @@ impl<S: Service> Node<S> {
         Ok(Node { inner: Arc::new(inner), types: PhantomData })
     }
 
-    /// The node as its feeds see it.
+    /// The same node, with clients for the service `T`.
+    #[doc(hidden)]
+    pub fn retyped<T>(self) -> Node<T> {
+        Node { inner: self.inner, types: PhantomData }
+    }
+
+    /// The node as its extensions see it.
     #[doc(hidden)]
     pub fn access(&self) -> NodeAccess {
         NodeAccess::of(&self.inner)
@@ -166,7 +172,13 @@ impl<S: Service> Node<S> {
     /// Lets the node compute past states. `make` creates the service in its initial state, once for each replay. Without this call, the
     /// node refuses [`Read::AsOf`](crate::ports::transport::Read::AsOf). `lovebird::NodeBuilder` calls it for you.
     pub fn replay_with(&self, make: impl Fn() -> S + Send + Sync + 'static) {
-        self.inner.first.history.replay_with(Arc::new(move || make().erase()));
+        self.replay_erased(Arc::new(move || make().erase()));
+    }
+
+    /// Like [`Node::replay_with`], for a service whose types are erased.
+    #[doc(hidden)]
+    pub fn replay_erased(&self, make: Arc<dyn Fn() -> Erased + Send + Sync>) {
+        self.inner.first.history.replay_with(make);
     }
 
     /// The differences between replicas that this node's audit has found, for all its groups. Works on a stopped node, too.
@@ -277,7 +289,7 @@ impl<S: Service> Node<S> {
         let membership = &consensus.membership();
         let others = membership.members.keys().filter(|id| id.node != peers.local().node);
         let asked = others.map(|id| async { binds_keys(&*peers.endpoint_of(*id, membership), 0).await });
-        !membership.members.is_empty() && futures_util::future::try_join_all(asked).await.is_ok()
+        !membership.members.is_empty() && try_join_all(asked).await.is_ok()
     }
 
     /// Says why a state of this node does not fit its encoding, if its last snapshot has shown that. For tests.
@@ -286,7 +298,7 @@ impl<S: Service> Node<S> {
         self.inner.instances().into_iter().find_map(|of| {
             let telemetry = of.replica.telemetry();
             let fails = telemetry.snapshot_fails.load(std::sync::atomic::Ordering::Relaxed);
-            Some(lock(&telemetry.snapshot_failure).clone()).filter(|reason| fails && reason.contains(REMEDY))
+            lock(&telemetry.unfit_state).clone().filter(|_| fails)
         })
     }
 

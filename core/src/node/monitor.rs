@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::format::identity::{NodeId, Standing};
+use crate::format::maps::CollectMap;
 use crate::instance::Instance;
 use crate::members::replace_lost_disk::is_replacing;
 use crate::monitoring::journal::{Journal, Severity};
@@ -248,7 +249,7 @@ impl Monitor {
             self.set_peer_gauges(*peer, sampled.get(peer).copied().unwrap_or_default());
         }
         self.peers.retain(|peer, _| sampled.contains_key(peer));
-        sampled.into_iter().map(|(peer, (silence, _))| (peer, silence)).collect()
+        sampled.into_iter().map(|(peer, (silence, _))| (peer, silence)).collect_map()
     }
 
     fn set_peer_gauges(&self, peer: NodeId, (silence, lag): (Duration, u64)) {

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 
+use super::endpoint::{Reply, delegate_calls};
 use crate::format::directory::{Arrangement, DIRECTORY_GROUP, deleted_reason};
 use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
@@ -69,7 +70,8 @@ impl Router {
     }
 }
 
-#[async_trait]
+type This = Router;
+
 impl Endpoint for Router {
     fn connected(&self, caller: Caller) -> Option<(Arc<dyn Endpoint>, Account)> {
         let (first, account) = self.first.for_connection(caller);
@@ -84,6 +86,11 @@ impl Endpoint for Router {
         self.first.count_rejection(reason, text);
     }
 
+    crate::table_of_calls!(delegate_calls);
+}
+
+/// The answers to the calls of [`Endpoint`].
+impl Router {
     async fn append(
         &self,
         route: Route,
@@ -190,7 +197,7 @@ impl Endpoint for Router {
                 Ok(Handler { groups: Arc::downgrade(&self.groups), ..self.handler(group)? })
             }
         };
-        self.first.serve_call(&name, request, handler_for).await
+        self.first.serve_call(&name, request, &handler_for).await
     }
 
     async fn status(&self, group: GroupId) -> TransportResult<Status> {

@@ -1,4 +1,4 @@
-//! What a node needs from `lovebird-feeds`, and what it tells that crate about its logs.
+//! What a node needs from an extension that reads its logs, and what it tells the extension about them.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::format::position::Position;
 
-/// The feeds of a node.
+/// Code outside this crate that runs within a node, and follows its logs.
 #[async_trait]
 pub trait Extension: Send + Sync + 'static {
     /// Whether the node offers the version of the library's rules that links need.

@@ -35,6 +35,7 @@ use super::{OnDemand, terms};
 use crate::error::StartError;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{GroupId, RaftId};
+use crate::format::maps::CollectMap;
 use crate::history::History;
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
@@ -256,7 +257,7 @@ impl Consensus {
     /// Writes the first membership. Only allowed if the log is empty.
     pub(crate) async fn initialize(&self, members: BTreeMap<RaftId, String>) -> Result<(), String> {
         let members: BTreeMap<_, _> =
-            members.into_iter().map(|(id, address)| (id, MemberNode::at(address))).collect();
+            members.into_iter().map(|(id, address)| (id, MemberNode::at(address))).collect_map();
         self.raft.initialize(members).await.map_err(|e| e.to_string())
     }
 

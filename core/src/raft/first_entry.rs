@@ -12,11 +12,12 @@ use super::Consensus;
 use super::types::{Draft, LogEntry, to_log_id, to_raft_membership, to_raft_vote};
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{GroupId, Membership, RaftId};
+use crate::format::maps::CollectMap;
 use crate::ports::log_store::{LogStore, Vote};
 
 /// The entry that [`Consensus::initialize`] would write for these voters.
 fn first_entry(voters: BTreeSet<RaftId>) -> Entry {
-    let members = voters.iter().map(|id| (*id, String::new())).collect();
+    let members = voters.iter().map(|id| (*id, String::new())).collect_map();
     let membership = Membership { voters: vec![voters], members, ..Membership::default() };
     Draft::blank().with_membership(to_raft_membership(&membership)).0
 }

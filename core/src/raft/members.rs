@@ -14,6 +14,7 @@ use super::types::{
 };
 use crate::format::entry::EntryId;
 use crate::format::identity::{Membership, RaftId};
+use crate::format::maps::CollectMap;
 use crate::ports::transport::{Acknowledged, MembershipVersion};
 
 /// The reason why a request was refused, and whether a retry may help.
@@ -186,7 +187,7 @@ impl Consensus {
         self.check_membership().await?;
         let members = self.raft().with_raft_state(move |state| {
             let place = state.membership_state.effective().membership().get_node(&id).cloned();
-            place.map(|place| (id, place.moved_to(address))).into_iter().collect()
+            place.map(|place| (id, place.moved_to(address))).into_iter().collect_map()
         });
         let members = members.await.map_err(|_| MembershipFailure::Refused(Refusal::temporary(STOPPED)))?;
         let change = ChangeMembers::SetNodes(members);

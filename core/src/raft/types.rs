@@ -13,6 +13,7 @@ use openraft::vote::{RaftLeaderId, RaftVote};
 use crate::format::codec::{Bincode, Codec};
 use crate::format::entry::{Entry, EntryId, EntryKind};
 use crate::format::identity::{Membership, RaftId};
+use crate::format::maps::CollectMap;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::Vote;
 use crate::ports::snapshot_store::SnapshotMeta;
@@ -170,11 +171,11 @@ pub(crate) fn from_raft_membership(membership: &RaftMembership) -> Membership {
     let places = || membership.nodes().map(|(id, place)| (*id, place.clone()));
     Membership {
         voters: membership.get_joint_config().clone(),
-        members: places().map(|(id, place)| (id, place.address)).collect(),
+        members: places().map(|(id, place)| (id, place.address)).collect_map(),
         replaces: places()
             .map(|(id, place)| (id, place.replaces))
             .filter(|(_, earlier)| !earlier.is_empty())
-            .collect(),
+            .collect_map(),
     }
 }
 
@@ -188,7 +189,7 @@ pub(crate) fn to_raft_membership(membership: &Membership) -> RaftMembership {
         let replaces = membership.replaces.get(id).cloned().unwrap_or_default();
         (*id, MemberNode { address: address.clone(), replaces })
     };
-    let members: BTreeMap<_, _> = membership.members.iter().map(place).collect();
+    let members: BTreeMap<_, _> = membership.members.iter().map(place).collect_map();
     match RaftMembership::new(membership.voters.clone(), members) {
         Ok(membership) => membership,
         Err(error) => panic!("the log holds an invalid membership: {error}"),

@@ -7,14 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::join_all;
-
 use crate::client::history::ask_node;
 use crate::format::identity::{ClusterName, GroupId, Membership, NodeId, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::metadata_store::Need;
-use crate::ports::runtime::{Instant, lock};
+use crate::ports::runtime::{Instant, join_all, lock};
 use crate::ports::transport::{
     Endpoint, HistoryReply, HistoryRequest, IfPurged, Question, Replies, Status, SubscribeReply,
     SubscribeRequest,

@@ -10,6 +10,7 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId, Standing};
+use crate::format::maps::CollectMap;
 use crate::peers::Peers;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotReceiver, SnapshotStore};
@@ -216,7 +217,7 @@ impl Lenders {
         let voters = vec![without(Standing::Joining), without(Standing::Leaving)];
         Membership {
             voters,
-            members: members().map(|(id, member)| (id, member.address.clone())).collect(),
+            members: members().map(|(id, member)| (id, member.address.clone())).collect_map(),
             ..Membership::default()
         }
     }

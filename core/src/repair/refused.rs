@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 
 use super::WAYS_OUT;
 use super::files::{PATIENCE, PAUSE};
@@ -12,7 +12,7 @@ use super::lenders::{ANSWER_TIMEOUT, Lenders};
 use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{NodeId, RaftId};
 use crate::ports::medium::{ADVICE, Diagnosis, RefusedDirectory};
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime::{self, Instant, join_all};
 use crate::ports::transport::{GroupsReport, GroupsRequest, ReplicaActivity, Role, Transport};
 
 /// A node that could not start.

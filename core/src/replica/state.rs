@@ -8,6 +8,7 @@ use super::pace::Paced;
 use super::snapshot_policy::Amount;
 use super::{AppliedState, JobSize, Position, Replica, halt, lock, or_halt};
 use crate::error::Stopped;
+use crate::format::codec::UnfitState;
 use crate::format::entry::EntryId;
 use crate::monitoring::StateCopy;
 use crate::planted::{self, Bug};
@@ -66,8 +67,8 @@ fn check(read: StateCheck, meta: &SnapshotMeta, mut written: impl Read, writer: 
     let outcome = contain(|| read(meta.service_version(), &mut written))
         .unwrap_or_else(|panic| Err(io::Error::other(panic)));
     outcome.map_err(|error| {
-        io::Error::new(
-            error.kind(),
+        UnfitState::reword(
+            &error,
             format!("the state machine cannot read the snapshot that {writer}: {error}"),
         )
     })

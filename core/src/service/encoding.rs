@@ -19,7 +19,7 @@ use super::panics::contain;
 use super::state_machine::Snapshot;
 use super::text::describe_decoded;
 use crate::format::codec::probe::unfit_part;
-use crate::format::codec::{Bincode, Codec, CodecError, Data, Encoding, REMEDY, cbor, unfit};
+use crate::format::codec::{Bincode, Codec, CodecError, Data, Encoding, UnfitState, cbor, unfit};
 use crate::format::reply::Reply;
 
 /// Encodes and decodes the values of the service `S`.
@@ -90,12 +90,7 @@ impl<S: Service> Values<S> {
 
     /// A value that bincode cannot hold is new in the version of the switch, whether or not its client has seen that version.
     pub(crate) fn fitting<T: Data>(encoding: Encoding, value: &T) -> Encoding {
-        let is_unfit = || {
-            Bincode::encode(value)
-                .and_then(|bytes| Bincode::decode::<T>(&bytes))
-                .is_err_and(|error| error.0.ends_with(REMEDY))
-        };
-        if Self::SWITCHES && encoding == Encoding::Bincode && is_unfit() {
+        if Self::SWITCHES && encoding == Encoding::Bincode && Bincode::cannot_hold(value) {
             Encoding::SelfDescribing
         } else {
             encoding
@@ -176,14 +171,14 @@ impl<S: Service> Values<S> {
             S::Snapshot::read_described(version, input)?
         } else {
             S::Snapshot::read(version, input).map_err(|error| {
-                let part = error.to_string().ends_with(REMEDY).then(S::Snapshot::unfit_part).flatten();
+                let part = UnfitState::caused(&error).then(S::Snapshot::unfit_part).flatten();
                 let hint = "it is still in bincode, so its type must not change yet";
                 let error = if Self::SWITCHES {
-                    io::Error::new(error.kind(), format!("{error} ({hint})"))
+                    UnfitState::reword(&error, format!("{error} ({hint})"))
                 } else {
                     error
                 };
-                part.map_or(error, |name| io::Error::other(unfit(name)))
+                part.map_or(error, |name| io::Error::other(UnfitState(unfit(name))))
             })?
         };
         match io::copy(&mut input.take(1), &mut io::sink())? {

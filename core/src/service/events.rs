@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 
 use super::text::describe;
-use crate::format::codec::{Bincode, Codec, CodecError, Data, Encoding, REMEDY, cbor};
+use crate::format::codec::{Bincode, Codec, CodecError, Data, Encoding, cbor};
 use crate::format::output::{EVENT_BYTES_MAX, RECORD_EVENT_BYTES_MAX};
 use crate::format::reply::{Reply, end_of_reply, push_reply, replies};
 use crate::ports::runtime::lock;
@@ -48,8 +48,10 @@ impl Events {
         };
         let described = |bytes: &[u8]| Ok(cbor::decode(&bytes[cbor::MARK.len()..], false)?.1);
         let twin = self.twin.as_ref().map(|twin| take(twin, described));
-        take(self, Bincode::decode_response)
-            .or_else(|error| twin.filter(|_| error.0.ends_with(REMEDY)).unwrap_or(Err(error)))
+        take(self, Bincode::decode_response).or_else(|error| match twin {
+            Some(Ok(events)) if events.iter().any(Bincode::cannot_hold) => Ok(events),
+            _ => Err(error),
+        })
     }
 
     pub(super) fn set_encoding(&self, encoding: Encoding) {

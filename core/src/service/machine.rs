@@ -331,12 +331,17 @@ pub(super) fn push_reply_of<S: Service>(
     replies: &mut BytesMut,
 ) {
     if let Err(error) = push_reply_with(replies, |out| Values::<S>::write(encoding, reply, out.writer())) {
-        crate::throttled!(error, index = context.index(), %error, "the reply to a command cannot be encoded");
-        push_reply(
-            replies,
-            Err(&format!("the command was carried out, but its reply cannot be encoded: {error}")),
-        );
+        push_unencodable(context, &error, replies);
     }
+}
+
+#[cold]
+fn push_unencodable(context: &Context, error: &dyn std::fmt::Display, replies: &mut BytesMut) {
+    crate::throttled!(error, index = context.index(), %error, "the reply to a command cannot be encoded");
+    push_reply(
+        replies,
+        Err(&format!("the command was carried out, but its reply cannot be encoded: {error}")),
+    );
 }
 
 pub(super) fn push_answer_of<S: Service>(encoding: Encoding, answer: &S::Answer, answers: &mut BytesMut) {

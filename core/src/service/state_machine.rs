@@ -243,6 +243,7 @@ pub trait StateMachine: Send + 'static {
     /// - **Panic**: the node stops.
     /// - **Do not** use anything but the state. If a replica finds no timer due where the leader found one, the replica stops.
     /// - **Do not** search a large state. Keep the deadlines sorted, for example in a `BTreeSet`, and return the first.
+    #[doc(alias("timer", "deadline"))]
     fn next_wake(&self) -> Option<SystemTime> {
         None
     }

@@ -8,6 +8,8 @@ use openraft_rt::testing::Suite;
 ///
 /// # Panics
 /// Panics if the runtime fails the suite.
+// Only a program that calls an inline function compiles it.
+#[inline]
 pub fn runtime_suite() {
     Suite::<crate::ports::runtime::Raft>::test_all();
 }

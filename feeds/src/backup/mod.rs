@@ -179,7 +179,7 @@ impl Feeds {
 async fn fetch(operator: &Operator, mut wanted: Wanted, mut room: usize) -> Result<Piece, OperatorError> {
     let mut records = Vec::new();
     loop {
-        let answer = operator.export_feeds(encode(&Request::Records(wanted.clone()))).await?;
+        let answer = operator.export_extension(encode(&Request::Records(wanted.clone()))).await?;
         let piece = decode::<Result<Piece, String>>(&answer).flatten().map_err(OperatorError::Refused)?;
         room = room.checked_sub(piece.bytes()).ok_or_else(|| {
             OperatorError::Refused(format!(

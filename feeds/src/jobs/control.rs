@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use futures_util::future::{join, join_all, try_join_all};
+use futures_util::future::join;
 use lovebird_core::client::subscription::reader::Reader;
 use lovebird_core::error::SubscribeError;
 use lovebird_core::format::position::Position;
-use lovebird_core::ports::runtime;
+use lovebird_core::ports::runtime::{self, join_all, try_join_all};
 use lovebird_core::ports::transport::Read;
 
 use super::VersionId;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use futures_util::future::try_join_all;
 use lovebird_core::client::Client;
+use lovebird_core::ports::runtime::{join_all, try_join_all};
 use lovebird_core::ports::transport::Read;
 
 use super::VersionId;
@@ -114,7 +114,7 @@ impl Host {
                 let committed = client.propose(Command::Order(order.clone())).await;
                 progress_in(id, number, committed.map(|it| it.reply).map_err(|error| error.to_string()))
             });
-        futures_util::future::join_all(calls).await.into_iter().collect()
+        join_all(calls).await.into_iter().collect()
     }
 
     pub(super) async fn progress(&self, id: &VersionId, read: Read) -> Result<Vec<Progress>, String> {

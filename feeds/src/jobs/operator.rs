@@ -44,7 +44,7 @@ impl<'a> JobOperator<'a> {
 
     /// All versions in the program of the first node that answers.
     pub async fn status(self) -> Result<Vec<VersionStatus>, OperatorError> {
-        decode(&self.0.ask_feeds(PREFIX.into()).await?).map_err(OperatorError::Refused)
+        decode(&self.0.ask_extension(PREFIX.into()).await?).map_err(OperatorError::Refused)
     }
 
     /// Begins to feed a version from the beginning of its sources, beside the live one. Does not wait for it to catch up.
@@ -103,7 +103,7 @@ impl<'a> JobOperator<'a> {
             Instant::now(),
         );
         loop {
-            match decode(&self.0.change_feeds(message.clone()).await?).map_err(OperatorError::Refused)? {
+            match decode(&self.0.change_extension(message.clone()).await?).map_err(OperatorError::Refused)? {
                 Ok(done) => return Ok(done),
                 Err(Refusal::Final(reason)) => return Err(OperatorError::Refused(reason)),
                 Err(Refusal::NotYet(reason)) if began.until(Instant::now()) >= self.0.retry_time() => {

@@ -14,10 +14,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::try_join_all;
 use lovebird_core::client::Client;
 use lovebird_core::format::position::Position;
-use lovebird_core::ports::runtime::{self, Instant};
+use lovebird_core::ports::runtime::{self, Instant, try_join_all};
 use lovebird_core::ports::transport::Read;
 
 use super::host::{clients_of, ends_of, lanes_of};

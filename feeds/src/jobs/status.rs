@@ -2,8 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use futures_util::future::join_all;
-use lovebird_core::ports::runtime;
+use lovebird_core::ports::runtime::{self, join_all};
 use lovebird_core::ports::transport::Read;
 use serde::{Deserialize, Serialize};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, try_join_all};
-use lovebird_core::ports::runtime::{self, Instant};
+use futures_util::future::BoxFuture;
+use lovebird_core::ports::runtime::{self, Instant, try_join_all};
 use lovebird_core::ports::transport::Read;
 use serde::{Deserialize, Serialize};
 

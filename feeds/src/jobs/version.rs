@@ -33,6 +33,7 @@ const ANSWER_BYTES_MAX: usize = 256 << 10;
 /// Each input becomes commands of `S`, and each command goes to the group of its key: exactly once, and in order for each source group.
 /// The functions must always return the same for the same item. To change them, or the inputs, add a version with a new number.
 #[must_use = "a job does nothing until a node has it"]
+#[doc(alias("stream_processor"))]
 pub struct JobVersion<S> {
     settings: Settings,
     count: u32,

@@ -1,6 +1,7 @@
 //! What operators see of the feeds, and what they can order.
 
 mod node;
+mod metrics;
 mod orders;
 
 use std::time::{Duration, SystemTime};
@@ -102,7 +103,7 @@ impl<'a> FeedOperator<'a> {
     }
 
     async fn ask(self, is_fresh: bool) -> Result<Vec<FeedStatus>, OperatorError> {
-        decode(&self.0.ask_feeds(encode(&Question::Status { is_fresh })).await?)
+        decode(&self.0.ask_extension(encode(&Question::Status { is_fresh })).await?)
             .map_err(OperatorError::Refused)
     }
 
@@ -135,7 +136,7 @@ impl<'a> FeedOperator<'a> {
     async fn order(self, feed: &str, order: Order) -> Result<(), OperatorError> {
         lovebird_core::format::directory::check_name(feed, 1, None).map_err(OperatorError::Refused)?;
         let change = Change { feed: feed.to_owned(), id: runtime::random_u64().max(1), order };
-        decode::<Result<(), String>>(&self.0.change_feeds(encode(&change)).await?)
+        decode::<Result<(), String>>(&self.0.change_extension(encode(&change)).await?)
             .flatten()
             .map_err(OperatorError::Refused)
     }

@@ -6,11 +6,12 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use lovebird_core::format::directory::FEEDS_NAME;
-use lovebird_core::node::access::{FeedFigures, NodeAccess};
+use lovebird_core::node::access::NodeAccess;
 use lovebird_core::ports::extension::Backlog;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::Read;
 
+use super::metrics::FeedFigures;
 use super::{FeedStatus, GroupProgress, Question, decode, encode};
 use crate::place::Place;
 use crate::registry::{Definition, Lane, Query, Registry};
@@ -175,7 +176,7 @@ pub(crate) async fn publish_figures(node: &NodeAccess, place: &Place, board: &Bo
                         Some(format!("the feed {} has stopped in group {group}: {error}", status.name));
                 }
             }
-            node.publish(&status.name, figures);
+            figures.publish(node, &status.name);
         }
         runtime::sleep(PUBLISH_INTERVAL).await;
     }

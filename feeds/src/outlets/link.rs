@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use lovebird_core::error::ProposeError;
 use lovebird_core::format::codec::Encoding;
 use lovebird_core::format::link::{LinkCursor, LinkId};
 use lovebird_core::format::position::Position;
 use lovebird_core::format::record::PAYLOAD_BYTES_MAX;
+use lovebird_core::ports::runtime::join_all;
 use lovebird_core::service::Service;
 use lovebird_core::service::encoding::Values;
 

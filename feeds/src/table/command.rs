@@ -26,6 +26,7 @@ const STEP_PARTS_MAX: usize = 10_000;
 /// belong to one group. Any other step is refused before it enters the log.
 #[must_use = "a step does nothing until it is proposed"]
 #[derive(Clone)]
+#[doc(alias("transaction"))]
 pub struct Step<K, V> {
     pub(super) conditions: Vec<Condition<K, V>>,
     pub(super) writes: Vec<Write<K, V>>,

@@ -16,6 +16,7 @@ use super::rules::{self, BY_KEY};
 use super::{Answer, Outcome, Query, Step, TableKey, TableStore};
 
 /// A replicated, sorted map in memory. Start it with `Table::<K, V>::default`, and use it through a [`TableClient`](super::TableClient).
+#[doc(alias("kv", "key_value_store"))]
 pub struct Table<K, V>(Chunks, PhantomData<fn() -> (K, V)>);
 
 /// A [`Table`] in the store `S`. Start it with `DiskTable::<K, V, RedbStore>::default`.

@@ -60,7 +60,7 @@ impl Broker {
         host: String,
         port: u16,
     ) -> Arc<Self> {
-        node.announce_kafka_port(host.clone(), port);
+        node.announce_gateway(host.clone(), port);
         let places = Semaphore::new(settings.connections.min(lovebird_transport::files_max() / 8));
         let (overdraft, peers) = (Semaphore::new(1), Mutex::default());
         Arc::new(Broker { settings, node, endpoint, host, port, places, overdraft, peers })
@@ -78,7 +78,7 @@ impl Broker {
     pub(crate) async fn peers(&self) -> Peers {
         let (peers, asked) = &mut *self.peers.lock().await;
         if asked.is_none_or(|asked| asked.elapsed() > PEERS_AGE_MAX) {
-            let mut answers = self.node.kafka_ports(PEER_TIMEOUT).await;
+            let mut answers = self.node.gateways(PEER_TIMEOUT).await;
             answers.push((self.node.id(), Some((self.host.clone(), self.port, self.has_leader()))));
             answers.sort();
             peers.addresses.retain(|known, _| answers.iter().any(|(id, _)| id == known));

@@ -46,7 +46,8 @@ fn the_metrics_are_those_of_the_table_and_of_the_grafana_dashboard() {
     // The tests of TLS check this metric.
     served.insert("lovebird_certificate_expiry_timestamp_seconds");
     // Only a node with many groups or with feeds serves these.
-    let defined = metric_names(include_str!("../../../core/src/monitoring/metrics.rs"));
+    let mut defined = metric_names(include_str!("../../../core/src/monitoring/metrics.rs"));
+    defined.extend(metric_names(include_str!("../../../feeds/src/operators/metrics.rs")));
     served.extend(
         defined
             .into_iter()

@@ -17,6 +17,7 @@ pub use lazy::LazyGroups;
 pub(crate) use routes::NameClients;
 
 /// A command or a query that belongs to one key. The key chooses the group ([`group_of`]).
+#[doc(alias("shard_key", "partition_key"))]
 pub trait Keyed {
     /// The key. Return the same bytes for the same thing in every build. Otherwise its commands go to different groups.
     fn key(&self) -> &[u8];
@@ -61,6 +62,7 @@ impl Keyed for String {
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias("sharded_client"))]
 pub struct GroupClient<S> {
     clients: Arc<NameClients>,
     timeout: Duration,
@@ -82,6 +84,18 @@ impl<S> std::fmt::Debug for GroupClient<S> {
 impl<S: Service> GroupClient<S> {
     pub(crate) fn of(clients: Arc<NameClients>) -> Self {
         GroupClient { timeout: clients.options.timeout, clients, types: PhantomData }
+    }
+
+    /// The same handle with the types of another service.
+    #[doc(hidden)]
+    pub fn retyped<T>(self) -> GroupClient<T> {
+        GroupClient { clients: self.clients, timeout: self.timeout, types: PhantomData }
+    }
+
+    /// Makes this client and its clones refuse a restored cluster, even if that has the same groups.
+    #[doc(hidden)]
+    pub fn bind_to_cluster(&self) {
+        self.clients.bind_to_cluster();
     }
 
     /// Looks up `name` in the directory of the cluster at `addresses`. The client finds the other nodes by itself, and follows the groups

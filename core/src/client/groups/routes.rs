@@ -9,18 +9,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 
 use crate::client::nodes::{KnownNode, NameCheck, Nodes, discover};
 use crate::client::{ClientOptions, Core};
 use crate::error::GroupsError;
-use crate::format::directory::{Directory, FEEDS_NAME, deleted_reason, tombstone};
+use crate::format::directory::{Directory, deleted_reason, tombstone};
 use crate::format::identity::{ClusterId, GroupId, NodeId};
+use crate::format::maps::CollectMap;
 use crate::peers::pipeline::BusyGroups;
-use crate::ports::runtime::{self, Instant, Spawner, lock};
+use crate::ports::runtime::{self, Instant, Spawner, join_all, lock};
 use crate::ports::transport::{
     Endpoint, GroupsReport, GroupsRequest, ReplicaActivity, ReplicaStatus, Role, Transport, TransportError,
     TransportResult,
@@ -58,6 +60,8 @@ struct Routes {
     groups: Range<GroupId>,
     /// Id and key of the last cluster that had these groups under this name.
     checked: tokio::sync::Mutex<Option<(ClusterId, u64)>>,
+    /// Whether the first such cluster is the only one that the clients may use.
+    is_bound: AtomicBool,
     /// The nodes of the cluster.
     nodes: Arc<Nodes>,
     /// The node in whose process this client runs. It comes first for all groups that it holds.
@@ -96,6 +100,7 @@ impl NameClients {
                 name: name.clone(),
                 groups,
                 checked: Default::default(),
+                is_bound: AtomicBool::new(false),
                 nodes,
                 local,
                 directory,
@@ -116,6 +121,10 @@ impl NameClients {
     /// Call this before the first use.
     pub(crate) fn share_patience(&self, patience: &Arc<runtime::Patience>) {
         self.routes.nodes.patience.get_or_init(|| patience.clone());
+    }
+
+    pub(super) fn bind_to_cluster(&self) {
+        self.routes.is_bound.store(true, Ordering::Relaxed);
     }
 
     /// Fails once this client has learned that the name is deleted.
@@ -170,7 +179,10 @@ impl NameClients {
 
 impl Routes {
     fn used(&self) -> BTreeMap<GroupId, Arc<Nodes>> {
-        lock(&self.of_groups).iter().filter_map(|(group, nodes)| Some((*group, nodes.upgrade()?))).collect()
+        lock(&self.of_groups)
+            .iter()
+            .filter_map(|(group, nodes)| Some((*group, nodes.upgrade()?)))
+            .collect_map()
     }
 
     /// All nodes, in the order in which the client of a group tries them.
@@ -245,10 +257,9 @@ impl NameCheck for Routes {
             }
             let request = GroupsRequest { cluster: self.nodes.cluster, ..GroupsRequest::default() };
             let directory = node.groups(request).await?.directory.unwrap_or_default();
-            // The cursors that a process reports count the records of one cluster. They would overwrite those of a restored one.
             let is_other =
                 |(id, key)| id != cluster.id || (key != cluster.key && key != 0 && cluster.key != 0);
-            let is_bound = self.name == FEEDS_NAME && checked.is_some_and(is_other);
+            let is_bound = self.is_bound.load(Ordering::Relaxed) && checked.is_some_and(is_other);
             match directory.names.get(&self.name) {
                 Some(name) if name.groups() == self.groups && !is_bound => {
                     (*checked, *lock(&self.directory)) =

@@ -7,11 +7,9 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::join_all;
-
 use super::Nodes;
 use crate::format::identity::ClusterId;
-use crate::ports::runtime;
+use crate::ports::runtime::{self, join_all};
 use crate::ports::transport::{Endpoint, Member, MembershipVersion, Status, Transport};
 
 /// Pause between two requests for the membership.

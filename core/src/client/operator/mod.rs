@@ -14,10 +14,11 @@
 //! # }
 //! ```
 
+mod change;
 mod groups;
 mod history;
 mod repairs;
-mod feeds;
+mod extension;
 
 use std::cmp::Reverse;
 use std::future::Future;
@@ -30,13 +31,13 @@ use thiserror::Error;
 
 use crate::error::Codes;
 use crate::format::identity::{GroupId, NodeId};
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime::{self, Instant, join_all};
 use crate::ports::transport::refusal::{self, Code};
 use crate::ports::transport::{
-    Change, ChangeReply, ChangeRequest, Endpoint, ExportPiece, FollowerProgress, HandOverReply,
-    HandOverRequest, MembershipVersion, Replies, Report, Role, Status, Transport, TransportError,
-    TransportResult, calls,
+    Change, Endpoint, ExportPiece, FollowerProgress, HandOverReply, HandOverRequest, MembershipVersion,
+    Replies, Report, Role, Status, Transport, TransportError, TransportResult, calls,
 };
+use change::{Changing, Step};
 
 /// Timeout for one node's answer.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -223,34 +224,12 @@ impl Operator {
         expected: Option<MembershipVersion>,
         mut progress: impl FnMut(CatchingUp),
     ) -> Result<MembershipVersion, OperatorError> {
-        let request = ChangeRequest { group: self.group, change, expected, forwarded: false, incarnation: 0 };
-        let mut deadline = Instant::now() + self.timeout;
-        let mut in_doubt = false;
+        let mut changing = Changing::begin(self, change, expected);
         loop {
-            let mut reason = String::new();
-            let mut denials = DenialCount::new(self.nodes.len());
-            for (address, node) in &self.nodes {
-                let mut on_progress = |catching_up| {
-                    // The change makes progress, so the timeout starts again.
-                    deadline = Instant::now() + self.timeout;
-                    progress(catching_up);
-                };
-                let asked = in_time(address, node.change(request.clone())).await;
-                if let (Err(error), false) = (&asked, in_doubt) {
-                    denials.check(error)?;
-                }
-                match follow(address, asked, self.timeout, &mut on_progress).await {
-                    // An earlier attempt got no answer, but may have made the change. Perhaps this is the reason for the refusal. So do not
-                    // return the refusal, but ask again.
-                    Ok(Err(OperatorError::Refused(refused))) if in_doubt => reason = refused,
-                    Ok(done) => return done,
-                    Err(Retry { reason: again, lost }) => {
-                        reason = again;
-                        in_doubt |= lost;
-                    }
-                }
+            match changing.next().await {
+                Step::Progress(catching_up) => progress(catching_up),
+                Step::Done(result) => return result,
             }
-            pause(deadline, reason).await?;
         }
     }
 
@@ -311,13 +290,13 @@ impl Operator {
     }
 
     /// Makes a call at all nodes at the same time, and waits [`REPLY_TIMEOUT`] at most.
-    async fn ask_all<'a, T, F: Future<Output = TransportResult<T>>>(
+    async fn ask_all<'a, T: Send, F: Future<Output = TransportResult<T>> + Send>(
         &'a self,
         call: impl Fn(&'a dyn Endpoint) -> F,
     ) -> Vec<(String, TransportResult<T>)> {
         let asked: Vec<_> =
             self.nodes.iter().map(|(address, node)| in_time(address, call(&**node))).collect();
-        let answers = futures_util::future::join_all(asked).await;
+        let answers = join_all(asked).await;
         self.nodes.iter().map(|(address, _)| address.clone()).zip(answers).collect()
     }
 
@@ -427,56 +406,6 @@ impl DenialCount {
         match 2 * self.denials > self.nodes {
             true => Err(OperatorError::Refused(text)),
             false => Ok(text),
-        }
-    }
-}
-
-/// The reason why a request must be sent again.
-struct Retry {
-    reason: String,
-    lost: bool,
-}
-
-/// Waits for the end of a change. Returns the error [`Retry`] if the change must be requested again.
-async fn follow(
-    address: &str,
-    asked: TransportResult<Replies<ChangeReply>>,
-    timeout: Duration,
-    progress: &mut impl FnMut(CatchingUp),
-) -> Result<Result<MembershipVersion, OperatorError>, Retry> {
-    let lost = |reason: String| Retry { reason, lost: true };
-    let failed = |error: TransportError| Retry {
-        reason: error.to_string(),
-        lost: matches!(error, TransportError::Broken { .. }),
-    };
-    let mut replies = asked.map_err(failed)?;
-    let began = Instant::now();
-    loop {
-        match within(SILENCE_MAX, address, async { Ok(replies.next().await) }).await {
-            Ok(Some(Ok(ChangeReply::CatchingUp { node, following, last, remaining_ms, groups_left }))) => {
-                let remaining = remaining_ms.map(Duration::from_millis);
-                progress(CatchingUp { node, following, last, remaining, groups_left });
-                let silence = following.silent_ms.map_or(Duration::MAX, Duration::from_millis);
-                if silence.min(began.until(Instant::now())) > timeout.max(REPLY_TIMEOUT) {
-                    return Ok(Err(OperatorError::Unavailable(match groups_left {
-                        0 => format!("node {node} does not answer the leader, and stays a learner"),
-                        _ => format!(
-                            "{groups_left} groups must still move to or from node {node}, and the cluster keeps trying: \
-                             `lovebird groups` shows them"
-                        ),
-                    })));
-                }
-            }
-            Ok(Some(Ok(ChangeReply::Done { version }))) => return Ok(Ok(version)),
-            Ok(Some(Ok(ChangeReply::Refused { reason, retry: false }))) => {
-                return Ok(Err(OperatorError::Refused(reason)));
-            }
-            Ok(Some(Ok(ChangeReply::Refused { reason, retry: true }))) => {
-                return Err(Retry { reason, lost: false });
-            }
-            Ok(Some(Ok(ChangeReply::Unknown { reason }))) => return Err(lost(reason)),
-            Ok(Some(Err(error))) | Err(error) => return Err(lost(error.to_string())),
-            Ok(None) => return Err(lost(format!("{address} ended the call without an answer"))),
         }
     }
 }

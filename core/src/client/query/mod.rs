@@ -39,11 +39,35 @@ impl<S: Service> Client<S> {
     /// - [`QueryError::NotKept`]: the nodes no longer have the history for [`Read::AsOf`].
     pub async fn query(&self, query: S::Query, read: Read) -> Result<Answered<S::Answer>, QueryError> {
         let _calling = self.core.calling();
-        let disagree = |reason: String| QueryError::Codec { reason };
         let deadline = Instant::now() + self.timeout;
         let encoding = self.encoding_of::<S>().await;
-        let query = Values::<S>::encode(Values::<S>::fitting(encoding, &query), &query)
-            .map_err(|e| disagree(e.to_string()))?;
+        let query = Values::<S>::encode(Values::<S>::fitting(encoding, &query), &query).map_err(disagree)?;
+        let (index, answer) = self.core.ask(query, read, self.seen(), deadline, self.timeout).await?;
+        // A monotonic handle follows only the present state.
+        if !matches!(read, Read::AsOf(_)) {
+            self.observe(index);
+        }
+
+        let answer = Values::<S>::decode_response(&answer).map_err(disagree)?;
+        Ok(Answered { index, answer })
+    }
+}
+
+fn disagree(reason: impl ToString) -> QueryError {
+    QueryError::Codec { reason: reason.to_string() }
+}
+
+impl super::Core {
+    /// Sends an encoded query. Returns the log index and the bytes of its answer. `seen` is the lowest log index
+    /// that the caller accepts for the present state.
+    async fn ask(
+        &self,
+        query: Vec<u8>,
+        read: Read,
+        seen: u64,
+        deadline: Instant,
+        timeout: Duration,
+    ) -> Result<(u64, Bytes), QueryError> {
         if query.len() > QUERY_BYTES_MAX {
             let bytes = query.len();
             return Err(disagree(format!(
@@ -57,18 +81,14 @@ impl<S: Service> Client<S> {
             Read::Stale => (None, 0),
             Read::AsOf(index) => {
                 // The future is boxed, so that it does not enlarge the future of each other query.
-                let answer =
-                    Box::pin(query_as_of(self.core.nodes(), index, query.into(), self.timeout)).await?;
-                return Ok(Answered {
-                    index,
-                    answer: Values::<S>::decode_response(&answer).map_err(|e| disagree(e.to_string()))?,
-                });
+                let answer = Box::pin(query_as_of(self.nodes(), index, query.into(), timeout)).await?;
+                return Ok((index, answer));
             }
         };
         let (done, outcome) = oneshot::channel();
-        self.core.shared.queries.waiting.push(PendingQuery {
+        self.shared.queries.waiting.push(PendingQuery {
             confirm,
-            at_least: index.max(self.seen()),
+            at_least: index.max(seen),
             query,
             deadline,
             failure: None,
@@ -80,12 +100,9 @@ impl<S: Service> Client<S> {
             Err(QueryError::Unavailable { reason: reason.to_owned(), cause: Cause::Temporary, applied: None })
         });
         if let Err(QueryError::Unavailable { cause: cause @ Cause::Temporary, .. }) = &mut outcome {
-            *cause = self.core.temporary_or_closed();
+            *cause = self.temporary_or_closed();
         }
-        let (index, answer) = outcome?;
-        self.observe(index);
-        let answer = Values::<S>::decode_response(&answer).map_err(|e| disagree(e.to_string()))?;
-        Ok(Answered { index, answer })
+        outcome
     }
 }
 

@@ -46,11 +46,13 @@ pub(super) struct Input<'de> {
     memory: usize,
     /// Sum of the numbers of all enum variants so far.
     pub(super) variant_sum: u64,
+    /// Whether a type has asked for what only a self-describing format can give.
+    pub(super) is_unfit: bool,
 }
 
 impl<'de> Input<'de> {
     pub(super) fn new(bytes: &'de [u8], memory: usize) -> Self {
-        Input { rest: bytes, length: bytes.len(), empty_elements: 0, memory, variant_sum: 0 }
+        Input { rest: bytes, length: bytes.len(), empty_elements: 0, memory, variant_sum: 0, is_unfit: false }
     }
 
     /// Number of remaining bytes.
@@ -368,10 +370,12 @@ impl<'de> de::Deserializer<'de> for Decoder<'_, 'de> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
+        self.input.is_unfit = true;
         Err(needs_names(std::any::type_name::<V::Value>()))
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
+        self.input.is_unfit = true;
         Err(needs_names(std::any::type_name::<V::Value>()))
     }
 

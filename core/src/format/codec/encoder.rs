@@ -55,11 +55,13 @@ pub(super) struct Encoder<W> {
     out: W,
     /// Sum of the numbers of all enum variants so far.
     pub(super) variant_sum: u64,
+    /// Whether the value has a part that only a self-describing format can hold.
+    pub(super) is_unfit: bool,
 }
 
 impl<W: Write> Encoder<W> {
     pub(super) fn new(out: W) -> Self {
-        Encoder { out, variant_sum: 0 }
+        Encoder { out, variant_sum: 0, is_unfit: false }
     }
 
     fn variant(&mut self, number: u32) -> Result<(), Error> {
@@ -101,6 +103,7 @@ impl<W: Write> Encoder<W> {
     }
 
     fn length(&mut self, length: Option<usize>) -> Result<(), Error> {
+        self.is_unfit |= length.is_none();
         match length {
             Some(length) => self.integer(length as u64),
             None => Err(Error::Value(format!(
@@ -289,6 +292,7 @@ macro_rules! parts {
             }
 
             $(fn $skip(&mut self, name: $name) -> Result<(), Error> {
+                self.is_unfit = true;
                 Err(Error::Value(format!(
                     "the field {name:?} was skipped, which bincode does not support: remove `#[serde(skip_serializing_if)]`, or {REMEDY}"
                 )))

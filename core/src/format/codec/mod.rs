@@ -61,6 +61,26 @@ pub(crate) fn unfit(name: &str) -> String {
     format!("bincode cannot read `{name}`, which needs a self-describing format: {REMEDY}")
 }
 
+/// The cause of an [`io::Error`] about a state that only a self-describing format can hold.
+#[derive(Debug, Error)]
+#[error("{0}")]
+pub(crate) struct UnfitState(pub(crate) String);
+
+impl UnfitState {
+    pub(crate) fn caused(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|cause| cause.is::<UnfitState>())
+    }
+
+    /// Gives `error` another text, and keeps its kind and this cause.
+    pub(crate) fn reword(error: &io::Error, text: String) -> io::Error {
+        if UnfitState::caused(error) {
+            io::Error::new(error.kind(), UnfitState(text))
+        } else {
+            io::Error::new(error.kind(), text)
+        }
+    }
+}
+
 /// Types that can be a command, a reply, a query or an answer: all serde types that own their data.
 ///
 /// With bincode, enum variants with `#[serde(skip)]` must come last. serde counts them when it writes, but not when it reads. So each later variant would
@@ -101,7 +121,31 @@ pub struct Bincode;
 impl Bincode {
     /// Encodes a value and writes it to `out`. After an error, `out` may hold a part of the value.
     pub(crate) fn encode_to<T: Serialize>(value: &T, out: impl Write) -> Result<(), CodecError> {
-        value.serialize(&mut Encoder::new(out)).map_err(|error| naming(type_name::<T>(), error.to_string()))
+        let mut encoder = Encoder::new(out);
+        value
+            .serialize(&mut encoder)
+            .map_err(|error| naming(type_name::<T>(), error.to_string(), encoder.is_unfit))
+    }
+
+    /// Whether only a self-describing format can write this value.
+    fn cannot_write(value: &impl Serialize) -> bool {
+        let mut bytes = Vec::new();
+        let mut encoder = Encoder::new(&mut bytes);
+        value.serialize(&mut encoder).is_err() && encoder.is_unfit
+    }
+
+    /// Whether only a self-describing format can read this value back.
+    fn cannot_read<T: DeserializeOwned>(bytes: &[u8]) -> bool {
+        let mut input = Input::new(bytes, usize::MAX);
+        T::deserialize(input.decoder(DEPTH_DECODED_MAX)).is_err() && input.is_unfit
+    }
+
+    /// Whether only a self-describing format can write this value and read it back.
+    pub(crate) fn cannot_hold<T: Data>(value: &T) -> bool {
+        match Self::encode(value) {
+            Ok(bytes) => Self::cannot_read::<T>(&bytes),
+            Err(_) => Self::cannot_write(value),
+        }
     }
 
     /// Returns the value, and the sum of the variant numbers in `bytes`.
@@ -111,8 +155,8 @@ impl Bincode {
         memory: usize,
     ) -> Result<(T, u64), CodecError> {
         let mut input = Input::new(bytes, memory);
-        let value =
-            T::deserialize(input.decoder(depth)).map_err(|error| naming(type_name::<T>(), error.0))?;
+        let value = T::deserialize(input.decoder(depth))
+            .map_err(|error| naming(type_name::<T>(), error.0, input.is_unfit))?;
         match input.left() {
             0 => Ok((value, input.variant_sum)),
             left => Err(left_over(left)),
@@ -161,8 +205,8 @@ fn check_variants<T: Data>((value, read): (T, u64)) -> Result<T, CodecError> {
 
 /// Names the whole type if the error is about a part of it.
 #[cold]
-fn naming(name: &str, error: String) -> CodecError {
-    let is_unnamed = error.ends_with(REMEDY) && !error.contains(name);
+fn naming(name: &str, error: String, is_unfit: bool) -> CodecError {
+    let is_unnamed = is_unfit && !error.contains(name);
     CodecError(if is_unnamed { format!("in `{name}`, {error}") } else { error })
 }
 
@@ -195,7 +239,13 @@ impl Codec for Bincode {
 
 /// Writes a value of any size to `out`.
 pub fn write_to(value: &impl Serialize, out: &mut dyn Write) -> io::Result<()> {
-    Ok(value.serialize(&mut Encoder::new(out))?)
+    let mut encoder = Encoder::new(out);
+    match value.serialize(&mut encoder) {
+        Err(error) if encoder.is_unfit => {
+            Err(io::Error::new(io::ErrorKind::InvalidInput, UnfitState(error.to_string())))
+        }
+        written => Ok(written?),
+    }
 }
 
 /// Sums the numbers of all enum variants in a value. The sum does not depend on the order of a hash map.
@@ -211,7 +261,7 @@ pub(crate) fn variant_sum(value: &impl Serialize) -> io::Result<u64> {
 pub fn read_from<T: DeserializeOwned>(mut input: &mut dyn Read) -> io::Result<T> {
     bincode::serde::decode_from_std_read(&mut input, config::standard()).map_err(|error| match error {
         DecodeError::Serde(SerdeError::AnyNotSupported | SerdeError::IdentifierNotSupported) => {
-            io::Error::other(unfit(type_name::<T>()))
+            io::Error::other(UnfitState(unfit(type_name::<T>())))
         }
         error => io::Error::other(error),
     })

@@ -4,6 +4,7 @@
 //! The build with `--cfg madsim` uses virtual time and seeded random numbers. The runtime is chosen at compile time. So other code needs no
 //! type parameter for the runtime.
 
+mod join;
 mod patience;
 mod signal;
 mod sync;
@@ -20,6 +21,7 @@ use ordinary as chosen;
 #[cfg(madsim)]
 use simulated as chosen;
 
+use std::any::Any;
 use std::future::Future;
 use std::time::Duration;
 
@@ -27,6 +29,8 @@ use thiserror::Error;
 
 pub(crate) use chosen::Spawner;
 pub use chosen::{Instant, Task, Worker, WorkerPool};
+#[doc(hidden)]
+pub use join::{join_all, try_join_all};
 pub(crate) use patience::{Patience, Reading};
 pub(crate) use signal::Signal;
 pub(crate) use sync::lock;
@@ -60,7 +64,10 @@ pub async fn sleep(duration: Duration) {
 
 /// Waits for a future, but for at most `duration`. After that time, drops the future.
 pub async fn timeout<F: Future>(duration: Duration, future: F) -> Result<F::Output, Elapsed> {
-    chosen::timeout(duration, future).await
+    match chosen::timeout(duration, future).await {
+        Ok(output) => Ok(output),
+        Err(_) => Err(Elapsed),
+    }
 }
 
 /// Lets other ready tasks run first.
@@ -124,5 +131,7 @@ where
     T: Send + 'static,
     F: FnOnce() -> T + Send + 'static,
 {
-    chosen::blocking(job).await
+    // The job and its result are boxed, so that the code of a task is compiled once, and not for each job.
+    let job: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(move || Box::new(job()));
+    *chosen::blocking(job).await.downcast().expect("the job returns a `T`")
 }

@@ -22,7 +22,8 @@
 //! | `route: Route` | another member | as for a vote: the sender's certificate, the cluster, the group, the receiver, and that the replica runs |
 //! | `group: GroupId` | an operator or a client | that the node holds the group, and that the caller is no node. The replica may have stopped |
 //!
-//! The arguments and the reply travel in bincode. So never change a released row or its types: add a row with another name. An older node
+//! A row's name travels as text, and its arguments and its reply in bincode.
+//! So never change a released row or its types: add a row with another name. An older node
 //! refuses a name that it does not know, and so may a program's own transport. The refusal then has the code
 //! [`UnknownCall`](super::refusal::Code::UnknownCall), and each caller needs a way to continue.
 
@@ -115,13 +116,13 @@ macro_rules! table_of_calls {
                 /// The cursor of a link, with the effect of all commands that were acknowledged before the call.
                 link_cursor(group: GroupId, link: LinkId) -> Reply<LinkCursor>,
                     Propose, REPEATABLE, "link cursor";
-                /// Passes a question to the node's feeds.
+                /// Passes a question to the node's extension.
                 ask_feeds(group: GroupId, question: Bytes) -> Reply<Bytes>,
                     Monitor, REPEATABLE, "ask feeds";
-                /// Passes a change to the node's feeds. A late `pause` could undo a `resume`.
+                /// Passes a change to the node's extension. A late `pause` could undo a `resume`.
                 change_feeds(group: GroupId, change: Bytes) -> Reply<Bytes>,
                     ChangeMembers, ONCE, "change feeds";
-                /// Passes a request of a backup to the node's feeds. The reply may hold records.
+                /// Passes a request of a backup to the node's extension. The reply may hold records.
                 export_feeds(group: GroupId, request: Bytes) -> Reply<Bytes>,
                     Export, ONCE, "export feeds";
                 /// Whether the replica runs, and has lately heard from a leader or, as the leader, from a majority. Wakes no group.
@@ -164,7 +165,7 @@ macro_rules! table_of_calls {
                 /// For a backup: the first piece of the records `from` to `last` that this replica has applied, and still keeps.
                 export_records(group: GroupId, from: u64, last: u64) -> Reply<Retained>,
                     Export, ONCE, "export records";
-                /// The host and the port at which Kafka's clients reach a member, if any, and whether the member has a leader.
+                /// The host and the port of a member's gateway for another protocol, if any, and whether the member has a leader.
                 kafka_port(route: Route) -> Reply<Option<(String, u16, bool)>>,
                     Replicate, REPEATABLE, "kafka port";
                 /// Deletes a name. The error is a sentence, and whether a later call may succeed. A late call could hit a new name.

@@ -111,6 +111,7 @@ pub struct Part {
 
 /// Freshness of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Hash)]
+#[doc(alias("consistency_level"))]
 pub enum Read {
     /// The read sees everything that was acknowledged to any client before the read began. It costs one round of messages between the
     /// nodes, and many reads share one round. This is the default.

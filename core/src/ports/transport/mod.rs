@@ -345,7 +345,8 @@ impl TransportError {
     }
 }
 
-const NO_GROUPS: &str = "this node has only one group: its program does not call `NodeBuilder::groups`";
+pub(crate) const NO_GROUPS: &str =
+    "this node has only one group: its program does not call `NodeBuilder::groups`";
 
 /// The result of a call.
 pub type TransportResult<T> = Result<T, TransportError>;

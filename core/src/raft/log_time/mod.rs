@@ -7,13 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use futures_util::future::join_all;
-
 use crate::format::identity::{Membership, RaftId};
+use crate::format::maps::CollectMap;
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::lock;
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime::{self, Instant, join_all};
 use crate::ports::transport::ClockReading;
 use crate::raft::log_time::rules::{CLOCKS_APART_MAX, LogTime, initial_time};
 
@@ -188,7 +187,7 @@ impl LogClock {
             let others = membership.members.keys().filter(is_other_voter);
             let asked = others
                 .map(|&id| async move { Some((id, peers.status(id, membership, timeout).await?.clock)) });
-            let mut clocks: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
+            let mut clocks: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect_map();
             clocks.insert(peers.local(), Some(self.reading()));
             if membership.is_majority(|id| clocks.contains_key(&id)) {
                 return clocks.into_values().flatten().collect();

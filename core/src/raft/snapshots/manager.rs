@@ -31,6 +31,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::room::LogRoom;
 use super::{EXPORT_BYTES, SnapshotFetcher, export};
+use crate::format::codec::UnfitState;
 use crate::format::entry::EntryId;
 use crate::history::{History, LivePast};
 use crate::peers::Peers;
@@ -184,7 +185,8 @@ impl SnapshotManager {
                     crate::sometimes!("a snapshot cannot be taken, and its node goes on");
                     let next = pause.map_or(RETRY_MIN, |pause| (pause * 2).min(RETRY_MAX));
                     pause = Some(next);
-                    *runtime::lock(&self.replica.telemetry().snapshot_failure) = error.to_string();
+                    *runtime::lock(&self.replica.telemetry().unfit_state) =
+                        UnfitState::caused(&error).then(|| error.to_string());
                     self.replica.telemetry().snapshot_failed();
                     crate::throttled!(
                         error,

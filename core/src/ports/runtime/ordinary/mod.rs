@@ -17,7 +17,8 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::Elapsed;
+pub(super) use tokio::time::timeout;
+
 pub use pool::WorkerPool;
 pub use raft::Raft;
 pub use turns::after_turn;
@@ -102,10 +103,6 @@ impl Spawner {
 
 pub(super) async fn sleep(duration: Duration) {
     tokio::time::sleep(duration).await;
-}
-
-pub(super) async fn timeout<F: Future>(duration: Duration, future: F) -> Result<F::Output, Elapsed> {
-    tokio::time::timeout(duration, future).await.map_err(|_| Elapsed)
 }
 
 pub(super) async fn yield_now() {

@@ -61,8 +61,11 @@ pub(super) async fn sleep(duration: Duration) {
     sleep::Sleep::new(duration).await;
 }
 
-pub(super) async fn timeout<F: Future>(duration: Duration, future: F) -> Result<F::Output, Elapsed> {
-    sleep::Timeout::new(future, sleep::Sleep::new(duration)).await
+pub(super) fn timeout<F: Future>(
+    duration: Duration,
+    future: F,
+) -> impl Future<Output = Result<F::Output, Elapsed>> {
+    sleep::Timeout::new(future, sleep::Sleep::new(duration))
 }
 
 pub(super) async fn yield_now() {

@@ -1,4 +1,4 @@
-//! Carries an operator's messages to the feeds of a node. `lovebird-feeds` defines these messages.
+//! Carries an operator's messages to the extension of a node, which defines these messages.
 
 use bytes::Bytes;
 
@@ -13,19 +13,19 @@ impl Operator {
     }
 
     /// Returns the answer of the first node that has one.
-    pub async fn ask_feeds(&self, question: Bytes) -> Result<Bytes, OperatorError> {
+    pub async fn ask_extension(&self, question: Bytes) -> Result<Bytes, OperatorError> {
         let question = &question;
         self.insist(|node| async move { calls::ask_feeds(node, 0, question.clone()).await.map(Ok) }).await
     }
 
-    /// Like [`Operator::ask_feeds`]. The change must be safe to repeat.
-    pub async fn change_feeds(&self, change: Bytes) -> Result<Bytes, OperatorError> {
+    /// Like [`Operator::ask_extension`]. The change must be safe to repeat.
+    pub async fn change_extension(&self, change: Bytes) -> Result<Bytes, OperatorError> {
         let change = &change;
         self.insist(|node| async move { calls::change_feeds(node, 0, change.clone()).await.map(Ok) }).await
     }
 
-    /// Like [`Operator::ask_feeds`], for a backup.
-    pub async fn export_feeds(&self, request: Bytes) -> Result<Bytes, OperatorError> {
+    /// Like [`Operator::ask_extension`], for a backup.
+    pub async fn export_extension(&self, request: Bytes) -> Result<Bytes, OperatorError> {
         let request = &request;
         self.insist(|node| async move { calls::export_feeds(node, 0, request.clone()).await.map(Ok) }).await
     }

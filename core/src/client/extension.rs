@@ -1,4 +1,4 @@
-//! The calls of a client that only `lovebird-feeds` and `lovebird-kafka` use. None of them depends on the service's types.
+//! The calls of a client that only the library's extensions use. None of them depends on the service's types.
 
 use std::time::Duration;
 
