@@ -5,7 +5,8 @@
 //! and gives all copies the same commands in the same order. Lovebird acknowledges a command when a majority of the machines has stored it
 //! on disk. So the service continues when a minority of the machines fails. Even if all machines crash, no acknowledged command is lost.
 //!
-//! Lovebird is made for state that fits in memory and must never be lost: for example configuration, locks, ledgers, queues or metadata.
+//! Lovebird is made for state that must never be lost, such as configuration, locks, ledgers, queues or metadata. The state can live in
+//! memory, or on disk in SQLite or redb.
 //!
 //! **Begin with [the guide](guide). Its first page takes ten minutes, and ends with a running service.**
 //!
@@ -96,8 +97,6 @@ pub mod guide;
 #[cfg(not(madsim))]
 mod builder;
 #[cfg(not(madsim))]
-mod contacts;
-#[cfg(not(madsim))]
 mod connect;
 #[cfg(not(madsim))]
 pub mod history;
@@ -108,6 +107,8 @@ pub mod serve;
 #[cfg(not(madsim))]
 pub mod testing;
 
+#[doc(hidden)]
+pub mod host;
 pub mod feeds;
 pub mod jobs;
 pub mod limits;

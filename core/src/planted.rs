@@ -252,6 +252,10 @@ bugs! {
     PurgeBeyondSyncedStore = "purge-beyond-synced-store",
     /// A new store gets its final name before it is durable. A power failure leaves half of it.
     HalfAnImport = "half-an-import",
+    /// A start overlooks that a repair has emptied the data directory. The node does not ask for its place back.
+    ForgetEmptied = "forget-emptied",
+    /// A start ignores the request of `lovebird repair`. So the advice in the node's own error does not help.
+    IgnoreRepairRequest = "ignore-repair-request",
 }
 
 #[cfg(not(feature = "planted"))]

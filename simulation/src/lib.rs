@@ -14,7 +14,8 @@
 //!    their times, and the operations of each client. A plan contains each class of faults with a probability of one half. All other random
 //!    choices are made during the run, such as the order of tasks, the delay of a message, and the random numbers of the nodes. These
 //!    choices depend on the same seed.
-//! 2. A `cluster` starts. Each node is a simulated machine that runs the library's production code. The user's state machine runs inside a
+//! 2. A `cluster` starts. Each node is a machine of the simulated `world`, and starts through the same host as in production.
+//!    The user's state machine runs inside a
 //!    wrapper (`service`). The wrapper reports every applied record, executed request and restored snapshot to the checker (`check`).
 //! 3. `clients` send commands and queries in every way that the library offers. Subscribers follow the log. Meanwhile, the
 //!    faults of the plan happen. In half of the plans, the members also change: new nodes start, operators send requests, and members lose
@@ -40,7 +41,7 @@
 //! - the runtime: if `core` is compiled with `--cfg madsim`, it runs on madsim;
 //! - the disk: when power fails, `MemoryDisk` loses all unsynced sectors, or keeps a random subset of them. Power can fail in the middle of
 //!   any call. A sync can fail, and the unsynced data is then lost. The disk can become full, flip bits, lose sectors, or be wiped. A sync
-//!   of the log takes time (`sync_latency`). After a node is killed, it cannot write to its disk any more (`node_disk`);
+//!   of the log takes time (`sync_latency`). After a node is killed, it cannot write to its disk any more;
 //! - the network: `MemoryNetwork` encodes and decodes every message. `network` decides how long each message takes. It also decides whether
 //!   the message is lost, arrives twice, or breaks its connection.
 //!
@@ -197,6 +198,8 @@ pub mod plan;
 pub mod workload;
 #[cfg(madsim)]
 pub mod service;
+#[cfg(madsim)]
+mod world;
 #[cfg(madsim)]
 pub mod cluster;
 #[cfg(madsim)]

@@ -2,6 +2,7 @@
 #![cfg(madsim)]
 
 use std::process::{Command, Output, Stdio};
+use std::sync::LazyLock;
 
 fn sim(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_sim")).args(arguments).output().unwrap()
@@ -50,6 +51,7 @@ fn groups_move_and_sleep_and_are_written_forward() {
     let output = sim(&["coverage", "--groups", "--seeds", "4", "--from", "1"]);
     let text = printed(&output);
     assert!(output.status.success(), "{text}");
+    assert!(text.contains("marks were reached in 4 runs"), "{text}");
     for mark in [
         "the directory moves groups",
         "a node erases a group that has moved away",
@@ -173,26 +175,24 @@ const REQUIRED_MARKS: [&str; 34] = [
     "a subscriber is sent records that only another node still holds",
 ];
 
+/// The summary of one sweep, which two tests share.
+static USUAL_SEEDS: LazyLock<serde_json::Value> = LazyLock::new(|| {
+    let output = sim(&["run", "--seeds", "80", "--from", "1", "--json"]);
+    assert!(output.status.success(), "{}", printed(&output));
+    serde_json::from_slice(&output.stdout).unwrap()
+});
+
 #[test]
 fn usual_seeds_reach_the_required_marks() {
-    let output = sim(&["coverage", "--seeds", "80", "--from", "1"]);
-    let text = printed(&output);
-    assert!(output.status.success(), "{text}");
-    assert!(text.contains("marks were reached in 80 runs"), "{text}");
-    for mark in REQUIRED_MARKS {
-        // One mark may begin with the text of another.
-        let whole = format!("  {mark} (");
-        let line =
-            text.lines().find(|line| line.contains(&whole)).unwrap_or_else(|| panic!("no mark {mark:?}"));
-        assert!(!line.contains("NEVER"), "{line}");
-    }
+    assert_eq!(USUAL_SEEDS["runs"], 80);
+    let reached = USUAL_SEEDS["marks"].as_array().unwrap();
+    let missed = Vec::from_iter(REQUIRED_MARKS.iter().filter(|mark| !reached.contains(&(**mark).into())));
+    assert!(missed.is_empty(), "{missed:?}");
 }
 
 #[test]
 fn usual_seeds_have_faults_of_every_kind_and_keep_clients_busy() {
-    let output = sim(&["run", "--seeds", "60", "--from", "1", "--json"]);
-    assert!(output.status.success(), "{}", printed(&output));
-    let sum: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let sum = &*USUAL_SEEDS;
     let stats = &sum["tally"];
     for kind in [
         "kill",

@@ -13,14 +13,14 @@ impl<S: Service> NodeBuilder<S> {
     /// Any feed but a view adds the group `lovebird.feeds` to the cluster, as soon as the programs of all nodes have one. From then on,
     /// the cluster is one with [many groups](crate::guide::groups), and needs this release or a later one.
     pub fn feed(mut self, feed: Feed) -> Self {
-        self.settings.feeds.add(feed);
+        self.settings.program.feeds.add(feed);
         self
     }
 
     /// Adds one version of a [job](crate::guide::jobs), with its groups and its feeds. Give all nodes the same versions, and keep each in
     /// the program until an operator has deleted it. The first job adds the group `lovebird.jobs` to the cluster.
     pub fn job<J: StateMachine>(mut self, version: JobVersion<J>) -> Self {
-        self.settings.feeds.add_job(&version);
+        self.settings.program.feeds.add_job(&version);
         let (name, count, make) = version.groups();
         self.groups(name, count, make)
     }
@@ -28,14 +28,14 @@ impl<S: Service> NodeBuilder<S> {
     /// Like [`NodeBuilder::allow_feeds`], for a program that has dropped its last job: the cluster keeps the group `lovebird.jobs`, too.
     /// Without this, a new node can be added only until its first restart.
     pub fn allow_jobs(mut self) -> Self {
-        self.settings.feeds.allow_jobs();
+        self.settings.program.feeds.allow_jobs();
         self
     }
 
     /// Prepares the cluster for feeds and links that run in other processes, with [`feeds::run`](crate::feeds::run). Call it on all nodes.
     /// It has the same consequences as a feed. It also lets this node's feeds use names that an operator has created.
     pub fn allow_feeds(mut self) -> Self {
-        self.settings.feeds.allow_others();
+        self.settings.program.feeds.allow_others();
         self
     }
 
@@ -44,17 +44,12 @@ impl<S: Service> NodeBuilder<S> {
     ///
     /// `work` gets a *fencing token*, which is larger for each turn. A node that is paused or cut off notices the end of its turn late.
     /// So **two futures can overlap**: pass the token along, and let the other system refuse a smaller token than it has seen.
+    #[doc(alias("singleton", "leader_election"))]
     pub fn on_one_node<F: Future<Output = ()> + Send + 'static>(
         mut self,
         work: impl Fn(u64) -> F + Send + Sync + 'static,
     ) -> Self {
-        self.settings.feeds.add_work(work);
-        self
-    }
-
-    /// Replaces all feeds.
-    pub(crate) fn with_feeds(mut self, feeds: lovebird_feeds::runner::Plan) -> Self {
-        self.settings.feeds = feeds;
+        self.settings.program.feeds.add_work(work);
         self
     }
 }

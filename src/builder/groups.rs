@@ -62,6 +62,7 @@ impl<S: Service> NodeBuilder<S> {
     ///
     /// **The number of groups of a name can never change.** A cluster has at most 4,096 groups. With a `count` of 0, the cluster creates no
     /// groups, but an operator can create names that use this state machine.
+    #[doc(alias("shards", "partitions", "multi_raft"))]
     pub fn groups<G: Service>(
         mut self,
         name: impl Into<String>,
@@ -92,6 +93,7 @@ impl<S: Service> NodeBuilder<S> {
 
     /// Puts each group on this many nodes. By default, each node holds every group. This applies to all names of
     /// [`NodeBuilder::groups`], at the moment when the cluster creates them. The first state machine is always on all nodes.
+    #[doc(alias("replication_factor"))]
     pub fn replicas(mut self, count: u32) -> Self {
         self.settings.groups.replicas = Some(count);
         self
@@ -109,7 +111,7 @@ impl<S: Service> NodeBuilder<S> {
     /// A group sends a snapshot when it moves to another node, and when a replica has fallen far behind. A low rate leaves more of the
     /// network and the disks to the commands. But after a lost disk, the groups then lack a replica for longer.
     pub fn move_bytes_per_second(mut self, bytes: u64) -> Self {
-        self.settings.options.move_bytes_per_second = bytes;
+        self.settings.config.options.move_bytes_per_second = bytes;
         self
     }
 
@@ -119,7 +121,7 @@ impl<S: Service> NodeBuilder<S> {
     /// The default is 2 GiB. There is none if you raise [`snapshot_every`](Self::snapshot_every), [`keep_records`](Self::keep_records) or
     /// [`keep_bytes`](Self::keep_bytes). Allow at least the size of the states, or the node writes more snapshots than log.
     pub fn log_budget(mut self, bytes: u64) -> Self {
-        self.settings.log_bytes = Some(bytes);
+        self.settings.config.log_bytes = Some(bytes);
         self
     }
 

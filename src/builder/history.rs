@@ -10,20 +10,13 @@ use lovebird_core::history::{Keep, ReplayLimits};
 use lovebird_core::node::Audit;
 use lovebird_core::ports::runtime;
 use lovebird_core::service::Service;
-use lovebird_feeds::runner::Runner;
-use lovebird_storage::{Disk, LogOptions, ReadOnlyDisk};
+use lovebird_storage::{Disk, ReadOnlyDisk};
 
 use super::NodeBuilder;
 
 /// The id of a build covers this many pieces of the executable, each of this size.
 const PIECES: u64 = 64;
 const PIECE_BYTES: usize = 4 << 10;
-
-/// The log may use this part of the files that the process may open.
-const FILES_DIVISOR: u64 = 6;
-
-/// A log that groups share may take this many times the size of its entries.
-const SHARED_LOG_FACTOR: u64 = 3;
 
 impl<S: Service> NodeBuilder<S> {
     /// Keeps old snapshots and the log between them, so that the node can show [past states](crate::guide::history). Without this, the
@@ -47,20 +40,20 @@ impl<S: Service> NodeBuilder<S> {
     /// - A node that was away gets the missing records instead of a snapshot, as long as its leader keeps them. That can take longer, but
     ///   its history stays whole. A new node gets the whole log while the leader's history still begins with the first record.
     pub fn keep(mut self, time: Duration, bytes: u64, records: u64) -> Self {
-        self.settings.options.keep = Some(Keep { time, bytes, records });
+        self.settings.config.options.keep = Some(Keep { time, bytes, records });
         self
     }
 
     /// Limits the number and the size of the replays that compute past states. Each replay holds a copy of the state in memory.
     pub fn replays(mut self, limits: ReplayLimits) -> Self {
-        self.settings.options.replays = limits;
+        self.settings.config.options.replays = limits;
         self
     }
 
     /// Says what this node does if its replies or events differ from those of the other nodes. By default, a replica that a majority
     /// outvotes stops serving. `docs/audit.md` has the rules.
     pub fn audit(mut self, audit: Audit) -> Self {
-        self.settings.options.audit = audit;
+        self.settings.config.options.audit = audit;
         self
     }
 
@@ -70,7 +63,7 @@ impl<S: Service> NodeBuilder<S> {
     /// Each time, the node calls your `snapshot`, and encodes the result on another thread. **Equal states must have equal bytes.** A state
     /// with a `HashMap` does not, and the audit would take that for a divergence.
     pub fn audit_states_every(mut self, records: u64) -> Self {
-        self.settings.options.audit_states_every = Some(records);
+        self.settings.config.options.audit_states_every = Some(records);
         self
     }
 
@@ -79,24 +72,9 @@ impl<S: Service> NodeBuilder<S> {
     pub fn build_id(mut self, id: &str) -> Self {
         let mut hasher = DefaultHasher::new();
         id.hash(&mut hasher);
-        self.settings.options.build = hasher.finish().max(1);
+        self.settings.config.options.build = hasher.finish().max(1);
         self
     }
-}
-
-/// The bytes of log that the history of one group may have. Warns if `keep` or a feed asks for more.
-pub(super) fn log_bytes_max(keep: Option<Keep>, feeds: &Runner, further_groups: u64) -> u64 {
-    let files = lovebird_transport::files_max();
-    let all = (files as u64 / FILES_DIVISOR).saturating_mul(LogOptions::default().segment_bytes);
-    let bytes = all.checked_div(SHARED_LOG_FACTOR * further_groups).unwrap_or(all);
-    let cuts_a_feed = feeds.limit_holds(bytes);
-    if cuts_a_feed || keep.is_some_and(|keep| keep.bytes > bytes) {
-        tracing::warn!(
-            "this process may open only {files} files, so a group keeps at most {} MiB of log for its history and feeds: raise `ulimit -n` for more",
-            bytes >> 20
-        );
-    }
-    bytes
 }
 
 /// Identifies the running program. If it cannot be read, returns a random number, so that no node counts as the same build.

@@ -8,24 +8,25 @@ use lovebird_kafka::Offsets;
 
 use super::NodeBuilder;
 use crate::Tls;
+use crate::host::OptionalGroup;
 
 impl<S> NodeBuilder<S> {
     /// Sets whether a node's certificate is enough to add that node to the members.
     pub(crate) fn admit_nodes(mut self, admits: bool) -> Self {
-        self.settings.admits_nodes = admits;
+        self.settings.config.admits_nodes = admits;
         self
     }
 
     /// Lets the node hold the offsets of Kafka's clients. Without a port, it does so only in a cluster that has them already.
     pub(crate) fn kafka_offsets(mut self, has_port: bool) -> Self {
-        self.settings.optional =
-            Some((GroupDefinition::new(Offsets::NAME, 1, |_| Offsets::default()), has_port));
+        let definition = GroupDefinition::new(Offsets::NAME, 1, |_| Offsets::default());
+        self.settings.program.optional = Some(OptionalGroup { definition, is_wanted: has_port });
         self
     }
 
     /// The certificates, and the rules for callers. Fails if a type of a service cannot work.
     pub(crate) fn checked_access(&self) -> Result<(Option<Tls>, Authorizer), String> {
-        let rules = self.settings.rules.clone().unwrap_or_else(|| Arc::new(default_rules));
-        self.settings.unfit.clone().map_or(Ok((self.settings.tls.clone(), rules)), Err)
+        let rules = self.settings.access.rules.clone().unwrap_or_else(|| Arc::new(default_rules));
+        self.settings.unfit.clone().map_or(Ok((self.settings.access.tls.clone(), rules)), Err)
     }
 }

@@ -6,19 +6,14 @@ use lovebird_core::service::Service;
 use super::Cluster;
 
 impl<S: Service> Cluster<S> {
-    #[doc(hidden)]
-    pub fn address(&self, id: NodeId) -> String {
-        self.hosts[&id].address.clone()
-    }
-
     /// Drops all messages from node `from` to node `to`.
     pub fn cut(&self, from: NodeId, to: NodeId) {
-        self.network.cut(&self.address(from), &self.address(to));
+        self.untyped.cut(from, to);
     }
 
     /// Lets messages from node `from` to node `to` pass again.
     pub fn heal(&self, from: NodeId, to: NodeId) {
-        self.network.heal(&self.address(from), &self.address(to));
+        self.untyped.heal(from, to);
     }
 
     /// Lets all messages pass again.
@@ -43,11 +38,6 @@ impl<S: Service> Cluster<S> {
 
     /// Cuts all links between the nodes in `side` and all others, in both directions.
     pub fn partition(&self, side: &[NodeId]) {
-        for id in side {
-            for other in self.others(*id).iter().filter(|other| !side.contains(other)) {
-                self.cut(*id, *other);
-                self.cut(*other, *id);
-            }
-        }
+        self.untyped.partition(side);
     }
 }

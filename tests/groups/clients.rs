@@ -46,7 +46,7 @@ async fn each_key_has_one_group_and_each_group_its_own_log() {
     let leaders: Vec<u64> = cluster.leaders().into_values().collect();
     assert!((1..=3).all(|id| leaders.iter().filter(|leader| **leader == id).count() == 2), "{leaders:?}");
     assert_eq!(
-        cluster.nodes[&1].client().propose(5).await.unwrap().index,
+        cluster.node(1).client().propose(5).await.unwrap().index,
         1,
         "the first group has a log of its own"
     );
@@ -66,7 +66,7 @@ async fn each_node_reaches_the_groups_that_it_does_not_hold() {
 #[ignore = "slow"]
 async fn a_rolling_restart_adds_the_first_groups_and_later_a_name_of_another_type() {
     let mut cluster = defining(3, |_| Vec::new()).in_place().await;
-    cluster.nodes[&1].client().propose(5).await.unwrap();
+    cluster.node(1).client().propose(5).await.unwrap();
     for names in 1..=2 {
         cluster.define = Box::new(move |_| {
             [counts(4, None), GroupDefinition::new("lists", 2, |_| List::default())]
@@ -86,7 +86,7 @@ async fn a_rolling_restart_adds_the_first_groups_and_later_a_name_of_another_typ
         write_to_all(&cluster.counts().await, names as u64).await;
     }
     assert_eq!(cluster.groups::<List>("lists").await.group(1).propose(7).await.unwrap().index, 1);
-    assert_eq!(cluster.nodes[&1].client().propose(5).await.unwrap().reply, 10);
+    assert_eq!(cluster.node(1).client().propose(5).await.unwrap().reply, 10);
 }
 
 #[tokio::test(start_paused = true)]
@@ -179,7 +179,7 @@ async fn a_panic_stops_one_group_on_one_node_and_the_others_elect_a_leader() {
         |replica: &lovebird::ReplicaStatus| matches!(replica.activity, ReplicaActivity::Stopped(_));
     assert_eq!(cluster.replicas(1).iter().map(is_stopped).collect::<Vec<_>>(), [true, false, false]);
     assert_ne!(cluster.leaders()[&FIRST], 1);
-    assert_eq!(cluster.nodes[&1].client().propose(5).await.unwrap().reply, 5);
+    assert_eq!(cluster.node(1).client().propose(5).await.unwrap().reply, 5);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -282,7 +282,7 @@ async fn a_stuck_primary_hands_its_quiet_group_over_and_declines_to_get_it_back(
 #[tokio::test(flavor = "multi_thread")]
 async fn the_clients_of_a_node_outlive_the_runtime_of_their_first_caller() {
     let cluster = with_counts(1, 2, None).await;
-    let node = cluster.nodes[&1].clone();
+    let node = cluster.node(1).clone();
     let elsewhere = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async move { write_to_all(&node.groups::<Counts>(NAME).await.unwrap(), 1).await });

@@ -218,7 +218,7 @@ async fn until_freed(cluster: &Cluster) {
 async fn a_quiet_node_frees_the_log_and_forgets_the_subscribers() {
     let cluster = with_full_log().await;
     cluster.groups::<Counts>(OLD).await.group(0).subscribe(1).register("billing").await.unwrap();
-    let subscribers = || cluster.disk(1).open("metadata/subscribers".as_ref()).unwrap().len().unwrap();
+    let subscribers = || cluster.disk(1).open("subscribers".as_ref()).unwrap().len().unwrap();
     let before = subscribers();
     cluster.until_asleep().await;
     delete(&cluster).await;

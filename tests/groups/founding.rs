@@ -73,7 +73,7 @@ async fn the_directory_survives_its_founder() {
         .until("all are ready", || cluster.nodes.values().all(|node| node.health() == Health::Ready))
         .await;
     cluster.shut_down(3).await;
-    cluster.nodes[&1].client().propose(1).await.unwrap();
+    cluster.node(1).client().propose(1).await.unwrap();
     cluster.define = Box::new(|_| vec![counts(1, None)]);
     trap.arm();
     cluster.restart(3).await;

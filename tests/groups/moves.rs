@@ -67,7 +67,7 @@ async fn groups_move_to_a_new_node_and_back_a_few_at_a_time_under_load() {
             .values()
             .all(|placement| placement.replicas().all(|replica| replica.node != 4))
     );
-    until_stopped(&cluster.nodes[&4]).await;
+    until_stopped(cluster.node(4)).await;
     cluster.kill(4).await;
     cluster.until_in_place().await;
     assert!(spread(&cluster).iter().all(|(replicas, _)| *replicas == 12));

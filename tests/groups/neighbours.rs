@@ -68,8 +68,8 @@ async fn the_audit_of_the_first_group_takes_no_majority_from_another_group() {
     cluster.damage(holders[1]);
     cluster.restart(holders[1]).await;
     cluster.kill(holders[2]).await;
-    cluster.nodes[&holders[0]].client().with_timeout(LONG).propose(1).await.unwrap();
-    let damaged = cluster.nodes[&holders[1]].clone();
+    cluster.node(holders[0]).client().with_timeout(LONG).propose(1).await.unwrap();
+    let damaged = cluster.node(holders[1]).clone();
     cluster.until("the audit stops the node", || damaged.health() == Health::Stopped).await;
     write_to_all(&client, 1).await;
 }
@@ -87,7 +87,7 @@ async fn a_node_that_the_audit_has_stopped_still_completes_a_majority() {
     write_to_all(&client, 1).await;
     let has_stopped = |replica: &ReplicaStatus| matches!(replica.activity, ReplicaActivity::Stopped(_));
     cluster.until("the replica on node 2 has stopped", || cluster.replicas(2).iter().any(has_stopped)).await;
-    cluster.nodes[&1].client().with_timeout(LONG).propose(1).await.unwrap();
+    cluster.node(1).client().with_timeout(LONG).propose(1).await.unwrap();
     cluster.until("the audit stops node 3", || cluster.nodes[&3].health() == Health::Stopped).await;
     write_to_all(&client, 2).await;
 }

@@ -131,7 +131,7 @@ async fn a_new_disk_is_not_ready_before_it_votes_in_the_directory() {
 #[ignore = "slow"]
 async fn a_node_that_was_rolled_back_keeps_the_directory_from_being_founded() {
     let mut cluster = defining(3, |_| Vec::new()).in_place().await;
-    cluster.nodes[&1].client().propose(1).await.unwrap();
+    cluster.node(1).client().propose(1).await.unwrap();
     cluster.until("a hold is possible", || cluster.nodes[&1].status().versions.allow_hold()).await;
     cluster.change(Change::Hold { version: 1 }).await;
     cluster.define = Box::new(|_| vec![counts(2, None)]);

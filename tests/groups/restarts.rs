@@ -74,7 +74,7 @@ async fn a_node_refuses_a_program_or_a_disk_that_contradicts_its_groups() {
     }
     cluster.define = Box::new(|_| vec![counts(4, None)]);
     let sound = cluster.disk(1).copy();
-    cluster.disk(1).remove(Path::new("metadata/metadata")).unwrap();
+    cluster.disk(1).remove(Path::new("metadata")).unwrap();
     let refusal = cluster.start_again(1, IfEmpty::Form).await.unwrap_err();
     assert!(refusal.to_string().contains("the file `metadata`, which lists them, is lost"), "{refusal}");
     cluster.put_disk(1, sound);
@@ -96,7 +96,7 @@ async fn an_older_copy_is_refused_even_if_only_a_further_group_has_written_since
     let refusal = match cluster.start_again(3, IfEmpty::Form).await {
         Err(refusal) => refusal.to_string(),
         Ok(()) => {
-            until_stopped(&cluster.nodes[&3]).await;
+            until_stopped(cluster.node(3)).await;
             let reason = cluster.nodes[&3].stopped().await.to_string();
             cluster.kill(3).await;
             reason
@@ -172,14 +172,14 @@ async fn a_build_that_breaks_or_lacks_the_groups_of_its_node_stops_a_rolling_res
 #[tokio::test(start_paused = true)]
 async fn a_hold_delays_the_first_groups_so_that_the_old_program_can_return() {
     let mut cluster = defining(1, |_| Vec::new()).in_place().await;
-    cluster.nodes[&1].client().propose(1).await.unwrap();
+    cluster.node(1).client().propose(1).await.unwrap();
     cluster.until("a hold is possible", || cluster.nodes[&1].status().versions.allow_hold()).await;
     cluster.change(Change::Hold { version: 1 }).await;
     for groups in [1, 0, 1] {
         cluster.shut_down(1).await;
         cluster.define = Box::new(move |_| vec![counts(2, None); groups]);
         cluster.restart(1).await;
-        cluster.nodes[&1].client().propose(1).await.unwrap();
+        cluster.node(1).client().propose(1).await.unwrap();
         // One node founds its directory well within this time.
         tokio::time::sleep(cluster.options.election * 2).await;
     }

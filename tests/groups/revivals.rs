@@ -103,7 +103,7 @@ async fn after_a_revival_neither_the_lost_nodes_nor_their_positions_count() {
 
     for id in lost {
         if cluster.start_again(*id, IfEmpty::Form).await.is_ok() {
-            super::support::until_stopped(&cluster.nodes[id]).await;
+            super::support::until_stopped(cluster.node(*id)).await;
         }
     }
     write_to_all(&client, 5).await;

@@ -86,7 +86,7 @@ impl Groups for Cluster {
     }
 
     fn damage(&mut self, damaged: NodeId) {
-        self.make = Arc::new(move |id| Sum(u64::from(id == damaged)));
+        self.set_service(move |id| Sum(u64::from(id == damaged)));
     }
 
     async fn in_place(self) -> Self {
@@ -173,7 +173,7 @@ impl Groups for Cluster {
     }
 
     async fn until_asleep(&self) {
-        let sleeps = |node: &Node<Sum>| {
+        let sleeps = |node: &Node<_>| {
             node.groups_report().replicas.iter().all(|replica| replica.activity == ReplicaActivity::Asleep)
         };
         self.until("all groups sleep", || self.nodes.values().all(sleeps)).await;

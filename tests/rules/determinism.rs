@@ -103,7 +103,7 @@ const DRIVERS: &[Driver] = &[
         reason: "limits how often the tool reports progress",
     },
     Driver {
-        file: "simulation/src/run/mod.rs",
+        file: "simulation/src/world/driver.rs",
         names: &["thread::Builder"],
         reason: "each run has its own thread outside of the simulated world",
     },

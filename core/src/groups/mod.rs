@@ -46,6 +46,7 @@
 //!
 //! There is no order and no transaction between groups. The number of groups of a name never changes. A deleted name cannot be used again.
 
+mod definition;
 mod directory;
 mod planner;
 mod stores;
@@ -70,97 +71,19 @@ use std::sync::{Arc, Mutex};
 
 use crate::client::{Client, Core};
 use crate::error::StartError;
-use crate::format::directory::{DIRECTORY_GROUP, Directory, GROUPS_MAX, GroupLimits, KAFKA_NAME, check_name};
+use crate::format::directory::{DIRECTORY_GROUP, Directory, GROUPS_MAX, check_name};
 use crate::format::identity::{GroupId, RaftId};
-use crate::history::Retention;
 use crate::instance::{Instance, Servers, Tasks, spawn_critical};
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::group_stores::GroupStores;
 use crate::ports::runtime::Signal;
 use crate::ports::transport::Transport;
-use crate::service::panics::UserValue;
-use crate::service::{Erased, Model, Service};
+pub use definition::{Group, GroupDefinition, LibraryGroup};
 pub use directory::read_directory;
 use directory::{DirectoryMachine, LocalDirectory, Settled};
 pub(crate) use hosted::SharedParts;
 use replicas::Replicas;
 pub(crate) use stores::OpenStores;
-
-/// Says for which group a state machine is created.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Group {
-    /// The name to which the group belongs.
-    pub name: String,
-    /// The number of the group, from 0.
-    pub number: u32,
-    /// Number of groups of this name.
-    pub count: u32,
-}
-
-impl Group {
-    #[doc(hidden)]
-    pub fn new(name: &str, number: u32, count: u32) -> Group {
-        Group { name: name.to_owned(), number, count }
-    }
-}
-
-/// A state machine that a program registers under a name. The cluster creates the groups of this name when all nodes have registered it.
-#[derive(Clone)]
-pub struct GroupDefinition {
-    /// The name.
-    pub name: String,
-    /// Number of groups. With 0, the cluster creates no groups, but an operator can create names that use this state machine.
-    pub count: u32,
-    /// Number of nodes that hold each group. `None` stands for all nodes. Counts only when the name is created.
-    pub replicas: Option<u32>,
-    /// The first limits. They count only when the name is created.
-    pub limits: GroupLimits,
-    /// How long the groups keep their records. With `None`, a topic keeps them for ever, and any other service as the node's options say.
-    pub retention: Option<Retention>,
-    model: Model,
-    make: MakeForGroup,
-    make_for_replay: MakeForGroup,
-}
-
-type MakeForGroup = Arc<dyn Fn(&Group) -> Erased + Send + Sync>;
-
-impl GroupDefinition {
-    /// Defines `count` groups on all nodes, without limits. `make` creates the initial state of one group.
-    pub fn new<S: Service>(
-        name: impl Into<String>,
-        count: u32,
-        make: impl Fn(&Group) -> S + Send + Sync + 'static,
-    ) -> Self {
-        let make = UserValue::new(make);
-        let make = Arc::new(move |group: &Group| make(group).erase());
-        GroupDefinition {
-            name: name.into(),
-            count,
-            replicas: None,
-            limits: GroupLimits::default(),
-            retention: None,
-            model: S::MODEL,
-            make_for_replay: make.clone(),
-            make,
-        }
-    }
-
-    /// Creates the services of replays with another function. So the simulator can tell them from the replicas.
-    #[doc(hidden)]
-    pub fn replay_with<S: Service>(&mut self, make: impl Fn(&Group) -> S + Send + Sync + 'static) {
-        self.make_for_replay = Arc::new(move |group| make(group).erase());
-    }
-}
-
-impl std::fmt::Debug for GroupDefinition {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("GroupDefinition")
-            .field("name", &self.name)
-            .field("count", &self.count)
-            .finish_non_exhaustive()
-    }
-}
 
 /// The parts that a node needs for further groups. Programs use `lovebird::NodeBuilder::groups` instead.
 pub struct Hosting {
@@ -252,12 +175,8 @@ impl Groups {
         for spare in spare {
             if known.names.contains_key(&spare.name) {
                 definitions.push(spare);
-            } else if spare.name == KAFKA_NAME
-                && definitions.is_empty()
-                && known.names.is_empty()
-                && holds_none
-            {
-                // The Kafka port was taken away after it had caused a directory, and before this node saw its group.
+            } else if spare.is_optional() && definitions.is_empty() && known.names.is_empty() && holds_none {
+                // The group was turned off after it had caused a directory, and before this node saw it there.
                 definitions.push(GroupDefinition { count: 0, ..spare });
             }
         }

@@ -24,10 +24,9 @@ use super::Groups;
 use super::directory::{CANCELLED, Command, changed};
 use super::leading::wanted;
 use super::planner::{Planner, groups};
-use crate::format::directory::{
-    DIRECTORY_GROUP, Directory, FEEDS_NAME, Intent, JOBS_NAME, KAFKA_NAME, Placement,
-};
+use crate::format::directory::{DIRECTORY_GROUP, Directory, Intent, Placement};
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
+use crate::format::maps::CollectMap;
 use crate::format::versions::DELETION_VERSION;
 use crate::members::changer::to_reply;
 use crate::ports::runtime::{self, Instant, lock};
@@ -261,24 +260,17 @@ impl Groups {
             .map(|(_, name)| &name.machine)
             .chain(
                 self.definitions
-                    .keys()
-                    .filter(|name| machines.is_empty() && (*name != KAFKA_NAME || directory.index > 0)),
+                    .values()
+                    .filter(|own| machines.is_empty() && (!own.is_optional() || directory.index > 0))
+                    .map(|own| &own.name),
             );
-        match needed.find(|machine| !machines.contains(machine)) {
-            Some(machine) if machine == KAFKA_NAME => Err(Refusal::permanent(format!(
-                "the cluster stores offsets for Kafka's clients, but node {node} cannot: start it with --kafka"
-            ))),
-            Some(machine) if machine == FEEDS_NAME => Err(Refusal::permanent(format!(
-                "the cluster has had feeds, but the program of node {node} has none: give it a feed, or call `NodeBuilder::allow_feeds`"
-            ))),
-            Some(machine) if machine == JOBS_NAME => Err(Refusal::permanent(format!(
-                "the cluster has had jobs, but the program of node {node} has none: give it a job, or call `NodeBuilder::allow_jobs`"
-            ))),
-            Some(machine) => Err(Refusal::permanent(format!(
-                "the program of node {node} does not define the groups of {machine:?}: start it with `NodeBuilder::groups`"
-            ))),
-            None => Ok(()),
-        }
+        let Some(missing) = needed.find(|machine| !machines.contains(machine)) else { return Ok(()) };
+        Err(Refusal::permanent(match self.definitions.get(missing).and_then(|own| own.library) {
+            Some(library) => (library.missing_on)(node),
+            None => format!(
+                "the program of node {node} does not define the groups of {missing:?}: start it with `NodeBuilder::groups`"
+            ),
+        }))
     }
 
     /// Waits until the directory shows this membership of the first group, or a later one.
@@ -343,7 +335,7 @@ impl Groups {
             let cancelled = self.intend(intents, false, version).await;
             cancelled.map_err(|refusal| if refusal.retry { in_doubt(refusal) } else { refusal })?;
         }
-        self.wait_for_groups(node, &intents.keys().map(|id| (*id, None)).collect(), progress).await
+        self.wait_for_groups(node, &intents.keys().map(|id| (*id, None)).collect_map(), progress).await
     }
 
     /// Waits until no group must move to or from these nodes any more. The caller decides how long it waits.
@@ -450,7 +442,7 @@ fn intents(change: &Change, now: &Membership) -> Intents {
         }
         Change::Voters { nodes } if nodes.iter().all(is_member) => {
             let joining = nodes.iter().map(|node| (*node, (!voters.contains(node)).then_some(Intent::Vote)));
-            joining.chain(voters.difference(nodes).map(|node| (*node, Some(Intent::Leave)))).collect()
+            joining.chain(voters.difference(nodes).map(|node| (*node, Some(Intent::Leave)))).collect_map()
         }
         Change::Add { node, .. } | Change::Promote { node } | Change::Replace { node, .. } => {
             [(*node, None)].into()

@@ -21,10 +21,9 @@ use super::leading::wanted;
 use super::planner::{Availability, Planner};
 use super::{GroupDefinition, Groups};
 use crate::error::ProposeError;
-use crate::format::directory::{
-    ClusterNode, DIRECTORY_GROUP, Directory, FEEDS_NAME, GroupLimits, KAFKA_NAME, MOVES_AT_ONCE,
-};
+use crate::format::directory::{ClusterNode, DIRECTORY_GROUP, Directory, GroupLimits, MOVES_AT_ONCE};
 use crate::format::identity::{ClusterId, NodeId, RaftId};
+use crate::format::maps::CollectMap;
 use crate::members::replace_lost_disk::is_replacing;
 use crate::ports::runtime;
 use crate::ports::transport::Role;
@@ -134,7 +133,7 @@ impl Groups {
             (true, None) => {
                 directory
                     .consensus
-                    .initialize(founders.iter().map(|disk| (*disk, String::new())).collect())
+                    .initialize(founders.iter().map(|disk| (*disk, String::new())).collect_map())
                     .await
             }
             (false, _) => Err("the leader has changed".to_owned()),
@@ -157,7 +156,7 @@ impl Groups {
         };
         let mut missing: Vec<_> = self.definitions.values().filter(is_missing).collect();
         // The program's names get the same group ids with the library's names as without.
-        missing.sort_by_key(|definition| [FEEDS_NAME, KAFKA_NAME].contains(&&*definition.name));
+        missing.sort_by_key(|definition| definition.is_created_last());
         let is_other = |disk: &RaftId| *disk != self.disk() && self.parts.liveness.is_node_up(*disk);
         for definition in missing {
             let (name, count) = (&definition.name, definition.count);

@@ -141,19 +141,19 @@ impl<S: Service> Node<S> {
         options: Options,
         hosting: Option<Hosting>,
     ) -> Result<Self, StartError> {
-        Node::open_with_extras(service, parts, options, hosting, Extras::default()).await
+        Node::open_erased(service.erase(), parts, options, hosting, Extras::default()).await
     }
 
     /// Like [`Node::open_with`], for a service whose types are erased, and with the further parts of a node.
     #[doc(hidden)]
-    pub async fn open_with_extras(
-        service: S,
+    pub async fn open_erased(
+        service: Erased,
         parts: Parts,
         options: Options,
         hosting: Option<Hosting>,
         extras: Extras,
     ) -> Result<Self, StartError> {
-        let inner = UntypedNode::open(service.erase(), parts, options, hosting, extras).await?;
+        let inner = UntypedNode::open(service, parts, options, hosting, extras).await?;
         Ok(Node { inner: Arc::new(inner), types: PhantomData })
     }
 

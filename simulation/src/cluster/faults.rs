@@ -18,9 +18,9 @@ use super::{Cluster, Crash, NodeState};
 use crate::cluster::sync_latency::Latency;
 use crate::lock;
 use crate::plan::{Direction, Fault, Rng, Target, UnsyncedData};
-use crate::service::{self, Build, Subject};
+use crate::service::{self, Build};
 
-impl<S: Subject> Cluster<S> {
+impl Cluster {
     /// Injects a fault.
     pub(crate) fn inject(&self, fault: &Fault) {
         let targets = self.targets(fault);
@@ -46,7 +46,7 @@ impl<S: Subject> Cluster<S> {
                 self.with_clock(*node, |clocks, id| clocks.set_wall_error(id, ahead_ms * 1_000_000));
             }
             Fault::SlowDisk { node, sync_ms } => {
-                self.with_state(*node, |state| state.sync_latency.set(latency(*sync_ms)));
+                self.with_state(*node, |state| state.syncs.set(latency(*sync_ms)));
             }
             Fault::SyncFails { nth, .. } => {
                 targets.iter().for_each(|node| self.with_running(*node, |state| state.fail_sync(*nth)));
@@ -94,7 +94,7 @@ impl<S: Subject> Cluster<S> {
 
     /// Holds the cluster `ahead` versions above the older build.
     fn hold(&self, kind: &'static str, ahead: u32) {
-        self.send_hold(kind, Change::Hold { version: Self::older_version().saturating_add(ahead) });
+        self.send_hold(kind, Change::Hold { version: self.env.older_version().saturating_add(ahead) });
     }
 
     /// The nodes that a fault affects.
@@ -123,19 +123,19 @@ impl<S: Subject> Cluster<S> {
         let Some(machine) = self.machines.get(&node) else { return };
         if !machine.is_up() {
             // The node does not run now. So the power loss happens during the next start of the node.
-            *lock(&machine.state.crash_at_start) = Some((operation, unsynced));
+            *lock(&machine.crash_at_start) = Some((operation, unsynced));
         } else {
-            self.schedule_crash(&machine.state, operation, unsynced);
+            self.schedule_crash(machine, operation, unsynced);
         }
     }
 
     /// Makes the machine lose power in the middle of a disk operation. If the current run of the node ends before this operation, the
     /// machine does not lose power.
-    pub(super) fn schedule_crash(&self, state: &Arc<NodeState<S>>, operation: u64, unsynced: UnsyncedData) {
+    pub(super) fn schedule_crash(&self, state: &Arc<NodeState>, operation: u64, unsynced: UnsyncedData) {
         state.schedule_crash(self.power_losses.clone(), operation, unsynced);
     }
 
-    fn crash_in_erase(&self, state: &Arc<NodeState<S>>, operation: u64, unsynced: UnsyncedData) {
+    fn crash_in_erase(&self, state: &Arc<NodeState>, operation: u64, unsynced: UnsyncedData) {
         let (node_state, power_losses) = (Arc::downgrade(state), self.power_losses.clone());
         *lock(&state.before_erase) = Some(Box::new(move || {
             node_state.upgrade().inspect(|state| state.schedule_crash(power_losses, operation, unsynced));
@@ -159,26 +159,26 @@ impl<S: Subject> Cluster<S> {
 
     /// Calls `action` only if the node's process runs. If the process does not run, a disk fault would only take effect in a later run of
     /// the node.
-    fn with_running(&self, node: u64, action: impl FnOnce(&Arc<NodeState<S>>)) {
+    fn with_running(&self, node: u64, action: impl FnOnce(&Arc<NodeState>)) {
         let runs = self.machines.get(&node).is_some_and(|machine| machine.is_up());
         if runs {
             self.with_state(node, action);
         }
     }
 
-    fn with_state(&self, node: u64, action: impl FnOnce(&Arc<NodeState<S>>)) {
+    fn with_state(&self, node: u64, action: impl FnOnce(&Arc<NodeState>)) {
         if let Some(machine) = self.machines.get(&node) {
-            action(&machine.state);
+            action(machine);
         }
     }
 
     fn pause(&self, node: u64, for_ms: u64) {
-        let id = self.machines[&node].handle.id();
+        let id = self.machines[&node].simulated;
         if Handle::current().is_exit(id) {
             return;
         }
-        let run = self.machines[&node].state.run();
-        let state = self.machines[&node].state.clone();
+        let run = self.machines[&node].run();
+        let state = self.machines[&node].clone();
         Handle::current().pause(id);
         madsim::task::spawn(async move {
             runtime::sleep(Duration::from_millis(for_ms)).await;
@@ -232,7 +232,7 @@ impl<S: Subject> Cluster<S> {
         let Some(machine) = self.machines.get(&node) else { return };
         let runs = machine.is_up();
         self.kill(node, Crash::Process);
-        machine.state.deploy(machine.handle.id(), build);
+        machine.deploy(build);
         if runs {
             self.restart(node);
         }
@@ -240,7 +240,7 @@ impl<S: Subject> Cluster<S> {
 
     fn with_clock(&self, node: u64, set: impl FnOnce(&Clocks, madsim::task::NodeId)) {
         if let Some(machine) = self.machines.get(&node) {
-            set(&Clocks::current(), machine.handle.id());
+            set(&Clocks::current(), machine.simulated);
         }
     }
 
@@ -252,9 +252,9 @@ impl<S: Subject> Cluster<S> {
         for node in self.ids() {
             self.with_clock(node, |clocks, id| clocks.set_drift(id, 0));
             self.with_clock(node, |clocks, id| clocks.set_wall_error(id, 0));
-            Handle::current().resume(self.machines[&node].handle.id());
-            let state = &self.machines[&node].state;
-            state.sync_latency.set(Latency::default());
+            Handle::current().resume(self.machines[&node].simulated);
+            let state = &self.machines[&node];
+            state.syncs.set(Latency::default());
             state.set_space(Space::Free);
             *lock(&state.crash_at_start) = None;
             *lock(&state.before_erase) = None;
@@ -270,7 +270,7 @@ impl<S: Subject> Cluster<S> {
     }
 }
 
-impl<S: Subject> NodeState<S> {
+impl NodeState {
     fn schedule_crash(
         self: &Arc<Self>,
         power_losses: mpsc::UnboundedSender<u64>,
@@ -282,11 +282,10 @@ impl<S: Subject> NodeState<S> {
             return;
         }
         self.expect_disk_fault();
-        let state = self.clone();
+        let id = self.id;
         self.disk.crash_at(operation, sector_filter(unsynced), move || {
-            state.revoke();
             // An error means that the simulated run has ended.
-            let _ = power_losses.send(state.id);
+            let _ = power_losses.send(id);
         });
     }
 

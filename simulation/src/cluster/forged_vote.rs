@@ -10,7 +10,6 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{Route, Transport, VoteRequest};
 
 use super::{Cluster, address};
-use crate::service::Subject;
 
 /// The network address of the stranger.
 const STRANGER: u64 = 98;
@@ -18,21 +17,21 @@ const STRANGER: u64 = 98;
 /// Timeout for the answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-impl<S: Subject> Cluster<S> {
+impl Cluster {
     /// Sends a forged vote request to `node`. The request has the id of another node and an absurdly high term. The rest of the request is
     /// correct.
     pub(super) fn forge_vote(&self, node: u64, term: u64) {
         let Some((machine, replica)) = self.machines.get(&node).zip(self.replica(node)) else { return };
         let raft_id =
-            |state: &super::NodeState<S>| RaftId::new(state.id, state.incarnation.load(Ordering::Relaxed));
-        let Some(other) = self.machines.values().find(|other| other.state.id != node) else { return };
-        let (from, status) = (raft_id(&other.state), replica.node.status());
+            |state: &super::NodeState| RaftId::new(state.id, state.incarnation.load(Ordering::Relaxed));
+        let Some(other) = self.machines.values().find(|other| other.id != node) else { return };
+        let (from, status) = (raft_id(other), replica.node.status());
         let route = Route {
             cluster: status.cluster.id,
             cluster_key: status.cluster.key,
             group: 0,
             from,
-            to: raft_id(&machine.state),
+            to: raft_id(machine),
         };
         let request = VoteRequest {
             vote: Vote { term, node: from, committed: false },
@@ -40,7 +39,7 @@ impl<S: Subject> Cluster<S> {
             leadership_transfer: true,
             runs: Vec::new(),
         };
-        let endpoint = self.env.network.transport(&address(STRANGER)).endpoint(&address(node));
+        let endpoint = self.env.world.transport(STRANGER).endpoint(&address(node));
         runtime::spawn(async move {
             // The answer does not matter. The cluster must continue to work.
             let _ = runtime::timeout(TIMEOUT, endpoint.vote(route, request)).await;

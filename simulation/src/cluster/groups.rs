@@ -1,11 +1,10 @@
-//! The further groups of a simulated cluster: starts them, looks at them, and sends operators' requests about them.
+//! The further groups of a simulated cluster: looks at them, and sends operators' requests about them.
 //!
 //! Looking at a group sends no message, so it does not wake the group.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -14,22 +13,18 @@ use lovebird_core::client::{Client, ClientOptions, GroupClient};
 use lovebird_core::error::GroupsError;
 use lovebird_core::format::directory::{Arrangement, DIRECTORY_GROUP, Directory, Placement, is_on_disk};
 use lovebird_core::format::identity::{GroupId, RaftId};
-use lovebird_core::node::groups::{Group, GroupDefinition, Hosting};
 use lovebird_core::ports::group_stores::GroupStores;
-use lovebird_core::ports::log_store::{Completion, LogStore};
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::snapshot_store::SnapshotStore;
 use lovebird_core::ports::transport::{Member, ReplicaActivity, Role, Standing, Status};
 use lovebird_core::service::Service;
-use lovebird_storage::{GroupFiles, Log};
 use lovebird_transport::MemoryTransport;
 
 use super::members::OPERATOR;
 use super::{Cluster, Replica, address};
-use crate::check::{Checker, Invariant};
+use crate::check::Invariant;
 use crate::lock;
-use crate::plan::{FIRST_NAMED_GROUP, Fault, Groups, UnsyncedData};
-use crate::service::{self, Build, Subject, Wrapper};
+use crate::plan::{FIRST_NAMED_GROUP, Fault, UnsyncedData};
+use crate::service::Build;
 
 /// The name of the further groups.
 pub(crate) const NAME: &str = "shards";
@@ -37,68 +32,8 @@ pub(crate) const NAME: &str = "shards";
 /// Timeout for a change of the directory.
 const ARRANGE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A group may move away and return during one run of a node. So the checker counts the replicas of each run from the run's number times
-/// this number.
-const REPLICAS_PER_RUN: u64 = 1000;
-
 /// A new cluster without faults founds all its groups within this time.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// A fault that waits for its moment.
-pub(super) type Trap = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
-
-/// The files of a node's further groups.
-#[derive(Clone)]
-pub(super) struct Files {
-    pub(super) log: Log,
-    pub(super) stores: Arc<GroupFiles>,
-    pub(super) before_erase: Trap,
-}
-
-impl GroupStores for Files {
-    fn open(&self, group: GroupId) -> io::Result<(Arc<dyn LogStore>, Arc<dyn SnapshotStore>)> {
-        self.stores.open(group)
-    }
-
-    fn stored(&self) -> io::Result<Vec<GroupId>> {
-        self.stores.stored()
-    }
-
-    fn erase_log(&self, group: GroupId, done: Completion) {
-        self.stores.erase_log(group, done);
-    }
-
-    fn erase_snapshots(&self, group: GroupId) -> io::Result<()> {
-        let fault = lock(&self.before_erase).take();
-        fault.into_iter().for_each(|fault| fault());
-        self.stores.erase_snapshots(group)
-    }
-}
-
-/// Describes the further groups for one run of a node.
-pub(super) fn hosting<S: Subject>(
-    groups: Groups,
-    files: &Files,
-    checker: &Checker,
-    replica: service::Replica,
-    build: Build,
-) -> Hosting {
-    let for_replays = checker.clone();
-    let replay = move |group: &Group| {
-        S::service(
-            Wrapper::for_replay(for_replays.of_group(FIRST_NAMED_GROUP + group.number), replica),
-            build,
-        )
-    };
-    let (checker, next_run) = (checker.clone(), AtomicU64::new(replica.run * REPLICAS_PER_RUN));
-    let mut definition = GroupDefinition::new(NAME, groups.count, move |group: &Group| {
-        let replica = service::Replica { run: next_run.fetch_add(1, Ordering::Relaxed), ..replica };
-        S::service(Wrapper::new(checker.of_group(FIRST_NAMED_GROUP + group.number), replica), build)
-    });
-    definition.replicas = groups.replicas;
-    definition.replay_with(replay);
-    Hosting { definitions: vec![definition], stores: Arc::new(files.clone()), rebalances: groups.rebalances }
-}
 
 /// Returns a client that follows the directory to the group in `options`. Waits until the cluster has created its groups.
 pub(crate) async fn connect<S: Service>(
@@ -111,7 +46,7 @@ pub(crate) async fn connect<S: Service>(
     Ok((all, one))
 }
 
-impl<S: Subject> Replica<S> {
+impl Replica {
     /// The status of this replica. `None` if its node does not hold the group now.
     pub(crate) fn status(&self) -> Option<Status> {
         match self.group {
@@ -121,19 +56,19 @@ impl<S: Subject> Replica<S> {
     }
 
     /// The same node's replica of another group.
-    fn of_group(self, group: GroupId) -> Option<Replica<S>> {
+    fn of_group(self, group: GroupId) -> Option<Replica> {
         if group == 0 {
             return Some(self);
         }
         let replica = Replica { group, ..self };
         replica.status()?;
-        Some(Replica { log: replica.files.as_ref()?.log.group(group), ..replica })
+        Some(Replica { log: replica.shared_log.group(group), ..replica })
     }
 }
 
-impl<S: Subject> Cluster<S> {
+impl Cluster {
     /// The replicas of a group on the running nodes.
-    pub(crate) fn replicas_of(&self, group: GroupId) -> Vec<(u64, Replica<S>)> {
+    pub(crate) fn replicas_of(&self, group: GroupId) -> Vec<(u64, Replica)> {
         self.replicas().into_iter().filter_map(|(id, replica)| Some((id, replica.of_group(group)?))).collect()
     }
 
@@ -162,7 +97,7 @@ impl<S: Subject> Cluster<S> {
     /// Reports each node's directory to the checker. Checks that no group has stopped by itself.
     pub(crate) fn observe_groups(&self) {
         for (id, replica) in self.replicas().into_iter().filter(|_| self.env.groups.is_some()) {
-            let (report, state) = (replica.node.groups_report(), &self.machines[&id].state);
+            let (report, state) = (replica.node.groups_report(), &self.machines[&id]);
             report.directory.into_iter().for_each(|directory| self.env.checker.on_directory(id, directory));
             let is_outdated = state.was_newer.load(Ordering::Relaxed) && *lock(&state.build) == Build::Older;
             if state.may_stop() || is_outdated || replica.node.stopped().now_or_never().is_some() {
@@ -198,7 +133,7 @@ impl<S: Subject> Cluster<S> {
             return lacks("no node has a directory".to_owned());
         };
         let members = self.stable_members().map_err(|missing| (0, missing))?;
-        let disk = |id: u64| RaftId::new(id, self.machines[&id].state.incarnation.load(Ordering::Relaxed));
+        let disk = |id: u64| RaftId::new(id, self.machines[&id].incarnation.load(Ordering::Relaxed));
         if !directory.nodes.values().map(|node| node.disk).eq(members.iter().copied().map(disk)) {
             return lacks(format!(
                 "the members are {members:?}, but the directory has {:?}",
@@ -261,8 +196,7 @@ impl<S: Subject> Cluster<S> {
     /// Fails if a node still has data of a group that has moved away.
     pub(crate) fn has_no_leftovers(&self, directory: &Directory) -> Result<(), (GroupId, String)> {
         for (id, replica) in self.replicas().into_iter().filter(|(id, _)| directory.nodes.contains_key(id)) {
-            let Some(files) = &replica.files else { continue };
-            let stored = files
+            let stored = replica
                 .stores
                 .stored()
                 .map_err(|error| (0, format!("node {id} cannot list its groups: {error}")))?;
@@ -282,7 +216,7 @@ impl<S: Subject> Cluster<S> {
     /// Whether all further groups have a majority without any one disk.
     pub(super) fn groups_survive_a_loss(&self) -> bool {
         let has_lost =
-            |machine: &super::Machine<S>| machine.state.previous_incarnation.load(Ordering::Relaxed) != 0;
+            |machine: &Arc<super::NodeState>| machine.previous_incarnation.load(Ordering::Relaxed) != 0;
         self.env.groups.is_none_or(|groups| {
             groups.survive_a_loss()
                 && (!self.machines.values().any(has_lost) || self.settled_directory().is_ok())
@@ -310,7 +244,7 @@ impl<S: Subject> Cluster<S> {
     /// An operator changes the directory.
     pub(super) fn arrange(&self, kind: &'static str, arrangement: Arrangement) {
         let Some(host) = &self.operator else { return };
-        let (checker, transport) = (self.env.checker.clone(), self.env.network.transport(&address(OPERATOR)));
+        let (checker, transport) = (self.env.checker.clone(), self.env.world.transport(OPERATOR));
         let mut addresses: Vec<String> = self.ids().into_iter().map(address).collect();
         host.spawn(async move {
             let first = runtime::random_u64() as usize % addresses.len();

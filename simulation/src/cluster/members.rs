@@ -17,7 +17,7 @@ use madsim::runtime::Handle;
 use super::{Cluster, Crash, NodeState, address};
 use crate::lock;
 use crate::plan::{Fault, Request};
-use crate::service::{Build, Subject};
+use crate::service::Build;
 
 /// The operators' address on the network.
 pub(crate) const OPERATOR: u64 = 99;
@@ -34,7 +34,7 @@ enum Action {
     HandOver(Option<u64>),
 }
 
-impl<S: Subject> Cluster<S> {
+impl Cluster {
     /// Returns the status of the leader of group 0.
     pub(crate) fn leader_status(&self) -> Option<Status> {
         self.leader_of(0)
@@ -57,7 +57,7 @@ impl<S: Subject> Cluster<S> {
         }
         for Member { id, incarnation, .. } in &status.members {
             let disk_incarnation =
-                self.machines.get(id).map_or(0, |machine| machine.state.incarnation.load(Ordering::Relaxed));
+                self.machines.get(id).map_or(0, |machine| machine.incarnation.load(Ordering::Relaxed));
             if disk_incarnation != *incarnation {
                 return Err(format!(
                     "node {id} is a member with incarnation {incarnation:x}, but its disk has {disk_incarnation:x}"
@@ -79,14 +79,14 @@ impl<S: Subject> Cluster<S> {
     pub(crate) fn start_missing_members(&self) {
         let Some(status) = self.leader_status() else { return };
         for Member { id, incarnation, .. } in &status.members {
-            let is_refused = |state: &NodeState<S>| {
+            let is_refused = |state: &NodeState| {
                 [&state.ended, &state.removed].iter().all(|flag| flag.load(Ordering::Relaxed))
                     && state.incarnation.load(Ordering::Relaxed) == *incarnation
             };
-            if self.machines.get(id).is_some_and(|machine| is_refused(&machine.state)) {
+            if self.machines.get(id).is_some_and(|machine| is_refused(machine)) {
                 lovebird_core::sometimes!("a member that stopped on an outdated removal is restarted");
                 self.restart(*id);
-            } else if self.machines.get(id).is_some_and(|it| it.state.is_dismissed.load(Ordering::Relaxed)) {
+            } else if self.machines.get(id).is_some_and(|it| it.is_dismissed.load(Ordering::Relaxed)) {
                 self.restart(*id);
             }
         }
@@ -96,14 +96,14 @@ impl<S: Subject> Cluster<S> {
     #[cfg(test)]
     pub(crate) fn mark_removed(&self, node: u64) {
         self.kill(node, Crash::Process);
-        let state = &self.machines[&node].state;
+        let state = &self.machines[&node];
         [&state.ended, &state.removed].iter().for_each(|flag| flag.store(true, Ordering::Relaxed));
     }
 
     /// Starts a node that is not a member, on an empty disk.
     pub(super) fn join(&self, node: u64) {
         let Some(machine) = self.machines.get(&node) else { return };
-        let state = &machine.state;
+        let state = machine;
         if state.removed.load(Ordering::Relaxed) {
             // This node was removed, but an operator may have added it again.
             let gone = self.leader_status().is_some_and(|status| {
@@ -115,7 +115,7 @@ impl<S: Subject> Cluster<S> {
             self.kill(node, Crash::Process);
             state.take_new_disk(IfEmpty::Wait);
             // The cluster may already use a version that only the newer build supports. So the node gets the newer build.
-            state.deploy(machine.handle.id(), Build::Newer);
+            state.deploy(Build::Newer);
         }
         state.exists.store(true, Ordering::Relaxed);
         self.restart(node);
@@ -125,16 +125,16 @@ impl<S: Subject> Cluster<S> {
     pub(super) fn replace_disk(&self, node: u64) {
         let Some((machine, status)) = self.machines.get(&node).zip(self.leader_status()) else { return };
         let is_member = status.members.iter().any(|member| member.id == node);
-        let has_disk = |state: &NodeState<S>| {
+        let has_disk = |state: &NodeState| {
             let disk_incarnation = state.incarnation.load(Ordering::Relaxed);
             let mut entries = status.members.iter().filter(|member| member.id == state.id);
             entries.all(|member| member.incarnation == disk_incarnation)
         };
-        let all_have_disks = self.machines.values().all(|machine| has_disk(&machine.state));
+        let all_have_disks = self.machines.values().all(|machine| has_disk(machine));
         if !is_member || !all_have_disks || !self.is_agreed(&status) || status.voters().len() < VOTERS_MIN {
             return;
         }
-        let state = &machine.state;
+        let state = machine;
         let formed = state.running().as_ref().is_some_and(|r| r.log.state().committed.is_some());
         if formed && !state.may_stop() && self.groups_survive_a_loss() {
             self.kill(node, Crash::Process);
@@ -146,9 +146,9 @@ impl<S: Subject> Cluster<S> {
     /// placements.
     pub(crate) fn replace_damaged_disks(&self) {
         for (id, machine) in self.machines.iter().filter(|_| self.env.groups.is_some()) {
-            if machine.state.data_lost.swap(false, Ordering::Relaxed) {
+            if machine.data_lost.swap(false, Ordering::Relaxed) {
                 self.kill(*id, Crash::Process);
-                machine.state.take_new_disk(IfEmpty::Replace);
+                machine.take_new_disk(IfEmpty::Replace);
             }
         }
     }
@@ -170,7 +170,7 @@ impl<S: Subject> Cluster<S> {
     pub(crate) async fn release_hold(&self) {
         self.env.checker.on_operator_request(&Change::Release);
         let addresses: Vec<String> = self.ids().into_iter().map(address).collect();
-        let operator = Operator::over(&self.env.network.transport(&address(OPERATOR)), addresses);
+        let operator = Operator::over(&self.env.world.transport(OPERATOR), addresses);
         let result = operator
             .with_timeout(Duration::from_millis(HOLD_TIMEOUT_MS))
             .change(Change::Release, None, |_| {})
@@ -180,7 +180,7 @@ impl<S: Subject> Cluster<S> {
 
     fn send(&self, kind: &'static str, action: Action, timeout_ms: u64) {
         let Some(host) = &self.operator else { return };
-        let (checker, network) = (self.env.checker.clone(), self.env.network.clone());
+        let (checker, network) = (self.env.checker.clone(), self.env.world.network.clone());
         let mut addresses: Vec<String> = self.ids().into_iter().map(address).collect();
         // The timeout also selects the node that the operator contacts first.
         let first = timeout_ms as usize % addresses.len();
@@ -235,13 +235,13 @@ impl<S: Subject> Cluster<S> {
         }
         // The further groups leave a node even if its removal never ends.
         voters.retain(|id| {
-            self.machines.get(id).is_some_and(|it| !it.state.removal_requested.load(Ordering::Relaxed))
+            self.machines.get(id).is_some_and(|it| !it.removal_requested.load(Ordering::Relaxed))
         });
         if self.env.groups.is_some() && voters.len() < VOTERS_MIN {
             return None;
         }
         let machine = self.machines.get(&gone)?;
-        machine.state.removal_requested.store(true, Ordering::Relaxed);
+        machine.removal_requested.store(true, Ordering::Relaxed);
         Some(Action::Change(change, Some(status.version?)))
     }
 
@@ -253,14 +253,13 @@ impl<S: Subject> Cluster<S> {
     }
 }
 
-impl<S: Subject> NodeState<S> {
+impl NodeState {
     /// Gives the node an empty disk, and resets the state that belonged to the old disk. The node's process must have ended before this
     /// call.
     fn take_new_disk(&self, if_empty: IfEmpty) {
-        self.disk.wipe();
+        self.machine.replace_disk();
         *lock(&self.if_empty) = if_empty;
-        let previous_incarnation = self.incarnation.swap(0, Ordering::Relaxed);
-        self.previous_incarnation.store(previous_incarnation, Ordering::Relaxed);
+        self.had_entries.store(false, Ordering::Relaxed);
         self.term.store(0, Ordering::Relaxed);
         self.removed.store(false, Ordering::Relaxed);
         self.removal_requested.store(false, Ordering::Relaxed);

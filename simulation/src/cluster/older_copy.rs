@@ -10,7 +10,6 @@ use lovebird_storage::MemoryDisk;
 
 use super::{Cluster, Crash, NodeState};
 use crate::check::Invariant;
-use crate::service::Subject;
 
 /// Time without faults before the disk is copied. The same time passes again before the node starts on the copy.
 const QUIET_PERIOD: Duration = Duration::from_millis(1500);
@@ -20,13 +19,13 @@ const DETECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-impl<S: Subject> Cluster<S> {
+impl Cluster {
     /// Starts a node on an older copy of its disk.
     ///
     /// A node detects an older copy only if it can reach another node with newer data. So all other faults are healed first.
     pub(crate) async fn restore_older_copy(&self, node: u64) {
         let Some(machine) = self.machines.get(&node) else { return };
-        let state = &machine.state;
+        let state = machine;
         self.heal();
         runtime::sleep(QUIET_PERIOD).await;
         let Some(copy) = self.outdated_copy(node, state).await else { return };
@@ -51,7 +50,7 @@ impl<S: Subject> Cluster<S> {
     /// Copies a node's disk, and then makes the node write newer data. So the copy is outdated. If the node leads, it writes new records.
     /// Otherwise, the node restarts, because each start also writes data. Returns `None` if the other nodes may not know about the newer
     /// data.
-    async fn outdated_copy(&self, node: u64, state: &NodeState<S>) -> Option<MemoryDisk> {
+    async fn outdated_copy(&self, node: u64, state: &NodeState) -> Option<MemoryDisk> {
         let before = progress(state)?;
         let copy = state.disk.copy();
         if before.leads {
@@ -79,7 +78,7 @@ struct Progress {
 }
 
 /// Returns the state of a node. Returns `None` if the node does not run, may stop soon, or does not know any committed entry.
-fn progress<S: Subject>(state: &NodeState<S>) -> Option<Progress> {
+fn progress(state: &NodeState) -> Option<Progress> {
     let running = state.running();
     let replica = running.as_ref().filter(|_| !state.may_stop())?;
     let (status, log) = (replica.node.status(), replica.log.state());

@@ -6,7 +6,6 @@ use lovebird_core::ports::runtime;
 
 use super::{Cluster, Crash};
 use crate::plan::Direction;
-use crate::service::Subject;
 
 /// This time is long enough to elect a leader, and to replicate the leader's log to all nodes.
 const QUIET_PERIOD: Duration = Duration::from_millis(700);
@@ -18,7 +17,7 @@ const CUT_DURATION: Duration = Duration::from_millis(350);
 /// After this time, the leader's lease has ended and another node leads.
 const FAILOVER_DURATION: Duration = Duration::from_millis(600);
 
-impl<S: Subject> Cluster<S> {
+impl Cluster {
     /// Needs three voters: the leader, voter A and voter B. First, the links between the leader and A are cut for longer than a lease.
     /// After this, A is free to vote for another candidate. Then B restarts, and at the same moment the leader is cut off from all nodes. B
     /// must remember the leader's lease. If B forgets the lease, it may start an election immediately and become the leader, while the old

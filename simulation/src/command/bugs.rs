@@ -8,9 +8,8 @@ use clap::Args;
 use indicatif::ProgressBar;
 use lovebird_core::planted::Bug;
 
-use super::disasters::run_apart;
 use super::shrink::{minimize, size};
-use super::subprocess::{RunOptions, Until, cores, in_parallel, run_in_subprocess};
+use super::subprocess::{RunOptions, Until, cores, in_parallel, run_in_subprocess, run_story_in_subprocess};
 use super::{Failure, Verdict, generate_plan};
 use crate::check::{Invariant, Violation};
 use crate::disasters::Kind;
@@ -71,11 +70,14 @@ const WITH_FEEDS: &[Bug] = &[
     Bug::ShareOneWindow,
 ];
 
-/// Bugs that show only with a state on disk, and the promise that each one breaks. The runs of `stores` search for them.
-const IN_STORES: &[(Bug, Invariant)] = &[
-    (Bug::PositionOutsideTransaction, Invariant::Once),
-    (Bug::PurgeBeyondSyncedStore, Invariant::AcknowledgedIsKept),
-    (Bug::HalfAnImport, Invariant::AcknowledgedIsKept),
+/// Bugs that show only with a state on disk or in a repair. Each comes with the story that searches for it, and the
+/// promise that it breaks.
+const IN_STORIES: &[(Bug, Kind, Invariant)] = &[
+    (Bug::PositionOutsideTransaction, Kind::Stores, Invariant::Once),
+    (Bug::PurgeBeyondSyncedStore, Kind::Stores, Invariant::AcknowledgedIsKept),
+    (Bug::HalfAnImport, Kind::Stores, Invariant::AcknowledgedIsKept),
+    (Bug::ForgetEmptied, Kind::Disasters, Invariant::Liveness),
+    (Bug::IgnoreRepairRequest, Kind::Disasters, Invariant::Liveness),
 ];
 
 #[derive(Args, Clone, Debug)]
@@ -115,8 +117,8 @@ pub(super) fn by_name(name: &str) -> Result<Bug, Failure> {
 /// The result of a search.
 struct Search {
     bug: Bug,
-    /// The number of seeds that were tried, the plan that found the bug, and the violation. `None` if the bug was not found. A run of
-    /// `stores` has no plan.
+    /// The number of seeds that were tried, the plan that found the bug, and the violation. `None` if the bug was not found. A story
+    /// has no plan.
     found: Option<(u64, Option<Plan>, Violation)>,
 }
 
@@ -127,8 +129,10 @@ fn run_options(bug: Bug) -> RunOptions {
 fn search(scenarios: &[Scenario], bug: Bug, sample: u64, seeds: u64) -> Result<Search, Failure> {
     for tried in 1..=seeds {
         let seed = sample * SEED_STRIDE + tried;
-        if let Some(&(_, invariant)) = IN_STORES.iter().find(|(other, _)| *other == bug) {
-            let Some(message) = run_apart(Kind::Stores, seed, Some(bug.name()))?.0.broken else { continue };
+        if let Some(&(_, kind, invariant)) = IN_STORIES.iter().find(|(other, ..)| *other == bug) {
+            let Some(message) = run_story_in_subprocess(kind, seed, Some(bug.name()))?.0.broken else {
+                continue;
+            };
             return Ok(Search {
                 bug,
                 found: Some((tried, None, Violation { invariant, message, at_nanos: 0 })),

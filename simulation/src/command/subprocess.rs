@@ -8,18 +8,20 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
+use lovebird_core::planted::Bug;
 use lovebird_core::sometimes;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 use super::{Failure, Verdict};
 use crate::check::{Invariant, Retention, Stats, Violation};
+use crate::disasters::{self, Journal, Kind, Summary};
 use crate::lock;
 use crate::plan::Plan;
 use crate::run::{self, Outcome, Run, Scenario};
 
 /// Time limit for a run in real time. In an endless loop, simulated time does not advance, so only a limit in real time ends such a run.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Options for a run.
 #[derive(Args, Clone, Debug, Default)]
@@ -38,10 +40,16 @@ pub(crate) struct RunOptions {
 /// The input of the process.
 #[derive(Serialize, Deserialize)]
 struct Job {
-    plan: Plan,
-    keep_events: bool,
-    until: Option<Until>,
+    work: Work,
     bug: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Work {
+    /// The output is a [`Report`].
+    Plan { plan: Box<Plan>, keep_events: bool, until: Option<Until> },
+    /// The output is a [`Summary`], and the processor time of the run.
+    Story { kind: Kind, seed: u64 },
 }
 
 /// The violation that ends a run.
@@ -67,51 +75,64 @@ pub(crate) struct Report {
 pub(super) fn child_main(scenarios: &[Scenario]) -> Result<Verdict, Failure> {
     let mut text = String::new();
     std::io::stdin().read_to_string(&mut text)?;
-    let Job { plan, keep_events, until, bug } = serde_json::from_str(&text)?;
-    let scenario = super::by_name(scenarios, Some(plan.scenario_name()), plan.seed)?.clone();
-    let until = match until {
-        None => run::Until::End,
-        Some(Until::Broken) => run::Until::Broken(None),
-        Some(Until::BrokenIs(invariant)) => run::Until::Broken(Some(invariant)),
+    let Job { work, bug } = serde_json::from_str(&text)?;
+    let bug = bug_by_name(bug.as_deref())?;
+    let output = match work {
+        Work::Plan { plan, keep_events, until } => {
+            let scenario = super::by_name(scenarios, Some(plan.scenario_name()), plan.seed)?;
+            let until = match until {
+                None => run::Until::End,
+                Some(Until::Broken) => run::Until::Broken(None),
+                Some(Until::BrokenIs(invariant)) => run::Until::Broken(Some(invariant)),
+            };
+            let keep = if keep_events { Retention::Events } else { Retention::Stats };
+            let mut run = scenario.plan(*plan).keep(keep).until(until);
+            run.bug = bug;
+            serde_json::to_vec(&run_plan(run))?
+        }
+        Work::Story { kind, seed } => serde_json::to_vec(&(run_story(kind, seed, bug), processor_time()))?,
     };
-    let run = scenario
-        .plan(plan.clone())
-        .keep(if keep_events { Retention::Events } else { Retention::Stats })
-        .until(until);
-    let run = with_bug(run, bug.as_deref())?;
-    let outcome = in_thread(move || run.run()).unwrap_or_else(|_| {
-        let message =
-            format!("the run has not ended after {TIMEOUT:?} of real time: look for an endless loop");
-        failure_outcome(&plan, Invariant::Liveness, message)
-    });
-    let took = processor_time();
-    let points = sometimes::points().into_iter();
-    let points = points.map(|point| (point.file().to_owned(), point.what().to_owned(), point.reached()));
-    let report = Report { outcome, took, points: points.collect() };
     let mut out = std::io::stdout().lock();
-    out.write_all(&serde_json::to_vec(&report)?)?;
+    out.write_all(&output)?;
     out.flush()?;
     Ok(Verdict::Pass)
 }
 
+fn run_plan(run: Run) -> Report {
+    let plan = run.plan.clone();
+    let outcome = in_time(move || run.run())
+        .unwrap_or_else(|message| failure_outcome(&plan, Invariant::Liveness, message));
+    let took = processor_time();
+    let points = sometimes::points().into_iter();
+    let points = points.map(|point| (point.file().to_owned(), point.what().to_owned(), point.reached()));
+    Report { outcome, took, points: points.collect() }
+}
+
+fn run_story(kind: Kind, seed: u64, bug: Option<Bug>) -> Summary {
+    let journal = Journal::default();
+    let of_run = journal.clone();
+    in_time(move || disasters::run(kind, seed, bug, of_run)).unwrap_or_else(|message| journal.fail(message));
+    journal.summary()
+}
+
 /// Calls `run` in a new thread. Fails if it panics, or takes longer than [`TIMEOUT`].
-pub(super) fn in_thread<T: Send + 'static>(
-    run: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, mpsc::RecvTimeoutError> {
+fn in_time<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || sender.send(run()));
-    receiver.recv_timeout(TIMEOUT)
+    receiver.recv_timeout(TIMEOUT).map_err(|_| {
+        format!("the run has not ended after {TIMEOUT:?} of real time: look for an endless loop")
+    })
 }
 
 #[cfg(feature = "planted")]
-fn with_bug(run: Run, name: Option<&str>) -> Result<Run, Failure> {
-    Ok(run.with_bug(name.map(super::bugs::by_name).transpose()?))
+pub(super) fn bug_by_name(name: Option<&str>) -> Result<Option<Bug>, Failure> {
+    name.map(super::bugs::by_name).transpose()
 }
 
 #[cfg(not(feature = "planted"))]
-fn with_bug(run: Run, name: Option<&str>) -> Result<Run, Failure> {
+pub(super) fn bug_by_name(name: Option<&str>) -> Result<Option<Bug>, Failure> {
     match name {
-        None => Ok(run),
+        None => Ok(None),
         Some(name) => Err(format!("cannot plant bug {name:?}: build with the feature `planted`").into()),
     }
 }
@@ -132,17 +153,9 @@ fn failure_outcome(plan: &Plan, invariant: Invariant, message: String) -> Outcom
 /// # Errors
 /// Fails if the process cannot be started, or if its report cannot be read.
 pub(crate) fn run_in_subprocess(plan: &Plan, run_options: &RunOptions) -> Result<Report, Failure> {
-    let mut command = process::Command::new(std::env::current_exe()?);
-    command.arg("apart").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    // With `RUST_LOG`, the process would write log lines to its standard error. These lines would fill the memory, and would be shown only
-    // if the process fails.
-    command.env_remove("RUST_LOG");
-    let mut child = command.spawn()?;
-    if let Some(mut stdin) = child.stdin.take() {
-        let RunOptions { keep_events, until, bug } = run_options.clone();
-        stdin.write_all(&serde_json::to_vec(&Job { plan: plan.clone(), keep_events, until, bug })?)?;
-    }
-    let output = child.wait_with_output()?;
+    let RunOptions { keep_events, until, bug } = run_options.clone();
+    let output =
+        execute(&Job { work: Work::Plan { plan: Box::new(plan.clone()), keep_events, until }, bug })?;
     if output.status.success() {
         return Ok(serde_json::from_slice(&output.stdout)?);
     }
@@ -152,8 +165,40 @@ pub(crate) fn run_in_subprocess(plan: &Plan, run_options: &RunOptions) -> Result
     Ok(Report { outcome, took: Duration::ZERO, points: Vec::new() })
 }
 
+/// Like [`run_in_subprocess`], for one seed of [`disasters`]. Also returns the processor time of the run.
+pub(super) fn run_story_in_subprocess(
+    kind: Kind,
+    seed: u64,
+    bug: Option<&str>,
+) -> Result<(Summary, Duration), Failure> {
+    let output = execute(&Job { work: Work::Story { kind, seed }, bug: bug.map(str::to_owned) })?;
+    let (mut summary, took) = if output.status.success() {
+        serde_json::from_slice(&output.stdout)?
+    } else {
+        let broken = Some(format!("the process ended with {}", output.status));
+        (Summary { broken, ..Summary::default() }, Duration::ZERO)
+    };
+    if let Some(text) = &mut summary.broken {
+        text.push_str(&String::from_utf8_lossy(&output.stderr));
+    }
+    Ok((summary, took))
+}
+
+fn execute(job: &Job) -> Result<process::Output, Failure> {
+    let mut command = process::Command::new(std::env::current_exe()?);
+    command.arg("apart").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    // With `RUST_LOG`, the process would write log lines to its standard error. These lines would fill the memory, and would be shown only
+    // if the process fails.
+    command.env_remove("RUST_LOG");
+    let mut child = command.spawn()?;
+    if let Some(mut stdin) = child.stdin.take() {
+        stdin.write_all(&serde_json::to_vec(job)?)?;
+    }
+    Ok(child.wait_with_output()?)
+}
+
 /// Processor time of this process. This time does not depend on other processes on the machine.
-pub(super) fn processor_time() -> Duration {
+fn processor_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }

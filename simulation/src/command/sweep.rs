@@ -194,6 +194,7 @@ fn print(totals: &Totals, took: Duration) {
 }
 
 fn summary(totals: &Totals, took: Duration) -> serde_json::Value {
+    let reached = totals.points.iter().filter(|(_, (_, runs))| *runs > 0);
     serde_json::json!({
         "runs": totals.runs,
         "took_s": took.as_secs_f64(),
@@ -201,5 +202,6 @@ fn summary(totals: &Totals, took: Duration) -> serde_json::Value {
         "simulated_s_per_core_s": totals.simulated.as_secs_f64() / totals.cpu_time.as_secs_f64().max(0.001),
         "broken": totals.broken.iter().map(|(_, outcome)| outcome.seed).collect::<Vec<_>>(),
         "tally": totals.stats,
+        "marks": reached.map(|((_, what), _)| what).collect::<Vec<_>>(),
     })
 }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use lovebird_storage::disk::DiskLock;
 use lovebird_storage::{Disk, DiskFile, MemoryDisk};
 
-use super::machine::Machine;
+use super::machine::StoryMachine;
 
-pub(super) struct AllDisks(pub(super) [Arc<Machine>; 3]);
+pub(super) struct AllDisks(pub(super) [Arc<StoryMachine>; 3]);
 
 impl AllDisks {
     fn of(&self, path: &Path) -> io::Result<&MemoryDisk> {

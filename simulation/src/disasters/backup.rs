@@ -14,7 +14,7 @@ use lovebird_storage::{Disk, MemoryDisk};
 use super::Broken;
 use super::machine::Arguments;
 use super::rescue::grow_from;
-use super::world::{CLUSTER, World};
+use super::world::{CLUSTER, StoryWorld};
 use crate::cluster::address;
 use crate::lock;
 
@@ -33,7 +33,7 @@ pub(super) struct Backup {
 
 impl Backup {
     /// Takes each group from the first of `sources` that delivers it.
-    pub(super) async fn take(world: &World, sources: &[NodeId]) -> Result<Backup, Broken> {
+    pub(super) async fn take(world: &StoryWorld, sources: &[NodeId]) -> Result<Backup, Broken> {
         let mut backup =
             Backup { disk: MemoryDisk::new(), files: Vec::new(), replies: lock(&world.oracle).replies() };
         backup.disk.create_dir(Path::new(FOLDER))?;
@@ -49,7 +49,7 @@ impl Backup {
         Ok(backup)
     }
 
-    async fn export(&mut self, world: &World, node: NodeId, group: GroupId) -> Result<(), Broken> {
+    async fn export(&mut self, world: &StoryWorld, node: NodeId, group: GroupId) -> Result<(), Broken> {
         let mut export = world.operator(&[node]).for_group(group).export_acknowledged().await?;
         let path = Path::new(FOLDER).join(format!("group-{group}-of-{node}.snapshot"));
         let file = self.disk.create(&path)?;
@@ -62,7 +62,7 @@ impl Backup {
     }
 
     /// Ends the cluster, and begins a new one on `node`. The clients keep running.
-    pub(super) async fn restore(self, world: &Arc<World>, node: NodeId) -> Result<(), Broken> {
+    pub(super) async fn restore(self, world: &Arc<StoryWorld>, node: NodeId) -> Result<(), Broken> {
         world.kill_all();
         runtime::sleep(DOWNTIME).await;
         lock(&world.oracle).forget_after(self.replies);

@@ -9,7 +9,7 @@ use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime;
 
 use super::list::List;
-use super::world::{NODES, World};
+use super::world::{NODES, StoryWorld};
 use crate::cluster::{address, groups};
 use crate::lock;
 use crate::plan::Rng;
@@ -22,13 +22,13 @@ pub(super) const QUICK_COMMANDS: usize = 14;
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 
 /// Spreads the clients over the lists.
-pub(super) fn start_all(world: &Arc<World>) -> Vec<runtime::Task> {
+pub(super) fn start_all(world: &Arc<StoryWorld>) -> Vec<runtime::Task> {
     let lists: Vec<_> = world.lists().collect();
     let start = |(id, group): (u64, &GroupId)| runtime::spawn(run(world.clone(), id, *group));
     CLIENTS.into_iter().zip(lists.iter().cycle()).map(start).collect()
 }
 
-async fn run(world: Arc<World>, id: u64, group: GroupId) {
+async fn run(world: Arc<StoryWorld>, id: u64, group: GroupId) {
     let mut rng = Rng::new(world.seed, id);
     let (mut cluster, mut handles) = (0, connect(&world, id, group).await);
     for sent in 0.. {
@@ -56,7 +56,7 @@ async fn run(world: Arc<World>, id: u64, group: GroupId) {
 }
 
 /// The client of a named group follows the directory through its [`GroupClient`].
-async fn connect(world: &World, id: u64, group: GroupId) -> (Client<List>, Option<GroupClient<List>>) {
+async fn connect(world: &StoryWorld, id: u64, group: GroupId) -> (Client<List>, Option<GroupClient<List>>) {
     let options = ClientOptions { group, ..ClientOptions::default() };
     if group == 0 {
         return (Client::discovering(Arc::new(world.transport(id)), NODES.map(address), options), None);

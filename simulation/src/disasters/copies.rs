@@ -11,7 +11,7 @@ use lovebird_storage::Disk;
 use lovebird_storage::log::inspect::{Change, Segments};
 use lovebird_storage::snapshot::inspect::{Depth, inspect_file};
 
-use super::world::World;
+use super::world::StoryWorld;
 
 /// Bytes with a common checksum: a frame or a snapshot file.
 #[derive(Clone)]
@@ -37,7 +37,7 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    pub(super) fn find(world: &World) -> io::Result<Copies> {
+    pub(super) fn find(world: &StoryWorld) -> io::Result<Copies> {
         let mut copies = Copies::default();
         for machine in &world.machines {
             let durable = machine.disk.copy();

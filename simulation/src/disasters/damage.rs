@@ -8,8 +8,8 @@ use lovebird_storage::MemoryDisk;
 use lovebird_storage::disk::LostSector;
 
 use super::copies::{Copies, is_snapshot};
-use super::machine::Machine;
-use super::world::{NODES, World};
+use super::machine::StoryMachine;
+use super::world::{NODES, StoryWorld};
 use crate::plan::Rng;
 
 /// Number of places that are tried for one damage.
@@ -23,7 +23,7 @@ enum Target {
 }
 
 impl Target {
-    fn includes(self, world: &World, machine: &Machine, file: &Path) -> bool {
+    fn includes(self, world: &StoryWorld, machine: &StoryMachine, file: &Path) -> bool {
         // A rescue needs the identity of one member.
         let keeps_identity = machine.id == NODES[world.seed as usize % NODES.len()];
         let is_in = |name| file.starts_with(machine.path.join(name));
@@ -44,7 +44,7 @@ impl Target {
 }
 
 /// Damages each of these nodes in one or two places. Each record keeps a good copy on some node.
-pub(super) fn inflict(world: &World, nodes: &[NodeId], rng: &mut Rng) -> io::Result<()> {
+pub(super) fn inflict(world: &StoryWorld, nodes: &[NodeId], rng: &mut Rng) -> io::Result<()> {
     let mut copies = Copies::find(world)?;
     for machine in nodes.iter().map(|id| world.machine(*id)) {
         for _ in 0..rng.between(1, 3) {
@@ -57,7 +57,7 @@ pub(super) fn inflict(world: &World, nodes: &[NodeId], rng: &mut Rng) -> io::Res
 }
 
 /// Chooses a place, and damages it if `copies` allow that. Returns the remaining copies.
-fn attempt(world: &World, machine: &Machine, copies: &Copies, rng: &mut Rng) -> Option<Copies> {
+fn attempt(world: &StoryWorld, machine: &StoryMachine, copies: &Copies, rng: &mut Rng) -> Option<Copies> {
     let target = *rng.one_of(&[
         Target::Log,
         Target::Log,

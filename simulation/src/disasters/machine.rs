@@ -1,29 +1,26 @@
-//! A machine with one disk. Starts and kills the process of its node.
+//! A machine as the operator of a story sees it: with the command line of its node, and the state of its process.
 
-use std::sync::atomic::AtomicU64;
+use std::ops::Deref;
 use std::sync::{Arc, Mutex, Weak};
 
+use lovebird::host::{AnyNode, Storage};
 use lovebird_core::format::identity::NodeId;
-use lovebird_core::node::Node;
-use lovebird_core::ports::runtime;
-use lovebird_storage::{GroupFiles, MemoryDisk};
-use madsim::runtime::{Handle, NodeHandle};
+use lovebird_core::ports::runtime::{self, Clocks};
+use lovebird_storage::GroupFiles;
 use tokio::sync::oneshot;
 
-use super::any_service::AnyService;
-use super::process::Process;
-use super::world::{NODES, World};
-use crate::cluster::address;
-use crate::cluster::sync_latency::SyncLatency;
+use super::process::run_process;
+use super::world::{NODES, StoryWorld};
 use crate::lock;
 use crate::plan::Rng;
+use crate::world::{Crash, Machine, Observer, World};
 
 /// What the operator sees of a node's process.
 #[derive(Clone)]
 pub(super) enum State {
     Down,
     Starting,
-    Running(Node<AnyService>),
+    Running(AnyNode),
     /// The node has refused to start, or has stopped, with this message.
     Ended(String),
 }
@@ -37,33 +34,36 @@ pub(super) enum Arguments {
     Replace,
 }
 
-pub(super) struct Machine {
-    pub(super) id: NodeId,
-    pub(super) disk: MemoryDisk,
-    pub(super) syncs: SyncLatency,
-    /// The data directory. Each machine has another path, so that a rescue can name all of them.
-    pub(super) path: std::path::PathBuf,
+pub(super) struct StoryMachine {
+    pub(super) base: Arc<Machine>,
     pub(super) arguments: Mutex<Arguments>,
-    /// The incarnation of the data directory at the last start.
-    pub(super) incarnation: AtomicU64,
     /// Those of the running process.
     pub(super) group_files: Mutex<Weak<GroupFiles>>,
     state: Mutex<State>,
-    process: Mutex<Option<NodeHandle>>,
 }
 
-impl Machine {
-    pub(super) fn new(id: NodeId) -> Arc<Machine> {
-        Arc::new(Machine {
-            id,
-            disk: MemoryDisk::new(),
-            syncs: SyncLatency::default(),
-            path: format!("/data-{id}").into(),
+impl Deref for StoryMachine {
+    type Target = Machine;
+
+    fn deref(&self) -> &Machine {
+        &self.base
+    }
+}
+
+impl Observer for StoryMachine {
+    fn on_files(&self, storage: &Storage) {
+        *lock(&self.group_files) = Arc::downgrade(&storage.groups);
+    }
+}
+
+impl StoryMachine {
+    pub(super) fn new(world: &World, id: NodeId) -> Arc<StoryMachine> {
+        Arc::new(StoryMachine {
+            // Each machine has another path, so that a rescue can name all of them.
+            base: Machine::new(world, id, format!("/data-{id}").into()),
             arguments: Mutex::new(Arguments::Peers(NODES.into())),
-            incarnation: AtomicU64::new(0),
             group_files: Mutex::default(),
             state: Mutex::new(State::Down),
-            process: Mutex::default(),
         })
     }
 
@@ -75,48 +75,43 @@ impl Machine {
         *lock(&self.state) = state;
     }
 
-    /// The simulator's id of the running process.
+    /// The machine's id in madsim, if a process runs.
     pub(super) fn process(&self) -> Option<madsim::task::NodeId> {
-        lock(&self.process).as_ref().map(NodeHandle::id)
+        self.is_up().then_some(self.simulated)
     }
 
     /// Starts a new process, in place of the current one.
-    pub(super) fn start(self: &Arc<Self>, world: &Arc<World>) {
-        self.kill(world);
+    pub(super) fn start(self: &Arc<Self>, world: &Arc<StoryWorld>) {
+        self.kill();
         world.journal.note(format!("node {} starts", self.id));
         self.set(State::Starting);
-        let host = Handle::current().create_node().build();
-        host.spawn(Process::new(world.clone(), self.clone(), host.clone()).run());
-        *lock(&self.process) = Some(host);
+        // In these stories, a restart also sets the clock right.
+        Clocks::current().set_wall_error(self.simulated, 0);
+        Clocks::current().set_drift(self.simulated, 0);
+        self.spawn(Box::pin(run_process(world.clone(), self.clone())));
     }
 
-    pub(super) fn kill(&self, world: &World) {
-        // Tasks may write when they are dropped. So they lose the disk first.
-        self.disk.kill();
-        let Some(process) = lock(&self.process).take() else { return };
-        // The tasks of a paused process would never end.
-        Handle::current().resume(process.id());
-        Handle::current().kill(process.id());
-        world.network.unregister(&address(self.id));
+    pub(super) fn kill(&self) {
+        self.crash(Crash::Process);
         self.set(State::Down);
     }
 
     /// Kills the process. The next one gets an empty disk and these arguments.
-    pub(super) fn wipe(&self, world: &World, arguments: Arguments) {
-        self.kill(world);
-        self.disk.wipe();
+    pub(super) fn wipe(&self, arguments: Arguments) {
+        self.kill();
+        self.replace_disk();
         *lock(&self.arguments) = arguments;
     }
 
     /// Lets the power fail during the `nth` next change of the disk, unless the process is killed before.
-    pub(super) fn lose_power_at(self: &Arc<Self>, world: &Arc<World>, nth: u64, mut rng: Rng) {
+    pub(super) fn lose_power_at(self: &Arc<Self>, world: &Arc<StoryWorld>, nth: u64, mut rng: Rng) {
         let (lose, lost) = oneshot::channel();
         self.disk.crash_at(nth, move || rng.coin_flip(), move || _ = lose.send(()));
         let (machine, world) = (self.clone(), world.clone());
         runtime::spawn(async move {
             if lost.await.is_ok() {
                 world.journal.record("power losses", format!("node {}", machine.id));
-                machine.kill(&world);
+                machine.kill();
             }
         });
     }

@@ -5,10 +5,14 @@ use std::sync::atomic::Ordering;
 use lovebird_core::ports::transport::{Health, Standing};
 
 use super::Broken;
-use super::world::{NODES, World};
+use super::world::{NODES, StoryWorld};
 
 /// `replicas` is the number of nodes that hold each named list. `None` stands for all.
-pub(super) async fn check(world: &World, has_directory: bool, replicas: Option<u32>) -> Result<(), Broken> {
+pub(super) async fn check(
+    world: &StoryWorld,
+    has_directory: bool,
+    replicas: Option<u32>,
+) -> Result<(), Broken> {
     for id in NODES {
         let node = world.node(id)?;
         if node.health() != Health::Ready {

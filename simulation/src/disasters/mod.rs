@@ -15,8 +15,8 @@
 //!
 //! # What is missing
 //!
-//! Each group is on all nodes, so no group needs a revival. No fault interrupts a rescue or an import. Memory is never damaged. `process`,
-//! `rescue` and `backup` follow the steps of the node builder and of the tool, whose own code needs real files.
+//! Each group is on all nodes, so no group needs a revival. No fault interrupts a rescue or an import. Memory is never damaged.
+//! `rescue` and `backup` follow the steps of the tool, whose own code needs real files.
 
 mod story;
 mod slow;
@@ -27,7 +27,6 @@ mod members;
 mod machine;
 mod process;
 mod list;
-mod any_service;
 mod clients;
 mod damage;
 mod copies;
@@ -38,15 +37,17 @@ mod backup;
 mod oracle;
 mod journal;
 
-use lovebird_core::ports::runtime::Simulation;
+use lovebird_core::planted::Bug;
+use serde::{Deserialize, Serialize};
 
+use crate::world::drive;
 pub(crate) use journal::{Journal, Summary};
 
 /// A broken invariant, as a text for the user.
 type Broken = Box<dyn std::error::Error + Send + Sync>;
 
 /// The kind of a run.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
     Disasters,
     Slow,
@@ -66,19 +67,24 @@ impl Kind {
     }
 }
 
-/// Runs one seed. Needs a new thread, because madsim seeds the order of hash tables only once for each thread.
-pub(crate) fn run(kind: Kind, seed: u64, journal: Journal) {
-    Simulation::new(seed).block_on(async move {
-        let world = world::World::new(kind, seed, journal);
-        let played = match (&world.stores, &world.jobs) {
-            (Some(setup), _) => stores::play(&world, setup).await,
-            (_, Some(setup)) => jobs::play(&world, setup).await,
-            _ if kind == Kind::Slow => slow::play(&world).await,
-            _ => story::play(&world).await,
-        };
-        if let Err(broken) = played {
-            world.journal.fail(broken);
-        }
-        world.kill_all();
-    });
+/// Runs one seed, and writes the result into `journal`.
+pub(crate) fn run(kind: Kind, seed: u64, bug: Option<Bug>, journal: Journal) {
+    let of_run = journal.clone();
+    if let Err(panic) = drive(seed, bug, Box::new(move || Box::pin(play(kind, seed, of_run)))) {
+        journal.fail(format!("the run panicked: {panic}"));
+    }
+}
+
+async fn play(kind: Kind, seed: u64, journal: Journal) {
+    let world = world::StoryWorld::new(kind, seed, journal);
+    let played = match (&world.stores, &world.jobs) {
+        (Some(setup), _) => stores::play(&world, setup).await,
+        (_, Some(setup)) => jobs::play(&world, setup).await,
+        _ if kind == Kind::Slow => slow::play(&world).await,
+        _ => story::play(&world).await,
+    };
+    if let Err(broken) = played {
+        world.journal.fail(broken);
+    }
+    world.kill_all();
 }

@@ -4,18 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use lovebird::host::AnyNode;
 use lovebird_core::format::identity::NodeId;
-use lovebird_core::node::Node;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::{Health, ReplicaActivity, Standing};
 use lovebird_storage::repair;
 
 use super::Broken;
-use super::any_service::AnyService;
 use super::clients::CLIENTS;
-use super::machine::{Machine, State};
+use super::machine::{State, StoryMachine};
 use super::rescue::rescue;
-use super::world::{NODES, World};
+use super::world::{NODES, StoryWorld};
 use crate::cluster::OPERATOR;
 use crate::lock;
 
@@ -30,7 +29,7 @@ pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(200);
 const AUTOMATIC_PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) struct Operator {
-    world: Arc<World>,
+    world: Arc<StoryWorld>,
     /// The events of the nodes that are in the journal.
     seen: BTreeSet<(NodeId, u64)>,
     /// When each alarm was first seen.
@@ -40,7 +39,7 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    pub(super) fn new(world: Arc<World>) -> Operator {
+    pub(super) fn new(world: Arc<StoryWorld>) -> Operator {
         Operator { world, seen: BTreeSet::new(), alarms: BTreeMap::new(), rescue_advice: BTreeMap::new() }
     }
 
@@ -80,8 +79,8 @@ impl Operator {
         Ok(())
     }
 
-    fn follow(&mut self, machine: &Arc<Machine>, message: &str) -> Result<(), Broken> {
-        machine.kill(&self.world);
+    fn follow(&mut self, machine: &Arc<StoryMachine>, message: &str) -> Result<(), Broken> {
+        machine.kill();
         if message.contains("`lovebird rescue`") {
             *self.rescue_advice.entry(machine.id).or_default() += 1;
         } else if message.contains("`lovebird repair --data") {
@@ -97,7 +96,7 @@ impl Operator {
         Ok(())
     }
 
-    async fn read_report(&mut self, id: NodeId, node: &Node<AnyService>) -> Result<(), Broken> {
+    async fn read_report(&mut self, id: NodeId, node: &AnyNode) -> Result<(), Broken> {
         let Ok(report) = node.endpoint().report(0).await else { return Ok(()) };
         for event in report.events.iter().filter(|event| self.seen.insert((id, event.id))) {
             self.world.journal.note(format!("node {id} reports: {}", event.text));

@@ -12,8 +12,8 @@ use lovebird_storage::rescue::{Join, compare, survey};
 
 use super::Broken;
 use super::all_disks::AllDisks;
-use super::machine::{Arguments, Machine, State};
-use super::world::World;
+use super::machine::{Arguments, State, StoryMachine};
+use super::world::StoryWorld;
 use crate::cluster::address;
 use crate::lock;
 
@@ -21,7 +21,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 const START_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Stops all nodes, and joins their directories, unless the sound ones are a majority.
-pub(super) async fn rescue(world: &Arc<World>) -> Result<(), Broken> {
+pub(super) async fn rescue(world: &Arc<StoryWorld>) -> Result<(), Broken> {
     world.kill_all();
     let disk = Arc::new(AllDisks(world.machines.clone()));
     let mut paths: Vec<_> = world.machines.iter().map(|machine| machine.path.clone()).collect();
@@ -49,7 +49,7 @@ pub(super) async fn rescue(world: &Arc<World>) -> Result<(), Broken> {
 }
 
 /// Starts the only member of a new cluster. Then starts the other nodes with empty directories, and adds them.
-pub(super) async fn grow_from(world: &Arc<World>, first: NodeId) -> Result<(), Broken> {
+pub(super) async fn grow_from(world: &Arc<StoryWorld>, first: NodeId) -> Result<(), Broken> {
     world.new_clusters.fetch_add(1, Ordering::Relaxed);
     start(world, world.machine(first)).await?;
     for machine in world.machines.iter().filter(|machine| machine.id != first) {
@@ -63,7 +63,7 @@ pub(super) async fn grow_from(world: &Arc<World>, first: NodeId) -> Result<(), B
     Ok(())
 }
 
-async fn start(world: &Arc<World>, machine: &Arc<Machine>) -> Result<(), Broken> {
+async fn start(world: &Arc<StoryWorld>, machine: &Arc<StoryMachine>) -> Result<(), Broken> {
     machine.start(world);
     let started = async {
         loop {

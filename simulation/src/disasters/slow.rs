@@ -22,8 +22,8 @@ use madsim::runtime::Handle;
 use super::Broken;
 use super::clients::{self, CLIENTS};
 use super::list::List;
-use super::machine::{Machine, State};
-use super::world::{NODES, World};
+use super::machine::{State, StoryMachine};
+use super::world::{NODES, StoryWorld};
 use crate::cluster::sync_latency::Latency;
 use crate::cluster::{OPERATOR, address};
 use crate::lock;
@@ -55,7 +55,7 @@ enum Slowness {
     },
 }
 
-pub(super) async fn play(world: &Arc<World>) -> Result<(), Broken> {
+pub(super) async fn play(world: &Arc<StoryWorld>) -> Result<(), Broken> {
     let mut rng = Rng::new(world.seed, 2);
     let drawn: Vec<_> = (0..*rng.one_of(&[1, 1, 2])).map(|_| Slowness::draw(&mut rng)).collect();
     world.machines.iter().for_each(|machine| machine.start(world));
@@ -107,7 +107,7 @@ impl Slowness {
         }
     }
 
-    fn begin(self, world: &Arc<World>) -> Vec<Task> {
+    fn begin(self, world: &Arc<StoryWorld>) -> Vec<Task> {
         let text = format!("{self:?}");
         world.journal.record(text.split([' ', '(']).next().unwrap_or_default(), &text);
         let pairs = NODES.into_iter().flat_map(|from| NODES.map(|to| (from, to)));
@@ -129,7 +129,7 @@ impl Slowness {
     }
 }
 
-async fn starve(machine: Arc<Machine>, period: Duration) {
+async fn starve(machine: Arc<StoryMachine>, period: Duration) {
     loop {
         let process = machine.process();
         process.into_iter().for_each(|process| Handle::current().pause(process));
@@ -141,7 +141,7 @@ async fn starve(machine: Arc<Machine>, period: Duration) {
 
 /// Waits for a condition. Returns its value, and the time that it took.
 async fn until<T>(
-    world: &World,
+    world: &StoryWorld,
     what: &str,
     condition: impl Fn() -> Option<T>,
 ) -> Result<(T, Duration), Broken> {
@@ -162,26 +162,26 @@ async fn until<T>(
     }
 }
 
-fn statuses(world: &World) -> impl Iterator<Item = Status> {
+fn statuses(world: &StoryWorld) -> impl Iterator<Item = Status> {
     world.machines.iter().filter_map(|machine| match machine.state() {
         State::Running(node) => Some(node.status()),
         _ => None,
     })
 }
 
-fn leader(world: &World) -> Option<NodeId> {
+fn leader(world: &StoryWorld) -> Option<NodeId> {
     statuses(world)
         .filter(|status| status.role == Role::Leader)
         .max_by_key(|status| status.term)
         .map(|status| status.id)
 }
 
-fn reader(world: &World, group: GroupId) -> Client<List> {
+fn reader(world: &StoryWorld, group: GroupId) -> Client<List> {
     let options = ClientOptions { group, ..ClientOptions::default() };
     Client::over_with(&world.transport(OPERATOR), NODES.map(address), options).with_timeout(STEP_TIMEOUT)
 }
 
-async fn serves(world: &World) -> Result<(), Broken> {
+async fn serves(world: &StoryWorld) -> Result<(), Broken> {
     // A client's first reply may have been on its way already.
     for _ in 0..2 {
         let replies = lock(&world.oracle).replies();
@@ -202,10 +202,10 @@ async fn serves(world: &World) -> Result<(), Broken> {
 }
 
 /// Kills the leader, and starts it again when the others serve.
-async fn fail_over(world: &Arc<World>, time_max: Duration) -> Result<(), Broken> {
+async fn fail_over(world: &Arc<StoryWorld>, time_max: Duration) -> Result<(), Broken> {
     let (old, _) = until(world, "a node leads", || leader(world)).await?;
     world.journal.record("kills", format!("node {old}"));
-    world.machine(old).kill(world);
+    world.machine(old).kill();
     let (_, took) = until(world, "another node leads", || leader(world)).await?;
     if took > time_max {
         return Err(format!("a failover took {took:?}, but may take only {time_max:?}").into());
@@ -217,7 +217,7 @@ async fn fail_over(world: &Arc<World>, time_max: Duration) -> Result<(), Broken>
     until(world, "the node has caught up", || statuses(world).find(has_caught_up)).await.map(drop)
 }
 
-async fn jump_clocks(world: &World, jump: Duration) -> Result<(), Broken> {
+async fn jump_clocks(world: &StoryWorld, jump: Duration) -> Result<(), Broken> {
     world.journal.record("jumps of all clocks", format!("{jump:?}"));
     for process in world.machines.iter().filter_map(|machine| machine.process()) {
         Clocks::current().set_wall_error(process, jump.as_nanos() as i64);

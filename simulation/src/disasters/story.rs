@@ -12,7 +12,7 @@ use super::backup::Backup;
 use super::clients::{self, QUICK_COMMANDS};
 use super::list::List;
 use super::operator::{INTERVAL, Operator};
-use super::world::{NODES, World};
+use super::world::{NODES, StoryWorld};
 use super::{Broken, damage};
 use crate::cluster::{OPERATOR, address};
 use crate::lock;
@@ -22,12 +22,12 @@ use crate::plan::Rng;
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Story<'a> {
-    world: &'a Arc<World>,
+    world: &'a Arc<StoryWorld>,
     operator: Operator,
     rng: Rng,
 }
 
-pub(super) async fn play(world: &Arc<World>) -> Result<(), Broken> {
+pub(super) async fn play(world: &Arc<StoryWorld>) -> Result<(), Broken> {
     let mut story = Story { world, operator: Operator::new(world.clone()), rng: Rng::new(world.seed, 2) };
     let clients = clients::start_all(world);
     story.operator.recover().await?;
@@ -81,7 +81,7 @@ impl Story<'_> {
         self.maybe_isolate(behind).await;
         let victims = &nodes[..self.rng.between(1, 4) as usize];
         world.journal.record(&format!("disasters on {} of 3 nodes", victims.len()), format!("{victims:?}"));
-        victims.iter().filter(|_| self.rng.coin_flip()).for_each(|id| world.machine(*id).kill(world));
+        victims.iter().filter(|_| self.rng.coin_flip()).for_each(|id| world.machine(*id).kill());
         damage::inflict(world, victims, &mut self.rng)?;
         // Further faults meet the repairs.
         for _ in 0..self.rng.between(1, 9) {
@@ -107,7 +107,7 @@ impl Story<'_> {
             2 => {
                 self.pause(50).await;
                 world.journal.record("kills", format!("node {any}"));
-                world.machine(any).kill(world);
+                world.machine(any).kill();
             }
             3 => world.isolate(any),
             4 => world.links.heal_all(),

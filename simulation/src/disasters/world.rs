@@ -1,27 +1,26 @@
-//! What all tasks of a run share.
+//! The simulated world with the three nodes of a story, and what else all tasks of its run share.
 
-use std::ops::Range;
+use std::ops::{Deref, Range};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
+use lovebird::host::AnyNode;
 use lovebird_core::client::operator::Operator;
 use lovebird_core::format::identity::{GroupId, NodeId};
-use lovebird_core::node::Node;
-use lovebird_transport::{MemoryNetwork, MemoryTransport};
 
-use super::any_service::AnyService;
-use super::machine::{Machine, State};
+use super::machine::{State, StoryMachine};
 use super::oracle::Oracle;
 use super::{Broken, Journal, Kind, jobs, stores};
 use crate::cluster::network::Links;
 use crate::cluster::sync_latency::Latency;
 use crate::cluster::{OPERATOR, address};
 use crate::plan::{FIRST_NAMED_GROUP, Rng};
+pub(super) use crate::world::CLUSTER;
+use crate::world::World;
 
-pub(super) const CLUSTER: &str = "simulated";
 pub(super) const NODES: [NodeId; 3] = [1, 2, 3];
 
-pub(super) struct World {
+pub(super) struct StoryWorld {
     pub(super) kind: Kind,
     pub(super) seed: u64,
     /// Whether the nodes repair themselves without an operator.
@@ -30,45 +29,52 @@ pub(super) struct World {
     /// `None` if the states are in memory.
     pub(super) stores: Option<stores::Setup>,
     pub(super) jobs: Option<jobs::Setup>,
-    pub(super) links: Links,
-    pub(super) network: MemoryNetwork,
-    pub(super) machines: [Arc<Machine>; 3],
+    world: World,
+    pub(super) machines: [Arc<StoryMachine>; 3],
     /// Number of rescues and restores. Each one begins a new cluster.
     pub(super) new_clusters: AtomicU64,
     pub(super) oracle: Mutex<Oracle>,
     pub(super) journal: Journal,
 }
 
-impl World {
-    pub(super) fn new(kind: Kind, seed: u64, journal: Journal) -> Arc<World> {
-        let (mut rng, links) = (Rng::new(seed, 1), Links::new());
+impl Deref for StoryWorld {
+    type Target = World;
+
+    fn deref(&self) -> &World {
+        &self.world
+    }
+}
+
+impl StoryWorld {
+    pub(super) fn new(kind: Kind, seed: u64, journal: Journal) -> Arc<StoryWorld> {
+        let mut rng = Rng::new(seed, 1);
+        let world = World::new(Links::new());
         let (is_automatic, named_groups) = match kind {
             // A repair would hide a bug, and these runs have other groups.
             Kind::Jobs => (false, 0),
             _ => (rng.coin_flip(), if rng.once_in(3) { 2 } else { 0 }),
         };
         journal.note(format!("automatic repair: {is_automatic}, named groups: {named_groups}"));
-        Arc::new(World {
+        Arc::new(StoryWorld {
             kind,
             seed,
             is_automatic,
             named_groups,
             stores: (kind == Kind::Stores).then(|| stores::Setup::draw(&mut rng, named_groups, &journal)),
             jobs: (kind == Kind::Jobs).then(|| jobs::Setup::draw(&mut rng, &journal)),
-            network: MemoryNetwork::with_conditions(Arc::new(links.clone())),
-            links,
-            machines: NODES.map(Machine::new),
+            machines: NODES.map(|id| StoryMachine::new(&world, id)),
+            world,
             new_clusters: AtomicU64::new(0),
             oracle: Mutex::default(),
             journal,
         })
     }
 
-    pub(super) fn machine(&self, id: NodeId) -> &Arc<Machine> {
+    pub(super) fn machine(&self, id: NodeId) -> &Arc<StoryMachine> {
         &self.machines[id as usize - 1]
     }
 
-    pub(super) fn node(&self, id: NodeId) -> Result<Node<AnyService>, Broken> {
+    pub(super) fn node(&self, id: NodeId) -> Result<AnyNode, Broken> {
         match self.machine(id).state() {
             State::Running(node) => Ok(node),
             _ => Err(format!("node {id} does not run").into()),
@@ -83,10 +89,6 @@ impl World {
     /// The groups that hold a list.
     pub(super) fn lists(&self) -> impl Iterator<Item = GroupId> + use<> {
         [0].into_iter().chain(FIRST_NAMED_GROUP..self.groups().end)
-    }
-
-    pub(super) fn transport(&self, from: u64) -> MemoryTransport {
-        self.network.transport(&address(from))
     }
 
     pub(super) fn operator(&self, nodes: &[NodeId]) -> Operator {
@@ -123,6 +125,6 @@ impl World {
     }
 
     pub(super) fn kill_all(&self) {
-        self.machines.iter().for_each(|machine| machine.kill(self));
+        self.machines.iter().for_each(|machine| machine.kill());
     }
 }

@@ -15,7 +15,7 @@ use lovebird_core::service::Service;
 use lovebird_core::service::state_machine::StateMachine;
 use lovebird_feeds::{FIRST, Feed, runner};
 
-use crate::check::Checker;
+use crate::check::{Checker, final_state};
 use crate::cluster::groups::NAME;
 use crate::plan::Plan;
 use crate::service::{self, IndexedSnapshot, Subject, decode_command, encode};
@@ -30,7 +30,15 @@ type Check<M> = Box<dyn Fn(&[M]) -> Result<(), String> + Send + Sync>;
 pub struct Feeds<M> {
     pub(crate) setup: Setup,
     pub(crate) checks: Vec<Check<M>>,
+}
+
+/// The feeds of one run, without the workload's types.
+pub(crate) struct Declared {
+    pub(crate) setup: Setup,
+    /// The simulator's own feeds, if the workload has none.
     pub(crate) standard: Option<Standard>,
+    /// Runs the workload's checks on the final states of the sources, and returns their errors.
+    pub(crate) check: Box<dyn Fn() -> Vec<String> + Send + Sync>,
 }
 
 /// What the cluster needs to run the feeds.
@@ -114,10 +122,7 @@ impl Setup {
 }
 
 /// Collects the feeds of a run, if its plan has feeds.
-pub(crate) fn declare<S: Subject>(
-    plan: &Plan,
-    checker: &Checker,
-) -> Option<Feeds<<S::Load as Workload>::Machine>> {
+pub(crate) fn declare<S: Subject>(plan: &Plan, checker: &Checker) -> Option<Declared> {
     let named = plan.groups.filter(|_| plan.has_feeds())?.ids();
     let ids = named.end..named.end + 1;
     let (source, groups) = if named.is_empty() { (FIRST, 0..1) } else { (NAME, named) };
@@ -125,14 +130,20 @@ pub(crate) fn declare<S: Subject>(
     let told = checker.clone();
     let outside = Outside::new(plan.seed, move |kind| told.on_fault(kind, Vec::new(), String::new));
     let setup = Setup { source, sources, outside, targets: Vec::new(), ids, makers: Vec::new() };
-    let mut feeds = Feeds { setup, checks: Vec::new(), standard: None };
+    let mut feeds = Feeds { setup, checks: Vec::new() };
     S::Load::feeds(&mut feeds);
-    match feeds.setup.makers.is_empty() {
-        true => feeds.standard = Some(Standard::declare::<S>(&mut feeds.setup, plan.seed)),
-        false => service::faults::emit_user_events(),
+    let Feeds { mut setup, checks } = feeds;
+    let standard = setup.makers.is_empty().then(|| Standard::declare::<S>(&mut setup, plan.seed));
+    if standard.is_none() {
+        service::faults::emit_user_events();
     }
-    feeds.setup.ids.clone().for_each(|group| checker.add_group(group));
-    Some(feeds)
+    setup.ids.clone().for_each(|group| checker.add_group(group));
+    let sources = setup.sources.clone();
+    let check = Box::new(move || {
+        let states: Vec<_> = sources.iter().map(final_state::<S::Load>).collect();
+        checks.iter().filter_map(|check| check(&states).err()).collect()
+    });
+    Some(Declared { setup, standard, check })
 }
 
 /// Takes the tag off an encoded command. A wake has no bytes.

@@ -12,13 +12,11 @@ use lovebird_transport::{MemoryNetwork, MemoryTransport};
 use madsim::runtime::{Handle, NodeHandle};
 
 use super::liveness_probe::ADDRESS;
-use crate::check::{Checker, Invariant, final_state};
+use crate::check::{Checker, Invariant};
 use crate::cluster::{Cluster, OPERATOR, address};
 use crate::feeds::standard::FOREIGN;
-use crate::feeds::{Feeds, Setup};
+use crate::feeds::{Declared, Setup};
 use crate::plan::{Plan, Rng};
-use crate::service::Subject;
-use crate::workload::Workload;
 
 /// Time limit for the feeds to reach the end of the logs. A pump may first pause for 10 s.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(40);
@@ -28,15 +26,15 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// In this time, a commit reaches all replicas of a healthy cluster.
 const LOOK_INTERVAL: Duration = Duration::from_millis(300);
 
-pub(super) struct FeedProbe<S: Subject> {
-    cluster: Arc<Cluster<S>>,
-    feeds: Feeds<<S::Load as Workload>::Machine>,
+pub(super) struct FeedProbe {
+    cluster: Arc<Cluster>,
+    feeds: Declared,
     watch: Watch,
     /// The machine of the tasks that end when the faults are healed.
     host: NodeHandle,
 }
 
-/// The part that knows no user's type.
+/// The part that the operator's task shares.
 #[derive(Clone)]
 struct Watch {
     network: MemoryNetwork,
@@ -46,13 +44,8 @@ struct Watch {
     doomed: Option<&'static str>,
 }
 
-impl<S: Subject> FeedProbe<S> {
-    pub(super) fn start(
-        plan: &Plan,
-        cluster: Arc<Cluster<S>>,
-        checker: Checker,
-        feeds: Feeds<<S::Load as Workload>::Machine>,
-    ) -> Self {
+impl FeedProbe {
+    pub(super) fn start(plan: &Plan, cluster: Arc<Cluster>, checker: Checker, feeds: Declared) -> Self {
         let doomed = feeds.standard.as_ref().map(|_| FOREIGN);
         let watch = Watch { network: cluster.network(), checker, setup: feeds.setup.clone(), doomed };
         let (host, mut rng) =
@@ -86,8 +79,7 @@ impl<S: Subject> FeedProbe<S> {
             return;
         }
         self.feeds.standard.iter().for_each(|standard| standard.check_complete(members));
-        let states: Vec<_> = self.feeds.setup.sources.iter().map(final_state::<S::Load>).collect();
-        for message in self.feeds.checks.iter().filter_map(|check| check(&states).err()) {
+        for message in (self.feeds.check)() {
             self.watch.checker.violation(
                 Invariant::Workload,
                 format!("after the feeds have delivered everything: {message}"),

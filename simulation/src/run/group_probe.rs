@@ -10,10 +10,10 @@ use lovebird_core::ports::runtime::{self, Instant};
 
 use super::POLL_INTERVAL;
 use super::liveness_probe::Probe;
+use super::subject::AnySubject;
 use crate::check::{Checker, Invariant};
 use crate::cluster::Cluster;
 use crate::plan::{Direction, Fault, Plan, Rng, Target};
-use crate::service::Subject;
 
 /// Time limit for all groups to reach their placements. They may take longer to return to their intended leaders: the pause between
 /// two attempts doubles, so it can be as long as all earlier pauses together.
@@ -29,11 +29,11 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
 type Missing = (GroupId, String);
 
 /// Does nothing if the plan has no further groups.
-pub(super) struct GroupProbe<S: Subject> {
-    cluster: Arc<Cluster<S>>,
+pub(super) struct GroupProbe {
+    cluster: Arc<Cluster>,
     checker: Checker,
     /// One probe for each further group of the service.
-    probes: Vec<Probe<S>>,
+    probes: Vec<Probe>,
     /// Turns false, and `probes` empty, after a wait has failed, because all later checks would fail for the same reason.
     is_on: bool,
     survive_a_loss: bool,
@@ -42,10 +42,16 @@ pub(super) struct GroupProbe<S: Subject> {
     rng: Rng,
 }
 
-impl<S: Subject> GroupProbe<S> {
-    pub(super) fn new(plan: &Plan, cluster: Arc<Cluster<S>>, checker: Checker) -> Self {
+impl GroupProbe {
+    pub(super) fn new(
+        plan: &Plan,
+        subject: &'static dyn AnySubject,
+        cluster: Arc<Cluster>,
+        checker: Checker,
+    ) -> Self {
         let groups = plan.groups.iter().flat_map(|groups| groups.ids());
-        let probes = groups.map(|group| Probe::new(plan, cluster.clone(), checker.of_group(group))).collect();
+        let probes =
+            groups.map(|group| Probe::new(plan, subject, cluster.clone(), checker.of_group(group))).collect();
         GroupProbe {
             cluster,
             checker,
@@ -84,7 +90,7 @@ impl<S: Subject> GroupProbe<S> {
         self.cluster.inject(&Fault::Kill { target: Target::Node(node) });
         let groups: Vec<GroupId> = self.probes.iter().map(Probe::group).chain([DIRECTORY_GROUP]).collect();
         let all_have_leaders =
-            |cluster: &Cluster<S>| match groups.iter().find(|it| cluster.leader_of(**it).is_none()) {
+            |cluster: &Cluster| match groups.iter().find(|it| cluster.leader_of(**it).is_none()) {
                 Some(group) => Err((*group, "no node leads".to_owned())),
                 None => Ok(()),
             };
@@ -132,7 +138,7 @@ impl<S: Subject> GroupProbe<S> {
         &mut self,
         timeout: Duration,
         since: &str,
-        look: impl Fn(&Cluster<S>) -> Result<T, Missing>,
+        look: impl Fn(&Cluster) -> Result<T, Missing>,
     ) -> Option<T> {
         if !self.is_on {
             return None;
@@ -159,7 +165,7 @@ impl<S: Subject> GroupProbe<S> {
     }
 }
 
-fn directory_at_rest<S: Subject>(cluster: &Cluster<S>) -> Result<Directory, Missing> {
+fn directory_at_rest(cluster: &Cluster) -> Result<Directory, Missing> {
     let directory = cluster.settled_directory()?;
     if directory.rebalance.is_some() {
         return Err((DIRECTORY_GROUP, "the rebalance has not ended".to_owned()));

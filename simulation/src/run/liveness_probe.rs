@@ -5,18 +5,16 @@ use std::time::Duration;
 
 use lovebird_core::client::Client;
 use lovebird_core::client::operator::Operator;
-use lovebird_core::client::subscription::{Event, Logged};
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime::{self, Instant};
-use lovebird_core::ports::transport::Read;
+use lovebird_core::service::NoService;
 
 use super::POLL_INTERVAL;
-use crate::check::{Checker, Invariant, ProposeMode, Session, logs, replay};
-use crate::clients::propose;
+use super::subject::{AnySubject, ProbeCommand, StateDigest};
+use crate::check::{Checker, Invariant, Session, logs};
 use crate::cluster::{Cluster, Replica, address};
 use crate::plan::{Plan, Rng};
-use crate::service::{self, Answer, ProposalId, ProposalKind, Query, Subject, TaggedCommand};
-use crate::workload::Workload;
+use crate::service::{self, ProposalId};
 
 /// Time limit for each node to serve a command after all faults are healed.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,8 +39,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const ADDRESS: u64 = 100;
 
 /// Probes the group of its checker.
-pub(super) struct Probe<S: Subject> {
-    cluster: Arc<Cluster<S>>,
+pub(super) struct Probe {
+    subject: &'static dyn AnySubject,
+    cluster: Arc<Cluster>,
     checker: Checker,
     rng: Rng,
     next: u64,
@@ -55,14 +54,20 @@ pub(super) struct Probe<S: Subject> {
     beyond: bool,
 }
 
-impl<S: Subject> Probe<S> {
-    pub(super) fn new(plan: &Plan, cluster: Arc<Cluster<S>>, checker: Checker) -> Self {
+impl Probe {
+    pub(super) fn new(
+        plan: &Plan,
+        subject: &'static dyn AnySubject,
+        cluster: Arc<Cluster>,
+        checker: Checker,
+    ) -> Self {
         let pinned_subscribers = plan
             .subscribers
             .iter()
             .filter(|subscriber| subscriber.group == checker.group())
             .filter_map(|subscriber| Some((subscriber.address, subscriber.only_node?)));
         Probe {
+            subject,
             cluster,
             rng: Rng::new(plan.seed, 5),
             // The probes of all groups have the same address, but their commands need different ids.
@@ -150,12 +155,11 @@ impl<S: Subject> Probe<S> {
         }
     }
 
-    async fn is_served(&mut self, client: &Client<S::Service>, session: Session) -> bool {
+    async fn is_served(&mut self, client: &Client<NoService>, session: Session) -> bool {
         let name = ProposalId { client: ADDRESS, number: self.next };
         self.next += 1;
-        let content = S::Load::next(ADDRESS, &mut self.rng);
-        let proposal = TaggedCommand { mark: ProposalKind::Plain, name, content, pre_state: None };
-        propose::<S>(client, &self.checker, proposal, ProposeMode::Session(session), TIMEOUT).await.is_some()
+        let command = ProbeCommand { name, session, timeout: TIMEOUT, rng: &mut self.rng };
+        self.subject.propose(client, &self.checker, command).await
     }
 
     /// Checks that the next timer gets its wake although no client sends commands. Then ends all timers, so that the log stops growing.
@@ -207,7 +211,7 @@ impl<S: Subject> Probe<S> {
     }
 
     /// The replicas that must reach the end of the log.
-    fn required_replicas(&self) -> Vec<(u64, Replica<S>)> {
+    fn required_replicas(&self) -> Vec<(u64, Replica)> {
         let required = &self.required;
         self.cluster.replicas_of(self.group()).into_iter().filter(|(id, _)| required.contains(id)).collect()
     }
@@ -243,7 +247,7 @@ impl<S: Subject> Probe<S> {
     }
 
     /// Finds the oldest record that any log still has. Checks that a subscriber can get this record from every node.
-    async fn check_oldest_record(&self, replicas: &[(u64, Replica<S>)]) {
+    async fn check_oldest_record(&self, replicas: &[(u64, Replica)]) {
         let first = || {
             let statuses = replicas.iter().filter_map(|(_, replica)| replica.status());
             // A log without records begins at the index that its next record will get.
@@ -253,14 +257,9 @@ impl<S: Subject> Probe<S> {
             let client = self.cluster.client(ADDRESS, self.group(), [*id]);
             loop {
                 let Some(oldest) = first().filter(|oldest| *oldest > 0) else { return };
-                let received = runtime::timeout(TIMEOUT, client.subscribe(oldest).next()).await;
-                match &received {
-                    Ok(Ok(Event::Record(Logged { index, .. }) | Event::Wake { index, .. }))
-                        if *index == oldest =>
-                    {
-                        break;
-                    }
-                    _ => {}
+                let received = runtime::timeout(TIMEOUT, self.subject.first_record(&client, oldest)).await;
+                if matches!(received, Ok(Ok(Some(index))) if index == oldest) {
+                    break;
                 }
                 // In the meantime, the record may have been purged from all logs. Then another answer is also correct.
                 if first() == Some(oldest) {
@@ -279,7 +278,7 @@ impl<S: Subject> Probe<S> {
     }
 
     /// Compares the replicas with each other, and with the results that clients got.
-    async fn compare(&self, replicas: &[(u64, Replica<S>)]) {
+    async fn compare(&self, replicas: &[(u64, Replica)]) {
         for (id, replica) in replicas {
             self.check_replica(*id, replica).await;
         }
@@ -287,7 +286,7 @@ impl<S: Subject> Probe<S> {
         if let Some(status) = self.cluster.leader_of(self.group()).filter(|_| self.changes) {
             self.checker.check_final_members(&status);
         }
-        replay::<S::Load>(&self.checker);
+        self.subject.replay(&self.checker);
         if self.beyond {
             // If the cluster has no leader, logs may end with entries that were never committed. Such logs may differ.
             return;
@@ -296,14 +295,14 @@ impl<S: Subject> Probe<S> {
         logs::compare(&self.checker, &replicas);
     }
 
-    async fn check_replica(&self, id: u64, replica: &Replica<S>) {
+    async fn check_replica(&self, id: u64, replica: &Replica) {
         let client = match self.group() {
             0 => replica.node.client(),
             group => self.cluster.client(ADDRESS, group, [id]),
         };
-        match client.query(Query::Digest, Read::Stale).await.map(|answered| answered.answer) {
-            Ok(Answer::Digest(index, digest)) => self.checker.check_final_state(id, index, digest),
-            Ok(Answer::User(..) | Answer::Large(_)) => {
+        match self.subject.state(&client).await {
+            Ok(Some(StateDigest { index, digest })) => self.checker.check_final_state(id, index, digest),
+            Ok(None) => {
                 let message = format!("node {id} gave the answer to another query");
                 self.checker.violation(Invariant::EqualStates, message);
             }
@@ -316,7 +315,7 @@ impl<S: Subject> Probe<S> {
 }
 
 /// Returns the last log index in the logs of these replicas. Returns `None` if some replica has not applied this log index yet.
-fn common_index<S: Subject>(replicas: &[(u64, Replica<S>)]) -> Option<u64> {
+fn common_index(replicas: &[(u64, Replica)]) -> Option<u64> {
     let highest = replicas.iter().map(|(_, replica)| replica.log.state().last_index).max()?;
     replicas
         .iter()
@@ -331,22 +330,22 @@ mod tests {
     use super::*;
     use crate::check::Retention;
     use crate::plan::{Fault, Request, Step, Target};
-    use crate::service::{Formatters, StateMachineSubject};
+    use crate::service::StateMachineSubject;
     use crate::workload::Register;
 
     type Registers = StateMachineSubject<Register>;
 
     /// Runs a test with a cluster of four nodes. Node 4 may be removed. The test must cause no violation.
-    fn with_probe(test: impl AsyncFnOnce(Arc<Cluster<Registers>>, Probe<Registers>)) {
-        let initial_digest = Register::digest(&Register::machine());
-        let checker = Checker::new(Formatters::of::<Register>(), initial_digest, Retention::Stats);
+    fn with_probe(test: impl AsyncFnOnce(Arc<Cluster>, Probe)) {
+        let subject = crate::run::subject::erase::<Registers>();
+        let checker = subject.new_checker(Retention::Stats);
         let request = Request::Remove { target: Target::Node(4) };
         let steps = vec![Step { at_ms: 0, fault: Fault::OperatorRequest { request, timeout_ms: 5000 } }];
         let plan = Plan { nodes: 4, steps, ..Plan::of(1, "register") };
         Simulation::new(1).block_on(async {
             checker.start();
-            let cluster = Cluster::start(&plan, checker.clone(), None);
-            let mut probe = Probe::new(&plan, cluster.clone(), checker.clone());
+            let cluster = Cluster::start(&plan, subject.builds(), checker.clone(), None);
+            let mut probe = Probe::new(&plan, subject, cluster.clone(), checker.clone());
             probe.check_serving("the start").await;
             assert_eq!(probe.required, [1, 2, 3, 4]);
             test(cluster.clone(), probe).await;

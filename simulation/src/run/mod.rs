@@ -1,6 +1,7 @@
 //! Executes one run: starts a cluster and its clients, injects the faults of a plan, heals them, and compares all results.
 
 mod scenario;
+mod subject;
 mod observer;
 mod liveness_probe;
 mod group_probe;
@@ -12,20 +13,18 @@ use std::time::Duration;
 
 use futures_util::future::select;
 use lovebird_core::format::directory::DIRECTORY_GROUP;
-#[cfg(feature = "planted")]
-use lovebird_core::planted::{self, Bug};
-use lovebird_core::ports::runtime::{self, Instant, Simulation};
+use lovebird_core::planted::Bug;
+use lovebird_core::ports::runtime::{self, Instant};
 
-use crate::check::{Checker, Invariant, Retention, diagnose};
-use crate::clients::{Clients, Subscribers};
+use crate::check::{Checker, Invariant, Retention};
 use crate::cluster::Cluster;
 use crate::plan::{Fault, Groups, Plan, UnsyncedData};
-use crate::service::{Formatters, Subject};
-use crate::workload::Workload;
+use crate::world::drive;
 use feed_probe::FeedProbe;
 use group_probe::GroupProbe;
 use liveness_probe::Probe;
 use observer::{observe, observe_links};
+use subject::AnySubject;
 
 pub use outcome::Outcome;
 pub use scenario::{Scenario, scenario_of_seed};
@@ -41,8 +40,7 @@ pub struct Run {
     scenario: Scenario,
     keep: Retention,
     until: Until,
-    #[cfg(feature = "planted")]
-    bug: Option<Bug>,
+    pub(crate) bug: Option<Bug>,
 }
 
 /// Selects when a run ends.
@@ -57,14 +55,7 @@ pub enum Until {
 impl Run {
     /// Creates a run. By default, the run stores its counts, but not its events.
     pub(crate) fn new(plan: Plan, scenario: Scenario) -> Run {
-        Run {
-            plan,
-            scenario,
-            keep: Retention::Stats,
-            until: Until::End,
-            #[cfg(feature = "planted")]
-            bug: None,
-        }
+        Run { plan, scenario, keep: Retention::Stats, until: Until::End, bug: None }
     }
 
     /// Selects whether the run stores its events.
@@ -89,43 +80,27 @@ impl Run {
     /// # Panics
     /// If the system cannot start a thread.
     pub fn run(self) -> Outcome {
-        let scenario = self.scenario.clone();
-        scenario.execute(self)
-    }
-
-    pub(crate) fn run_subject<S: Subject>(self) -> Outcome {
-        #[cfg(feature = "planted")]
-        let bug = self.bug;
-        let Run { plan, scenario, keep, until, .. } = self;
-        let initial_digest = S::Load::digest(&S::Load::machine());
-        let checker = Checker::new(Formatters::of::<S::Load>(), initial_digest, keep);
+        let Run { plan, scenario, keep, until, bug } = self;
+        let subject = scenario.subject;
+        let seed = plan.seed;
+        let checker = subject.new_checker(keep);
         let run_checker = checker.clone();
-        let (seed, run_plan) = (plan.seed, plan.clone());
-        let thread = std::thread::Builder::new().name(format!("seed {seed}"));
-        let simulated = thread
-            .spawn(move || {
-                #[cfg(feature = "planted")]
-                let _planted = planted::plant(bug);
-                let simulation = Simulation::new(seed);
-                simulation.block_on(async move {
-                    let start = Instant::now();
-                    let broken = wait_for_violation(run_checker.clone(), until);
-                    select(pin!(simulate::<S>(run_plan, run_checker)), pin!(broken)).await;
-                    start.until(Instant::now())
-                })
-            })
-            .map(std::thread::JoinHandle::join);
-        let simulated = match simulated {
-            Ok(Ok(simulated)) => simulated,
-            Ok(Err(panic)) => {
-                checker.on_panic(crate::panic_text(&*panic));
-                Duration::ZERO
-            }
-            Err(error) => panic!("cannot start a thread for the run: {error}"),
+        let story = async move || {
+            let broken = wait_for_violation(run_checker.clone(), until);
+            select(pin!(simulate(plan, subject, run_checker)), pin!(broken)).await;
         };
-        diagnose::<S::Load>(&checker, seed);
-        let (stats, events) = (checker.stats(), checker.take_events());
-        Outcome { scenario: scenario.name().to_owned(), seed, simulated, stats, events }
+        let simulated = drive(seed, bug, Box::new(|| Box::pin(story()))).unwrap_or_else(|panic| {
+            checker.on_panic(panic);
+            Duration::ZERO
+        });
+        subject.diagnose(&checker, seed);
+        Outcome {
+            scenario: scenario.name().to_owned(),
+            seed,
+            simulated,
+            stats: checker.stats(),
+            events: checker.take_events(),
+        }
     }
 }
 
@@ -133,15 +108,19 @@ impl Run {
 /// cluster that is just forming.
 const PLAN_DELAY: Duration = Duration::from_millis(750);
 
-async fn simulate<S: Subject>(plan: Plan, checker: Checker) {
+async fn simulate(plan: Plan, subject: &'static dyn AnySubject, checker: Checker) {
     checker.start();
     plan.groups
         .iter()
         .flat_map(|groups| DIRECTORY_GROUP..groups.ids().end)
         .for_each(|group| checker.add_group(group));
-    let feeds = crate::feeds::declare::<S>(&plan, &checker);
-    let cluster =
-        Cluster::<S>::start(&plan, checker.clone(), feeds.as_ref().map(|feeds| feeds.setup.clone()));
+    let feeds = subject.declare_feeds(&plan, &checker);
+    let cluster = Cluster::start(
+        &plan,
+        subject.builds(),
+        checker.clone(),
+        feeds.as_ref().map(|feeds| feeds.setup.clone()),
+    );
     let network = cluster.network();
     if checker.keeps_events() {
         observe_links(cluster.links(), &checker);
@@ -157,8 +136,7 @@ async fn simulate<S: Subject>(plan: Plan, checker: Checker) {
             .for_each(|group| checker.of_group(group).watch_log_time(plan.nodes));
     }
     runtime::sleep(PLAN_DELAY).await;
-    let clients = Clients::start::<S>(&plan, &network, &checker);
-    let subscribers = Subscribers::start::<S>(&plan, &network, &checker);
+    let (clients, subscribers) = subject.start_clients(&plan, &network, &checker);
     let observer = runtime::spawn(observe(cluster.clone(), checker.clone()));
     let feeds = feeds.map(|feeds| FeedProbe::start(&plan, cluster.clone(), checker.clone(), feeds));
     let (start, length) = (Instant::now(), Duration::from_millis(plan.length_ms));
@@ -175,8 +153,8 @@ async fn simulate<S: Subject>(plan: Plan, checker: Checker) {
         }
     }
     sleep_until(start, length).await;
-    let mut probe = Probe::new(&plan, cluster.clone(), checker.clone());
-    let mut groups = GroupProbe::new(&plan, cluster.clone(), checker.clone());
+    let mut probe = Probe::new(&plan, subject, cluster.clone(), checker.clone());
+    let mut groups = GroupProbe::new(&plan, subject, cluster.clone(), checker.clone());
     cluster.replace_damaged_disks();
     cluster.heal();
     feeds.iter().for_each(FeedProbe::heal);

@@ -11,7 +11,6 @@ use super::POLL_INTERVAL;
 use crate::check::{Checker, Invariant};
 use crate::cluster::Cluster;
 use crate::cluster::network::Links;
-use crate::service::Subject;
 use crate::trace::EventKind;
 
 /// Reports every message to the checker.
@@ -48,7 +47,7 @@ fn check_status(checker: &Checker, status: &Status) {
 }
 
 /// Reads the status of all nodes at intervals, and reports it to the checker.
-pub(super) async fn observe<S: Subject>(cluster: Arc<Cluster<S>>, checker: Checker) {
+pub(super) async fn observe(cluster: Arc<Cluster>, checker: Checker) {
     let mut known = std::collections::BTreeMap::new();
     loop {
         for further in checker.further() {

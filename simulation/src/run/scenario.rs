@@ -1,12 +1,12 @@
 //! A scenario is a workload with a name, in one of the two models: state machine or primary-backup.
 
 use std::fmt;
-use std::sync::Arc;
 
 use lovebird_core::service::primary_backup::PrimaryBackup;
 
 use crate::plan::{Plan, Rng};
-use crate::run::{Outcome, Run};
+use crate::run::Run;
+use crate::run::subject::{AnySubject, erase};
 use crate::service::{PrimaryBackupSubject, StateMachineSubject};
 use crate::workload::{CommandOf, Workload};
 
@@ -14,13 +14,13 @@ use crate::workload::{CommandOf, Workload};
 #[derive(Clone)]
 pub struct Scenario {
     name: String,
-    run: Arc<dyn Fn(Run) -> Outcome + Send + Sync>,
+    pub(super) subject: &'static dyn AnySubject,
 }
 
 impl Scenario {
     /// Creates a scenario for a service in the state machine model.
     pub fn replicated<W: Workload<Proposal = CommandOf<W>>>(name: &str) -> Scenario {
-        Scenario { name: name.to_owned(), run: Arc::new(Run::run_subject::<StateMachineSubject<W>>) }
+        Scenario { name: name.to_owned(), subject: erase::<StateMachineSubject<W>>() }
     }
 
     /// Creates a scenario for a service in the primary-backup model.
@@ -28,7 +28,7 @@ impl Scenario {
     where
         W: Workload<Machine: PrimaryBackup<Request = <W as Workload>::Proposal>>,
     {
-        Scenario { name: name.to_owned(), run: Arc::new(Run::run_subject::<PrimaryBackupSubject<W>>) }
+        Scenario { name: name.to_owned(), subject: erase::<PrimaryBackupSubject<W>>() }
     }
 
     /// The name.
@@ -44,10 +44,6 @@ impl Scenario {
     /// Creates a run with this plan.
     pub fn plan(&self, plan: Plan) -> Run {
         Run::new(plan, self.clone())
-    }
-
-    pub(crate) fn execute(&self, run: Run) -> Outcome {
-        (self.run)(run)
     }
 }
 

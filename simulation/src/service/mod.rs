@@ -4,6 +4,7 @@ mod messages;
 mod wrapper;
 mod snapshot;
 mod encoding;
+mod builds;
 pub(crate) mod faults;
 
 use std::marker::PhantomData;
@@ -13,6 +14,7 @@ use lovebird_core::service::{OfBuild, Service};
 
 use crate::workload::{AnswerOf, CommandOf, QueryOf, ReplyOf, Workload};
 
+pub(crate) use builds::Builds;
 pub(crate) use encoding::{Formatters, decode_command, encode};
 pub use faults::Build;
 pub(crate) use messages::nanos;

@@ -205,7 +205,7 @@ pub fn mix(digest: u64, part: u64) -> u64 {
 }
 
 /// The simulator's own workloads, in each model that they support.
-// Each scenario is a compiled copy of the whole cluster. Only a program that calls an inline function compiles it.
+// Each scenario has its own compiled clients. Only a program that calls an inline function compiles it.
 #[inline]
 pub fn all() -> Vec<Scenario> {
     vec![

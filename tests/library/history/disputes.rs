@@ -70,7 +70,7 @@ async fn a_restart_does_not_turn_a_copy_into_a_witness() {
     let mut cluster = cluster_with_a_dispute(51).await;
     // Node 3 must remember its snapshot although its audit is off, and although its first attempt to store that fails.
     cluster.set_options(Options { audit: Audit::Off, ..options() });
-    cluster.disk(3).fail_within(Path::new("metadata/audit.new"), Fault::Create, 1, ErrorKind::StorageFull);
+    cluster.disk(3).fail_within(Path::new("audit.new"), Fault::Create, 1, ErrorKind::StorageFull);
     cluster.restart(3).await;
     cluster.applied(60).await;
     assert_eq!(cluster.disk(3).pending_failures(), 0);

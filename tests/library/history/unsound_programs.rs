@@ -77,7 +77,8 @@ async fn a_reply_with_two_forms_stops_no_node() {
 #[ignore = "slow"]
 async fn an_upgrade_that_changes_a_reply_stops_no_node() {
     let mut cluster = Cluster::start_with(3, options(), |_| Account::default()).await;
-    (cluster.make, cluster.options.build) = (Arc::new(|_| Account::with_fee(1)), 7);
+    cluster.set_service(|_| Account::with_fee(1));
+    cluster.options.build = 7;
     for node in ALL {
         cluster.shut_down(node).await;
         cluster.restart(node).await;
@@ -95,7 +96,7 @@ async fn a_changed_rule_without_a_new_version_is_noticed_at_the_next_start() {
         tokio::time::sleep(options().election * 4).await;
         assert_eq!(alarms(&cluster, 1).await, "");
         cluster.shut_down(1).await;
-        cluster.make = Arc::new(move |_| Account::with_fee(fee));
+        cluster.set_service(move |_| Account::with_fee(fee));
         cluster.restart(1).await;
     }
     wait_for_alarm(&cluster, 1, "other replies or events than before this start").await;

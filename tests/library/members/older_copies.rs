@@ -105,7 +105,7 @@ async fn copy_of_the_leaders_running_directory_is_refused_by_the_next_leader() {
     assert_refused(cluster.start_again(leader, IfEmpty::Form).await, "which it held");
 
     // `repair --data` moves only a marked directory aside.
-    let metadata = MetadataFile::new(Arc::new(cluster.disk(leader).clone()), Path::new("metadata"));
+    let metadata = MetadataFile::new(Arc::new(cluster.disk(leader).clone()), Path::new(""));
     assert!(!metadata.load().unwrap().is_old_copy);
     let node = cluster.open(leader, IfEmpty::Form).await.unwrap();
     node.access().note_repair_request();

@@ -22,7 +22,7 @@ use crate::cluster::address;
 use crate::disasters::Broken;
 use crate::disasters::clients::CLIENTS;
 use crate::disasters::operator::RECOVERY_TIMEOUT;
-use crate::disasters::world::{NODES, World};
+use crate::disasters::world::{NODES, StoryWorld};
 use crate::plan::Rng;
 
 const PAGE_COUNT: u64 = 10;
@@ -36,7 +36,7 @@ pub(super) enum Phase {
 }
 
 pub(super) struct Clients<'a> {
-    pub(super) world: &'a Arc<World>,
+    pub(super) world: &'a Arc<StoryWorld>,
     pub(super) setup: &'a Setup,
     pub(super) topic: GroupClient<Topic<Click>>,
     pub(super) table: TableClient<String, u64>,
@@ -51,7 +51,7 @@ pub(super) struct Clients<'a> {
     last_id: Cell<u64>,
 }
 
-pub(super) fn groups<S: Service>(world: &World, name: &str) -> LazyGroups<S> {
+pub(super) fn groups<S: Service>(world: &StoryWorld, name: &str) -> LazyGroups<S> {
     let transport = Arc::new(world.transport(CLIENTS[0]));
     LazyGroups::new(name, move |name| {
         let (transport, addresses) = (transport.clone(), Vec::from(NODES.map(address)));
@@ -75,7 +75,7 @@ fn if_committed<T>(outcome: Result<T, ProposeError>) -> Result<Option<T>, Broken
 }
 
 impl<'a> Clients<'a> {
-    pub(super) async fn connect(world: &'a Arc<World>, setup: &'a Setup) -> Result<Self, Broken> {
+    pub(super) async fn connect(world: &'a Arc<StoryWorld>, setup: &'a Setup) -> Result<Self, Broken> {
         let topic = groups(world, CLICKS).connected().await?.with_timeout(RECOVERY_TIMEOUT);
         let table = groups::<Pages>(world, PAGES).connected().await?.with_timeout(RECOVERY_TIMEOUT).into();
         let (clicks, writes, readings, seen, last_id) = Default::default();

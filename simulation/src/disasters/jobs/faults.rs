@@ -8,24 +8,24 @@ use madsim::runtime::Handle;
 
 use super::story::pause;
 use crate::cluster::sync_latency::Latency;
-use crate::disasters::machine::{Arguments, Machine};
-use crate::disasters::world::{NODES, World};
+use crate::disasters::machine::{Arguments, StoryMachine};
+use crate::disasters::world::{NODES, StoryWorld};
 use crate::plan::Rng;
 
 /// Longer than the versions of a job wait for the node that has stopped them.
 const LONG_PAUSE: Duration = Duration::from_secs(23);
 
 pub(super) struct Faults<'a> {
-    world: &'a Arc<World>,
+    world: &'a Arc<StoryWorld>,
     rng: Rng,
     /// Log time tolerates wrong clocks only on a minority of the nodes.
-    with_wrong_clock: &'a Machine,
+    with_wrong_clock: &'a StoryMachine,
 }
 
 impl<'a> Faults<'a> {
-    pub(super) fn new(world: &'a Arc<World>) -> Self {
+    pub(super) fn new(world: &'a Arc<StoryWorld>) -> Self {
         let mut rng = Rng::new(world.seed, 4);
-        let machine: &Arc<Machine> = rng.one_of(&world.machines);
+        let machine: &Arc<StoryMachine> = rng.one_of(&world.machines);
         Faults { world, with_wrong_clock: machine, rng }
     }
 
@@ -45,7 +45,7 @@ impl<'a> Faults<'a> {
             2 => world.cut_all_power(rng),
             3 => {
                 record("kills");
-                machine.kill(world);
+                machine.kill();
             }
             4 => world.isolate(machine.id),
             5 => self.heal(),
@@ -70,7 +70,7 @@ impl<'a> Faults<'a> {
         }
     }
 
-    fn freeze(&self, machine: &Machine) {
+    fn freeze(&self, machine: &StoryMachine) {
         if let Some(process) = machine.process() {
             self.world.journal.record("pauses", format!("node {}", machine.id));
             Handle::current().pause(process);
@@ -110,7 +110,7 @@ impl<'a> Faults<'a> {
     pub(super) fn replace_disk(&mut self) {
         let machine = self.rng.one_of(&self.world.machines);
         self.world.journal.record("replaced disks", format!("node {}", machine.id));
-        machine.wipe(self.world, Arguments::Replace);
+        machine.wipe(Arguments::Replace);
     }
 
     pub(super) fn heal(&self) {

@@ -13,14 +13,14 @@ use super::setup::{Build, Setup};
 use super::{ending, operators};
 use crate::disasters::machine::State;
 use crate::disasters::operator::{INTERVAL, RECOVERY_TIMEOUT};
-use crate::disasters::world::World;
+use crate::disasters::world::StoryWorld;
 use crate::disasters::{Broken, members};
 use crate::lock;
 use crate::plan::Rng;
 
 const EPISODES: u64 = 3;
 
-pub(in crate::disasters) async fn play(world: &Arc<World>, setup: &Setup) -> Result<(), Broken> {
+pub(in crate::disasters) async fn play(world: &Arc<StoryWorld>, setup: &Setup) -> Result<(), Broken> {
     world.machines.iter().for_each(|machine| machine.start(world));
     tokio::select! {
         biased;
@@ -32,7 +32,7 @@ pub(in crate::disasters) async fn play(world: &Arc<World>, setup: &Setup) -> Res
     Ok(())
 }
 
-async fn tell(world: &Arc<World>, setup: &Setup) -> Result<(), Broken> {
+async fn tell(world: &Arc<StoryWorld>, setup: &Setup) -> Result<(), Broken> {
     let (mut faults, mut rng) = (Faults::new(world), Rng::new(world.seed, 2));
     if rng.once_in(4) {
         faults.disturb().await;
@@ -109,12 +109,13 @@ pub(super) async fn until<T>(attempt: impl AsyncFn() -> Result<T, Broken>) -> Re
 }
 
 /// Ends only if a node or a replica has failed.
-async fn supervise(world: &Arc<World>) -> Result<(), Broken> {
+async fn supervise(world: &Arc<StoryWorld>) -> Result<(), Broken> {
     let mut rng = Rng::new(world.seed, 3);
     loop {
         runtime::sleep(INTERVAL).await;
         for machine in &world.machines {
-            let (id, process) = (machine.id, machine.process());
+            let id = machine.id;
+            let starts = machine.starts();
             match machine.state() {
                 State::Down if rng.coin_flip() => machine.start(world),
                 State::Down | State::Starting => {}
@@ -127,7 +128,7 @@ async fn supervise(world: &Arc<World>) -> Result<(), Broken> {
                         let Some(reason) = replica.activity.failure() else { continue };
                         // A process outlives its power by a moment.
                         runtime::sleep(Duration::from_millis(1)).await;
-                        if machine.process() == process {
+                        if machine.is_up() && machine.starts() == starts {
                             return Err(
                                 format!("group {} stops on node {id}: {reason}", replica.group).into()
                             );

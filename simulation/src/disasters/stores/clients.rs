@@ -17,7 +17,7 @@ use super::ledger::{Action, Command, Ledger, Row};
 use crate::cluster::{address, groups};
 use crate::disasters::Broken;
 use crate::disasters::clients::CLIENTS;
-use crate::disasters::world::{NODES, World};
+use crate::disasters::world::{NODES, StoryWorld};
 use crate::lock;
 use crate::plan::Rng;
 
@@ -29,7 +29,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 type LedgerClient = Client<OnDisk<Ledger>>;
 
 pub(super) struct Clients {
-    world: Arc<World>,
+    world: Arc<StoryWorld>,
     pub(super) group: GroupId,
     pub(super) history: Mutex<History>,
     /// The writer hurries until it has sent this many commands. After that it slows down, which keeps a run cheap.
@@ -39,7 +39,7 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub(super) fn start(world: &Arc<World>, group: GroupId) -> Arc<Clients> {
+    pub(super) fn start(world: &Arc<StoryWorld>, group: GroupId) -> Arc<Clients> {
         let (history, quick_until, should_end, have_ended) = Default::default();
         let clients =
             Arc::new(Clients { world: world.clone(), group, history, quick_until, should_end, have_ended });

@@ -7,21 +7,21 @@ use lovebird_core::format::identity::GroupId;
 use lovebird_storage::Disk;
 
 use super::model::damage_page;
-use crate::disasters::machine::Machine;
-use crate::disasters::world::World;
+use crate::disasters::machine::StoryMachine;
+use crate::disasters::world::StoryWorld;
 use crate::plan::Rng;
 
 /// The file that stands for a store on a simulated disk.
 const IMAGE: &str = "image";
 
 /// The folders of a group's stores, oldest first.
-pub(super) fn folders(machine: &Machine, group: GroupId) -> Vec<PathBuf> {
+pub(super) fn folders(machine: &StoryMachine, group: GroupId) -> Vec<PathBuf> {
     let dir = machine.path.join(format!("stores/group-{group}"));
     machine.disk.list(&dir).unwrap_or_default().iter().map(|name| dir.join(name)).collect()
 }
 
 /// What a store has saved last.
-pub(super) fn image(machine: &Machine, group: GroupId) -> Option<Vec<u8>> {
+pub(super) fn image(machine: &StoryMachine, group: GroupId) -> Option<Vec<u8>> {
     let file = machine.disk.open(&folders(machine, group).pop()?.join(IMAGE)).ok()?;
     let mut bytes = vec![0; file.len().ok()? as usize];
     file.read_at(0, &mut bytes).ok().map(|_| bytes)
@@ -29,8 +29,8 @@ pub(super) fn image(machine: &Machine, group: GroupId) -> Option<Vec<u8>> {
 
 /// `older` is an earlier [`image`] of the same store.
 pub(super) fn inflict(
-    world: &World,
-    machine: &Machine,
+    world: &StoryWorld,
+    machine: &StoryMachine,
     group: GroupId,
     older: Vec<u8>,
     rng: &mut Rng,
@@ -43,7 +43,7 @@ pub(super) fn inflict(
         damage_page(folder);
         return Ok(());
     }
-    machine.kill(world);
+    machine.kill();
     let foreign = world.lists().filter(|other| *other != group).find_map(|other| image(machine, other));
     let (kind, replacement) = match rng.below(5) {
         0 | 1 if foreign.is_some() => ("stores of another group", foreign),

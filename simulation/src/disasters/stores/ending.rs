@@ -14,7 +14,7 @@ use super::supervisor::Supervisor;
 use crate::disasters::Broken;
 use crate::disasters::backup::Backup;
 use crate::disasters::rescue::grow_from;
-use crate::disasters::world::{NODES, World};
+use crate::disasters::world::{NODES, StoryWorld};
 use crate::lock;
 use crate::plan::Rng;
 
@@ -42,7 +42,7 @@ pub(super) async fn check(supervisor: &mut Supervisor<'_>, rng: &mut Rng) -> Res
 }
 
 /// Begins a new cluster from the directory of one node.
-async fn rescue(world: &Arc<World>, node: NodeId) -> Result<(), Broken> {
+async fn rescue(world: &Arc<StoryWorld>, node: NodeId) -> Result<(), Broken> {
     world.journal.record("rescues", format!("of node {node}"));
     world.kill_all();
     let machine = world.machine(node);

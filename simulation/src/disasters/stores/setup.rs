@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
+use lovebird::host::Program;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::node::Options;
 use lovebird_core::node::groups::{Group, GroupDefinition};
@@ -13,7 +14,6 @@ use lovebird_feeds::{Batch, Cursor, FIRST, InMemory, Sink, SinkError, SourceId, 
 use super::ledger::{Ledger, Row};
 use crate::cluster::groups::NAME;
 use crate::disasters::Journal;
-use crate::disasters::any_service::AnyService;
 use crate::plan::{FIRST_NAMED_GROUP, Rng};
 
 pub(in crate::disasters) struct Setup {
@@ -56,18 +56,22 @@ impl Setup {
         Options { snapshot_records, applies_in_place, audit_states_every: Some(40), ..usual }
     }
 
-    pub(in crate::disasters) fn service(&self) -> AnyService {
-        AnyService::of(build(self.version.load(Ordering::Relaxed)))
+    pub(in crate::disasters) fn program(&self) -> Program {
+        let version = self.version.load(Ordering::Relaxed);
+        let mut program = Program::of(move || build(version));
+        program.groups.extend((self.named_groups > 0).then(|| self.definition()));
+        program.feeds = self.feeds().unwrap_or_default();
+        program
     }
 
-    pub(in crate::disasters) fn definition(&self) -> GroupDefinition {
+    fn definition(&self) -> GroupDefinition {
         let version = self.version.load(Ordering::Relaxed);
         let mut definition = GroupDefinition::new(NAME, self.named_groups, move |_: &Group| build(version));
         definition.replicas = self.replicas;
         definition
     }
 
-    pub(in crate::disasters) fn feeds(&self) -> Option<runner::Plan> {
+    fn feeds(&self) -> Option<runner::Plan> {
         let (mut plan, source) = (runner::Plan::default(), if self.named_groups == 0 { FIRST } else { NAME });
         plan.add(
             events::<OnDisk<Ledger>, Row>(source).exactly_once("sink", self.sink.clone()?).batch_records(7),

@@ -15,8 +15,8 @@ use super::{Setup, damage, ending};
 use crate::cluster::address;
 use crate::cluster::sync_latency::Latency;
 use crate::disasters::Broken;
-use crate::disasters::machine::{Arguments, Machine};
-use crate::disasters::world::{NODES, World};
+use crate::disasters::machine::{Arguments, StoryMachine};
+use crate::disasters::world::{NODES, StoryWorld};
 use crate::plan::Rng;
 
 /// The `sometimes!` marks that the summary counts, with their names there.
@@ -28,13 +28,13 @@ const COUNTED_MARKS: [(&str, &str); 4] = [
 ];
 
 struct Story<'a> {
-    world: &'a Arc<World>,
+    world: &'a Arc<StoryWorld>,
     setup: &'a Setup,
     supervisor: Supervisor<'a>,
     rng: Rng,
 }
 
-pub(in crate::disasters) async fn play(world: &Arc<World>, setup: &Setup) -> Result<(), Broken> {
+pub(in crate::disasters) async fn play(world: &Arc<StoryWorld>, setup: &Setup) -> Result<(), Broken> {
     let mut story =
         Story { world, setup, supervisor: Supervisor::new(world, setup), rng: Rng::new(world.seed, 2) };
     if story.rng.once_in(4) {
@@ -65,7 +65,7 @@ pub(in crate::disasters) async fn play(world: &Arc<World>, setup: &Setup) -> Res
 }
 
 impl<'a> Story<'a> {
-    fn any_machine(&mut self) -> &'a Arc<Machine> {
+    fn any_machine(&mut self) -> &'a Arc<StoryMachine> {
         self.rng.one_of(&self.world.machines)
     }
 
@@ -114,7 +114,7 @@ impl<'a> Story<'a> {
     }
 
     /// The others purge their logs meanwhile, so that the node needs an image.
-    async fn leave_behind(&mut self, machine: &Arc<Machine>) -> Result<(), Broken> {
+    async fn leave_behind(&mut self, machine: &Arc<StoryMachine>) -> Result<(), Broken> {
         self.world.isolate(machine.id);
         self.supervisor.watch(Duration::from_millis(self.rng.between(1500, 4000))).await?;
         self.world.links.heal_all();
@@ -125,7 +125,7 @@ impl<'a> Story<'a> {
         self.disturb(3).await
     }
 
-    async fn fail_disk(&mut self, machine: &Arc<Machine>) -> Result<(), Broken> {
+    async fn fail_disk(&mut self, machine: &Arc<StoryMachine>) -> Result<(), Broken> {
         if self.rng.coin_flip() {
             // The failure may then meet an import.
             self.world.isolate(machine.id);
@@ -145,7 +145,7 @@ impl<'a> Story<'a> {
         self.pause(2500).await?;
         machine.disk.set_space(Space::Free);
         if machine.disk.pending_failures() > 0 {
-            machine.kill(self.world);
+            machine.kill();
         }
         self.disturb(2).await
     }
@@ -165,20 +165,20 @@ impl<'a> Story<'a> {
         let machine = self.any_machine();
         (self.supervisor.may_stop, self.supervisor.damaged) = (Some(machine.id), Some(machine.id));
         self.supervisor.has_damaged_files = true;
-        machine.kill(self.world);
+        machine.kill();
         crate::disasters::damage::inflict(self.world, &[machine.id], &mut self.rng)?;
         self.disturb(2).await
     }
 
-    async fn replace_disk(&mut self, machine: &Arc<Machine>) -> Result<(), Broken> {
+    async fn replace_disk(&mut self, machine: &Arc<StoryMachine>) -> Result<(), Broken> {
         self.pause(1000).await?;
         self.world.journal.record("replaced disks", format!("node {}", machine.id));
-        machine.wipe(self.world, Arguments::Replace);
+        machine.wipe(Arguments::Replace);
         self.start_shakily(machine).await
     }
 
     /// Groups on two nodes move away from the node, and some move back.
-    async fn remove_and_add(&mut self, machine: &Arc<Machine>) -> Result<(), Broken> {
+    async fn remove_and_add(&mut self, machine: &Arc<StoryMachine>) -> Result<(), Broken> {
         let (world, node) = (self.world, machine.id);
         let others: Vec<_> = NODES.into_iter().filter(|id| *id != node).collect();
         let operator = world.operator(&others);
@@ -187,7 +187,7 @@ impl<'a> Story<'a> {
         self.supervisor
             .until(async |_| Ok(operator.change(Change::Remove { node }, None, |_| {}).await?))
             .await?;
-        machine.wipe(self.world, Arguments::Join(others[0]));
+        machine.wipe(Arguments::Join(others[0]));
         self.supervisor.ignored = None;
         self.supervisor.until(async |_| world.node(node)).await?;
         let add = Change::Add { node, address: address(node), standing: Standing::Voter };
@@ -200,7 +200,7 @@ impl<'a> Story<'a> {
     }
 
     /// Starts a node a few times. The power often fails while the node creates or imports a store.
-    async fn start_shakily(&mut self, machine: &Arc<Machine>) -> Result<(), Broken> {
+    async fn start_shakily(&mut self, machine: &Arc<StoryMachine>) -> Result<(), Broken> {
         for _ in 0..self.rng.between(1, 3) {
             machine.start(self.world);
             self.plan_power_loss(machine, 120);
@@ -209,7 +209,7 @@ impl<'a> Story<'a> {
         self.disturb(2).await
     }
 
-    fn plan_power_loss(&mut self, machine: &Arc<Machine>, within_calls: u64) {
+    fn plan_power_loss(&mut self, machine: &Arc<StoryMachine>, within_calls: u64) {
         machine.lose_power_at(self.world, self.rng.between(1, within_calls), Rng::new(self.rng.any(), 0));
     }
 
@@ -223,7 +223,7 @@ impl<'a> Story<'a> {
                 3 => world.cut_all_power(&mut self.rng),
                 4 => {
                     world.journal.record("kills", format!("node {}", machine.id));
-                    machine.kill(world);
+                    machine.kill();
                 }
                 5 => world.isolate(machine.id),
                 6 => world.links.heal_all(),

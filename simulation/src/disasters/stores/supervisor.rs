@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lovebird::host::AnyNode;
 use lovebird_core::format::identity::{GroupId, NodeId};
-use lovebird_core::node::Node;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::sometimes;
 use lovebird_storage::repair;
@@ -13,10 +13,9 @@ use lovebird_storage::repair;
 use super::Setup;
 use super::clients::Clients;
 use crate::cluster::OPERATOR;
-use crate::disasters::any_service::AnyService;
-use crate::disasters::machine::{Machine, State};
+use crate::disasters::machine::{State, StoryMachine};
 use crate::disasters::operator::RECOVERY_TIMEOUT;
-use crate::disasters::world::{NODES, World};
+use crate::disasters::world::{NODES, StoryWorld};
 use crate::disasters::{Broken, members};
 
 /// Pause between two looks at the nodes.
@@ -26,7 +25,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const REPLACED: &str = "a replica replaces its store at its start";
 
 pub(super) struct Supervisor<'a> {
-    pub(super) world: &'a Arc<World>,
+    pub(super) world: &'a Arc<StoryWorld>,
     pub(super) setup: &'a Setup,
     pub(super) clients: Vec<Arc<Clients>>,
     /// The node that is neither watched nor started.
@@ -43,7 +42,7 @@ pub(super) struct Supervisor<'a> {
 }
 
 impl<'a> Supervisor<'a> {
-    pub(super) fn new(world: &'a Arc<World>, setup: &'a Setup) -> Self {
+    pub(super) fn new(world: &'a Arc<StoryWorld>, setup: &'a Setup) -> Self {
         let clients = world.lists().map(|group| Clients::start(world, group)).collect();
         let (ignored, may_stop, damaged, seen) = Default::default();
         Supervisor {
@@ -121,12 +120,12 @@ impl<'a> Supervisor<'a> {
         world.journal.check()
     }
 
-    fn on_stop(&self, machine: &Arc<Machine>, message: &str) -> Result<(), Broken> {
+    fn on_stop(&self, machine: &Arc<StoryMachine>, message: &str) -> Result<(), Broken> {
         if self.may_stop != Some(machine.id) {
             return Err(format!("node {} stops without a fault: {message}", machine.id).into());
         }
         if self.has_damaged_files {
-            machine.kill(self.world);
+            machine.kill();
             // This fails if an earlier repair has emptied the directory. The node then needs no request.
             let result = repair::request(&machine.disk, &machine.path);
             self.world.journal.record("repair commands", format!("node {}: {result:?}", machine.id));
@@ -138,7 +137,7 @@ impl<'a> Supervisor<'a> {
     /// A restart heals a damaged store, and so does `lovebird repair`. Other files of a group need that command.
     async fn on_stopped_group(
         &self,
-        machine: &Arc<Machine>,
+        machine: &Arc<StoryMachine>,
         group: GroupId,
         reason: &str,
     ) -> Result<(), Broken> {
@@ -151,7 +150,7 @@ impl<'a> Supervisor<'a> {
         if result.is_ok() { Ok(()) } else { self.on_stop(machine, reason) }
     }
 
-    async fn inspect(&mut self, machine: &Arc<Machine>, node: &Node<AnyService>) -> Result<(), Broken> {
+    async fn inspect(&mut self, machine: &Arc<StoryMachine>, node: &AnyNode) -> Result<(), Broken> {
         let (id, journal) = (machine.id, &self.world.journal);
         if let Some((group, found)) = node.divergences().first() {
             return Err(

@@ -1,25 +1,17 @@
-//! Gives one run of a node access to the node's disk. After the node is killed, its tasks cannot change the disk any more. Each sync is
-//! reported to an observer.
-//!
-//! When a node is killed, the disk closes all files that the node had open. But the node's tasks are dropped a moment later, and some of
-//! them still try to use the disk. For example, a log writes its remaining data when it is dropped. Without this type, these tasks could
-//! still create, rename or remove files. A process that was really killed could not do this.
+//! Reports each sync of a node's disk to an observer.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use lovebird_storage::disk::DiskLock;
-use lovebird_storage::{Disk, DiskFile};
+use lovebird_storage::{Disk, DiskFile, MemoryDisk};
 
-use crate::cluster::sync_latency::SyncLatency;
+use super::sync_latency::SyncLatency;
 
-/// Access to a disk for one run of a node. Clones share their state.
-#[derive(Clone)]
+/// Access to a disk for one run of a node.
 pub(crate) struct NodeDisk {
-    disk: Arc<dyn Disk>,
-    is_revoked: Arc<AtomicBool>,
+    disk: MemoryDisk,
     sync_latency: SyncLatency,
 }
 
@@ -32,72 +24,64 @@ struct NodeFile {
 
 impl NodeDisk {
     /// Creates access to `disk`. Reports each sync to `sync_latency`.
-    pub(crate) fn new(disk: Arc<dyn Disk>, sync_latency: SyncLatency) -> NodeDisk {
-        NodeDisk { disk, is_revoked: Arc::default(), sync_latency }
+    pub(crate) fn new(disk: MemoryDisk, sync_latency: SyncLatency) -> NodeDisk {
+        NodeDisk { disk, sync_latency }
     }
 
     fn wrap(&self, path: &Path, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
         Arc::new(NodeFile { file, path: path.to_owned(), sync_latency: self.sync_latency.clone() })
     }
-
-    /// Ends this run's access to the disk.
-    pub(crate) fn revoke(&self) {
-        self.is_revoked.store(true, Ordering::Relaxed);
-    }
-
-    fn disk(&self) -> io::Result<&dyn Disk> {
-        if self.is_revoked.load(Ordering::Relaxed) {
-            return Err(io::Error::other("the process was killed"));
-        }
-        Ok(&*self.disk)
-    }
 }
 
 impl Disk for NodeDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.wrap(path, self.disk()?.create(path)?))
+        Ok(self.wrap(path, self.disk.create(path)?))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.wrap(path, self.disk()?.open(path)?))
+        Ok(self.wrap(path, self.disk.open(path)?))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.disk()?.exists(path)
+        self.disk.exists(path)
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        self.disk()?.list(dir)
+        self.disk.list(dir)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.disk()?.rename(from, to)
+        self.disk.rename(from, to)
     }
 
     fn relocate(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.disk()?.relocate(from, to)
+        self.disk.relocate(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.disk()?.remove(path)
+        self.disk.remove(path)
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        self.disk()?.remove_dir(dir)
+        self.disk.remove_dir(dir)
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.disk()?.create_dir(dir)
+        self.disk.create_dir(dir)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let result = self.disk()?.sync_dir(dir);
+        let result = self.disk.sync_dir(dir);
         self.sync_latency.on_sync(dir, &result);
         result
     }
 
     fn lock(&self, path: &Path) -> io::Result<DiskLock> {
-        self.disk()?.lock(path)
+        self.disk.lock(path)
+    }
+
+    fn is_simulated(&self) -> bool {
+        self.disk.is_simulated()
     }
 }
 

@@ -7,6 +7,8 @@ use futures_util::future::join_all;
 use lovebird_core::error::StartError;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{ClusterInfo, Transport};
+use lovebird_core::service::Model;
+use lovebird_storage::Origin;
 
 /// Timeout for the answer of one contact in the first attempt. It grows by as much with each further one.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -19,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// Asks all contacts for the identity of their cluster. One answer is enough. But if several contacts answer, they must all name the same
 /// cluster.
-pub(crate) async fn ask(
+pub(super) async fn ask(
     transport: &dyn Transport,
     contacts: &[String],
     group: u32,
@@ -55,12 +57,29 @@ pub(crate) async fn ask(
 }
 
 /// The names in the contacts' directories. A node with an empty disk has no directory of its own yet.
-pub(crate) async fn names(transport: &dyn Transport, contacts: &[String]) -> BTreeSet<String> {
+pub(super) async fn names(transport: &dyn Transport, contacts: &[String]) -> BTreeSet<String> {
     let asked = contacts.iter().map(|contact| async move {
         let node = transport.endpoint(contact);
         runtime::timeout(ANSWER_TIMEOUT, node.groups(Default::default())).await.ok()?.ok()?.directory
     });
     join_all(asked).await.into_iter().flatten().flat_map(|directory| directory.names.into_keys()).collect()
+}
+
+/// Checks the cluster identity that another node has sent. Returns the [`Origin`] for a new data directory.
+pub(super) fn origin(info: ClusterInfo, name: &str, model: Model) -> Result<Origin, StartError> {
+    if info.name != name {
+        return Err(StartError::Config(format!(
+            "the nodes to join belong to the cluster {:?}, not to {name:?}: correct the name or the addresses",
+            info.name
+        )));
+    }
+    if info.model != model {
+        return Err(StartError::Config(format!(
+            "the cluster runs the service in the {} model, but this node in the {model} model: start this node in the cluster's model",
+            info.model
+        )));
+    }
+    Ok(Origin::FromMember { cluster: info.id, initial_members: info.initial_members })
 }
 
 async fn ask_one(

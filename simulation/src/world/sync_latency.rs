@@ -15,8 +15,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use lovebird_core::ports::runtime;
-use lovebird_storage::log::{ManualWriter, NextStep};
-use tokio::sync::Notify;
 
 use crate::lock;
 
@@ -109,7 +107,7 @@ impl SyncLatency {
     }
 
     /// Sleeps for the duration of one sync. Must run in a task of the node.
-    async fn sleep(&self) {
+    pub(super) async fn sleep(self) {
         let random = runtime::random_u64();
         let wait = self.state().begin(random);
         if wait.is_zero() {
@@ -149,23 +147,6 @@ impl State {
         }
         let jitter = u64::try_from(self.latency.jitter.as_nanos()).unwrap_or(u64::MAX);
         self.latency.base + Duration::from_nanos(random % jitter.max(1))
-    }
-}
-
-/// Writes and syncs a node's log until the log is closed. Must run in a task of this node. When the log has new data, `work` wakes this
-/// task.
-pub(crate) async fn drive_writer(writer: ManualWriter, work: Arc<Notify>, sync_latency: SyncLatency) {
-    loop {
-        match writer.write() {
-            NextStep::Sync => {
-                sync_latency.sleep().await;
-                writer.sync();
-            }
-            // If a notification comes before this call, `Notify` remembers the notification. No other task can take it, because only this
-            // task waits for notifications.
-            NextStep::Idle => work.notified().await,
-            NextStep::End => return,
-        }
     }
 }
 

@@ -1,0 +1,123 @@
+//! The settings and the program with which a plan starts a node.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use lovebird::host::{Config, Program};
+use lovebird_core::history::Keep;
+use lovebird_core::node::Options;
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::node::groups::{Group, GroupDefinition};
+use lovebird_storage::LogOptions;
+use lovebird_storage::log::Prepare;
+
+use super::groups::NAME;
+use super::{Environment, NodeState, address};
+use crate::lock;
+use crate::plan::{FIRST_NAMED_GROUP, Groups, Rng};
+use crate::service::{Build, Builds, Replica};
+
+/// A group may move away and return during one run of a node. So the checker counts the replicas of each run from
+/// the run's number times this number.
+const REPLICAS_PER_RUN: u64 = 1000;
+
+/// The settings that an operator would give the node for this run.
+pub(super) fn config(env: &Environment, state: &NodeState, run: u64) -> Config {
+    let mut config = Config {
+        options: options(env, state.id, run),
+        rebalances: env.groups.is_some_and(|groups| groups.rebalances),
+        ..state.machine.config()
+    };
+    let if_empty = *lock(&state.if_empty);
+    // If the members change, all initial members may be gone. A node with a new disk then needs other contacts.
+    if if_empty == IfEmpty::Form || env.contacts.is_empty() {
+        config.members = env.members.clone();
+    } else {
+        config.join = env.contacts.iter().filter(|id| **id != state.id).map(|id| address(*id)).collect();
+    }
+    // A member that has lost its disk needs this setting while its log is empty. Later, the operator may remove it.
+    let is_removed = state.had_entries.load(Ordering::Relaxed)
+        && Rng::new(env.seed, 2_000_000 * state.id + run).coin_flip();
+    config.replaces = if_empty == IfEmpty::Replace && !is_removed;
+    config
+}
+
+pub(super) fn log_options(env: &Environment, node: u64, run: u64) -> LogOptions {
+    LogOptions {
+        segment_bytes: (64 << 10) / limit_divisor(env),
+        cache_bytes: 16 << 10,
+        prepare: prepare(env.seed, node, run),
+        ..LogOptions::default()
+    }
+}
+
+/// Creates options with small limits. So even a run of a few seconds has elections, new segments, snapshots and purges. Users may change a
+/// node's configuration when they restart the node. So later starts of a simulated node may also get other options.
+fn options(env: &Environment, node: u64, run: u64) -> Options {
+    let mut rng = Rng::new(env.seed, 1_000_000 * node + run);
+    let usual = run == 1 || rng.coin_flip();
+    let (snapshot_records, keep_records) =
+        if usual { (150, 40) } else { (rng.between(20, 400), rng.below(100)) };
+    let divisor = limit_divisor(env);
+    Options {
+        snapshot_records: snapshot_records / divisor,
+        keep_records: keep_records / divisor,
+        heartbeat: Duration::from_millis(50),
+        election: Duration::from_millis(250),
+        applies_in_place: rng.below(4) == 0,
+        snapshot_fetch_timeout: rng.once_in(3).then(|| Duration::from_millis(rng.between(20, 2000))),
+        keep: rng.once_in(4).then(|| Keep {
+            time: Duration::from_millis(rng.between(500, 20_000)),
+            bytes: rng.between(8 << 10, 256 << 10),
+            records: rng.between(20, 400) / divisor,
+        }),
+        audit_states_every: env.builds.has_equal_snapshots.then_some(100 / divisor),
+        ..Options::default()
+    }
+}
+
+/// Many groups share the commands of a run. So they need smaller limits to take snapshots, and to make the log write entries forward.
+fn limit_divisor(env: &Environment) -> u64 {
+    if env.groups.is_some() { 4 } else { 1 }
+}
+
+/// Most starts reuse segments, as in production. The other starts have no spare, so a full disk stops them sooner.
+fn prepare(seed: u64, node: u64, run: u64) -> Prepare {
+    let mut rng = Rng::new(seed, 1_000_000 * node + 500_000 + run);
+    if rng.below(3) == 0 { Prepare::Reserve } else { Prepare::Reuse }
+}
+
+/// The services and the feeds of one run of a node.
+pub(super) fn program(env: &Environment, node: u64, run: u64, build: Build) -> Program {
+    let Builds { model, newest, make, make_for_replay, .. } = env.builds;
+    let replica = Replica { node, run, model, newest: newest(build) };
+    let checker = env.checker.clone();
+    let mut program = Program::new(model, Arc::new(move || make(checker.clone(), replica, build)));
+    let checker = env.checker.clone();
+    program.make_for_replay = Arc::new(move || make_for_replay(checker.clone(), replica, build));
+    program.groups.extend(env.groups.map(|groups| definition(env, groups, replica, build)));
+    if let Some(feeds) = &env.feeds {
+        program.groups.extend(feeds.targets.iter().map(|(definition, _)| definition.clone()));
+        program.feeds = feeds.plan(node);
+    }
+    program
+}
+
+/// The further groups of the workload's service. Each of them reports to a checker of its own.
+fn definition(env: &Environment, groups: Groups, replica: Replica, build: Build) -> GroupDefinition {
+    let Builds { model, make, make_for_replay, .. } = env.builds;
+    let checker = env.checker.clone();
+    let next_run = AtomicU64::new(replica.run * REPLICAS_PER_RUN);
+    let of_replica = Arc::new(move |group: &Group| {
+        let replica = Replica { run: next_run.fetch_add(1, Ordering::Relaxed), ..replica };
+        make(checker.of_group(FIRST_NAMED_GROUP + group.number), replica, build)
+    });
+    let checker = env.checker.clone();
+    let of_replay = Arc::new(move |group: &Group| {
+        make_for_replay(checker.of_group(FIRST_NAMED_GROUP + group.number), replica, build)
+    });
+    let mut definition = GroupDefinition::erased(NAME.to_owned(), groups.count, model, of_replica, of_replay);
+    definition.replicas = groups.replicas;
+    definition
+}

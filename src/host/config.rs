@@ -1,0 +1,92 @@
+//! The settings of a node that mean the same on every platform.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use lovebird_core::error::StartError;
+use lovebird_core::format::identity::NodeId;
+use lovebird_core::node::Options;
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_storage::SnapshotOptions;
+
+/// What the operator sets. The methods of `NodeBuilder` describe each setting in full.
+#[derive(Clone, Default)]
+pub struct Config {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The node's id.
+    pub id: NodeId,
+    /// The address on which the node listens.
+    pub listen: String,
+    /// The initial members with their addresses. A node that joins names at most itself.
+    pub members: BTreeMap<NodeId, String>,
+    /// Addresses in the running cluster that this node joins. An initial member has none.
+    pub join: Vec<String>,
+    /// Whether an empty data directory takes the place of a lost one.
+    pub replaces: bool,
+    /// The data directory, on the platform's disk.
+    pub data_dir: PathBuf,
+    /// How snapshots are written.
+    pub snapshot_options: SnapshotOptions,
+    /// The options of the engine.
+    pub options: Options,
+    /// Whether the node repairs itself without an operator's request.
+    pub repairs: bool,
+    /// Whether the cluster moves groups to a new node without an operator's request.
+    pub rebalances: bool,
+    /// Log time follows a jump of the wall clocks up to this length.
+    pub clock_jump_max: Duration,
+    /// The budget for the logs of all named groups. `None` takes the default.
+    pub log_bytes: Option<u64>,
+    /// Whether all groups prepare for idempotency keys as soon as all members run.
+    pub expects_keys: bool,
+    /// Whether a node's certificate is enough to add that node to the members.
+    pub admits_nodes: bool,
+}
+
+impl Config {
+    pub(super) fn check(&self) -> Result<(), StartError> {
+        let id = self.id;
+        if !self.joins() && !self.members.contains_key(&id) {
+            return Err(StartError::Config(format!(
+                "node {id} is missing from its list of initial members: add it with its address"
+            )));
+        }
+        if self.joins() && self.members.keys().any(|member| *member != id) {
+            return Err(StartError::Config(
+                "a node that joins a cluster learns the members from it: give either nodes to join, or the initial members"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
+    fn joins(&self) -> bool {
+        !self.join.is_empty()
+    }
+
+    /// What the operator wants the node to do if its log is empty.
+    pub(super) fn if_empty(&self) -> IfEmpty {
+        if self.replaces {
+            IfEmpty::Replace
+        } else if self.joins() {
+            IfEmpty::Wait
+        } else {
+            IfEmpty::Form
+        }
+    }
+
+    /// The members that the operator has named. This node is always among them.
+    pub(super) fn known_members(&self) -> BTreeMap<NodeId, String> {
+        let mut members = self.members.clone();
+        members.entry(self.id).or_insert_with(|| self.listen.clone());
+        members
+    }
+
+    /// The addresses of the other nodes that the operator has named.
+    pub(super) fn contacts(&self) -> Vec<String> {
+        let others = self.members.iter().filter(|(member, _)| **member != self.id);
+        self.join.iter().chain(others.map(|(_, address)| address)).cloned().collect()
+    }
+}

@@ -1,0 +1,44 @@
+//! Tells the engine how to treat the groups that the library adds for feeds, jobs and Kafka's clients.
+
+use lovebird_core::format::directory::{FEEDS_NAME, JOBS_NAME, KAFKA_NAME};
+use lovebird_core::node::groups::{GroupDefinition, LibraryGroup};
+
+const FEEDS: LibraryGroup = LibraryGroup {
+    is_created_last: true,
+    is_optional: false,
+    missing_on: |node| {
+        format!(
+            "the cluster has had feeds, but the program of node {node} has none: give it a feed, or call `NodeBuilder::allow_feeds`"
+        )
+    },
+};
+
+const JOBS: LibraryGroup = LibraryGroup {
+    is_created_last: false,
+    is_optional: false,
+    missing_on: |node| {
+        format!(
+            "the cluster has had jobs, but the program of node {node} has none: give it a job, or call `NodeBuilder::allow_jobs`"
+        )
+    },
+};
+
+const KAFKA: LibraryGroup = LibraryGroup {
+    is_created_last: true,
+    is_optional: true,
+    missing_on: |node| {
+        format!(
+            "the cluster stores offsets for Kafka's clients, but node {node} cannot: start it with --kafka"
+        )
+    },
+};
+
+/// Marks the definition if it is one of the library's own.
+pub(super) fn describe(definition: &mut GroupDefinition) {
+    definition.library = match definition.name.as_str() {
+        FEEDS_NAME => Some(FEEDS),
+        JOBS_NAME => Some(JOBS),
+        KAFKA_NAME => Some(KAFKA),
+        _ => None,
+    };
+}

@@ -1,0 +1,175 @@
+//! One attempt to start a node.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use lovebird_core::error::StartError;
+use lovebird_core::node::Parts;
+use lovebird_core::node::access::Extras;
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::node::groups::Hosting;
+use lovebird_core::planted::{self, Bug};
+use lovebird_core::ports::group_stores::GroupStores;
+use lovebird_core::ports::transport::{ClusterInfo, Transport};
+use lovebird_core::repair::Repairs;
+use lovebird_storage::repair::was_emptied;
+use lovebird_storage::{DataDirectory, ExpectedIdentity, Origin};
+
+use super::{AnyNode, FIRST_GROUP, Host, Program, RepairState, contacts, library_groups, log_limit};
+
+/// What a node finds out about its place in the cluster before it opens its data directory.
+struct Discovery {
+    /// Whether the data directory has yet to be created.
+    is_new: bool,
+    /// Whether a repair has moved the node's data aside, perhaps in an earlier run.
+    was_emptied: bool,
+    /// The addresses of other nodes.
+    contacts: Vec<String>,
+    /// What the contacts say about their cluster. Only a node that enters it with an empty disk asks them.
+    cluster: Option<ClusterInfo>,
+    /// The names of that cluster's groups.
+    names: BTreeSet<String>,
+}
+
+impl Host {
+    pub(super) async fn start_once(&self, repair: &RepairState) -> Result<AnyNode, StartError> {
+        let node = self.open_node(repair).await?;
+        if let Err(error) = node.join().await {
+            node.shutdown().await;
+            return Err(error);
+        }
+        Ok(node)
+    }
+
+    /// Opens the node and lets it answer calls. It takes no part in its cluster yet.
+    pub(super) async fn open_node(&self, repair: &RepairState) -> Result<AnyNode, StartError> {
+        // Wrong settings and a busy port must fail before anything is written.
+        self.config.check()?;
+        self.program.feeds.check_on_node(&self.program.groups)?;
+        let listener = self.platform.listen().await?;
+
+        let transport = self.platform.transport();
+        let Discovery { is_new, was_emptied, mut contacts, cluster, names } =
+            self.discover(&*transport, repair).await?;
+        let mut program = self.program.clone();
+        program.adopt(names, was_emptied);
+
+        let cluster_key = cluster.as_ref().map_or(0, |cluster| cluster.key);
+        let expected = self.expected_identity(self.origin(cluster)?);
+        let storage = self.open_storage(expected, cluster_key).await?;
+        let stores = self.platform.group_stores(&storage);
+        let log = storage.first_log;
+
+        // A node that a repair has emptied returns like one with a new disk, whatever its settings say.
+        let mut if_empty = self.config.if_empty();
+        if was_emptied && log.state().last.is_none() && !planted::is(Bug::ForgetEmptied) {
+            if_empty = IfEmpty::Replace;
+            if !is_new {
+                contacts.extend(self.known_addresses().await);
+            }
+        }
+
+        let parts = Parts {
+            identity: storage.directory.identity().clone(),
+            group: FIRST_GROUP,
+            members: self.config.known_members(),
+            contacts,
+            if_empty,
+            log,
+            snapshots: storage.snapshots,
+            metadata: Arc::new(storage.directory.metadata()),
+            transport,
+            guard: Box::new(storage.directory),
+        };
+        let repairs = Repairs {
+            medium: storage.medium,
+            is_automatic: self.may_repair(repair),
+            mended: repair.mended.clone(),
+        };
+        let node = self.run_program(program, parts, stores, repairs).await?;
+        if repair.is_requested {
+            node.access().note_repair_request();
+        }
+        listener(&node);
+        Ok(node)
+    }
+
+    async fn discover(
+        &self,
+        transport: &dyn Transport,
+        repair: &RepairState,
+    ) -> Result<Discovery, StartError> {
+        let was_emptied = self.on_disk(|disk, path| was_emptied(&*disk, path)).await?;
+        let is_new = !self.on_disk(|disk, path| DataDirectory::exists(&*disk, path)).await?;
+
+        // The members may have changed since the operator wrote the settings. The old data knows them better.
+        let mut contacts = self.config.contacts();
+        if was_emptied && is_new {
+            contacts.extend(self.known_addresses().await);
+        } else {
+            contacts.extend(repair.known_addresses.iter().cloned());
+        }
+
+        let mut found = Discovery { is_new, was_emptied, contacts, cluster: None, names: BTreeSet::new() };
+        if is_new && (was_emptied || self.config.if_empty() != IfEmpty::Form) {
+            found.cluster = Some(contacts::ask(transport, &found.contacts, FIRST_GROUP).await?);
+            found.names = contacts::names(transport, &found.contacts).await;
+        }
+        Ok(found)
+    }
+
+    /// Says to which cluster the data directory must belong. `told` is the answer of the contacts.
+    fn origin(&self, told: Option<ClusterInfo>) -> Result<Origin, StartError> {
+        match told {
+            Some(cluster) => contacts::origin(cluster, &self.config.cluster, self.program.model),
+            // The operator of a node that joins or replaces its disk may have named the current members.
+            // Such a node must not take them for the initial ones.
+            None if self.config.if_empty() != IfEmpty::Form => Ok(Origin::FromDirectory),
+            None => Ok(Origin::Initial(self.config.members.keys().copied().collect())),
+        }
+    }
+
+    pub(super) fn expected_identity(&self, origin: Origin) -> ExpectedIdentity {
+        ExpectedIdentity {
+            cluster_name: self.config.cluster.clone(),
+            node: self.config.id,
+            model: self.program.model,
+            origin,
+        }
+    }
+
+    /// Starts the engine with the program's services, and then the program's feeds.
+    async fn run_program(
+        &self,
+        program: Program,
+        parts: Parts,
+        stores: Arc<dyn GroupStores>,
+        repairs: Repairs,
+    ) -> Result<AnyNode, StartError> {
+        let config = &self.config;
+        let hosting = Hosting { definitions: program.groups, stores, rebalances: config.rebalances };
+        let (feeds, mut hosting) = program.feeds.prepare(&parts, hosting);
+        let mut extras = Extras {
+            repairs: Some(repairs),
+            clock_jump_max: config.clock_jump_max,
+            log_bytes: config.log_bytes,
+            expects_keys: config.expects_keys,
+            admits_nodes: config.admits_nodes,
+            ..feeds.extras()
+        };
+        extras.spare.extend(program.optional.map(|optional| optional.definition));
+
+        let definitions = hosting.as_mut().map_or(&mut [][..], |hosting| &mut hosting.definitions);
+        definitions.iter_mut().chain(&mut extras.spare).for_each(library_groups::describe);
+        let mut options = config.options;
+        if let Some(files) = self.platform.open_files_max() {
+            options.history_log_bytes =
+                log_limit::history_bytes_max(files, options.keep, &feeds, definitions);
+        }
+
+        let node = AnyNode::open_erased((program.make)(), parts, options, hosting, extras).await?;
+        node.replay_erased(program.make_for_replay);
+        feeds.start(&node.access());
+        Ok(node)
+    }
+}

@@ -1,0 +1,108 @@
+//! Starts and kills the nodes.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use lovebird_core::error::StartError;
+use lovebird_core::format::identity::NodeId;
+use lovebird_core::node::Node;
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::service::Service;
+
+use super::Cluster;
+use super::untyped::RealMachines;
+use crate::NodeBuilder;
+
+impl<S: Service> Cluster<S> {
+    /// Simulates a power failure of a node. The node's disk keeps only the data that was synced.
+    pub async fn kill(&mut self, id: NodeId) {
+        self.forget(id);
+        self.untyped.kill(id).await;
+    }
+
+    /// Ends all running nodes.
+    pub async fn kill_all(&mut self) {
+        self.typed_nodes.clear();
+        self.untyped.kill_all().await;
+    }
+
+    /// Stops a node in good order, with [`Node::shutdown`]. A leader first hands over.
+    pub async fn shut_down(&mut self, id: NodeId) {
+        self.forget(id);
+        self.untyped.shut_down(id).await;
+    }
+
+    /// Starts a killed node again.
+    pub async fn restart(&mut self, id: NodeId) {
+        self.untyped.restart(id).await;
+        self.note_started();
+    }
+
+    /// Starts a new node, which waits until [`Operator::change`](crate::Operator::change) adds it.
+    #[doc(hidden)]
+    pub async fn join(&mut self, id: NodeId) {
+        self.untyped.add_machine(id);
+        if let Err(error) = self.start_again(id, IfEmpty::Wait).await {
+            panic!("node {id} cannot start: {error}");
+        }
+    }
+
+    #[doc(hidden)]
+    pub async fn start_again(&mut self, id: NodeId, if_empty: IfEmpty) -> Result<(), StartError> {
+        self.untyped.start_again(id, if_empty).await?;
+        self.note_started();
+        Ok(())
+    }
+
+    /// The first half of a start in memory. The second half is [`Node::join`].
+    #[doc(hidden)]
+    pub async fn open(&mut self, id: NodeId, if_empty: IfEmpty) -> Result<Node<S>, StartError> {
+        self.untyped.open(id, if_empty).await?;
+        self.note_started();
+        Ok(self.node(id).clone())
+    }
+
+    /// Gives the nodes real sockets, and data directories in `folder`. The cluster's name is `test`. Only `adjust` can give
+    /// them groups. Links cannot be cut, and only the nodes have clients.
+    #[doc(hidden)]
+    pub fn on_machine(
+        mut self,
+        folder: impl AsRef<Path> + Send + Sync + 'static,
+        free_address: fn() -> String,
+        adjust: impl Fn(NodeId, NodeBuilder<S>) -> NodeBuilder<S> + Send + Sync + 'static,
+    ) -> Self {
+        self.untyped.use_real_machines(RealMachines {
+            folder: Box::new(folder),
+            free_address,
+            start: Box::new(move |config, program| {
+                let builder = adjust(config.id, NodeBuilder::prepared(config, program));
+                Box::pin(async move { Ok(builder.start().await?.retyped()) })
+            }),
+        });
+        self
+    }
+
+    /// Lets the nodes in memory scrub their files, and repair themselves while they run.
+    #[doc(hidden)]
+    pub fn with_automatic_repairs(mut self) -> Self {
+        self.repairs = true;
+        self
+    }
+
+    /// Gives the nodes that start from now on another service.
+    #[doc(hidden)]
+    pub fn set_service(&mut self, make: impl Fn(NodeId) -> S + Send + Sync + 'static) {
+        self.untyped.make = Arc::new(move |id| make(id).erase());
+    }
+
+    pub(super) fn note_started(&mut self) {
+        self.typed_nodes.clear();
+        for (id, node) in &self.untyped.nodes {
+            self.typed_nodes.push((*id, node.clone().retyped()));
+        }
+    }
+
+    fn forget(&mut self, id: NodeId) {
+        self.typed_nodes.retain(|(running, _)| *running != id);
+    }
+}
