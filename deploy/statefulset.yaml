@@ -3,7 +3,7 @@
 #     --hosts 'seats,seats.default.svc.cluster.local,*.seats-nodes.default.svc.cluster.local'
 #   kubectl create secret generic seats-tls $(printf ' --from-file=%s' certs/ca.pem certs/node-*)
 #   kubectl apply --filename statefulset.yaml
-# After a lost volume: `kubectl set env statefulset seats LOVEBIRD_REPLACE=1`, and delete that pod. Unset it before you scale up.
+# After a lost volume, follow docs/kubernetes.md: a rollout at that moment can take the majority down.
 # In another namespace, replace `default` here and below. After you renew the secret, run `kubectl rollout restart statefulset seats`.
 apiVersion: v1
 kind: Service

@@ -5,11 +5,18 @@ use clap::{Subcommand, ValueEnum};
 #[derive(Debug, Subcommand)]
 pub(crate) enum FeedsCommand {
     /// Stops the deliveries of a feed. It still holds the log, up to its cap.
-    Pause { feed: String },
+    Pause {
+        /// The feed's name.
+        feed: String,
+    },
     /// Ends a pause. A feed that waits after a failure tries again at once.
-    Resume { feed: String },
+    Resume {
+        /// The feed's name.
+        feed: String,
+    },
     /// Gives up the record at which a feed has stopped. The destination never gets it.
     Skip {
+        /// The feed's name.
         feed: String,
         /// The log index that the feed's error names.
         record: u64,
@@ -19,6 +26,7 @@ pub(crate) enum FeedsCommand {
     },
     /// Begins a feed again. The destination then gets records a second time, or misses some.
     Reset {
+        /// The feed's name.
         feed: String,
         /// Where the feed begins.
         #[arg(long, value_enum)]
@@ -28,7 +36,10 @@ pub(crate) enum FeedsCommand {
         group: Option<u32>,
     },
     /// Ends a feed, and frees the log that it holds. A reset begins it again, and so does a program that gives its name another source.
-    Remove { feed: String },
+    Remove {
+        /// The feed's name.
+        feed: String,
+    },
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
