@@ -41,10 +41,11 @@ const SUGGESTIONS: &[&str] =
 
 #[derive(clap::Args)]
 struct Flags {
-    /// Model of the service, the same on all nodes. The model cannot change while the data exists.
+    /// The replication model. It must be the same on all nodes, and cannot change once the cluster has data.
     #[arg(long, value_enum, default_value_t = Mode::StateMachine)]
     mode: Mode,
-    /// Post all records to this URL, as JSON arrays, until the status is 2xx. Give all nodes the same URL.
+    /// Post all records to this URL as JSON arrays, retrying each request until it gets a 2xx status. Give
+    /// all nodes the same URL.
     #[arg(long, value_name = "URL")]
     webhook: Option<Webhook>,
 }

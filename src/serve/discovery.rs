@@ -18,17 +18,19 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub(super) struct DnsFlags {
-    /// Use this option instead of --id and --peer. The host names differ only in a number at their end, and each node is at
-    /// HOST.DOMAIN, on the port of --raft. Further nodes join by themselves; with --join, so does an initial one that was removed.
+    /// Derive the node's id and its peers from host names, instead of using --id and --peer. The host names
+    /// must differ only in a trailing number, and each node must be reachable at HOST.DOMAIN on the port of
+    /// --raft. Additional nodes join automatically. An initial node that was removed needs --join to rejoin.
     #[arg(long, value_name = "DOMAIN")]
     dns: Option<String>,
-    /// With --dns: the number of nodes that form the cluster. It can never change.
+    /// The number of nodes that first form the cluster, if you use --dns. Never change it, even when the
+    /// cluster grows or shrinks.
     #[arg(long, value_name = "N", default_value_t = 3, requires = "dns", value_parser = value_parser!(u64).range(1..=9))]
     initial_nodes: u64,
-    /// With --dns: the number in the host name of node 1.
+    /// The number at the end of the host name of node 1, if you use --dns.
     #[arg(long, value_name = "NUMBER", default_value_t = 0, requires = "dns")]
     first_host: u32,
-    /// With --dns: a replacement for this machine's host name.
+    /// The host name that --dns uses instead of this machine's own.
     #[arg(long, value_name = "NAME", requires = "dns")]
     host_name: Option<String>,
 }

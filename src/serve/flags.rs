@@ -15,23 +15,23 @@ use crate::{ClientOptions, NodeBuilder, NodeId, Service, Tls};
 
 #[derive(Args)]
 pub(super) struct NodeFlags {
-    /// This node's id, at least 1.
+    /// This node's id, which must be at least 1.
     #[arg(long, required_unless_present = "dns", conflicts_with = "dns")]
     id: Option<NodeId>,
     /// Directory for the node's log and snapshots.
     #[arg(long, value_name = "DIR")]
     pub(super) data: PathBuf,
-    /// Address on which this node listens to clients.
+    /// Address on which this node listens for HTTP clients.
     #[arg(long, value_name = "ADDRESS")]
     pub(super) http: SocketAddr,
-    /// Address on which this node listens to the other nodes.
+    /// Address on which this node listens for the other nodes, Rust clients and the `lovebird` tool.
     #[arg(long, value_name = "ADDRESS")]
     raft: SocketAddr,
     /// Id and address of an initial member. Give this option once for each initial member, including this node.
     #[arg(long = "peer", value_name = "ID=ADDRESS", value_parser = peer, required_unless_present_any = ["join", "dns"], conflicts_with = "dns")]
     peers: Vec<(NodeId, String)>,
-    /// To join a running cluster, give the address of one of its nodes. Use this option instead of --peer. May be repeated. The new node
-    /// waits until an operator adds it to the cluster.
+    /// Join a running cluster through the node at this address, instead of using --peer. Repeat the option to
+    /// name several nodes. The new node waits until an operator adds it to the cluster.
     #[arg(long, value_name = "ADDRESS", conflicts_with = "peers")]
     join: Vec<String>,
     #[command(flatten)]
@@ -40,34 +40,39 @@ pub(super) struct NodeFlags {
     /// under its old id.
     #[arg(long)]
     replace: bool,
-    /// Leave damaged files and replicas to `lovebird repair`. By default, the node repairs itself.
+    /// Turn off the automatic repair of corrupt files and replicas. You must then run `lovebird repair`
+    /// yourself.
     #[arg(long)]
     no_repair: bool,
     /// PEM file with the CAs that this node trusts.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_ca: Option<PathBuf>,
-    /// PEM file with this node's certificate. Here and in --tls-key, {id} stands for the node's id. On SIGHUP, the node reads all three files again.
+    /// PEM file with this node's certificate. In this path and in that of --tls-key, {id} is replaced by the
+    /// node's id. On SIGHUP, the node reloads the CAs, the certificate and the key.
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
     /// PEM file with this node's private key.
     #[arg(long, value_name = "FILE", requires = "tls_ca")]
     tls_key: Option<PathBuf>,
-    /// File that maps other names in certificates to owners. A line is, for example: `*.example.org lovebird://CLUSTER/client/*`.
+    /// File that maps SPIFFE ids or DNS names in certificates to Lovebird's roles. An example line is
+    /// `*.example.org lovebird://CLUSTER/client/*`.
     #[arg(long, value_name = "FILE", requires = "tls_ca")]
     tls_identities: Option<PathBuf>,
-    /// Accept connections without TLS on any --raft address. Anybody who reaches it can then read and destroy the data.
+    /// Accept connections without TLS on the --raft address, even if it is not loopback. Anybody who can
+    /// reach that address can then read and destroy the data.
     #[arg(long)]
     insecure: bool,
-    /// Accept requests without TLS on any --http address. Anybody who reaches it can then read and change the data.
+    /// Accept requests without TLS on the --http address, even if it is not loopback. Anybody who can reach
+    /// that address can then read and change the data.
     #[arg(long)]
     pub(super) insecure_http: bool,
-    /// Maximum size in bytes of the body of a request.
+    /// Maximum size of an HTTP request body, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 20, value_parser = value_parser!(u32).range(1..=64 << 20))]
     pub(super) body_bytes: u32,
-    /// Maximum number of HTTP connections. Further clients wait.
+    /// Maximum number of open HTTP connections. Further clients wait until a connection closes.
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u16).range(1..))]
     pub(super) http_connections: u16,
-    /// Name of the cluster, the same on all nodes.
+    /// Name of the cluster. It must be the same on all nodes.
     #[arg(long, value_name = "NAME", required = false)]
     cluster: String,
     #[command(flatten)]
@@ -78,25 +83,30 @@ pub(super) struct NodeFlags {
     /// Take a snapshot when the log has grown by this number of bytes. --snapshot-records may cause an earlier snapshot.
     #[arg(long, value_name = "BYTES", default_value_t = 64 << 20)]
     snapshot_bytes: u64,
-    /// While this node leads, fetch snapshots from the followers. Each follower has this many milliseconds to deliver one.
+    /// While this node is the leader, fetch snapshots from the followers instead of taking them here. The
+    /// value is the timeout for each follower, in milliseconds.
     #[arg(long, value_name = "MS")]
     fetch_snapshots_ms: Option<u64>,
-    /// Number of old records that the log keeps after a snapshot, for slow followers.
+    /// Number of old records that the log keeps after a snapshot, so that slow followers can catch up from
+    /// the log.
     #[arg(long, value_name = "RECORDS", default_value_t = 10_000)]
     keep_records: u64,
     /// Maximum size in bytes of the old records that the log keeps after a snapshot.
     #[arg(long, value_name = "BYTES", default_value_t = 256 << 20)]
     keep_bytes: u64,
-    /// With `--groups`: maximum size in bytes of the logs of all groups together. By default 2 GiB, unless other flags ask for a longer log.
+    /// Maximum total size of the logs of all shards on this node, in bytes. The default is 2 GiB, but it does
+    /// not apply if other flags ask for a longer log.
     #[arg(long, value_name = "BYTES")]
     log_budget: Option<u64>,
-    /// Keep the history of this many hours, for past states. Without this option, the history begins at the newest snapshot.
+    /// Keep old snapshots and records for this many hours, so that you can query past states. Without this
+    /// option, the history begins at the newest snapshot.
     #[arg(long, value_name = "HOURS")]
     history_hours: Option<u32>,
-    /// Maximum size in bytes of that history.
+    /// Maximum size of the history that --history-hours keeps, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 30, requires = "history_hours")]
     history_bytes: u64,
-    /// Let the audit compare the whole state after this number of records, the same on all nodes.
+    /// Compare the replicas' whole states at this interval, counted in records. Use the same value on all
+    /// nodes.
     #[arg(long, value_name = "RECORDS", value_parser = clap::value_parser!(u64).range(1..))]
     audit_states_every: Option<u64>,
     /// Interval of the leader's heartbeats in milliseconds.
@@ -106,10 +116,12 @@ pub(super) struct NodeFlags {
     /// new leader.
     #[arg(long, value_name = "MS", default_value_t = 500)]
     election_ms: u64,
-    /// Time in milliseconds after which a plain Idempotency-Key expires, or a name that no request uses.
+    /// Time in milliseconds after which a plain Idempotency-Key expires. Numbered keys (NAME/NUMBER) expire
+    /// when their NAME has been unused for this long.
     #[arg(long, value_name = "MS", default_value_t = 24 * 3600 * 1000)]
     key_expiry_ms: u64,
-    /// Delete the old data before the start. Fails if the directory is not the data directory of a node.
+    /// Delete the node's existing data before starting. The node refuses to delete a directory that is not a
+    /// Lovebird data directory.
     #[arg(long)]
     pub(super) fresh: bool,
     /// Stop when standard input is closed. Standard input must be a pipe. The launcher uses this option, so that the nodes stop even if the
@@ -122,10 +134,12 @@ pub(super) struct NodeFlags {
 
 #[derive(Args, Clone, Copy)]
 pub(super) struct GroupFlags {
-    /// Split the service into this number of groups, the same on all nodes. The number cannot change while the data exists.
+    /// Split the service into this many shards. The number must be the same on all nodes, and cannot change
+    /// once the cluster has data.
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(GROUPS_MAX)))]
     pub(super) groups: Option<u32>,
-    /// Put each group on this number of nodes, instead of on all. Counts only when the cluster creates its groups.
+    /// Store each shard on this many nodes (the replication factor), instead of on all nodes. The option has
+    /// no effect on shards that already exist.
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     replicas: Option<u32>,
 }

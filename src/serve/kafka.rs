@@ -22,16 +22,19 @@ pub(super) fn add_events<S: Service, E: Data>(port: Port, groups: &str, topic: S
 #[derive(Args, Default)]
 #[group(skip)]
 pub(super) struct KafkaFlags {
-    /// Address on which Kafka's clients can read the log. Three local nodes take this port and the next two.
+    /// Address on which this node listens for Kafka consumers. If you run three local nodes, they use this
+    /// port and the next two.
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     kafka: Option<(String, u16)>,
-    /// Address at which these clients reach the node, if it differs, as behind a container's port mapping.
+    /// Address that the node advertises to Kafka clients. Set it if they cannot connect to the --kafka
+    /// address, for example behind a container's port mapping.
     #[arg(long, value_name = "HOST:PORT", value_parser = address, requires = "kafka")]
     kafka_advertise: Option<(String, u16)>,
-    /// Maximum number of their connections. By default 256.
+    /// Maximum number of connections from Kafka clients. The default is 256.
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
     kafka_connections: Option<u16>,
-    /// Accept connections without TLS on any --kafka address. Anybody who reaches it can then read the log.
+    /// Accept connections without TLS on the --kafka address, even if it is not loopback. Anybody who can
+    /// reach that address can then read the log.
     #[arg(long)]
     insecure_kafka: bool,
 }

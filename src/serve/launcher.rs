@@ -29,18 +29,19 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
 pub(super) struct Launcher {
-    /// Directory for the nodes' data, in the subdirectories 1, 2 and 3.
+    /// Directory for the nodes' data. The nodes use its subdirectories 1, 2 and 3.
     #[arg(long, value_name = "DIR", default_value = "data")]
     pub(super) data: PathBuf,
-    /// First of three ports for clients.
+    /// HTTP port of node 1. The other nodes use the next two ports.
     #[arg(long, value_name = "PORT", default_value_t = 8001, value_parser = clap::value_parser!(u16).range(1..=65533))]
     http_port: u16,
-    /// First of three ports for messages between the nodes.
+    /// Port on which node 1 listens for its peers. The other nodes use the next two ports.
     #[arg(long, value_name = "PORT", default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=65533))]
     raft_port: u16,
     #[command(flatten)]
     pub(super) groups: GroupFlags,
-    /// Delete the old data before the start. Fails if one of the directories is not the data directory of a node.
+    /// Delete the nodes' existing data before starting. The program refuses to delete a directory that is not
+    /// a Lovebird data directory.
     #[arg(long)]
     fresh: bool,
     #[arg(skip)]

@@ -4,38 +4,41 @@ use clap::{Subcommand, ValueEnum};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum FeedsCommand {
-    /// Stops the deliveries of a feed. It still holds the log, up to its cap.
+    /// Pauses a feed. The cluster keeps the undelivered records, up to the feed's retention limit.
     Pause {
         /// The feed's name.
         feed: String,
     },
-    /// Ends a pause. A feed that waits after a failure tries again at once.
+    /// Resumes a paused feed. If the feed is waiting to retry a failed delivery, it retries immediately.
     Resume {
         /// The feed's name.
         feed: String,
     },
-    /// Gives up the record at which a feed has stopped. The destination never gets it.
+    /// Skips the record that a feed cannot deliver. The destination never receives that record.
     Skip {
         /// The feed's name.
         feed: String,
-        /// The log index that the feed's error names.
+        /// The log index of the record, as shown in the feed's error message.
         record: u64,
-        /// The number of the source's group, or its label.
+        /// The source shard that contains the record, such as 17 or orders/17.
         #[arg(long, value_name = "N", value_parser = group_number, default_value_t = 0)]
         group: u32,
     },
-    /// Begins a feed again. The destination then gets records a second time, or misses some.
+    /// Restarts a feed from a new position. Depending on that position, the destination receives some records
+    /// twice or misses some.
     Reset {
         /// The feed's name.
         feed: String,
-        /// Where the feed begins.
+        /// The position from which the feed restarts.
         #[arg(long, value_enum)]
         from: Beginning,
-        /// Only in the source's group with this number or label. Without it, all groups begin again, also the healthy ones.
+        /// Reset the feed only for this source shard, such as 17 or orders/17. By default, all shards are
+        /// reset, including the healthy ones.
         #[arg(long, value_name = "N", value_parser = group_number)]
         group: Option<u32>,
     },
-    /// Ends a feed, and frees the log that it holds. A reset begins it again, and so does a program that gives its name another source.
+    /// Removes a feed, so that the cluster no longer keeps records for it. The feed starts again if you run
+    /// `lovebird feeds reset`, or if your program declares a feed with the same name and a different source.
     Remove {
         /// The feed's name.
         feed: String,
@@ -44,11 +47,11 @@ pub(crate) enum FeedsCommand {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Beginning {
-    /// With the first record, if the log still has it.
+    /// Start at the first record, which must still be in the log.
     First,
-    /// After the newest record.
+    /// Start after the newest record.
     Now,
-    /// With the present state, if the feed can read one.
+    /// Start with a snapshot of the current state, if the feed supports initial snapshots.
     State,
 }
 

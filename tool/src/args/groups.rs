@@ -8,7 +8,8 @@ use lovebird::GroupLimits;
 /// Option for commands that act on one group.
 #[derive(Debug, clap::Args)]
 pub(crate) struct GroupOption {
-    /// The group, if the cluster has many: such as orders/17, directory, or 0 for the first state machine.
+    /// The Raft group to act on: a shard such as orders/17, `directory` for the placement catalog, or 0 for
+    /// the unsharded service.
     #[arg(long, value_name = "GROUP")]
     pub(crate) group: Option<String>,
 }
@@ -16,33 +17,36 @@ pub(crate) struct GroupOption {
 /// Changes of the directory.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupsCommand {
-    /// Creates a name with new groups. Its number of groups can never change.
+    /// Creates a sharded service. You cannot change its number of shards later.
     Create(NewName),
-    /// Deletes a name with all its groups and ALL THEIR DATA. The name can never be used again.
+    /// Deletes a sharded service with all its shards and ALL THEIR DATA. Its name can never be used again.
     Delete {
-        /// The name.
+        /// The name of the sharded service.
         name: String,
-        /// Confirm that all data of this name is erased on all nodes.
+        /// Confirm that you want to erase all data of this service on all nodes.
         #[arg(long)]
         destroy_data: bool,
     },
-    /// Changes the limits of a name. The limits that you do not give stay as they are.
+    /// Changes the quotas of a sharded service. Quotas that you do not specify stay unchanged.
     #[command(group(clap::ArgGroup::new("limit").required(true).multiple(true)
         .args(["commands_per_second", "bytes_per_second", "state_bytes", "sessions"])))]
     Limit {
-        /// The name.
+        /// The name of the sharded service.
         name: String,
         #[command(flatten)]
         limits: LimitOptions,
     },
-    /// Starts groups again with an EMPTY state, after they were lost or have lost their majority for good.
+    /// Recreates shards with an EMPTY state. Use it for shards that have permanently lost their quorum or all
+    /// their replicas.
     Recreate(Recreation),
-    /// Lets a group that has lost its majority for good continue from its best replica.
+    /// Recovers a shard that has permanently lost its quorum. The shard continues from its most up-to-date
+    /// surviving replica.
     Revive {
-        /// The groups, such as `orders/17` or `directory`.
+        /// The shards to recover, such as `orders/17`, or `directory` for the placement catalog.
         #[arg(value_name = "GROUP", required = true)]
         labels: Vec<String>,
-        /// The nodes that are lost for good. They are removed from the cluster, and records that only they had are gone.
+        /// The ids of the permanently lost nodes. The command removes them from the cluster. Records that
+        /// were stored only on those nodes are lost.
         #[arg(long, value_name = "ID,…", value_delimiter = ',')]
         lost: Vec<u64>,
     },
@@ -50,15 +54,16 @@ pub(crate) enum GroupsCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct NewName {
-    /// The new name.
+    /// The name of the new sharded service.
     pub(crate) name: String,
     /// The name under which the program has registered the state machine.
     #[arg(long, value_name = "NAME")]
     pub(crate) machine: String,
-    /// Number of groups.
+    /// Number of shards.
     #[arg(long, value_name = "N")]
     pub(crate) count: u32,
-    /// Number of nodes that hold each group. By default, all nodes hold it.
+    /// Number of nodes that store each shard (the replication factor). By default, every node stores every
+    /// shard.
     #[arg(long, value_name = "N")]
     pub(crate) replicas: Option<u32>,
     #[command(flatten)]
@@ -67,29 +72,30 @@ pub(crate) struct NewName {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Recreation {
-    /// The groups, such as orders/17.
+    /// The shards to recreate, such as orders/17.
     #[arg(value_name = "GROUP", required_unless_present = "lost", conflicts_with = "lost")]
     pub(crate) groups: Vec<String>,
-    /// Recreate all groups that a rescue or a restore has lost.
+    /// Recreate every shard that did not survive a rescue or a restore.
     #[arg(long)]
     pub(crate) lost: bool,
-    /// Confirm that all data of these groups is given up, and that their remaining replicas are erased.
+    /// Confirm that you want to discard all data of these shards, and erase their remaining replicas.
     #[arg(long)]
     pub(crate) destroy_data: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct LimitOptions {
-    /// Commands a second, for all groups of the name together; or `none`.
+    /// Maximum number of commands per second, summed over the service's shards. `none` removes the limit.
     #[arg(long, value_name = "N")]
     commands_per_second: Option<Limit>,
-    /// Bytes of commands a second, for all groups together; or `none`.
+    /// Maximum bytes of commands per second, summed over the service's shards. `none` removes the limit.
     #[arg(long, value_name = "N")]
     bytes_per_second: Option<Limit>,
-    /// Size of the state of all groups together; or `none`. A group that outgrows its equal part refuses all commands.
+    /// Maximum size of the service's state in bytes, divided equally among its shards. A shard that exceeds
+    /// its share rejects all commands. `none` removes the limit.
     #[arg(long, value_name = "N")]
     state_bytes: Option<Limit>,
-    /// Open sessions in each group; or `none`.
+    /// Maximum number of open client sessions in each shard. `none` removes the limit.
     #[arg(long, value_name = "N")]
     sessions: Option<Limit>,
 }

@@ -4,29 +4,35 @@ use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum JobsCommand {
-    /// Feeds a new version from the beginning of its sources, beside the live one.
+    /// Starts a new version of a stream job, which reads its sources from the beginning. The live version
+    /// keeps serving meanwhile.
     Reprocess {
         #[command(flatten)]
         which: JobVersion,
-        /// Begin even if the sources have deleted records that the live version has read.
+        /// Start even if the sources have already deleted some records that the live version has read. The
+        /// new version reads only the remaining records.
         #[arg(long)]
         from_kept: bool,
     },
-    /// Asks a version and the live one the same query, after the same records.
+    /// Compares a version of a stream job with the live version. Both answer the same query after they have
+    /// read the same input records.
     Compare {
         #[command(flatten)]
         which: JobVersion,
-        /// Written as in Rust, with round brackets, such as 'Count(page: "home")'.
+        /// The query in RON, which is like a Rust literal with parentheses instead of braces, such as
+        /// 'Count(page: "home")'.
         #[arg(default_value = "()", allow_negative_numbers = true)]
         query: String,
     },
-    /// Makes a version the live one. The other one stays fed, so the same command is the way back.
+    /// Makes a version of a stream job live, so that it answers queries and emits the output. The previous
+    /// version keeps reading its input, so you can switch back to it.
     Switch(JobVersion),
-    /// Deletes a version for good, with its groups, its feeds and its files.
+    /// Permanently deletes a version of a stream job, including its shards, feeds and files.
     Delete {
         #[command(flatten)]
         which: JobVersion,
-        /// Even the live version. Its undelivered output is lost, and so is all output until the next switch.
+        /// Allow deleting the live version. You lose its undelivered output, and all further output until you
+        /// switch to another version.
         #[arg(long)]
         force: bool,
     },

@@ -23,10 +23,10 @@ pub(crate) use repair::Repair;
 const EXIT_CODES: &str =
     "Exit codes: 0 success; 1 failure, with the reason on the standard error; 2 wrong command line.";
 
-/// Shows the state of a running Lovebird cluster, and changes its members.
+/// Inspects and administers a Lovebird cluster.
 ///
-/// Give the address of any node with --node; the tool finds the leader by itself. It is safe to repeat a change of the members: the cluster
-/// does not make the same change twice.
+/// Give the address of any node with --node; the tool finds the leader by itself. It is safe to repeat a
+/// membership change, because the cluster does not make the same change twice.
 #[derive(Debug, Parser)]
 #[command(name = "lovebird", version, after_help = EXIT_CODES)]
 pub(crate) struct Args {
@@ -42,10 +42,10 @@ pub(crate) struct GlobalOptions {
     /// Address of a node, HOST:PORT. Repeat the option to name several nodes. If one node does not answer, the tool asks the next one.
     #[arg(long = "node", value_name = "ADDRESS", global = true, value_parser = address)]
     pub(crate) nodes: Vec<String>,
-    /// Print JSON, one object per line. Lines with `progress` come before the answer.
+    /// Print JSON, one object per line. Objects with a `progress` field may come before the result.
     #[arg(long, global = true)]
     json: bool,
-    /// Retry for this many seconds, if a retry may help.
+    /// Keep retrying after temporary failures for this many seconds.
     #[arg(long = "patience", value_name = "SECONDS", global = true, default_value_t = 30)]
     timeout_seconds: u32,
     /// PEM file with the CAs of the cluster.
@@ -57,7 +57,7 @@ pub(crate) struct GlobalOptions {
     /// PEM file with the operator's private key.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) tls_key: Option<PathBuf>,
-    /// File that maps other names in certificates to owners, such as SPIFFE ids.
+    /// File that maps SPIFFE ids or DNS names in certificates to Lovebird's roles.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) tls_identities: Option<PathBuf>,
 }
@@ -78,7 +78,8 @@ pub(crate) enum Command {
     Online(Online),
     #[command(flatten)]
     Offline(Offline),
-    /// Creates a CA and certificates, to try TLS. If the directory already has such a CA, the command adds certificates to it.
+    /// Creates a certificate authority (CA) and certificates for trying out TLS. If the output directory
+    /// already has a CA from this command, that CA signs the new certificates.
     Certificates(CertificateOptions),
 }
 
@@ -97,11 +98,12 @@ pub(crate) struct CertificateOptions {
     /// Names of operators, separated by commas.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = name)]
     pub(crate) operators: Vec<String>,
-    /// Host names and IP addresses for all nodes, or ID=HOST for one. Standard clients, such as curl, check them.
+    /// Host names and IP addresses to put into the nodes' certificates, for clients such as curl that verify
+    /// them. Write ID=HOST for a name that belongs to only one node.
     #[arg(long, value_name = "HOST,…", value_delimiter = ',', value_parser = crate::certificates::host)]
     #[arg(default_value = "localhost,127.0.0.1,::1")]
     pub(crate) hosts: Vec<(Option<NodeId>, String)>,
-    /// Directory for the files.
+    /// Directory to which the certificates and keys are written.
     #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
     /// Days until the certificates expire.
@@ -112,42 +114,48 @@ pub(crate) struct CertificateOptions {
 /// Commands for the data directory of a stopped node.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Offline {
-    /// Restores a cluster from the remaining disks after the majority is lost for good. Stop all nodes first.
+    /// Recovers a cluster from the surviving disks after it has permanently lost its quorum. Stop all nodes
+    /// first.
     ///
-    /// The command shows the state of each disk and the records that may be lost, and asks for a confirmation. Then one node becomes a
-    /// new cluster, with the good parts of all directories. The new cluster gets a new id, so that the lost nodes cannot rejoin.
+    /// The command shows the state of each disk and the records that may be lost, and asks for confirmation.
+    /// It then merges the intact parts of all data directories into a new cluster of one node. The new
+    /// cluster gets a new id, so that the lost nodes cannot rejoin.
     Rescue {
-        /// Data directory of a remaining node. Repeat the option to name the directories of all remaining nodes, also damaged ones.
+        /// Data directory of a surviving node. Repeat the option for every surviving directory, including
+        /// corrupt ones.
         #[arg(long, value_name = "DIR", required = true)]
         data: Vec<PathBuf>,
-        /// Only show the state of the disks.
+        /// Do a dry run, which shows the state of the disks and changes nothing.
         #[arg(long = "look", conflicts_with = "confirm")]
         dry_run: bool,
-        /// Continue even if an entry has no good copy. All later records of its group are lost.
+        /// Continue even if a log entry has no intact copy. That entry and all later records of its Raft
+        /// group are lost.
         #[arg(long)]
         cut_at_damage: bool,
-        /// Name of the cluster, to confirm without a prompt.
+        /// Skip the confirmation prompt by giving the name of the cluster.
         #[arg(long, value_name = "NAME")]
         confirm: Option<String>,
     },
-    /// Takes the database out of the backup of a state on disk. For SQLite, `sqlite3` opens the result.
+    /// Extracts the database from a backup of a service that keeps its state on disk. If the service uses
+    /// SQLite, you can open the result with `sqlite3`.
     Unpack {
         /// A file that `export` has written.
         #[arg(value_name = "FILE")]
         file: PathBuf,
-        /// The new file.
+        /// The database file to create.
         #[arg(value_name = "DATABASE")]
         database: PathBuf,
-        /// Replace an existing file.
+        /// Overwrite DATABASE if it exists.
         #[arg(long)]
         force: bool,
     },
     /// Creates the data directory for a new one-node cluster from a backup that `export` has written.
     Import {
-        /// The exported file. For a cluster with many groups, the folder of the backup.
+        /// The backup file, or the backup folder of a sharded cluster.
         #[arg(value_name = "FILE")]
         file: PathBuf,
-        /// Restore an incomplete backup of many groups. Each group without a file is lost.
+        /// Restore a sharded cluster even if its backup is incomplete. Every shard whose file is missing is
+        /// lost.
         #[arg(long)]
         lose_missing_groups: bool,
         /// The data directory. It must be empty or not exist.
@@ -156,13 +164,13 @@ pub(crate) enum Offline {
         /// Name of the new cluster.
         #[arg(long, value_name = "NAME")]
         cluster: String,
-        /// Node id.
+        /// Id of the node that will use the data directory.
         #[arg(long, value_name = "ID")]
         id: NodeId,
         /// Address at which the other nodes will reach this node.
         #[arg(long, value_name = "ADDRESS", value_parser = address)]
         address: String,
-        /// Service model; the same as in the exported cluster.
+        /// The replication model, which must match that of the cluster from which the backup was made.
         #[arg(long, value_enum, default_value_t = ServiceModel::StateMachine)]
         model: ServiceModel,
     },
@@ -182,65 +190,70 @@ pub(crate) enum ServiceModel {
 pub(crate) enum Online {
     /// Shows the status of each given node, and of the leader.
     Status(GroupOption),
-    /// Serves a live page that shows the whole cluster, until Ctrl-C.
+    /// Serves a web page with a live view of the cluster, until you press Ctrl-C.
     Dashboard {
-        /// Address of the page.
+        /// Address on which to serve the page.
         #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9000")]
         listen: SocketAddr,
-        /// Allow an address beyond loopback, and any host name. The page has no password.
+        /// Allow a --listen address other than loopback, and accept requests for any host name. The page has
+        /// no authentication.
         #[arg(long)]
         insecure: bool,
     },
-    /// Shows the whole cluster live in the terminal, until Ctrl-C.
+    /// Shows a live view of the cluster in the terminal, until you press Ctrl-C.
     Top {
-        /// Print the view once, and exit. Fails only if no node answers.
+        /// Print the view once, and exit. The command fails only if no node answers.
         #[arg(long)]
         once: bool,
     },
     /// Lists the members, with their roles and their replication progress.
     Members(GroupOption),
-    /// Shows the names, the spread of their groups over the nodes, and the groups that need attention. Changes names and groups.
+    /// Lists the sharded services, the distribution of their shards over the nodes, and the shards that need
+    /// attention. The subcommands manage services and recover shards.
     Groups {
-        /// List all groups of this name, or one group such as orders/17.
+        /// List all shards of this service, or a single shard such as orders/17.
         #[arg(value_name = "NAME")]
         selection: Option<String>,
-        /// List all groups.
+        /// List all shards of all services.
         #[arg(long, conflicts_with = "selection")]
         all: bool,
         #[command(subcommand)]
         change: Option<GroupsCommand>,
     },
-    /// Shows how far each feed has come in each group. Pauses, resumes, skips, resets and removes feeds.
+    /// Shows the progress of each feed in each source shard. The subcommands pause, resume, reset or remove a
+    /// feed, or skip a record.
     Feeds {
         #[command(subcommand)]
         change: Option<FeedsCommand>,
     },
-    /// Shows how far each version of each job has come. Reprocesses, compares, switches and deletes versions.
+    /// Shows the progress of each version of each stream job. The subcommands start, compare, switch and
+    /// delete versions.
     Jobs {
         #[command(subcommand)]
         change: Option<JobsCommand>,
     },
-    /// Spreads groups and leaders evenly over the nodes, and waits for that. After Ctrl-C, the cluster continues by itself.
+    /// Spreads replicas and leaders evenly over the nodes, and waits until they have moved. If you interrupt
+    /// the command, the cluster continues to rebalance.
     Rebalance {
-        /// Number of groups that move at the same time.
+        /// Maximum number of shards that move at the same time.
         #[arg(long, value_name = "N", default_value_t = MOVES_AT_ONCE, value_parser = clap::value_parser!(u32).range(1..))]
         at_once: u32,
-        /// End the rebalance. Moves that have begun still complete.
+        /// Cancel the rebalance. Moves that are already in progress still finish.
         #[arg(long, conflicts_with = "at_once")]
         stop: bool,
     },
-    /// Adds a node that was started with --join. It becomes a voter once it holds the log.
+    /// Adds a node that was started with --join. The node becomes a voter once it has caught up with the log.
     Add {
         /// Node id, and the address at which the other nodes reach it.
         #[arg(value_name = "ID=ADDRESS")]
         member: NodeAddress,
-        /// Keep the node a learner: it receives the log and answers reads, but has no vote.
+        /// Add the node as a learner, which receives the log and answers reads, but does not vote.
         #[arg(long)]
         learner: bool,
         #[command(flatten)]
         expect: ExpectedVersion,
     },
-    /// Makes a learner a voter, once it holds the log.
+    /// Promotes a learner to a voter, once it has caught up with the log.
     Promote {
         /// Node id of the learner.
         #[arg(value_name = "ID")]
@@ -248,7 +261,8 @@ pub(crate) enum Online {
         #[command(flatten)]
         expect: ExpectedVersion,
     },
-    /// Removes a node, whether it runs or not. If the node is the leader, it first hands leadership over.
+    /// Removes a node from the cluster, whether or not it is running. If the node is the leader, it first
+    /// transfers its leadership.
     Remove {
         /// Node id of the member.
         #[arg(value_name = "ID")]
@@ -275,7 +289,8 @@ pub(crate) enum Online {
         #[command(flatten)]
         expect: ExpectedVersion,
     },
-    /// Makes exactly these members the voters, in one step. All other voters are removed from the cluster.
+    /// Replaces the set of voters with the given members, in one step. Any voter that you do not list is
+    /// removed from the cluster.
     Voters {
         /// Node ids, separated by commas.
         #[arg(value_name = "ID,ID,…", value_delimiter = ',', required = true)]
@@ -283,7 +298,7 @@ pub(crate) enum Online {
         #[command(flatten)]
         expect: ExpectedVersion,
     },
-    /// Hands leadership over to another node. Clients see no errors.
+    /// Transfers leadership to another node. Clients see no errors during the transfer.
     Transfer {
         /// Node id of the next leader. Without an id, the cluster chooses the most suitable node.
         #[arg(value_name = "ID")]
@@ -291,58 +306,70 @@ pub(crate) enum Online {
         #[command(flatten)]
         group: GroupOption,
     },
-    /// Shows the versions in force, and the versions that each member supports. Holds back the next version, or releases it.
+    /// Shows the active service and library versions, and the versions that each member supports. The options
+    /// set or remove a version pin, which keeps the cluster from activating a newer version.
     Versions {
-        /// Keep the service at version N or below, so that you can still go back to the old build after the upgrade.
+        /// Pin the service at version N or below, so that you can still roll back to the old build after an
+        /// upgrade.
         #[arg(long, value_name = "N", conflicts_with = "release", value_parser = clap::value_parser!(u32).range(1..))]
         hold: Option<u32>,
-        /// End the hold. The cluster then switches to the newest versions that all members support, for good.
+        /// Remove the version pin. The cluster then activates the newest versions that all members support,
+        /// which cannot be undone.
         #[arg(long)]
         release: bool,
-        /// The group, such as orders/17, directory or 0; or a name, for all of its groups. Each group has its own hold.
+        /// The Raft group to act on, such as orders/17, `directory` or 0. Give the name of a sharded service
+        /// to select all its shards. Each Raft group has its own version pin.
         #[arg(long, value_name = "GROUP")]
         group: Option<String>,
-        /// Cover all groups of the cluster.
+        /// Act on all Raft groups of the cluster.
         #[arg(long, conflicts_with_all = ["group", "hold"])]
         all: bool,
-        /// Hold each group of the cluster at the version that is in force there.
+        /// Pin every Raft group of the cluster at its currently active version.
         #[arg(long, conflicts_with_all = ["group", "hold", "release"])]
         hold_all: bool,
     },
-    /// Shows how much history each node keeps, and the registered subscribers.
+    /// Shows how far back each node keeps old snapshots and records, and lists the registered subscribers.
     History {
-        /// First remove this registered subscriber.
+        /// Unregister this subscriber before showing the history.
         #[arg(long, value_name = "NAME")]
         forget: Option<String>,
         #[command(flatten)]
         group: GroupOption,
     },
-    /// Finds the first record at which the replicas differ. Shows its command, both replies, and how the states differ.
+    /// Finds the first record at which the replicas diverged. The report shows that record's command, the two
+    /// conflicting replies, and the difference between the states.
     Audit(GroupOption),
-    /// Rebuilds one replica from the other nodes, and keeps its old data aside. The node's other groups serve meanwhile.
+    /// Rebuilds one replica from the other nodes, and moves its old data to the folder `aside/`. The node's
+    /// other shards keep serving during the repair.
     Repair(Repair),
-    /// Moves log time forward to the wall clocks of most voters. Timers then fire and keys expire. This cannot be undone.
+    /// Moves the cluster's clock (log time) forward to match the wall clocks of most voters. Timers that
+    /// become due fire, and idempotency keys that become too old expire. You cannot undo this command.
     CorrectTime,
     /// Takes a snapshot now, on the first node that answers.
     Snapshot(GroupOption),
-    /// Writes the state to a file, and verifies the file. With --out, makes backups.
+    /// Writes the state of one Raft group to FILE, and verifies that file. With --out, the command backs up
+    /// the whole cluster instead.
     Export {
-        /// The file for the state of the first node that answers. Until the file is complete and on disk, it is called FILE.partial.
+        /// The file to write. The state comes from the first node that answers. The file is named
+        /// FILE.partial until it is complete and fsynced.
         #[arg(value_name = "FILE", required_unless_present = "out", conflicts_with_all = ["out", "every", "keep"])]
         file: Option<PathBuf>,
         /// Replace FILE if it exists.
         #[arg(long, conflicts_with = "out")]
         force: bool,
-        /// The group for FILE, such as orders/17, directory or 0. Necessary if the cluster has many groups.
+        /// The Raft group to write to FILE, such as orders/17, `directory` or 0. In a sharded cluster, FILE
+        /// requires this option.
         #[arg(long, value_name = "GROUP", conflicts_with = "out")]
         group: Option<String>,
-        /// Directory for backups. Each backup covers all groups, gets a new name, and comes from nodes that are up to date.
+        /// Directory in which to store backups, each under a new name. A backup includes all Raft groups, and
+        /// is read from up-to-date replicas.
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
-        /// Make a backup at this interval, such as 30m or 1h, until Ctrl-C.
+        /// Make a backup at this interval, such as 30m or 1h, until you press Ctrl-C.
         #[arg(long, value_name = "TIME", value_parser = interval)]
         every: Option<Duration>,
-        /// After each backup, delete all but this many backups of the cluster. By default, all stay.
+        /// After each backup, keep only this many of the cluster's newest backups, and delete the rest. By
+        /// default, no backup is deleted.
         #[arg(long, value_name = "COUNT")]
         keep: Option<std::num::NonZeroUsize>,
     },

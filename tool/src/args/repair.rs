@@ -8,15 +8,16 @@ use super::GroupOption;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Repair {
-    /// The running node whose replica is repaired.
+    /// The id of the running node whose replica you want to repair.
     #[arg(required_unless_present = "data")]
     pub(crate) id: Option<NodeId>,
     #[command(flatten)]
     pub(crate) replica: GroupOption,
-    /// Overrule the audit: let the stopped replica serve again with its own state.
+    /// Let a replica that the audit has stopped serve again with its current state, instead of rebuilding it.
     #[arg(long)]
     pub(crate) keep_state: bool,
-    /// The directory of a node that cannot start. The node then repairs itself at its next start.
+    /// The data directory of a node that cannot start. The command marks the directory, so that the node
+    /// repairs it at its next start.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["id", "GroupOption", "keep_state"])]
     pub(crate) data: Option<PathBuf>,
 }

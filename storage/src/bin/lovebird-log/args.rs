@@ -21,16 +21,17 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists the segments of the log and the snapshots.
+    /// Lists the log's segment files and the snapshots.
     #[command(after_help = EXIT_CODES)]
     List(TargetArgs),
-    /// Prints the records of the log, one per line, up to the first damage in each segment.
+    /// Prints the records of the log, one per line. In a corrupt segment, the output stops at the corruption.
     ///
-    /// Does not print records that were truncated later. To see them, use `--operations`. Also prints purged records if their segment still
-    /// exists.
+    /// Records that Raft has truncated are shown only with `--operations`. Records that were removed by log
+    /// compaction are shown as long as their segment file exists.
     #[command(after_help = EXIT_CODES)]
     Dump(Dump),
-    /// Reads everything. Checks whether a node would start from the directory. If not, says what to do.
+    /// Reads the log and the snapshots, and checks whether a node could start from the directory. If it could
+    /// not, the output says what to do.
     #[command(after_help = EXIT_CODES)]
     Verify(TargetArgs),
 }
@@ -49,7 +50,7 @@ pub(crate) struct TargetArgs {
 pub(crate) struct Dump {
     #[command(flatten)]
     pub(crate) target: TargetArgs,
-    /// Print only data of this group.
+    /// Print only the data of the Raft group with this numeric id.
     #[arg(long, value_name = "GROUP")]
     pub(crate) group: Option<GroupId>,
     /// Print only records with this log index or a higher one.
@@ -58,12 +59,12 @@ pub(crate) struct Dump {
     /// Print only records with this log index or a lower one.
     #[arg(long, value_name = "INDEX")]
     to: Option<u64>,
-    /// Print all operations in the order of the stream, each with its file and offset. The output also contains entries without records,
-    /// entries that were truncated later, votes, truncations, purges, commit indexes and checkpoints. `--from` and `--to` have an effect
-    /// only on records.
+    /// Print every operation in the order in which it was written, with its file and offset. This adds
+    /// entries without records, truncated entries, votes, truncations, compactions (purges), commit indexes
+    /// and checkpoints. `--from` and `--to` filter only the records.
     #[arg(long)]
     operations: bool,
-    /// Format of the payloads.
+    /// How to print the payload of each record.
     #[arg(long, value_enum, default_value_t = Payload::Hex)]
     pub(crate) payload: Payload,
 }
@@ -71,11 +72,11 @@ pub(crate) struct Dump {
 /// Format of the payloads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Payload {
-    /// Two hexadecimal digits per byte.
+    /// Print two hexadecimal digits per byte.
     Hex,
-    /// UTF-8 text. Invalid bytes are replaced, and control characters are escaped.
+    /// Print UTF-8 text. Invalid bytes are replaced, and control characters are escaped.
     Text,
-    /// No payloads.
+    /// Omit the payloads.
     None,
 }
 
