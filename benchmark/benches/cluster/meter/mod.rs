@@ -58,7 +58,7 @@ impl Count {
             Count::SystemUs => "in the kernel, µs",
             Count::Switches => "context switches",
             Count::SystemCalls => "system calls",
-            Count::Polls => "polls, without those of HTTP/2",
+            Count::Polls => "polls of async tasks, excluding HTTP/2",
             Count::Messages => "appends, acknowledgements and replies sent",
             Count::Packets => "TCP packets with data sent",
             Count::NetworkBytes => "TCP bytes sent",

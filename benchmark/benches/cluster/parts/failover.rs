@@ -43,7 +43,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     }
     let election = Options::default().election;
     let mut table = Table::new(
-        format!("the leader is killed under the writes of {CALLERS} callers, {} times", trials.len()),
+        format!("the leader is killed during writes from {CALLERS} callers, {} times", trials.len()),
         &["what", "median", "min", "max"],
     );
     let spread = |of: fn(&Failover) -> Duration| {
@@ -58,7 +58,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     }
     let failed: u64 = trials.iter().map(|trial| trial.failed).sum();
     table.note(format!(
-        "{failed} writes failed. The election timeout is {}; what a client sends is sent again by itself.",
+        "{failed} writes failed. The election timeout is {}. The client retries its writes automatically.",
         duration(election)
     ));
     let limit = election * GOAL;

@@ -81,7 +81,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         results.add(&what, committed.rate, &committed.latencies, None);
     }
     results.table.note(
-        "CPU is of one call. openraft: three nodes in one process, no disk, no network, an entry a command.",
+        "CPU time is per call. openraft runs three nodes in one process, without disk or network, and with one entry per command.",
     );
     let figures = Value::Array(results.figures);
     Ok(Part { name: "limits", tables: vec![results.table], goals: Vec::new(), figures })

@@ -136,7 +136,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         std::fs::remove_dir_all(&dir)?;
     }
     let title = format!(
-        "the log: records of 100 bytes, {} times {}",
+        "the log: records of 100 bytes, {} rounds of {}",
         scale.rounds,
         grouped(scale.log_records as f64)
     );
@@ -161,7 +161,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         table.row([what.to_owned(), grouped(median), format!("{} to {}", grouped(min), grouped(max))]);
     }
     table.note(format!(
-        "The producer has {IN_FLIGHT} batches under way, each one entry of the log, synced by two of three."
+        "The producer has {IN_FLIGHT} batches in flight. Each batch is one log entry, which two of the three nodes must fsync."
     ));
     let figures = json!({ "append": Spread::of(&appended).median, "probe": probe, "read": reader });
     Ok(Part { name: "log", tables: vec![table], goals, figures })
@@ -172,7 +172,7 @@ pub(crate) async fn memory(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let system = Lovebird::start(dir, Settings::default()).await?;
     let client = producer(&system, scale).await?;
     let title =
-        "memory of a node after so many commands, on 4,096 values of 100 bytes, snapshots as by default";
+        "memory of a node as commands accumulate: 4,096 values of 100 bytes, default snapshot settings";
     let mut table = Table::new(title, &["commands", "largest node", "smallest node", "took"]);
     let (mut done, mut figures, mut largest) = (0, Vec::new(), 0);
     for &commands in &scale.memory_commands {

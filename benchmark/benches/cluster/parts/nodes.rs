@@ -124,12 +124,12 @@ fn results(sizes: &[Size], writes: u32, scale: &Scale) -> Part {
         Some(median(size.turns.iter().map(of))? / f64::from(writes * size.client.0.count()))
     };
     for count in COUNTS {
-        row(format!("a write, all nodes: {}", count.label()), &|size| {
+        row(format!("per write, all nodes: {}", count.label()), &|size| {
             per_write(size, &|turn| turn.sum(count))
         });
     }
     for count in COUNTS {
-        row(format!("a write, busiest node: {}", count.label()), &|size| {
+        row(format!("per write, busiest node: {}", count.label()), &|size| {
             per_write(size, &|turn| turn.max(count))
         });
     }
@@ -141,7 +141,7 @@ fn results(sizes: &[Size], writes: u32, scale: &Scale) -> Part {
             figures[name][count.label()] = (0..size.nodes as usize).map(of_node).collect();
         }
     }
-    table.note("Each count is divided by the writes of the whole cluster, and includes what the nodes do without load.");
+    table.note("Each figure per write is a total divided by the number of writes in the cluster. The totals include the nodes' background work.");
     Part { name: "nodes", tables: vec![table], goals: goal(sizes).into_iter().collect(), figures }
 }
 

@@ -110,7 +110,7 @@ async fn report(stats: &CallStats, took: f64, [peak, after]: [f64; 2], [before, 
     row("refused, certainly not committed", refused.count() as f64, Some(&refused));
     row("outcome unknown", count(&stats.unknown), None);
     table.note(format!(
-        "All three nodes together held {} before and at most {} meanwhile; behind it the peak was {}/s again.",
+        "The three nodes together used {} of memory before the overload, and at most {} during it; afterwards, the peak throughput was {}/s.",
         mebibytes(before as f64),
         mebibytes(largest as f64),
         grouped(after)

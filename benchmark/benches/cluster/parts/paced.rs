@@ -18,7 +18,7 @@ pub(crate) async fn measure(subjects: &[Box<dyn Subject>], scale: &Scale) -> Out
     let title =
         format!("writes: 100 bytes, at a fixed pace, callers share one client, {} rounds", scale.rounds);
     let mut table = Table::new(title, &columns);
-    table.note("Latency counts from when a call should have begun.");
+    table.note("Latency is measured from the time at which a call was scheduled to start.");
     let mut figures = Vec::new();
     for subject in subjects {
         let name = subject.facts().name;

@@ -32,7 +32,7 @@ fn kinds() -> Vec<ReadKind> {
     vec![
         kind(
             "linearizable",
-            "linearizable, asked of the leader",
+            "linearizable, sent to the leader",
             Clients::Shared,
             Mix::reads(Freshness::Linearizable),
             true,
@@ -44,7 +44,7 @@ fn kinds() -> Vec<ReadKind> {
             Mix::reads(Freshness::Linearizable),
             true,
         ),
-        kind("lease", "by lease, asked of the leader", Clients::Shared, Mix::reads(Freshness::Lease), false),
+        kind("lease", "by lease, sent to the leader", Clients::Shared, Mix::reads(Freshness::Lease), false),
         kind(
             "lease_spread",
             "by lease, spread over three nodes",
@@ -61,7 +61,7 @@ fn kinds() -> Vec<ReadKind> {
         ),
         kind(
             "mixed",
-            "nine linearizable reads to a write, asked of the leader",
+            "nine linearizable reads to a write, sent to the leader",
             Clients::Shared,
             Mix { reads: 90, ..Mix::reads(Freshness::Linearizable) },
             true,

@@ -93,7 +93,11 @@ async fn case(
     let [rate, commands] =
         [0, 1].map(|at| median(paces.iter().map(|pace| pace.map(|pace| pace[at]))).unwrap_or(0.0));
     let mut table = Table::new(title, &columns);
-    table.note(format!("{} rounds a second, with {} commands each.", grouped(rate), cell(commands)));
+    table.note(format!(
+        "{} consensus rounds ran per second, with an average of {} commands each.",
+        grouped(rate),
+        cell(commands)
+    ));
     let mut figures = json!({ "rounds_per_s": rate, "commands_per_round": commands });
     for count in COUNTS {
         let of_node =

@@ -59,7 +59,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     }
     let each = Spread::of(&took.iter().map(Duration::as_secs_f64).collect::<Vec<_>>());
     table.note(format!(
-        "{} times three snapshots were taken, which took {} each time (median).",
+        "{} rounds were measured, in which each node took one snapshot. A round took {} (median).",
         took.len(),
         duration(Duration::from_secs_f64(each.median))
     ));

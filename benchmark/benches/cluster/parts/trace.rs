@@ -177,7 +177,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         let mut table = Table::new(title, &["hop", "1 caller", &format!("{many} callers")]);
         for (row, hop) in hops
             .iter()
-            .chain(&["context switches", "TCP packets", "polls, without those of HTTP/2"])
+            .chain(&["context switches", "TCP packets", "polls of async tasks, excluding HTTP/2"])
             .enumerate()
         {
             let digits = if row < hops.len() { 0 } else { 2 };

@@ -62,7 +62,7 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         });
     }
     table.note(format!(
-        "Each group has taken a write before. The packets are those of the whole machine. The new cluster had leaders for all \
+        "Each group received a write before it went idle. Packets are counted for the whole machine. The new cluster had leaders for all \
          {groups} groups after {}.",
         duration(created)
     ));

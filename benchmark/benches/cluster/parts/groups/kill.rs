@@ -37,7 +37,10 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     }
     let groups = grouped(scale.many_groups.into());
     let mut table = Table::new(
-        format!("a node that leads a third of {groups} groups is killed and started, {} times", trials.len()),
+        format!(
+            "a node that leads a third of {groups} groups is killed and restarted, {} times",
+            trials.len()
+        ),
         &["what", "median", "min", "max"],
     );
     let mut figures = json!({});
@@ -48,9 +51,10 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         figures[key] = json!({ "median": spread.median, "min": spread.min, "max": spread.max });
         spread
     };
-    let writes = row("writes_again_s", "kill, until all its groups have taken a write", |t| t.writes_again);
-    let serves = row("serves_s", "start, until all its replicas have caught up", |t| t.serves);
-    row("leads_again_s", "start, until it leads its groups again", |t| t.leads_again);
+    let writes =
+        row("writes_again_s", "from the kill until all its groups have accepted a write", |t| t.writes_again);
+    let serves = row("serves_s", "from the restart until all its replicas have caught up", |t| t.serves);
+    row("leads_again_s", "from the restart until it leads its groups again", |t| t.leads_again);
     let goal = |figure: String, limit: Duration, spread: Spread| Goal {
         figure,
         goal: format!("within {}", duration(limit)),

@@ -54,9 +54,8 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         ),
         &["limited name offers/s", "admitted/s", "p99 of the other name", "min", "max"],
     );
-    table.note(
-        "The admitted commands include those for which the name has saved up, at most one second's worth.",
-    );
+    table
+        .note("The admitted commands include an initial burst of at most one second of the service's quota.");
     let (p99s, mut figures) = (p99s.map(|p99s| Spread::of(&p99s)), json!({}));
     let cell = |seconds| duration(Duration::from_secs_f64(seconds));
     for (place, offer) in OFFERS.into_iter().enumerate() {

@@ -45,9 +45,9 @@ pub(super) async fn measure<D: Database>(
         let cells = [50.0, 99.0, 99.9, 100.0].map(|percent| duration(latencies.percentile(percent)));
         table.row([when.to_owned()].into_iter().chain(cells));
     }
-    let ([memory, ..], source) = (footprint.cells(), if is_purged { "an image" } else { "the log" });
+    let ([memory, ..], source) = (footprint.cells(), if is_purged { "a full snapshot" } else { "the log" });
     table.note(format!(
-        "It caught up from {source} in {}. No node needed more than {memory}.",
+        "The new node caught up from {source} in {}. The highest memory use of any node was {memory}.",
         duration(took)
     ));
     let ratio = p99_during.div_duration_f64(p99_before);

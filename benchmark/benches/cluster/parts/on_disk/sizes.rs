@@ -80,8 +80,8 @@ async fn measure_size<D: Database>(
 
 fn report(name: &str, sizes: &[Size], scale: &Scale) -> Part {
     let mut table = Table::new(
-        format!("on disk, {name}: a follower is killed and started, {} times", scale.kills),
-        &["MB", "until open", "until it reads", "min to max", "peak memory", "store", "other files"],
+        format!("on disk, {name}: a follower is killed and restarted, {} times", scale.kills),
+        &["MB", "restart time", "until caught up", "min to max", "peak memory", "store", "other files"],
     );
     for size in sizes {
         let Spread { median, min, max } = Spread::of(&size.ready_s);
@@ -91,7 +91,7 @@ fn report(name: &str, sizes: &[Size], scale: &Scale) -> Part {
         table.row(restart.into_iter().chain(size.footprint.cells()));
     }
     table.note(format!(
-        "Each kill comes {} inserts after a checkpoint. Memory and files are those of the largest node, after {} more.",
+        "The follower is killed {} inserts after its last snapshot. Memory and file sizes are the highest of any node, measured after {} further inserts.",
         grouped(scale.on_disk.tail_rows as f64),
         grouped(scale.on_disk.single_rows as f64)
     ));
