@@ -5,7 +5,8 @@
 //! type-checking this crate.
 
 /// Within `impl Endpoint`, passes each method of the table of calls to the inherent `async fn` of the same name.
-/// The module must call the implementing type `This`, and that type must have all these methods.
+/// The module must call the implementing type `This`, and that type must have all these methods: the call of a missing
+/// one would find the trait's method again, and never end.
 macro_rules! delegate_calls {
     (
         methods { $(

@@ -27,6 +27,8 @@ pub(crate) struct Events {
     is_self_describing: AtomicBool,
     /// Gets the same events in the other encoding. A unit test does not know the encoding of its service.
     twin: Option<Box<Events>>,
+    /// Whether a unit test has met an event that only the twin can hold.
+    needs_twin: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -43,15 +45,20 @@ impl Events {
 
     /// Takes the events of a unit test.
     pub(super) fn take_decoded<E: Data>(&self) -> Result<Vec<E>, CodecError> {
-        let take = |events: &Events, decode: fn(&[u8]) -> _| -> Result<Vec<E>, CodecError> {
+        let take = |events: &Events,
+                    decode: &dyn Fn(&[u8]) -> Result<E, CodecError>|
+         -> Result<Vec<E>, CodecError> {
             replies(events.take().unwrap_or_default()).map(|event| event.decode(decode)).collect()
         };
         let described = |bytes: &[u8]| Ok(cbor::decode(&bytes[cbor::MARK.len()..], false)?.1);
-        let twin = self.twin.as_ref().map(|twin| take(twin, described));
-        take(self, Bincode::decode_response).or_else(|error| match twin {
-            Some(Ok(events)) if events.iter().any(Bincode::cannot_hold) => Ok(events),
-            _ => Err(error),
-        })
+        let twin = self.twin.as_ref().map(|twin| take(twin, &described));
+        let own = take(self, &|bytes| {
+            Bincode::decode_response(bytes).inspect_err(|_| {
+                self.needs_twin.fetch_or(Bincode::cannot_read::<E>(bytes), Ordering::Relaxed);
+            })
+        });
+        let needs_twin = self.needs_twin.swap(false, Ordering::Relaxed);
+        own.or_else(|error| twin.filter(|_| needs_twin).unwrap_or(Err(error)))
     }
 
     pub(super) fn set_encoding(&self, encoding: Encoding) {
@@ -69,6 +76,9 @@ impl Events {
         } else {
             Bincode::encode(event)
         };
+        if encoded.is_err() && self.twin.is_some() && Bincode::cannot_write(event) {
+            self.needs_twin.store(true, Ordering::Relaxed);
+        }
         let encoded = encoded.map_err(|error| format!("an event cannot be encoded: {error}"));
         let described = lock(&self.texts).as_ref().map(Vec::len);
         if let Some(count @ ..=TEXTS_MAX) = described {
@@ -157,6 +167,22 @@ mod tests {
         assert_eq!(replies(all.clone()).filter(|reply| matches!(reply, Reply::Reply(_))).count(), 10);
         let seen: Vec<Reply> = replies(audited(&all).into_owned().into()).collect();
         assert_eq!(seen[7..], [Reply::Undecodable("the events have more than 8388608 bytes".to_owned())]);
+    }
+
+    #[test]
+    fn a_unit_test_reads_an_event_that_bincode_cannot_write_as_another_type() {
+        #[derive(Serialize)]
+        struct Emitted {
+            #[serde(skip_serializing_if = "Option::is_none")]
+            note: Option<u8>,
+        }
+        #[derive(Debug, PartialEq, Serialize, serde::Deserialize)]
+        struct Read {
+            note: Option<u8>,
+        }
+        let events = Events::for_test();
+        events.push(&Emitted { note: None });
+        assert_eq!(events.take_decoded(), Ok(vec![Read { note: None }]));
     }
 
     #[test]

@@ -128,14 +128,14 @@ impl Bincode {
     }
 
     /// Whether only a self-describing format can write this value.
-    fn cannot_write(value: &impl Serialize) -> bool {
+    pub(crate) fn cannot_write(value: &impl Serialize) -> bool {
         let mut bytes = Vec::new();
         let mut encoder = Encoder::new(&mut bytes);
         value.serialize(&mut encoder).is_err() && encoder.is_unfit
     }
 
     /// Whether only a self-describing format can read this value back.
-    fn cannot_read<T: DeserializeOwned>(bytes: &[u8]) -> bool {
+    pub(crate) fn cannot_read<T: DeserializeOwned>(bytes: &[u8]) -> bool {
         let mut input = Input::new(bytes, usize::MAX);
         T::deserialize(input.decoder(DEPTH_DECODED_MAX)).is_err() && input.is_unfit
     }
