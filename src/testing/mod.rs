@@ -89,6 +89,7 @@ use lovebird_transport::MemoryNetwork;
 
 #[doc(hidden)]
 pub use node_parts::parts;
+use nodes::NodesChange;
 use untyped::{StateReader, UntypedCluster};
 
 /// Timeout for everything that a cluster waits for.
@@ -139,8 +140,7 @@ impl<S: Service> Cluster<S> {
     ) -> Cluster<S> {
         let mut cluster = Cluster::new(size, make).with_options(options);
         cluster.network = network;
-        cluster.untyped.start_nodes().await;
-        cluster.note_started();
+        NodesChange(&mut cluster).untyped().start_nodes().await;
         cluster
     }
 
@@ -161,8 +161,7 @@ impl<S: Service> Cluster<S> {
 
     /// Starts the nodes of a [new](Cluster::new) cluster, and waits until they have formed it and created its groups.
     pub async fn started(mut self) -> Self {
-        self.untyped.start_nodes().await;
-        self.note_started();
+        NodesChange(&mut self).untyped().start_nodes().await;
         self.untyped.wait_until_ready().await;
         self
     }

@@ -10,32 +10,28 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::service::Service;
 
 use super::Cluster;
-use super::untyped::RealMachines;
+use super::untyped::{RealMachines, UntypedCluster};
 use crate::NodeBuilder;
 
 impl<S: Service> Cluster<S> {
     /// Simulates a power failure of a node. The node's disk keeps only the data that was synced.
     pub async fn kill(&mut self, id: NodeId) {
-        self.forget(id);
-        self.untyped.kill(id).await;
+        NodesChange(self).untyped().kill(id).await;
     }
 
     /// Ends all running nodes.
     pub async fn kill_all(&mut self) {
-        self.typed_nodes.clear();
-        self.untyped.kill_all().await;
+        NodesChange(self).untyped().kill_all().await;
     }
 
     /// Stops a node in good order, with [`Node::shutdown`]. A leader first hands over.
     pub async fn shut_down(&mut self, id: NodeId) {
-        self.forget(id);
-        self.untyped.shut_down(id).await;
+        NodesChange(self).untyped().shut_down(id).await;
     }
 
     /// Starts a killed node again.
     pub async fn restart(&mut self, id: NodeId) {
-        self.untyped.restart(id).await;
-        self.note_started();
+        NodesChange(self).untyped().restart(id).await;
     }
 
     /// Starts a new node, which waits until [`Operator::change`](crate::Operator::change) adds it.
@@ -49,16 +45,13 @@ impl<S: Service> Cluster<S> {
 
     #[doc(hidden)]
     pub async fn start_again(&mut self, id: NodeId, if_empty: IfEmpty) -> Result<(), StartError> {
-        self.untyped.start_again(id, if_empty).await?;
-        self.note_started();
-        Ok(())
+        NodesChange(self).untyped().start_again(id, if_empty).await
     }
 
     /// The first half of a start in memory. The second half is [`Node::join`].
     #[doc(hidden)]
     pub async fn open(&mut self, id: NodeId, if_empty: IfEmpty) -> Result<Node<S>, StartError> {
-        self.untyped.open(id, if_empty).await?;
-        self.note_started();
+        NodesChange(self).untyped().open(id, if_empty).await?;
         Ok(self.node(id).clone())
     }
 
@@ -94,15 +87,24 @@ impl<S: Service> Cluster<S> {
     pub fn set_service(&mut self, make: impl Fn(NodeId) -> S + Send + Sync + 'static) {
         self.untyped.make = Arc::new(move |id| make(id).erase());
     }
+}
 
-    pub(super) fn note_started(&mut self) {
-        self.typed_nodes.clear();
-        for (id, node) in &self.untyped.nodes {
-            self.typed_nodes.push((*id, node.clone().retyped()));
-        }
+/// Lives while nodes start or end. Then it updates the typed handles, even if the test has cancelled the call.
+pub(super) struct NodesChange<'a, S: Service>(pub(super) &'a mut Cluster<S>);
+
+impl<S: Service> NodesChange<'_, S> {
+    pub(super) fn untyped(&mut self) -> &mut UntypedCluster {
+        &mut self.0.untyped
     }
+}
 
-    fn forget(&mut self, id: NodeId) {
-        self.typed_nodes.retain(|(running, _)| *running != id);
+impl<S: Service> Drop for NodesChange<'_, S> {
+    fn drop(&mut self) {
+        let Cluster { untyped, typed_nodes } = &mut *self.0;
+        untyped.keep_half_started();
+        typed_nodes.clear();
+        for (id, node) in &untyped.nodes {
+            typed_nodes.push((*id, node.clone().retyped()));
+        }
     }
 }

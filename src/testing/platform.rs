@@ -15,7 +15,7 @@ use lovebird_storage::log::{IfMissing, Prepare};
 use lovebird_storage::{Disk, GroupFiles, Log, LogOptions};
 use lovebird_transport::MemoryNetwork;
 
-use crate::host::{Listener, Platform, Storage, open_log_in_task};
+use crate::host::{AnyNode, Listener, Platform, Storage, open_log_in_task};
 
 /// The name of each cluster in memory.
 pub(super) const CLUSTER: &str = "in memory";
@@ -48,6 +48,8 @@ pub(super) struct MemoryPlatform {
     /// The log time to which the test has advanced the cluster, or 0.
     pub(super) advanced_time_ns: u64,
     pub(super) stores: SharedStores,
+    /// Gets the node as soon as it listens.
+    pub(super) listening: Arc<Mutex<Option<AnyNode>>>,
 }
 
 impl Platform for MemoryPlatform {
@@ -71,11 +73,13 @@ impl Platform for MemoryPlatform {
         let network = self.network.clone();
         let address = self.address.clone();
         let advanced_time_ns = self.advanced_time_ns;
+        let listening = self.listening.clone();
         let listener: Listener = Box::new(move |node| {
             if advanced_time_ns > 0 {
                 node.advance_log_time(advanced_time_ns);
             }
             network.register(&address, node.endpoint());
+            *listening.lock().expect("nothing panics under this lock") = Some(node.clone());
         });
         Box::pin(async { Ok(listener) })
     }

@@ -94,9 +94,21 @@ impl UntypedCluster {
 
     fn keep(&mut self, id: NodeId, started: Result<AnyNode, StartError>) -> Result<(), StartError> {
         self.has_started = true;
+        self.take_starting();
         let node = started.inspect_err(|_| self.network.unregister(&self.address(id)))?;
         self.nodes.insert(id, node);
         Ok(())
+    }
+
+    /// If a test has cancelled a start, the node may listen already. It then counts as running, so that it can be killed.
+    pub(crate) fn keep_half_started(&mut self) {
+        if let Some(node) = self.take_starting() {
+            self.nodes.insert(node.access().id(), node);
+        }
+    }
+
+    fn take_starting(&self) -> Option<AnyNode> {
+        self.starting.lock().expect("nothing panics under this lock").take()
     }
 
     fn host_in_memory(&mut self, id: NodeId, if_empty: IfEmpty) -> Host {
@@ -112,6 +124,7 @@ impl UntypedCluster {
             has_groups: !program.groups.is_empty() || program.feeds.has_registry(),
             advanced_time_ns: self.advanced_time_ns.load(Ordering::Relaxed),
             stores: machine.stores.clone(),
+            listening: self.starting.clone(),
         };
         Host { config: self.config(id, if_empty), program, platform: Arc::new(platform) }
     }

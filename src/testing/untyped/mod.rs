@@ -11,8 +11,8 @@ mod feeds;
 mod states;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lovebird_core::client::{Client, ClientOptions};
@@ -61,6 +61,8 @@ pub struct UntypedCluster {
     real: Option<RealMachines>,
     /// Wall clocks of the nodes that do not use the system clock.
     clocks: BTreeMap<NodeId, fn() -> u64>,
+    /// A node that listens already, but whose start has not ended.
+    starting: Arc<Mutex<Option<AnyNode>>>,
     has_started: bool,
     /// The log time after the last [`Cluster::advance_time`](super::Cluster::advance_time), or 0.
     advanced_time_ns: AtomicU64,
@@ -86,6 +88,7 @@ impl UntypedCluster {
             machines: (1..=size).map(|id| (id, Machine::new(format!("node-{id}"), id))).collect(),
             real: None,
             clocks: BTreeMap::new(),
+            starting: Arc::default(),
             has_started: false,
             advanced_time_ns: AtomicU64::new(0),
             is_virtual: false,

@@ -76,9 +76,13 @@ async fn lose_all_initial_disks(if_empty: IfEmpty) {
         cluster.lose_disk(id);
     }
     cluster.partition(&[1, 2]);
+    // Node 2 starts only if some node answers it.
+    let founder = cluster.open(1, IfEmpty::Form).await.unwrap();
     cluster.start_again(2, if_empty).await.unwrap();
     // A refused start is a good outcome.
-    let _ = cluster.start_again(1, IfEmpty::Form).await;
+    if founder.join().await.is_err() {
+        cluster.kill(1).await;
+    }
     let client = cluster.client_at("reader", &[1, 2]).with_timeout(Duration::from_secs(6));
     let read = client.query((), Read::Linearizable).await;
     assert!(read.is_err(), "a second cluster answers: {read:?}");

@@ -10,7 +10,8 @@ use futures_util::FutureExt;
 use lovebird::{Node, NodeBuilder, StartError};
 
 use super::single_node::{GatedSum, NodeSetup, add};
-use lovebird_tests::in_memory::LONG;
+use lovebird_tests::in_memory::{Cluster, LONG, Sum};
+use lovebird_tests::network::{Fault, Firewall};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
@@ -108,4 +109,21 @@ async fn program_with_a_start_error() -> Result<(), StartError> {
 #[tokio::test]
 async fn program_with_a_boxed_error() -> Result<(), Box<dyn Error>> {
     Ok(start_without_settings().await?)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_test_cluster_can_kill_a_node_whose_restart_was_cancelled() {
+    let (firewall, network) = Firewall::closed(Fault::Loss, |message| message.kind == "hello");
+    firewall.open();
+    let mut cluster = Cluster::start_on(network, 3, lovebird::testing::quick(), |_| Sum::default()).await;
+    cluster.client().propose(5).await.unwrap();
+    cluster.applied(1).await;
+    cluster.kill(3).await;
+    firewall.close();
+    tokio::time::timeout(Duration::from_millis(100), cluster.restart(3)).await.unwrap_err();
+    assert_eq!(cluster.node(3).status().id, 3);
+    cluster.kill(3).await;
+    firewall.open();
+    cluster.restart(3).await;
+    assert_eq!(cluster.node(3).client().propose(1).await.unwrap().reply, 6);
 }
