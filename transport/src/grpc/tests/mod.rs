@@ -166,24 +166,30 @@ async fn thousands_of_cancelled_calls_leave_the_connection_alone() {
 
 #[tokio::test]
 async fn late_replies_to_cancelled_calls_leave_the_connection_alone() {
-    // Number of cancelled calls. By default, HTTP/2 libraries close the connection after about 1,000 cancelled calls.
-    const CALLS: u32 = 1500;
+    // By default, HTTP/2 libraries close the connection after about 1,000 cancelled calls. They come in short rounds,
+    // because a link that carries no replies for long fails its keep-alive.
+    const ROUNDS: u32 = 12;
+    const CALLS: u32 = 175;
     let (_sockets, relay, proxy, mut events) = relayed(Behavior::Answer).await;
     in_time(proxy.status(0)).await.unwrap();
-    events.next().await;
-    relay.set(true, false);
-    let calls = join_all((0..CALLS).map(|group| proxy.status(group)));
-    let arrival = async {
-        for _ in 0..CALLS {
-            events.next().await;
+    for _ in 0..ROUNDS {
+        events.next().await;
+        relay.set(true, false);
+        let calls = join_all((0..CALLS).map(|group| proxy.status(group)));
+        let arrival = async {
+            for _ in 0..CALLS {
+                events.next().await;
+            }
+        };
+        match select(calls, std::pin::pin!(arrival)).await {
+            Either::Left((replies, _)) => {
+                panic!("replies arrived over a link that carries none: {replies:?}")
+            }
+            Either::Right(((), calls)) => drop(calls),
         }
-    };
-    match select(calls, std::pin::pin!(arrival)).await {
-        Either::Left((replies, _)) => panic!("replies arrived over a link that carries none: {replies:?}"),
-        Either::Right(((), calls)) => drop(calls),
+        relay.set(true, true);
+        in_time(proxy.status(0)).await.unwrap();
     }
-    relay.set(true, true);
-    in_time(proxy.status(0)).await.unwrap();
     assert_eq!(relay.connections(), 1);
 }
 
