@@ -36,14 +36,15 @@ print_times() {
     printf '\n%7s %7s  %-16s %s\n' seconds 'CPU s' part step
     printf '%s\n' "${rows[@]}"
     printf '%7d %7d  in all\n' "$SECONDS" "$cpu"
+    [ -z "$running" ] || echo "Check your fix with \`.ci/run $part\`: the next commit takes another further part."
     rm -r "$scratch"
 }
 trap print_times EXIT
 
-# Runs `cargo test`, and repeats the failures at the end. They would otherwise lie among thousands of lines.
+# Runs `cargo test` with the caller's `flags`, and repeats the failures at the end. They would otherwise lie among thousands of lines.
 tests() {
     local log=$scratch/tests
-    if ! timeout 40m cargo test --locked --no-fail-fast "$@" | tee "$log"; then
+    if ! timeout 40m cargo test "${flags[@]}" --no-fail-fast "$@" | tee "$log"; then
         grep --text --after-context 4 'panicked at' "$log" | cut -c 1-600 | tail -n 40 || true
         return 1
     fi
