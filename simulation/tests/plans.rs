@@ -5,7 +5,7 @@ use std::path::Path;
 
 use lovebird_simulation::command::SavedPlan;
 use lovebird_simulation::plan::{Fault, Plan};
-use lovebird_simulation::run::{Scenario, scenario_of_seed};
+use lovebird_simulation::run::scenario_of_seed;
 use lovebird_simulation::workload::{all, mix};
 
 fn digest(plan: &Plan) -> u64 {
@@ -95,15 +95,32 @@ fn plan_is_the_same_when_it_was_written_and_read() {
     assert_eq!(plan, read);
 }
 
-/// With each of these plans, the library once broke a promise.
+/// With each of these plans, the library once broke a promise. After a change in the order of tasks, a plan could pass
+/// without meeting that situation. So `kept/marks.txt` names the marks that each plan must reach.
 #[test]
-fn saved_plans_pass() {
+fn saved_plans_pass_and_reach_their_marks() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kept");
-    let scenarios = all();
+    let marks = std::fs::read_to_string(folder.join("marks.txt")).unwrap();
     for (path, saved) in SavedPlan::all(&folder).unwrap() {
-        let named = |scenario: &&Scenario| scenario.name() == saved.plan.scenario_name();
-        let scenario = scenarios.iter().find(named).unwrap_or_else(|| panic!("{}", path.display()));
-        let outcome = scenario.plan(saved.plan.clone()).run();
-        assert!(outcome.broken().is_none(), "{}: {}\n{outcome}", path.display(), saved.description);
+        let name = path.file_name().unwrap().to_str().unwrap();
+        let alone = tempfile::tempdir().unwrap();
+        std::fs::copy(&path, alone.path().join(name)).unwrap();
+        let mut sim = std::process::Command::new(env!("CARGO_BIN_EXE_sim"));
+        let output =
+            sim.args(["run", "--seeds", "0", "--json", "--kept"]).arg(alone.path()).output().unwrap();
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success(), "{name}: {}\n{printed}", saved.description);
+
+        let summary: serde_json::Value = serde_json::from_str(&printed).unwrap();
+        let reached = summary["marks"].as_array().unwrap();
+        let required =
+            Vec::from_iter(marks.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(": ")));
+        assert!(!required.is_empty(), "add the marks that matter for {name} to marks.txt: {reached:#?}");
+        for mark in required {
+            assert!(
+                reached.contains(&mark.into()),
+                "{name} no longer reaches {mark:?}: try other seeds in the plan"
+            );
+        }
     }
 }

@@ -259,7 +259,6 @@ impl NodeState {
     fn take_new_disk(&self, if_empty: IfEmpty) {
         self.machine.replace_disk();
         *lock(&self.if_empty) = if_empty;
-        self.had_entries.store(false, Ordering::Relaxed);
         self.term.store(0, Ordering::Relaxed);
         self.removed.store(false, Ordering::Relaxed);
         self.removal_requested.store(false, Ordering::Relaxed);

@@ -30,7 +30,7 @@ use crate::check::Checker;
 pub(crate) use crate::cluster::members::OPERATOR;
 use crate::feeds::Setup;
 use crate::lock;
-use crate::plan::{Groups, Plan, Target};
+use crate::plan::{Fault, Groups, Plan, Request, Target};
 use crate::service::{Build, Builds};
 use crate::trace::{EventKind, Transition};
 pub(crate) use crate::world::address;
@@ -63,6 +63,8 @@ struct Environment {
     /// The ids of all nodes that exist at any time during the run. These ids are used only if the plan changes the members. A node that
     /// does not know any other node contacts these nodes.
     contacts: Vec<u64>,
+    /// Whether an operator asks to remove or to replace a member.
+    removes_members: bool,
     groups: Option<Groups>,
     feeds: Option<Setup>,
     checker: Checker,
@@ -108,6 +110,10 @@ fn certify(network: &MemoryNetwork, plan: &Plan) {
     }
 }
 
+fn removes_a_member(fault: &Fault) -> bool {
+    matches!(fault, Fault::OperatorRequest { request: Request::Remove { .. } | Request::Replace { .. }, .. })
+}
+
 impl Cluster {
     /// Starts all nodes of a plan. Must be called in the run's main task.
     pub(crate) fn start(plan: &Plan, builds: Builds, checker: Checker, feeds: Option<Setup>) -> Arc<Cluster> {
@@ -124,6 +130,7 @@ impl Cluster {
             builds,
             members,
             contacts,
+            removes_members: plan.steps.iter().any(|step| removes_a_member(&step.fault)),
             groups: plan.groups,
             feeds,
             checker,

@@ -140,7 +140,6 @@ impl Observer for StartObserver {
     fn on_files(&self, storage: &Storage) {
         let log = storage.first_log.state();
         check_vote(&self.env, &self.state, log.vote.map_or(0, |vote| vote.term));
-        self.state.had_entries.store(log.last.is_some(), Ordering::Relaxed);
         self.state.was_newer.fetch_or(self.build == Build::Newer, Ordering::Relaxed);
         *lock(&self.files) = Some((storage.log.clone(), storage.groups.clone()));
     }

@@ -9,8 +9,8 @@ use lovebird_core::history::Keep;
 use lovebird_core::node::Options;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::{Group, GroupDefinition};
-use lovebird_storage::LogOptions;
 use lovebird_storage::log::Prepare;
+use lovebird_storage::{Log, LogOptions};
 
 use super::groups::NAME;
 use super::{Environment, NodeState, address};
@@ -30,17 +30,24 @@ pub(super) fn config(env: &Environment, state: &NodeState, run: u64) -> Config {
         ..state.machine.config()
     };
     let if_empty = *lock(&state.if_empty);
-    // If the members change, all initial members may be gone. A node with a new disk then needs other contacts.
-    if if_empty == IfEmpty::Form || env.contacts.is_empty() {
-        config.members = env.members.clone();
-    } else {
-        config.join = env.contacts.iter().filter(|id| **id != state.id).map(|id| address(*id)).collect();
-    }
     // A member that has lost its disk needs this setting while its log is empty. Later, the operator may remove it.
-    let is_removed = state.had_entries.load(Ordering::Relaxed)
-        && Rng::new(env.seed, 2_000_000 * state.id + run).coin_flip();
-    config.replaces = if_empty == IfEmpty::Replace && !is_removed;
+    let mut rng = Rng::new(env.seed, 2_000_000 * state.id + run);
+    config.replaces = if_empty == IfEmpty::Replace && !(rng.coin_flip() && has_entries(env, state, run));
+    // If the plan removes members, all initial members may be gone. A node with a new disk then needs other contacts.
+    let needs_contacts = if_empty == IfEmpty::Wait || (config.replaces && env.removes_members);
+    if needs_contacts || !env.members.contains_key(&state.id) {
+        config.join = env.contacts.iter().filter(|id| **id != state.id).map(|id| address(*id)).collect();
+    } else {
+        config.members = env.members.clone();
+    }
     config
+}
+
+/// Whether the first group's log has entries. This opens a copy of the disk, so that it changes nothing.
+fn has_entries(env: &Environment, state: &NodeState, run: u64) -> bool {
+    let copy = Arc::new(state.disk.copy());
+    let opened = Log::open_manual(copy, &state.path.join("log"), &log_options(env, state.id, run), || ());
+    opened.is_ok_and(|(log, _writer)| log.group(0).state().last.is_some())
 }
 
 pub(super) fn log_options(env: &Environment, node: u64, run: u64) -> LogOptions {

@@ -21,8 +21,6 @@ pub(super) struct NodeState {
     pub(super) exists: AtomicBool,
     /// If the node's log is empty at its start, this option selects what the node does.
     pub(super) if_empty: Mutex<IfEmpty>,
-    /// Whether the node's log had entries at its last start on the current disk.
-    pub(super) had_entries: AtomicBool,
     /// `removal_requested`: an operator has requested the node's removal. `removed`: the node was told that it was removed.
     pub(super) removal_requested: AtomicBool,
     pub(super) removed: AtomicBool,
@@ -71,7 +69,6 @@ impl NodeState {
     pub(super) fn new(machine: Arc<Machine>, is_initial: bool) -> NodeState {
         NodeState {
             machine,
-            had_entries: AtomicBool::new(false),
             runs: AtomicU64::new(0),
             exists: AtomicBool::new(is_initial),
             if_empty: Mutex::new(if is_initial { IfEmpty::Form } else { IfEmpty::Wait }),

@@ -119,8 +119,11 @@ fn run_story(kind: Kind, seed: u64, bug: Option<Bug>) -> Summary {
 fn in_time<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || sender.send(run()));
-    receiver.recv_timeout(TIMEOUT).map_err(|_| {
-        format!("the run has not ended after {TIMEOUT:?} of real time: look for an endless loop")
+    receiver.recv_timeout(TIMEOUT).map_err(|error| match error {
+        mpsc::RecvTimeoutError::Timeout => {
+            format!("the run has not ended after {TIMEOUT:?} of real time: look for an endless loop")
+        }
+        mpsc::RecvTimeoutError::Disconnected => "the run panicked outside the simulated world".to_owned(),
     })
 }
 
