@@ -11,6 +11,10 @@ read_cpu() {
     cpu=$(awk -F '[ms ]+' 'NR == 2 { printf "%d", 60 * ($1 + $3) + $2 + $4 }' "$scratch/times")
 }
 
+# A shell that has replaced another process inherits its times.
+read_cpu
+first_cpu=$cpu
+
 add_row() {
     read_cpu
     rows+=("$(printf '%7d %7d  %-16s %.100s' $((SECONDS - step_begun)) $((cpu - step_cpu)) "$part" "$1")")
@@ -35,7 +39,7 @@ print_times() {
     read_cpu
     printf '\n%7s %7s  %-16s %s\n' seconds 'CPU s' part step
     printf '%s\n' "${rows[@]}"
-    printf '%7d %7d  in all\n' "$SECONDS" "$cpu"
+    printf '%7d %7d  in all\n' "$SECONDS" $((cpu - first_cpu))
     [ -z "$running" ] || echo "Check your fix with \`.ci/run $part\`: the next commit takes another further part."
     rm -r "$scratch"
 }
