@@ -30,7 +30,7 @@ pub(super) struct Options {
     /// Damages a majority of the disks. The cluster may then refuse all requests, but must not give a wrong answer.
     #[arg(long)]
     pub(super) beyond: bool,
-    /// Runs several groups of the service on the same nodes and disks.
+    /// Runs several shards (Raft groups) of the service on the same nodes and disks.
     #[arg(long, conflicts_with = "beyond")]
     pub(super) groups: bool,
     /// Runs feeds, links and views, with sinks that fail.
