@@ -23,6 +23,7 @@
 //! | 3 | records may belong to links, and snapshots have the cursors of the links. Only a cluster whose programs use links switches to it |
 //! | 4 | records may have a plain or timed key, an expired name continues above its last number, and snapshots have both. A group switches to it at its first such key; a group of a name also at its first `Key` |
 //! | 5 | the directory may have deleted names. Only the directory's group switches to it, at the first deletion |
+//! | 6 | records may be skipped; the budgets for keys and replies may be raised; the SQL layer has stricter rules. Only a group that needs one of these switches to it |
 //!
 //! The library's version also decides which formats a node writes to its log, to its snapshots and to other nodes. A node writes a new
 //! format only when its version is in force. Until then, an older build can read everything that a newer build has written.
@@ -44,6 +45,10 @@ pub(crate) const KEYS_VERSION: u32 = 4;
 
 /// The version that the directory's group needs to delete a name.
 pub(crate) const DELETION_VERSION: u32 = 5;
+
+/// The version that skipped records, raised budgets and the stricter rules for SQL need.
+#[doc(hidden)]
+pub const SURVIVAL_VERSION: u32 = 6;
 
 /// The version of the library's rules, and the version of the service's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -100,7 +105,7 @@ impl Versions {
 
     /// The newest versions that this build can follow, even if it would not switch to them.
     pub(crate) fn followed(service: u32) -> Self {
-        Versions { library: DELETION_VERSION, service }
+        Versions { library: SURVIVAL_VERSION, service }
     }
 
     /// The newest versions that two nodes have in common. One node supports `self`, and the other node supports `others`.

@@ -168,7 +168,7 @@ impl Supervisor {
                 tokio::select! {
                     biased;
                     _ = peers.patience().timeout(self.election, watch.changed()) => {}
-                    () = self.instance.replica.needs_keys.urged() => {}
+                    () = self.instance.replica.need.urged() => {}
                 }
             }
             if watch.has_ended() || consensus.fatal().is_some() {

@@ -10,7 +10,7 @@ use super::{Instance, Options, Servers, Tasks, spawn_critical};
 use crate::audit::{Audit, Audited, stored_suspension};
 use crate::error::{StartError, Stopped};
 use crate::format::identity::{GroupId, Identity, NodeId};
-use crate::format::versions::Versions;
+use crate::format::versions::{KEYS_VERSION, Versions};
 use crate::formation::{Formation, IfEmpty, listen_time};
 use crate::history::{History, KeepSettings, LivePast, NodeHistory, Retention, origin_of};
 use crate::members::changer::Changer;
@@ -119,7 +119,7 @@ impl Foundation {
         replica.offers_links =
             shared_history.extension.as_ref().is_some_and(|extension| extension.uses_links());
         if shared_history.expects_keys {
-            replica.needs_keys.set();
+            replica.need.raise(KEYS_VERSION);
         }
         let replica = Arc::new(replica);
         if let Some(store) = replica.store() {

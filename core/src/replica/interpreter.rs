@@ -90,6 +90,7 @@ impl Interpreter {
         let FenceState { term, time, .. } = self.numbering;
         Context::new(origin, self.index, term, Duration::from_nanos(time))
             .with_version(self.version_entry.versions.service)
+            .with_library_version(self.version_entry.versions.library)
     }
 
     /// Whether the current entry has records that are not applied yet.

@@ -49,7 +49,7 @@ use crate::format::fence::{FenceState, Token};
 use crate::format::identity::{ClusterId, GroupId, Identity, Membership};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::record::Number;
-use crate::format::versions::{KEYS_VERSION, LINKS_VERSION, VersionEntry, Versions};
+use crate::format::versions::{LINKS_VERSION, VersionEntry, Versions};
 use crate::monitoring::Telemetry;
 use crate::monitoring::metrics::Labels;
 use crate::planted::{self, Bug};
@@ -199,8 +199,8 @@ pub(crate) struct Replica {
     pub(crate) is_topic: bool,
     /// Whether the node's program uses links.
     pub(crate) offers_links: bool,
-    /// Whether this node, as the leader, has seen a key that needs [`KEYS_VERSION`].
-    pub(crate) needs_keys: Arc<need::Need>,
+    /// The version of the library's rules that this node asks for when it leads.
+    pub(crate) need: Arc<need::Need>,
     /// `None` after the node has ended.
     worker: Mutex<Option<Worker>>,
     applying: Arc<AppliedState>,
@@ -238,7 +238,7 @@ impl Replica {
             describer: machine.describer(),
             is_topic: machine.is_topic(),
             offers_links: false,
-            needs_keys: Arc::default(),
+            need: Arc::default(),
             worker: Mutex::new(Some(worker)),
             applying: Arc::new(AppliedState {
                 machine: Mutex::new(Some(machine)),
@@ -299,7 +299,7 @@ impl Replica {
 
     /// The versions to which this replica switches its group if it leads.
     pub(crate) fn wanted_versions(&self) -> Versions {
-        let library = if self.needs_keys.is_set() { KEYS_VERSION } else { 0 };
+        let library = self.need.version();
         self.supported().latest(Versions { library, service: 0 })
     }
 

@@ -1,6 +1,6 @@
 //! A need for a newer version. The leader's supervisor puts that version into force.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -10,25 +10,25 @@ use crate::ports::runtime;
 /// Limits the supervisor's attempts while a member is down and many callers retry.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(20);
 
-/// A flag that is never cleared.
+/// The version of the library's rules that a group needs. It never falls.
 #[derive(Debug, Default)]
 pub(crate) struct Need {
-    is_set: AtomicBool,
+    version: AtomicU32,
     urged: Notify,
 }
 
 impl Need {
-    pub(crate) fn is_set(&self) -> bool {
-        self.is_set.load(Ordering::Relaxed)
+    pub(crate) fn version(&self) -> u32 {
+        self.version.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set(&self) {
-        self.is_set.store(true, Ordering::Relaxed);
+    pub(crate) fn raise(&self, version: u32) {
+        self.version.fetch_max(version, Ordering::Relaxed);
     }
 
-    /// Sets the flag for a caller who waits.
-    pub(crate) fn urge(&self) {
-        self.set();
+    /// Raises the need for a caller who waits.
+    pub(crate) fn urge(&self, version: u32) {
+        self.raise(version);
         self.urged.notify_one();
     }
 

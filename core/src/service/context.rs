@@ -8,10 +8,11 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use serde::Serialize;
 
+use super::allowance::Allowance;
 use super::events::Events;
 use crate::format::codec::{CodecError, Data, Encoding};
 use crate::format::identity::ClusterId;
-use crate::format::versions::Versions;
+use crate::format::versions::{SURVIVAL_VERSION, Versions};
 use crate::planted::{self, Bug};
 use crate::ports::runtime;
 
@@ -28,6 +29,8 @@ pub struct Context {
     time: Duration,
     origin: ClusterId,
     version: u32,
+    library: u32,
+    allowance: Option<Arc<Allowance>>,
     /// `None` where events do not count.
     events: Option<Arc<Events>>,
 }
@@ -38,7 +41,32 @@ impl Context {
     pub fn new(origin: ClusterId, index: u64, term: u64, time: Duration) -> Self {
         let time =
             if planted::is(Bug::LocalTime) { Duration::from_nanos(runtime::unix_time()) } else { time };
-        Context { index, term, time, origin, version: Versions::default().service, events: None }
+        let Versions { library, service } = Versions::default();
+        Context { index, term, time, origin, version: service, library, allowance: None, events: None }
+    }
+
+    /// The version of the library's rules that is in force at this record.
+    #[doc(hidden)]
+    pub fn library_version(&self) -> u32 {
+        self.library
+    }
+
+    /// Returns the same context, with another version of the library's rules.
+    #[doc(hidden)]
+    pub fn with_library_version(self, library: u32) -> Self {
+        Context { library, ..self }
+    }
+
+    /// The local limits of this call. They differ between replicas, so only a store may read them.
+    #[doc(hidden)]
+    pub fn allowance(&self) -> Option<&Arc<Allowance>> {
+        self.allowance.as_ref()
+    }
+
+    /// Returns the same context, with these local limits.
+    #[doc(hidden)]
+    pub fn with_allowance(self, allowance: Arc<Allowance>) -> Self {
+        Context { allowance: Some(allowance), ..self }
     }
 
     /// Returns the same context, whose events go to `events`.
@@ -96,7 +124,9 @@ impl Context {
     /// ```
     pub fn for_test(index: u64, time: SystemTime) -> Self {
         let time = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        Context::new(ClusterId::default(), index, 1, time).emitting_to(&Arc::new(Events::for_test()))
+        Context::new(ClusterId::default(), index, 1, time)
+            .with_library_version(SURVIVAL_VERSION)
+            .emitting_to(&Arc::new(Events::for_test()))
     }
 
     /// Takes the events that were emitted with a context from [`Context::for_test`]. Do not call this in a service.

@@ -16,6 +16,8 @@
 pub mod state_machine;
 pub mod primary_backup;
 pub mod on_disk;
+#[doc(hidden)]
+pub mod allowance;
 pub mod context;
 pub mod text;
 #[doc(hidden)]

@@ -21,7 +21,7 @@ use crate::format::once::Once;
 use crate::format::record::{
     Number, PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, RecordRef, push_record, records_in,
 };
-use crate::format::versions::VersionEntry;
+use crate::format::versions::{KEYS_VERSION, VersionEntry};
 use crate::planted::{self, Bug};
 use crate::ports::limits::BATCH_BYTES_MAX;
 use crate::ports::runtime::Instant;
@@ -81,7 +81,7 @@ pub(crate) struct LeaderState {
     /// `None` in a group without a name.
     door: Option<Arc<Door>>,
     /// Asks the supervisor for the version that keys need.
-    needs_keys: Arc<Need>,
+    need: Arc<Need>,
 }
 
 /// The decision about one record, or about several consecutive records that enter the log.
@@ -152,13 +152,13 @@ impl LeaderState {
             executes_until: Instant::now(),
             is_poisoned: false,
             door: None,
-            needs_keys: Arc::default(),
+            need: Arc::default(),
         }
     }
 
     /// Makes the leader keep the limits of a name, and report its need for a version.
-    pub(crate) fn behind(self, door: Option<Arc<Door>>, needs_keys: Arc<Need>) -> Self {
-        LeaderState { door, needs_keys, ..self }
+    pub(crate) fn behind(self, door: Option<Arc<Door>>, need: Arc<Need>) -> Self {
+        LeaderState { door, need, ..self }
     }
 
     /// Whether the leader needs a new working copy. The plans that the leader has already made remain valid.
@@ -174,7 +174,7 @@ impl LeaderState {
         self.sessions.once.advance(self.time, drop);
         // A busy caller may use one of many groups only seldom. Its name must outlive an expiry there.
         if self.door.is_some() && self.sessions.has_names() {
-            self.needs_keys.set();
+            self.need.raise(KEYS_VERSION);
         }
         match batch.kind {
             ProposalKind::Openings => self.openings(batch),
@@ -376,7 +376,7 @@ impl LeaderState {
             if self.version_entry.hold.is_some() {
                 return Err(Decision::Refused(final_refusal(NO_KEYS_YET)));
             }
-            self.needs_keys.urge();
+            self.need.urge(KEYS_VERSION);
             return Err(Decision::Refused(not_committed(NO_KEYS_YET)));
         }
         if let Some(stored) = self.sessions.once.other_form(key.id) {

@@ -51,7 +51,7 @@ impl Proposer {
                             term,
                             start,
                         )
-                        .behind(self.door.clone(), self.replica.needs_keys.clone()),
+                        .behind(self.door.clone(), self.replica.need.clone()),
                     );
                 }
                 Err(ProposeFailure::NotYet) => {
