@@ -50,6 +50,7 @@ mod rules;
 mod links;
 mod once;
 mod replies;
+mod sections;
 mod table;
 #[cfg(all(test, not(madsim)))]
 mod tests;

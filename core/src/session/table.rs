@@ -14,6 +14,7 @@ use crate::format::versions::{VersionEntry, Versions};
 use super::once::OnceReplies;
 use super::replies::{KeptReply, Replies, ReplyBytes};
 use super::rules::SessionUpdate;
+use super::sections::Section;
 use super::{Admission, COMMANDS_MAX, Links, Number, Opened, Opening, REPLY_BYTES_MAX, Sessions, WhenFull};
 
 /// The stored result for a duplicate command.
@@ -39,6 +40,9 @@ pub(crate) struct SessionTable {
     count: Count,
     #[serde(skip)]
     once_replies: OnceReplies,
+    /// The encoded list of skipped records. A snapshot has it at every version, unless it is empty.
+    #[serde(skip)]
+    pub(crate) skips: Vec<u8>,
 }
 
 /// Number of stored replies. Snapshots do not contain this number. So after a snapshot is restored, the replies are counted when the number
@@ -71,13 +75,16 @@ impl SessionTable {
             codec::write_to(&(self, links, once, &self.once_replies, last_numbers), out)?;
         } else if versions.allow_links() {
             codec::write_to(&(self, links), out)?;
-        } else if !self.is_untouched() {
+        } else if !self.is_untouched() || !self.skips.is_empty() {
             codec::write_to(self, out)?;
+        }
+        if !self.skips.is_empty() {
+            Section::Skips.write(&self.skips, out)?;
         }
         Ok(())
     }
 
-    /// Reads the result of [`SessionTable::write`].
+    /// Reads the result of [`SessionTable::write`]. `input` must end with it.
     pub(crate) fn read(versions: Versions, input: &mut dyn Read) -> io::Result<SessionTable> {
         let mut table: SessionTable;
         if versions.allow_once_keys() {
@@ -92,6 +99,11 @@ impl SessionTable {
             (table, table.sessions.links) = codec::read_from(input)?;
         } else {
             table = codec::read_from(input)?;
+        }
+        while let Some((section, content)) = Section::read(input)? {
+            match section {
+                Section::Skips => table.skips = content,
+            }
         }
         Ok(table)
     }
