@@ -137,11 +137,15 @@ pub use lovebird_core::format::codec::{Data, Encoding};
 pub use lovebird_core::format::directory::{self, Arrangement, Directory, GroupLimits, group_of};
 pub use lovebird_core::format::identity::{GroupId, NodeId};
 pub use lovebird_core::format::position::{InvalidPosition, Position};
+#[doc(inline)]
+pub use lovebird_core::format::skip::FailureKind;
 pub use lovebird_core::format::versions::Versions;
 pub use lovebird_core::history::{Keep, ReplayLimits};
 pub use lovebird_core::monitoring::{NodeState, NodeWatch};
 pub use lovebird_core::node::groups::Group;
-pub use lovebird_core::node::{Audit, Node, Options};
+pub use lovebird_core::node::{Audit, FailedRecords, Node, Options};
+#[doc(inline)]
+pub use lovebird_core::ports::transport::skips::FailedRecord;
 pub use lovebird_core::ports::transport::{
     Change, ClockReading, ClusterInfo, Divergence, FollowerProgress, GroupsReport, Health, HistoryStatus,
     Measurements, Member, MembershipVersion, NodeEvent, Read, ReplicaActivity, ReplicaStatus, Report, Role,

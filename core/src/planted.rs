@@ -256,6 +256,8 @@ bugs! {
     ForgetEmptied = "forget-emptied",
     /// A start ignores the request of `lovebird repair`. So the advice in the node's own error does not help.
     IgnoreRepairRequest = "ignore-repair-request",
+    /// The promises of a majority are enough to skip a record. The absent member may have applied it.
+    SkipByMajority = "skip-by-majority",
 }
 
 #[cfg(not(feature = "planted"))]

@@ -265,6 +265,21 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
+    /// Keeps the node running when a committed record panics or exceeds a limit, so that the record can be
+    /// [skipped](crate::guide::failed_commands). Give all nodes this setting. Without it, such a record stops its replica.
+    ///
+    /// Once all members run a release that knows this setting, the cluster can no longer go back to release 0.2.1.
+    pub fn failed_records(mut self, settings: crate::FailedRecords) -> Self {
+        self.settings.config.failed_records = Some(settings);
+        self
+    }
+
+    /// Lets the flags of a server override [`NodeBuilder::failed_records`].
+    #[cfg(feature = "serve")]
+    pub(crate) fn failed_records_mut(&mut self) -> &mut Option<crate::FailedRecords> {
+        &mut self.settings.config.failed_records
+    }
+
     /// Sets the options of the clients that [`Node::client`] returns, such as their timeout.
     pub fn client_options(mut self, options: ClientOptions) -> Self {
         self.settings.config.options.client = options;

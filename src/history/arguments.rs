@@ -12,6 +12,7 @@ pub(super) enum Command {
     Diff { from: Index, to: Index },
     Step { first: Index, last: Index },
     Blame { query: String, last: Index },
+    Retry { record: PathBuf },
 }
 
 /// The place from which the history comes.
@@ -88,7 +89,8 @@ fn command(words: &[&str]) -> Result<Command, String> {
         ["step", first, last] => Command::Step { first: index(first)?, last: index(last)? },
         ["blame", query] => Command::Blame { query: query.to_owned(), last: None },
         ["blame", query, last] => Command::Blame { query: query.to_owned(), last: index(last)? },
-        [name @ ("at" | "diff" | "step" | "blame"), ..] => {
+        ["retry", record] => Command::Retry { record: record.into() },
+        [name @ ("at" | "diff" | "step" | "blame" | "retry"), ..] => {
             return Err(format!("wrong number of arguments for `{name}`"));
         }
         [name, ..] => return Err(format!("unknown command `{name}`")),

@@ -55,6 +55,7 @@ pub(super) fn run(debugger: &Debugger, arguments: Arguments, out: &mut dyn Write
             let answer = session.answer(existing(index)?, &session.encode(&query)?)?;
             writeln!(session.out, "{answer}")
         }
+        Command::Retry { record } => super::retry::run(&session.origin, &record, session.out),
         Command::Diff { from, to } => session.diff(existing(from)?, existing(to)?),
         Command::Step { first, last } => session.step(existing(first)?, existing(last)?),
         Command::Blame { query, last } => session.blame(&session.encode(&query)?, existing(last)?),

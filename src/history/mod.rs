@@ -23,6 +23,7 @@
 mod arguments;
 mod origin;
 mod commands;
+mod retry;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};

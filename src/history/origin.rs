@@ -101,6 +101,14 @@ impl Origin {
         Ok((Origin { first, last, answers }, debugger.subject(&directory, group, None).0))
     }
 
+    /// `None` if the answers come from running nodes.
+    pub(super) fn archive(&self) -> Option<&Archive> {
+        match &self.answers {
+            Answers::Nodes(..) => None,
+            Answers::Files(archive) => Some(archive),
+        }
+    }
+
     /// Returns the answer. Shows the progress of a long replay on a terminal. `index` is the lowest log index that the question needs.
     pub(super) fn ask(&mut self, index: u64, question: Question) -> io::Result<HistoryReply> {
         let has_shown = AtomicBool::new(false);

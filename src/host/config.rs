@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use lovebird_core::error::StartError;
 use lovebird_core::format::identity::NodeId;
-use lovebird_core::node::Options;
 use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::node::{FailedRecords, Options};
 use lovebird_storage::SnapshotOptions;
 
 /// What the operator sets. The methods of `NodeBuilder` describe each setting in full.
@@ -33,6 +33,8 @@ pub struct Config {
     pub options: Options,
     /// Whether the node repairs itself without an operator's request.
     pub repairs: bool,
+    /// Without this, a record that fails stops its replica.
+    pub failed_records: Option<FailedRecords>,
     /// Whether the cluster moves groups to a new node without an operator's request.
     pub rebalances: bool,
     /// Log time follows a jump of the wall clocks up to this length.

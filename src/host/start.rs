@@ -151,6 +151,8 @@ impl Host {
         let (feeds, mut hosting) = program.feeds.prepare(&parts, hosting);
         let mut extras = Extras {
             repairs: Some(repairs),
+            failed_records: config.failed_records,
+            make: Some(program.make.clone()),
             clock_jump_max: config.clock_jump_max,
             log_bytes: config.log_bytes,
             expects_keys: config.expects_keys,

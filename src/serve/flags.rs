@@ -8,6 +8,7 @@ use clap::{Args, value_parser};
 
 use super::Outcome;
 use super::discovery::{DnsFlags, Place};
+use super::failed_records::FailedRecordFlags;
 use super::kafka::KafkaFlags;
 use crate::directory::GROUPS_MAX;
 use crate::security::Identities;
@@ -44,6 +45,8 @@ pub(super) struct NodeFlags {
     /// yourself.
     #[arg(long)]
     no_repair: bool,
+    #[command(flatten)]
+    pub(super) failures: FailedRecordFlags,
     /// PEM file with the CAs that this node trusts.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_ca: Option<PathBuf>,

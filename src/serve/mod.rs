@@ -19,6 +19,7 @@
 
 mod command_line;
 mod flags;
+mod failed_records;
 mod discovery;
 mod launcher;
 mod node;

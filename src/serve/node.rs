@@ -53,7 +53,8 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     let (tls, rules) = builder.checked_access()?;
     tls.clone().map(reload_on_hangup).transpose()?;
     let kafka = flags.kafka.bind(server.kafka_port(), tls.clone(), rules.clone()).await?;
-    let builder = builder.kafka_offsets(kafka.is_some());
+    let mut builder = builder.kafka_offsets(kafka.is_some());
+    flags.failures.apply(builder.failed_records_mut())?;
     let router = routes::all(server.routes, server.events);
     let metrics = monitoring::start_metrics();
     // This future exists before the node starts, so a signal can also interrupt the start.

@@ -159,6 +159,13 @@ impl<S: Service> Cluster<S> {
         self
     }
 
+    /// Like [`NodeBuilder::failed_records`](crate::NodeBuilder::failed_records), for all nodes.
+    #[must_use]
+    pub fn with_failed_records(mut self, settings: crate::FailedRecords) -> Self {
+        self.failed_records = Some(settings);
+        self
+    }
+
     /// Starts the nodes of a [new](Cluster::new) cluster, and waits until they have formed it and created its groups.
     pub async fn started(mut self) -> Self {
         NodesChange(&mut self).untyped().start_nodes().await;

@@ -1,7 +1,8 @@
 //! The results of commands and queries.
 
-use crate::error::ProposeError;
+use crate::error::{Cause, ProposeError};
 use crate::format::reply::first_reply;
+use crate::format::skip::SKIPPED_REPLY;
 use crate::service::Service;
 use crate::service::encoding::Values;
 
@@ -34,6 +35,10 @@ pub(super) fn decode_reply<S: Service>(
             Ok(reply) => Ok(Committed { index, reply }),
             Err(error) => Err(disagree(format!("the reply cannot be decoded: {error}"))),
         },
+        Some(Err(reason)) if reason == SKIPPED_REPLY => Err(ProposeError::NotCommitted {
+            reason: format!("{reason} (record {index})"),
+            cause: Cause::Skipped,
+        }),
         Some(Err(reason)) => Err(disagree(reason)),
         None => Err(disagree("the reply arrived incomplete".to_owned())),
     }

@@ -35,6 +35,9 @@ pub enum Cause {
     Closed,
     /// The key was used for [another request](crate::client::OnceKey::for_request).
     KeyReused,
+    /// The replicas could not apply the command, and have [skipped](crate::node::FailedRecords) it. It has a log index, but
+    /// no effect. A retry with the same key gets this error again.
+    Skipped,
 }
 
 /// A proposal failed, or its outcome is unknown.

@@ -32,7 +32,7 @@ impl Codes {
             Cause::Temporary | Cause::Closed => Codes::UNAVAILABLE,
             Cause::Refused => Codes::INVALID,
             Cause::Denied => Codes::DENIED,
-            Cause::KeyReused => Codes { http: 422, ..Codes::INVALID },
+            Cause::KeyReused | Cause::Skipped => Codes { http: 422, ..Codes::INVALID },
         }
     }
 }
@@ -47,7 +47,7 @@ impl ProposeError {
     /// | `NotCommitted`, [`Cause::Closed`] | no, but another client may succeed | 503 | `UNAVAILABLE` |
     /// | `NotCommitted`, [`Cause::Refused`] | no | 400 | `INVALID_ARGUMENT` |
     /// | the same, because the service's encoding cannot hold its type | no | 500 | `INTERNAL` |
-    /// | `NotCommitted`, [`Cause::KeyReused`] | no | 422 | `INVALID_ARGUMENT` |
+    /// | `NotCommitted`, [`Cause::KeyReused`] or [`Cause::Skipped`] | no | 422 | `INVALID_ARGUMENT` |
     /// | `NotCommitted`, [`Cause::Denied`] | no | 403 | `PERMISSION_DENIED` |
     /// | `Unknown`, [`Cause::Temporary`] | only under a key, and with the same key | 504 | `DEADLINE_EXCEEDED` |
     /// | `Unknown`, [`Cause::Closed`] | no | 504 | `DEADLINE_EXCEEDED` |
@@ -82,9 +82,10 @@ impl ProposeError {
             ProposeError::NotCommitted { cause, .. } => Codes::without_effect(*cause),
             ProposeError::Unknown { cause: Cause::Temporary | Cause::Closed, .. } => Codes::TIMEOUT,
             // This call was refused, but an earlier one may have taken effect.
-            ProposeError::Unknown { cause: Cause::Refused | Cause::Denied | Cause::KeyReused, .. } => {
-                Codes::UNKNOWN
-            }
+            ProposeError::Unknown {
+                cause: Cause::Refused | Cause::Denied | Cause::KeyReused | Cause::Skipped,
+                ..
+            } => Codes::UNKNOWN,
             ProposeError::Expired { .. } | ProposeError::KeyTooOld => Codes::GONE,
             ProposeError::ReplyGone { .. } => Codes::ALREADY_DONE,
             ProposeError::Codec { .. } => Codes::INTERNAL,

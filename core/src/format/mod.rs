@@ -16,5 +16,7 @@ pub mod query_batch;
 pub mod position;
 #[doc(hidden)]
 pub mod link;
+#[doc(hidden)]
+pub mod skip;
 pub(crate) mod once;
 pub(crate) mod maps;

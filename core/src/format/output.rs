@@ -18,6 +18,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::reply::{MESSAGE_REPLY_BYTES_MAX, end_of_reply, first_reply, push_reply};
+use super::skip::{PLACEHOLDER, SKIPPED_REPLY};
 
 /// Maximum size of an encoded event: 8 MiB.
 pub const EVENT_BYTES_MAX: usize = 8 << 20;
@@ -49,8 +50,12 @@ pub struct RawOutput<B> {
 }
 
 impl RawOutput<&[u8]> {
-    /// Appends this output to a batch. An error text replaces a reply that no message could hold.
+    /// Appends this output to a batch. An error text replaces a reply that no message could hold. A placeholder
+    /// replaces a skipped command.
     pub fn push(&self, batch: &mut BytesMut) {
+        if matches!(first_reply(self.reply), Some(Err(text)) if text == SKIPPED_REPLY) {
+            return RawOutput { command: PLACEHOLDER, reply: &[], ..*self }.push_whole(batch);
+        }
         let mut replacement = BytesMut::new();
         if self.reply.len() > MESSAGE_REPLY_BYTES_MAX {
             push_reply(&mut replacement, Err("the reply is too large for a message"));

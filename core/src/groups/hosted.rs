@@ -16,7 +16,7 @@ use crate::error::{StartError, Stopped};
 use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, Identity, RaftId};
 use crate::format::maps::CollectMap;
-use crate::history::Retention;
+use crate::history::{MakeService, Retention};
 use crate::instance::{Foundation, GroupKind, Instance, Lifecycle, Options, spawn_critical};
 use crate::monitoring::journal::Severity;
 use crate::peers::liveness::Liveness;
@@ -159,6 +159,7 @@ impl SharedParts {
                 },
                 machine.erase(),
                 None,
+                None,
             )
             .await
     }
@@ -168,6 +169,7 @@ impl SharedParts {
         &self,
         NewReplica { group, id, label, door, shares, first_voters, mend }: NewReplica,
         service: Erased,
+        make: Option<MakeService>,
         retention: Option<Retention>,
     ) -> Result<Arc<Hosted>, StartError> {
         let upkeep = self.first.upkeep.clone();
@@ -205,6 +207,7 @@ impl SharedParts {
             shared_history,
             upkeep,
             mend,
+            make,
         };
         // The stores stay open until the node erases the group, or ends.
         let (life, parts) = (Lifecycle::open(foundation, service, ()).await?, self.clone());

@@ -392,12 +392,14 @@ impl Replicas {
         let for_replays: MakeService = Arc::new(move || make_for_replay(&replayed));
         // The user's function may be slow, so it must not run on the async runtime.
         let ((done, made), make) = (oneshot::channel(), definition.make.clone());
-        self.parts.workers.worker().submit(move || drop(done.send(contain(|| make(&group)))));
+        let make: MakeService = Arc::new(move || make(&group));
+        let make_again = make.clone();
+        self.parts.workers.worker().submit(move || drop(done.send(contain(|| make()))));
         let made = made
             .await
             .map_err(|_| StartError::Internal("a state machine could not be created".to_owned()))?;
         let machine = made.map_err(|panic| StartError::Stopped(Stopped::StateMachine { index: 0, panic }))?;
-        let opened = self.parts.open(new, machine, definition.retention).await;
+        let opened = self.parts.open(new, machine, Some(make_again), definition.retention).await;
         opened.inspect(|hosted| hosted.instance.history.replay_with(for_replays))
     }
 }

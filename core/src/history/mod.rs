@@ -10,6 +10,7 @@
 //! | `explorer` | moves a replay to any log index, from the nearest place |
 //! | `jobs` | answers the questions: a query, a state, a record, a digest, the last change, outputs |
 //! | `trial` | replays disputed records for the audit |
+//! | `retry` | runs a failed command again, for the debugger |
 //! | `sharing` | refuses replays that would change the live state |
 //! | `pool` | runs the jobs of a node on a few threads, and keeps their replays warm |
 //! | `keep` | decides which snapshots and entries a node keeps |
@@ -32,6 +33,7 @@ mod replay;
 mod explorer;
 pub(crate) mod jobs;
 pub(crate) mod trial;
+mod retry;
 mod sharing;
 mod pool;
 mod keep;
@@ -50,6 +52,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::format::directory::mix;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{ClusterId, GroupId};
+use crate::format::skip::RecordId;
 use crate::ports::budget::Account;
 use crate::ports::extension::Extension;
 use crate::ports::log_store::LogStore;
@@ -58,6 +61,8 @@ use crate::ports::runtime::{WorkerPool, lock};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotStore};
 use crate::ports::transport::{HistoryReply, HistoryStatus, Question};
 use crate::replica::Replica;
+use crate::replica::guard::FailedRecords;
+use crate::replica::migration::Migrations;
 use crate::replica::tap::Taps;
 use crate::service::Erased;
 use crate::service::on_disk::NO_PAST;
@@ -94,6 +99,8 @@ pub(crate) struct NodeHistory {
     /// The node's feeds.
     pub(crate) extension: Option<Arc<dyn Extension>>,
     pub(crate) expects_keys: bool,
+    pub(crate) failed_records: Option<FailedRecords>,
+    pub(crate) migrations: Arc<Migrations>,
 }
 
 /// The history of one replica.
@@ -233,6 +240,10 @@ impl LivePast {
 }
 
 impl Past for LivePast {
+    fn has_skipped(&self, record: RecordId) -> bool {
+        self.replica.gate().has_skipped(record)
+    }
+
     fn bases(&self) -> Vec<Base> {
         let mut bases = Base::continued(self.snapshots.list(), self.log.state().purged);
         // A borrowed store may have fewer outputs than this log has records.

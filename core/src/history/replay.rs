@@ -13,6 +13,7 @@ use crate::format::entry::Entry;
 use crate::format::fence::FenceState;
 use crate::format::identity::ClusterId;
 use crate::format::output::RawOutput;
+use crate::format::skip::RecordId;
 use crate::planted::{self, Bug};
 use crate::ports::past::{Base, Past};
 use crate::ports::transport::refusal::{Code, NO_REPLAY_FREE};
@@ -194,7 +195,10 @@ impl Replay {
         let Replay { machine, place: Place { interpreter, current, .. }, reply, events } = self;
         let entry = current.as_ref().expect("an entry was begun");
         reply.clear();
-        let record = interpreter.apply_next(entry, machine.as_mut(), &mut context, reply, |_, _| ());
+        let record = match source.past.has_skipped(RecordId::of(&entry.header, interpreter.index + 1)) {
+            true => interpreter.skip_next(entry, machine.as_mut(), &mut context, reply),
+            false => interpreter.apply_next(entry, machine.as_mut(), &mut context, reply, |_, _| ()),
+        };
         // A store drops the outputs of purged records.
         let is_gone = || source.past.bases().first().is_none_or(|base| base.index >= interpreter.index);
         let record =

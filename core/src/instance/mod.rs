@@ -6,6 +6,7 @@
 //! | `lifecycle` | opens an instance, lets it take part, watches it for failures, and ends it |
 //! | `wiring` | builds the parts, and starts their tasks |
 //! | `rebuild` | gives a running replica the state of another one |
+//! | `skips` | agrees with the other members on a record that cannot be applied |
 //! | `supervisor` | watches the instance's role and membership |
 //! | `tasks` | tasks that end together |
 
@@ -14,6 +15,7 @@ mod lifecycle;
 mod wiring;
 mod rebuild;
 mod heirs;
+pub(crate) mod skips;
 pub(crate) mod supervisor;
 mod tasks;
 

@@ -6,17 +6,19 @@
 //! - It notices when the node was removed, and stops the node.
 //! - If this node leads and its state machine is stuck or suspended, it hands leadership over to another node.
 //! - It does the same if another node can give a follower more of the history ([`heirs`]).
+//! - It gets a parked replica going again ([`skips`]).
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::{Instance, heirs};
+use super::{Instance, heirs, skips};
 use crate::error::Stopped;
 use crate::format::entry::EntryId;
 use crate::members::replace_lost_disk::{is_replacing, replace_lost_disk};
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{AppendRequest, Role};
+use crate::raft::snapshots::Provenance;
 use crate::write::planner::Planner;
 
 /// The last message from a leader.
@@ -95,6 +97,7 @@ struct Progress {
 pub(crate) struct Supervisor {
     pub(crate) instance: Arc<Instance>,
     pub(crate) planner: Arc<Planner>,
+    pub(crate) provenance: Provenance,
     pub(crate) election: Duration,
 }
 
@@ -105,6 +108,7 @@ impl Supervisor {
             biased;
             () = self.watch() => {}
             () = heirs::serve(&self.instance, self.election) => {}
+            () = skips::attend(&self.instance, &self.provenance) => {}
         }
     }
 

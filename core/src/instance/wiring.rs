@@ -9,10 +9,11 @@ use super::supervisor::{LeaderContact, Supervisor};
 use super::{Instance, Options, Servers, Tasks, spawn_critical};
 use crate::audit::{Audit, Audited, stored_suspension};
 use crate::error::{StartError, Stopped};
+use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, Identity, NodeId};
-use crate::format::versions::{KEYS_VERSION, Versions};
+use crate::format::versions::{KEYS_VERSION, SURVIVAL_VERSION, Versions};
 use crate::formation::{Formation, IfEmpty, listen_time};
-use crate::history::{History, KeepSettings, LivePast, NodeHistory, Retention, origin_of};
+use crate::history::{History, KeepSettings, LivePast, MakeService, NodeHistory, Retention, origin_of};
 use crate::members::changer::Changer;
 use crate::members::hand_over::{HandOver, ProposalPause};
 use crate::members::version_upgrade::VersionUpgrade;
@@ -36,6 +37,7 @@ use crate::read::subscription_server::Source;
 use crate::repair::files::ClosedReplica;
 use crate::repair::{self, Mend, Upkeep};
 use crate::replica::digests::Digests;
+use crate::replica::guard::{Gate, Reload};
 use crate::replica::stop::Stop;
 use crate::replica::{Replica, SnapshotPolicy, Surroundings};
 use crate::service::Erased;
@@ -56,6 +58,8 @@ pub(crate) struct Foundation {
     pub(crate) shared_history: Arc<NodeHistory>,
     pub(crate) upkeep: Option<Arc<Upkeep>>,
     pub(crate) mend: Mend,
+    /// Creates the service again, after a panic has spoilt it.
+    pub(crate) make: Option<MakeService>,
 }
 
 /// All that differs between the node's first group and its further groups.
@@ -93,6 +97,7 @@ impl Foundation {
             shared_history,
             upkeep,
             mend,
+            make,
         } = self;
         let Options { heartbeat, election, wall_clock, keep, keep_records, .. } = options;
         let is_further = matches!(kind, GroupKind::Further { .. });
@@ -121,8 +126,19 @@ impl Foundation {
         if shared_history.expects_keys {
             replica.need.raise(KEYS_VERSION);
         }
+        // The directory and a topic run none of the user's code.
+        let is_directory = is_further && group == DIRECTORY_GROUP;
+        let failed_records = shared_history.failed_records.filter(|_| !is_directory && !replica.is_topic);
+        if failed_records.is_some() {
+            replica.need.raise(SURVIVAL_VERSION);
+        }
+        replica.guard(
+            Gate::new(metadata.book.clone(), group, identity.id, failed_records, &log.state()),
+            Reload { log: log.clone(), snapshots: snapshots.clone(), make, initial: Mutex::default() },
+        );
         let replica = Arc::new(replica);
         if let Some(store) = replica.store() {
+            shared_history.migrations.add(&replica);
             let no_folders = || {
                 StartError::Config(
                     "a state on disk needs the snapshot store of `lovebird-storage`".to_owned(),
@@ -246,6 +262,7 @@ impl Foundation {
             replica: replica.clone(),
             hand_over: Arc::new(hand_over),
             version_upgrade: Arc::new(VersionUpgrade::default()),
+            migrations: history.node.migrations.clone(),
             election,
             current_change: Mutex::new(None),
         });
@@ -281,7 +298,7 @@ impl Foundation {
             leader_contact: Arc::new(LeaderContact::default()),
             reads: Arc::new(ReadRounds::default()),
         });
-        start_writes(&instance, door, election, tasks);
+        start_writes(&instance, door, receiving.provenance.clone(), election, tasks);
         tasks.add(spawn_critical(&instance.stop, snapshot_manager.run()));
         if let Some(store) = instance.replica.store() {
             tasks.add(spawn_critical(&instance.stop, instance.replica.clone().keep_syncing(store.clone())));
@@ -305,7 +322,13 @@ fn snapshot_policy(options: &Options) -> SnapshotPolicy {
 }
 
 /// Starts the tasks that write to the log: the elections, the proposer and the supervisor.
-fn start_writes(instance: &Arc<Instance>, door: Option<Arc<Door>>, election: Duration, tasks: &Tasks) {
+fn start_writes(
+    instance: &Arc<Instance>,
+    door: Option<Arc<Door>>,
+    provenance: Provenance,
+    election: Duration,
+    tasks: &Tasks,
+) {
     let Instance { identity, group, consensus, peers, replica, queue, changer, stop, .. } = &**instance;
     let planner = Arc::new(Planner::new(replica.model(), stop.clone()));
     let proposer = Proposer {
@@ -327,7 +350,10 @@ fn start_writes(instance: &Arc<Instance>, door: Option<Arc<Door>>, election: Dur
         candidate.enable_elections();
     }));
     tasks.add(spawn_critical(stop, proposer.run()));
-    tasks.add(spawn_critical(stop, Supervisor { instance: instance.clone(), planner, election }.run()));
+    tasks.add(spawn_critical(
+        stop,
+        Supervisor { instance: instance.clone(), planner, provenance, election }.run(),
+    ));
 }
 
 /// Builds the servers, and starts the tasks that find read indexes for them.

@@ -27,6 +27,7 @@ use crate::ports::transport::{
 use crate::raft::Refusal;
 use crate::raft::{Consensus, MembershipFailure, STOPPED};
 use crate::replica::Replica;
+use crate::replica::migration::Migrations;
 use crate::service::Model;
 
 /// Interval for checking a learner that catches up.
@@ -55,6 +56,7 @@ pub(crate) struct Changer {
     pub(crate) replica: Arc<Replica>,
     pub(crate) hand_over: Arc<HandOver>,
     pub(crate) version_upgrade: Arc<VersionUpgrade>,
+    pub(crate) migrations: Arc<Migrations>,
     /// The election timeout. If the leader has not heard from a member for two election timeouts, the member counts as absent.
     pub(crate) election: Duration,
     /// The change in progress, as text.

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
@@ -53,9 +54,29 @@ impl VersionRequest {
 pub(crate) struct VersionUpgrade {
     requests: Mutex<VecDeque<VersionRequest>>,
     changed: Notify,
+    holds_commands: AtomicBool,
+}
+
+/// Keeps commands and wakes out of the log until it is dropped.
+struct CommandHold<'a>(&'a VersionUpgrade);
+
+impl Drop for CommandHold<'_> {
+    fn drop(&mut self) {
+        self.0.holds_commands.store(false, Ordering::SeqCst);
+    }
 }
 
 impl VersionUpgrade {
+    /// Whether the data must stay as it is, because a migration is being tried on it.
+    pub(crate) fn holds_commands(&self) -> bool {
+        self.holds_commands.load(Ordering::SeqCst)
+    }
+
+    fn hold_commands(&self) -> CommandHold<'_> {
+        self.holds_commands.store(true, Ordering::SeqCst);
+        CommandHold(self)
+    }
+
     fn ask(&self, request: VersionRequest) {
         let mut requests = lock(&self.requests);
         requests.retain(|request| !request.done.is_closed());
@@ -97,14 +118,37 @@ impl Changer {
         if !would_rise(common) {
             return;
         }
+        // The entry names no later version than the one that is tried, even if a hold ends meanwhile.
+        let common = self.replica.version_entry().raised_to(common);
+        let needs_trial = self.replica.needs_trial(common.service);
+        if needs_trial && !self.migrations.is_due(&self.replica, common.service).await {
+            return;
+        }
         let Ok(_turn) = self.acquire_permit(UPGRADE_DESCRIPTION) else { return };
         if !matches!(self.latest_membership().await, Ok((still, _)) if still == version) {
+            return;
+        }
+        let _hold = needs_trial.then(|| self.version_upgrade.hold_commands());
+        if needs_trial && !self.migration_passes(&members, common).await {
             return;
         }
         if let Err(refusal) = self.write_version_entry(VersionChange::Raise(common)).await {
             crate::sometimes!("a version entry does not get into the log, and is tried again");
             tracing::debug!(reason = refusal.reason, "cannot put newer versions into force yet");
         }
+    }
+
+    /// Tries the migration on exactly the state that the version entry will meet. The caller holds the commands.
+    async fn migration_passes(&self, members: &Membership, versions: Versions) -> bool {
+        let leadership = self.consensus.leadership();
+        // This request changes nothing, but is answered only when all entries in flight are applied.
+        if self.write_version_entry(VersionChange::Raise(Versions::default())).await.is_err() {
+            return false;
+        }
+        // A trial may take long. Meanwhile an operator may have gone back to the old build, or another leader may have written.
+        self.migrations.passes(&self.replica, versions.service).await
+            && self.supported_by_all(members).await.is_some_and(|supported| supported.supports(versions))
+            && self.consensus.leadership() == leadership
     }
 
     /// Puts the version for deletions into force, unless there is a hold. The caller has checked the releases of the members.

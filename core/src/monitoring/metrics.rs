@@ -84,6 +84,10 @@ pub(crate) const REPAIRS: Metric =
     Metric("lovebird_repairs_total", "Repairs of this node's files and replicas");
 pub(crate) const SCRUBBED_BYTES: Metric =
     Metric("lovebird_scrubbed_bytes_total", "Bytes of log and snapshots that were checked for damage");
+pub(crate) const PARKED_REPLICAS: Metric =
+    Metric("lovebird_parked_replicas", "Replicas that wait before a record which cannot be applied");
+pub(crate) const SKIPPED_RECORDS: Metric =
+    Metric("lovebird_skipped_records_total", "Records that were skipped because they could not be applied");
 pub(crate) const DIVERGED: Metric =
     Metric("lovebird_diverged", "1 if a replica on this node has stopped because a majority outvoted it");
 pub(crate) const GROUPS: Metric = Metric(

@@ -85,6 +85,7 @@ impl Telemetry {
         // An alert on a counter's increase works only if the counter was exported as 0 before.
         for metric in [
             metrics::ELECTIONS,
+            metrics::SKIPPED_RECORDS,
             metrics::SNAPSHOT_FAILURES,
             metrics::PAUSES,
             metrics::SLOW_COPIES,
@@ -94,6 +95,7 @@ impl Telemetry {
             labels.counter(metric).increment(0);
         }
         drop(labels.histogram(metrics::SNAPSHOT_SECONDS));
+        labels.gauge(metrics::PARKED_REPLICAS).increment(0);
         Telemetry {
             node,
             group: None,
@@ -248,6 +250,11 @@ impl Telemetry {
     pub(crate) fn announce(&self, severity: Severity, text: String) {
         self.log(severity, &text);
         self.keep(severity, text);
+    }
+
+    /// The option of the tool that selects this group, with a leading space. The first group needs none.
+    pub(crate) fn group_option(&self) -> String {
+        self.group.as_ref().map_or_else(String::new, |label| format!(" --group {label}"))
     }
 
     pub(crate) fn is_of_first_group(&self) -> bool {

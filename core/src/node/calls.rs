@@ -15,10 +15,12 @@ use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
+use crate::format::skip::{RecordId, Verdict, Verdicts};
 use crate::ports::access::Action;
 use crate::ports::extension::{Backlog, Extension};
 use crate::ports::runtime::{self, lock};
 use crate::ports::transport::calls::{LogEnd, Retained, encode, unknown_call};
+use crate::ports::transport::skips::{FailedRecord, Inquiry, Testimony};
 use crate::ports::transport::{Health, Probe, Replies, Route, TransportError, TransportResult};
 
 /// Time in which a replica must catch up for a call.

@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::groups::GroupDefinition;
+use crate::history::MakeService;
 use crate::ports::extension::Extension;
 use crate::repair::Repairs;
+use crate::replica::guard::FailedRecords;
 
 /// The further parts of a node.
 #[doc(hidden)]
@@ -17,6 +19,10 @@ pub struct Extras {
     pub spare: Vec<GroupDefinition>,
     /// Without this, the node cannot repair itself.
     pub repairs: Option<Repairs>,
+    /// Without this, a record that fails stops its replica.
+    pub failed_records: Option<FailedRecords>,
+    /// Creates the first group's service again, after a panic has spoilt it.
+    pub make: Option<MakeService>,
     /// Log time follows a jump of the wall clocks up to this length.
     pub clock_jump_max: Duration,
     /// The budget for the logs of all named groups. `None` takes the default.

@@ -100,6 +100,7 @@ impl Handler {
         self.admit(route)?;
         self.instance.consensus.check_terms(request.vote, request.last)?;
         check_candidate(route, request.vote)?;
+        self.check_not_suspect(route)?;
         self.check_takes_part()?;
         self.instance.peers.check_runs(route.from, &request.runs).map_err(TransportError::Refused)
     }
@@ -282,6 +283,7 @@ impl Handler {
 
     async fn read_index(&self, route: Route, confirm: Confirm) -> TransportResult<ReadIndex> {
         self.admit(&route)?;
+        self.check_not_suspect(&route)?;
         let found = self
             .servers
             .rounds
@@ -296,6 +298,7 @@ impl Handler {
         requests: BoxStream<'static, RoundRequest>,
     ) -> TransportResult<Replies<RoundReply>> {
         self.admit(&route)?;
+        self.check_not_suspect(&route)?;
         let (rounds, reads, stop) = (
             self.servers.rounds.clone(),
             self.servers.query_server.reads.clone(),

@@ -44,6 +44,7 @@ use crate::ports::runtime;
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{Endpoint, HandOverReply, HandOverRequest};
 use crate::repair::{Mend, Upkeep};
+use crate::replica::migration::Migrations;
 use crate::service::{Erased, Model};
 
 /// During its shutdown, a node waits at most this long for the results of its clients' last requests.
@@ -252,7 +253,17 @@ async fn open(
     parts: Parts,
     options: Options,
     hosting: Option<Hosting>,
-    Extras { extension, spare, repairs, clock_jump_max, log_bytes, expects_keys, admits_nodes }: Extras,
+    Extras {
+        extension,
+        spare,
+        repairs,
+        failed_records,
+        make,
+        clock_jump_max,
+        log_bytes,
+        expects_keys,
+        admits_nodes,
+    }: Extras,
 ) -> Result<UntypedNode, StartError> {
     let model = service.0.model();
     let Parts { identity, group, members, contacts, if_empty, log, snapshots, metadata, transport, guard } =
@@ -270,7 +281,7 @@ async fn open(
     };
     // From here on, each error drops `storage`, and so closes the files.
     check(&identity, model, &members)?;
-    begin_run(&metadata, &identity).await?;
+    begin_run(&metadata, &identity, failed_records.is_some()).await?;
     groups::check(hosting.as_ref(), !spare.is_empty(), group, &metadata)?;
     let mended = repairs.as_ref().and_then(|repairs| repairs.mended.clone());
     let mend = if mended.is_some() { Mend::Files } else { Mend::Nothing };
@@ -286,6 +297,8 @@ async fn open(
         is_log_crowded: false.into(),
         extension,
         expects_keys,
+        failed_records,
+        migrations: Arc::new(Migrations::new(options.build)),
     });
     let kind = GroupKind::First { if_empty, transport: transport.clone(), members, contacts };
     let foundation = Foundation {
@@ -299,6 +312,7 @@ async fn open(
         shared_history,
         upkeep,
         mend,
+        make,
     };
     let life = Lifecycle::open(foundation, service, storage).await?;
     // Add the monitor and the node's own clients.
@@ -359,13 +373,22 @@ fn check(identity: &Identity, model: Model, members: &BTreeMap<NodeId, String>) 
 }
 
 /// Loads the metadata, and adds the current run to the list of runs.
-async fn begin_run(metadata: &Arc<NodeMetadata>, identity: &Identity) -> Result<(), StartError> {
+async fn begin_run(
+    metadata: &Arc<NodeMetadata>,
+    identity: &Identity,
+    keeps_marks: bool,
+) -> Result<(), StartError> {
     metadata.load().await.map_err(StartError::Storage)?;
     if metadata.get().is_old_copy {
         let reason = "an earlier start found this out".to_owned();
         return Err(StartError::OldCopy { node: identity.id.node, reason });
     }
     let token = runtime::random_u64();
+    if keeps_marks {
+        let book = metadata.book.clone();
+        let previous = metadata.get().runs.last().map(|run| run.token);
+        runtime::blocking(move || book.open_marks(previous, token)).await.map_err(StartError::Storage)?;
+    }
     metadata.change(move |metadata| metadata.begin_run(token)).await.map_err(StartError::Storage)?;
     Ok(())
 }

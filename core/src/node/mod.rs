@@ -11,6 +11,7 @@ mod pacer;
 mod clock_jumps;
 mod mender;
 mod scrub;
+mod skips;
 mod stores;
 mod receipts;
 mod endpoint;
@@ -46,6 +47,7 @@ use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{
     Divergence, Endpoint, GroupsReport, GroupsRequest, Health, Status, Transport, calls::binds_keys,
 };
+pub use crate::replica::guard::FailedRecords;
 use crate::service::{Erased, Service};
 pub use crate::{formation, groups};
 use access::{Extras, NodeAccess};

@@ -8,11 +8,14 @@ use crate::planted::{self, Bug};
 use crate::ports::metadata_store::{Metadata, MetadataStore, Registrations, Run};
 use crate::ports::runtime;
 use crate::ports::runtime::lock;
+use crate::replica::guard::Book;
 
 /// The metadata of this node. All parts of the node share it.
 pub(crate) struct NodeMetadata {
     store: Arc<dyn MetadataStore>,
     current: Mutex<Metadata>,
+    /// What the node knows about records that cannot be applied.
+    pub(crate) book: Arc<Book>,
     /// Whether the node may still change its metadata. Locked during each change.
     is_open: Mutex<bool>,
 }
@@ -20,13 +23,18 @@ pub(crate) struct NodeMetadata {
 impl NodeMetadata {
     /// Creates empty metadata. Call [`NodeMetadata::load`] next.
     pub(crate) fn new(store: Arc<dyn MetadataStore>) -> Self {
-        NodeMetadata { store, current: Mutex::default(), is_open: Mutex::new(true) }
+        NodeMetadata { store, current: Mutex::default(), book: Arc::default(), is_open: Mutex::new(true) }
     }
 
     /// Loads the metadata from the store.
     pub(crate) async fn load(&self) -> io::Result<()> {
         let store = self.store.clone();
-        let loaded = runtime::blocking(move || store.load()).await?;
+        let book = self.book.clone();
+        let load = move || {
+            store.skip_files().map_or(Ok(()), |files| book.load(files))?;
+            store.load()
+        };
+        let loaded = runtime::blocking(load).await?;
         *self.get() = loaded;
         Ok(())
     }
@@ -72,7 +80,7 @@ impl NodeMetadata {
         runtime::blocking(move || {
             let (is_open, current) = (lock(&this.is_open), this.get().clone());
             match !*is_open || this.store.load().is_ok_and(|stored| stored == current) {
-                true => Ok(false),
+                true => this.book.mend(),
                 false => this.store.save(&current).map(|()| true),
             }
         })
@@ -97,5 +105,6 @@ impl NodeMetadata {
     /// Waits for a change in progress, and refuses all later changes. This is necessary because another node may soon use the directory.
     pub(crate) fn close(&self) {
         *lock(&self.is_open) = false;
+        self.book.close();
     }
 }

@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use super::skip_files::SkipFiles;
 use crate::format::identity::{GroupId, RaftId};
 
 /// Maximum number of runs that a directory lists.
@@ -138,6 +139,12 @@ pub trait MetadataStore: Send + Sync + 'static {
 
     /// Like [`MetadataStore::save`], for the registered subscribers.
     fn save_registrations(&self, registrations: &Registrations) -> io::Result<()>;
+
+    /// The files about skipped records. A node without them cannot park a replica.
+    #[doc(hidden)]
+    fn skip_files(&self) -> Option<Box<dyn SkipFiles>> {
+        None
+    }
 }
 
 #[cfg(test)]

@@ -13,6 +13,8 @@ pub mod group_stores;
 pub mod metadata_store;
 #[doc(hidden)]
 pub mod medium;
+#[doc(hidden)]
+pub mod skip_files;
 pub mod transport;
 pub mod access;
 pub mod limits;

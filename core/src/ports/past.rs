@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::snapshot_store::SnapshotFile;
 use crate::format::entry::{Entry, EntryId};
+use crate::format::skip::RecordId;
 
 /// A state from which a replay can begin: a snapshot, or the initial state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,4 +69,10 @@ pub trait Past: Send + Sync + 'static {
     /// Reads committed entries from the raft index `from` on, about `bytes_max` bytes. If the entry `from` was purged, the result is empty
     /// or begins later.
     fn entries(&self, from: u64, bytes_max: usize) -> io::Result<Vec<Entry>>;
+
+    /// Whether the group has skipped this record. Never waits for the disk.
+    #[doc(hidden)]
+    fn has_skipped(&self, _record: RecordId) -> bool {
+        false
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -55,6 +56,9 @@ pub(crate) const STOPPED: &str = "consensus has stopped on this node";
 
 /// Pause between two attempts to register a snapshot.
 const TRIGGER_PAUSE: Duration = Duration::from_millis(50);
+
+/// While a replica is parked, this many commits can queue up for it. Its node still stores entries and votes until then.
+const PARKED_COMMITS_MAX: u64 = 1 << 20;
 
 /// The time settings of consensus.
 #[derive(Clone, Copy, Debug)]
@@ -180,12 +184,32 @@ impl Consensus {
         log.unsynced = replica.store().map(|_| Arc::default());
         let machine = MachineAdapter::new(replica, snapshots, log.clone());
         let (followers, lease, patience) = (Followers::default(), config.election, peers.patience().clone());
-        let network =
-            Network::new(peers, machine.clone(), clock.clone(), log.durable(), config, followers.clone());
         let on_demand = config.may_sleep.then(Arc::default);
-        let config = config.to_raft(cluster_name)?;
-        let starting = Raft::new(id, Arc::new(config), network, log, machine.clone());
-        let raft = on_clock(patience.clone(), Box::pin(starting)).await.map_err(|error| {
+        let mut raft_config = config.to_raft(cluster_name)?;
+        if machine.replica.gate().settings.is_some() {
+            raft_config.state_machine_channel_size = Some(PARKED_COMMITS_MAX);
+        }
+        let start = |log: LogAdapter| {
+            let network = Network::new(
+                peers.clone(),
+                machine.clone(),
+                clock.clone(),
+                log.durable(),
+                config,
+                followers.clone(),
+            );
+            let starting = Raft::new(id, Arc::new(raft_config.clone()), network, log, machine.clone());
+            on_clock(patience.clone(), Box::pin(starting))
+        };
+        machine.replica.is_starting.store(true, Ordering::SeqCst);
+        let mut started = start(log.clone()).await;
+        if !machine.replica.is_starting.swap(false, Ordering::SeqCst) {
+            // The replica has stalled, and needs the other members. So consensus starts where the replica stands.
+            crate::sometimes!("a replica stalls while its node starts");
+            log.applies_at_start = false;
+            started = start(log).await;
+        }
+        let raft = started.map_err(|error| {
             tracing::debug!(%error, "consensus cannot start");
             let unknown = || {
                 io::Error::other(

@@ -65,6 +65,8 @@ pub(crate) struct LogAdapter {
     pub(super) failed_reads: Arc<FailedReads>,
     /// `None` if the state is in memory.
     pub(super) unsynced: Option<Arc<Unsynced>>,
+    /// Whether consensus applies the committed entries during its start. Otherwise it waits for a leader's word.
+    pub(super) applies_at_start: bool,
 }
 
 impl LogAdapter {
@@ -76,6 +78,7 @@ impl LogAdapter {
             telemetry,
             failed_reads: Arc::default(),
             unsynced: None,
+            applies_at_start: true,
         }
     }
 
@@ -252,7 +255,7 @@ impl RaftLogStorage<Types> for LogAdapter {
         if planted::is(Bug::CommitWholeLog) {
             return Ok(state.last.map(to_log_id));
         }
-        let Some(committed) = state.committed else { return Ok(None) };
+        let Some(committed) = state.committed.filter(|_| self.applies_at_start) else { return Ok(None) };
         if state.purged.is_some_and(|purged| committed <= purged) {
             return Ok(Some(to_log_id(committed)));
         }

@@ -186,7 +186,8 @@ impl RaftStateMachine<Types> for MachineAdapter {
                     .collect();
                 let mut responders = responders.drain(..entries.len());
                 let tell = |applied| {
-                    if let Some(Some(responder)) = responders.next() {
+                    // Without a result, the caller hears that the outcome is unknown, and asks again.
+                    if let (Some(Some(responder)), Some(applied)) = (responders.next(), applied) {
                         responder.send(applied);
                     }
                 };

@@ -4,21 +4,25 @@
 //! job may end in the middle of an entry. Queries then see the state after the last applied record.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
 use super::copy_for_leader::begin;
 use super::digests::EntryDigest;
+use super::guard::{Admission, Standpoint};
 use super::interpreter::{Effect, Interpreter};
 use super::replies::{ReplyCollector, session_time};
-use super::{AppliedState, JobSize, lock, or_halt};
+use super::{AppliedState, JobSize, lock, or_halt, or_halt_on_disk};
 use crate::format::codec::{Bincode, Codec};
 use crate::format::entry::{Entry, EntryKind};
 use crate::format::identity::Membership;
 use crate::format::output::RawOutput;
 use crate::format::record::records_in;
 use crate::format::reply::push_reply;
+use crate::format::skip::RecordId;
 use crate::format::versions::VersionEntry;
 use crate::monitoring::spans;
 use crate::ports::runtime::TimeLimit;
@@ -45,6 +49,7 @@ const JOB_TIME: Duration = Duration::from_millis(2);
 const JOB_STEPS_MAX: u32 = if cfg!(madsim) { 8 } else { 1_000_000 };
 
 /// A committed entry.
+#[derive(Clone)]
 pub(crate) struct CommittedEntry {
     pub(crate) entry: Entry,
     /// Whether a caller on this node waits for the replies.
@@ -53,24 +58,35 @@ pub(crate) struct CommittedEntry {
 
 /// Committed entries that are not applied yet. Applying them takes one or more jobs.
 pub(super) struct Backlog {
-    entries: std::vec::IntoIter<CommittedEntry>,
-    /// The entry that the previous job has applied only partly.
-    begun: Option<Step>,
+    /// The first entry may be partly applied.
+    entries: VecDeque<CommittedEntry>,
+    /// How the last job has ended.
+    pub(super) end: StepEnd,
+}
+
+/// How far a job has come with an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StepEnd {
+    Complete,
+    /// The next job continues within the entry.
+    Paused,
+    /// The gate holds the next record back.
+    Stalled,
 }
 
 impl Backlog {
     pub(super) fn new(entries: Vec<CommittedEntry>) -> Self {
-        Backlog { entries: entries.into_iter(), begun: None }
+        Backlog { entries: entries.into(), end: StepEnd::Complete }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        !self.is_within_entry() && self.entries.len() == 0
+        self.entries.is_empty()
     }
 
     /// The size of the job that applies all entries, which have `bytes` bytes. A barrier is large, because it may clone the state.
     /// A wake is large, too, because any number of timers may be due. So are records that pass a mark, where the audit captures the state.
     pub(super) fn size(&self, bytes: u64, pass_mark: impl Fn(u64) -> bool) -> JobSize {
-        let headers = || self.entries.as_slice().iter().map(|committed| &committed.entry.header);
+        let headers = || self.entries.iter().map(|committed| &committed.entry.header);
         let records = headers().map(|header| u64::from(header.record_count)).sum();
         match pass_mark(records)
             || headers().any(|header| matches!(header.kind, EntryKind::Barrier | EntryKind::Wake))
@@ -80,31 +96,40 @@ impl Backlog {
         }
     }
 
-    /// Whether an entry is partly applied.
-    pub(super) fn is_within_entry(&self) -> bool {
-        self.begun.is_some()
-    }
-
-    /// Applies entries until the job's time is over. Returns the results of the entries that are complete.
+    /// Applies entries until the job's time is over. Returns the results of the entries that are complete. An entry has no
+    /// result if the state had it already.
     pub(super) fn apply_some(
         &mut self,
         applying: &AppliedState,
         machine: &mut dyn Machine,
-    ) -> Vec<AppliedEntry> {
+    ) -> Vec<Option<AppliedEntry>> {
         let mut job = Job { limit: TimeLimit::new(JOB_TIME), steps: 0 };
         let mut applied = Vec::new();
-        while !job.is_over() {
-            let begun = self.begun.take();
-            let next = begun.or_else(|| Some(Step::begin(applying, machine, self.entries.next()?)));
-            let Some(mut step) = next else { break };
+        let mut begun = lock(&applying.begun).take();
+        self.end = StepEnd::Complete;
+        while !job.is_over()
+            && self.end != StepEnd::Stalled
+            && let Some(next) = self.entries.front()
+        {
             job.steps += 1;
-            if step.apply_records(applying, machine, &mut job) {
-                applied.push(step.finish(applying, machine));
+            if applying.may_be_ahead.load(Ordering::Relaxed)
+                && Some(next.entry.id()) <= lock(&applying.position).last
+            {
+                self.entries.pop_front();
+                applied.push(None);
+                continue;
+            }
+            let mut step = begun.take().unwrap_or_else(|| Step::begin(applying, machine, next.clone()));
+            self.end = step.apply_records(applying, machine, &mut job);
+            if self.end == StepEnd::Complete {
+                self.entries.pop_front();
+                applied.push(Some(step.finish(applying, machine)));
             } else {
                 crate::sometimes!("queries run in the middle of an entry");
-                self.begun = Some(step);
+                begun = Some(step);
             }
         }
+        *lock(&applying.begun) = begun;
         applied
     }
 }
@@ -123,7 +148,8 @@ impl Job {
 }
 
 /// One entry, and how far it has been applied.
-struct Step {
+pub(super) struct Step {
+    standpoint: Standpoint,
     entry: Entry,
     interpreter: Interpreter,
     effect: Effect,
@@ -136,9 +162,11 @@ impl Step {
     /// Begins to apply the next entry. After that, [`Step::apply_records`] applies the records of the entry.
     fn begin(applying: &AppliedState, machine: &mut dyn Machine, committed: CommittedEntry) -> Step {
         let CommittedEntry { entry, is_awaited } = committed;
-        let (last, numbering, before) = {
+        let (last, numbering, before, standpoint) = {
             let position = lock(&applying.position);
-            (position.last, position.numbering, position.version_entry)
+            let standpoint =
+                applying.gate.standpoint(&position.membership, position.version_entry.versions.library);
+            (position.last, position.numbering, position.version_entry, standpoint)
         };
         if let Some(last) = last {
             assert!(
@@ -146,6 +174,8 @@ impl Step {
                 "cannot apply entry {} after {last}: entries must be applied in order and without gaps",
                 entry.id()
             );
+        } else {
+            applying.keep_initial_state(machine);
         }
         // The interpreter says what the entry does.
         let mut interpreter = Interpreter::after(numbering, before);
@@ -172,6 +202,9 @@ impl Step {
             Effect::Version => {
                 or_halt(interpreter.commit(machine));
                 announce_versions(applying, version_entry);
+                if version_entry.versions.service > before.versions.service {
+                    applying.telemetry.end_alarm(super::migration::ALARM);
+                }
                 lock(&applying.sessions).apply_versions(before, version_entry);
             }
             // A replay can apply the log in either model. But this replica may come to lead.
@@ -185,16 +218,28 @@ impl Step {
             Effect::Wake => crate::sometimes!("a replica applies a wake"),
         }
         let is_audited = applying.digests.is_some() && matches!(effect, Effect::Commands | Effect::Wake);
-        Step { entry, interpreter, effect, replies, digest: is_audited.then(EntryDigest::default) }
+        Step {
+            standpoint,
+            entry,
+            interpreter,
+            effect,
+            replies,
+            digest: is_audited.then(EntryDigest::default),
+        }
     }
 
-    /// Applies records until the entry is complete or the job's time is over. Returns whether the entry is complete.
-    fn apply_records(&mut self, applying: &AppliedState, machine: &mut dyn Machine, job: &mut Job) -> bool {
-        let Step { entry, interpreter, effect, replies, digest } = self;
+    /// Applies records until the entry is complete, the job's time is over, or the gate holds a record back.
+    fn apply_records(
+        &mut self,
+        applying: &AppliedState,
+        machine: &mut dyn Machine,
+        job: &mut Job,
+    ) -> StepEnd {
+        let Step { standpoint, entry, interpreter, effect, replies, digest } = self;
         let has_replies = match effect {
             Effect::Commands => true,
             Effect::Wake => false,
-            _ => return true,
+            _ => return StepEnd::Complete,
         };
         let (term, time, has_spans) = (entry.header.term, interpreter.numbering.time, spans::are_enabled());
         let enter_span = |number, index| {
@@ -202,11 +247,43 @@ impl Step {
             span.flatten().map(tracing::Span::entered)
         };
         let mut context = interpreter.context(applying.origin).emitting_to(&applying.events);
+        let gate = &*applying.gate;
+        let has_store = machine.store().is_some();
+        if let Some(store) = machine.store().filter(|_| gate.settings.is_some()) {
+            gate.allowance.set_disk_bytes(store.room_for_call());
+            context = context.with_allowance(gate.allowance.clone());
+        }
         let mut tap = applying.tap.writer(interpreter.index + 1);
+        let committed = *interpreter;
+        let mut end = StepEnd::Paused;
         while interpreter.has_records() {
             let start = replies.batch.len();
-            let record =
-                or_halt(interpreter.apply_next(entry, machine, &mut context, &mut replies.batch, enter_span));
+            let id = RecordId::of(&entry.header, interpreter.index + 1);
+            let outcome = match or_halt_on_disk(gate.admit(id, *standpoint)) {
+                Admission::Apply => {
+                    match interpreter.apply_next(entry, machine, &mut context, &mut replies.batch, enter_span)
+                    {
+                        Ok(record) if gate.finish(id) => Some(record),
+                        failed => {
+                            replies.batch.truncate(start);
+                            *interpreter = applying.park(machine, entry, committed, id.index, failed.err());
+                            None
+                        }
+                    }
+                }
+                Admission::Skip => {
+                    applying.keep_record(entry, *interpreter);
+                    Some(or_halt(interpreter.skip_next(entry, machine, &mut context, &mut replies.batch)))
+                }
+                Admission::Wait => None,
+            };
+            let Some(record) = outcome else {
+                if gate.stall().is_some_and(|stall| stall.obstacle.failure().is_some()) {
+                    applying.keep_record(entry, *interpreter);
+                }
+                end = StepEnd::Stalled;
+                break;
+            };
             // The audit and the subscribers get the record's output.
             let (index, events) = (interpreter.index, applying.events.take());
             if let (Some(digest), Some(events)) = (&mut *digest, &events) {
@@ -219,19 +296,28 @@ impl Step {
                 let (command, reply, events) =
                     (record.payload, &replies.batch[start..], events.as_deref().unwrap_or_default());
                 tap.push(&RawOutput { index, term, time, command, reply, events });
+                if tap.is_full() {
+                    or_halt_on_disk(gate.pass(index));
+                    tap.flush();
+                }
             }
             // The sessions get the replies in groups, so that their lock is taken rarely.
             if has_replies {
                 replies.push(record.number);
                 job.steps += 1;
             }
-            if job.is_over() {
+            if job.is_over() || (has_store && machine.wants_commit()) {
                 break;
             }
             if replies.is_group_full() {
+                or_halt_on_disk(gate.pass(index));
                 store(replies, digest, applying, index + 1, time);
             }
         }
+        if end == StepEnd::Stalled && interpreter.index == committed.index {
+            return end;
+        }
+        or_halt_on_disk(gate.pass(interpreter.index));
         or_halt(interpreter.commit(machine));
         if has_replies {
             store(replies, digest, applying, interpreter.index + 1, time);
@@ -239,12 +325,12 @@ impl Step {
         // Only now may queries and subscribers learn of the new records.
         drop(tap);
         applying.reach(interpreter.index, time);
-        !interpreter.has_records()
+        if interpreter.has_records() { end } else { StepEnd::Complete }
     }
 
     /// Moves the position to the end of the entry.
     fn finish(self, applying: &AppliedState, machine: &dyn Machine) -> AppliedEntry {
-        let Step { entry, interpreter, effect, replies, digest } = self;
+        let Step { entry, interpreter, effect, replies, digest, .. } = self;
         let Interpreter { numbering: after, version_entry, .. } = interpreter;
         applying.update_next_wake(&interpreter, machine);
         if let Some((digests, digest)) = applying.digests.as_ref().zip(digest) {

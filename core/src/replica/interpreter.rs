@@ -14,7 +14,7 @@
 //! | wake, from B | `Wake` | 3 | `next_wake`, then `wake` |
 //!
 //! The interpreter changes only itself and the state machine. The live replica also follows each [`Effect`] in its sessions. After a
-//! [`Fault`], the live replica stops, and a replay returns an error.
+//! [`Fault`], the live replica stops or [parks](super::guard), and a replay returns an error.
 
 use std::time::Duration;
 
@@ -165,16 +165,7 @@ impl Interpreter {
         replies: &mut BytesMut,
         enter: impl FnOnce(Number, u64) -> Guard,
     ) -> Result<RecordRef<'e>, Fault> {
-        // Take the record, and give it the next log index.
-        let record = records_in(&entry.body[entry.body.len() - self.rest_bytes..])
-            .next()
-            .expect("the caller has asked `has_records`")
-            .map_err(|error| {
-                Fault::Inconsistent(format!("invalid records in entry {}: {error}", entry.id()))
-            })?;
-        self.rest_bytes -= RECORD_HEADER_BYTES + record.payload.len();
-        self.index += 1;
-        self.check_end(entry)?;
+        let record = self.take_next(entry)?;
         let (index, library) = (self.index, self.version_entry.versions.library);
         context.set_index(index);
         // Run the user's code.
@@ -189,6 +180,36 @@ impl Interpreter {
             Ok(Err(error)) => skip_undecodable(library, index, &error, replies).map(|()| record),
             Err(panic) => Err(Fault::Panic { index, panic }),
         }
+    }
+
+    /// Like [`Interpreter::apply_next`], for a command that the group has skipped.
+    pub(crate) fn skip_next<'e>(
+        &mut self,
+        entry: &'e Entry,
+        machine: &mut dyn Machine,
+        context: &mut Context,
+        replies: &mut BytesMut,
+    ) -> Result<RecordRef<'e>, Fault> {
+        let record = self.take_next(entry)?;
+        context.set_index(self.index);
+        contain(|| machine.skip(context, replies))
+            .map_err(|panic| Fault::Panic { index: self.index, panic })?;
+        Ok(record)
+    }
+
+    /// Takes the next record, and gives it the next log index.
+    #[inline]
+    pub(crate) fn take_next<'e>(&mut self, entry: &'e Entry) -> Result<RecordRef<'e>, Fault> {
+        let record = records_in(&entry.body[entry.body.len() - self.rest_bytes..])
+            .next()
+            .expect("the caller has asked `has_records`")
+            .map_err(|error| {
+                Fault::Inconsistent(format!("invalid records in entry {}: {error}", entry.id()))
+            })?;
+        self.rest_bytes -= RECORD_HEADER_BYTES + record.payload.len();
+        self.index += 1;
+        self.check_end(entry)?;
+        Ok(record)
     }
 
     /// Commits what was applied to a state on disk.

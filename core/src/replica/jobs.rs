@@ -92,6 +92,7 @@ impl Replica {
         if size == JobSize::Small
             && self.applying.placement.allows()
             && let Ok(machine) = self.applying.machine.try_lock()
+            && lock(&self.applying.undo).is_none()
         {
             crate::sometimes!("a job of the state machine runs in place");
             let outcome =
@@ -138,8 +139,12 @@ fn execute<T>(
     job: impl FnOnce(&mut Box<dyn Machine>, &AppliedState) -> T,
 ) -> Option<T> {
     let (machine, begun) = (held.as_mut()?, Instant::now());
+    let work = || {
+        applying.undo_in_memory(machine);
+        job(machine, applying)
+    };
     let value =
-        catch_unwind(AssertUnwindSafe(|| job(machine, applying))).unwrap_or_else(|panic| {
+        catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
             let reason = panic.downcast_ref::<Stopped>().cloned();
             stop.set(reason.unwrap_or_else(|| {
                 Stopped::Internal(format!("cannot apply the log: {}", panic_text(&*panic)))

@@ -16,11 +16,15 @@
 //! - The replica applies entries in the order of their raft indexes, without a gap.
 //! - Each record has the same log index in the replica and in the log.
 //!
-//! A panic in the user's `apply`, `wake` or `restore` stops the node. A panic in this module also stops the node.
+//! A panic in the user's `apply`, `wake` or `restore` stops the node, unless the [`guard`] parks the replica. A panic in this
+//! module always stops the node.
 
 mod copy_for_leader;
 pub(crate) mod interpreter;
 mod apply;
+mod drive;
+pub(crate) mod guard;
+pub(crate) mod migration;
 mod timer;
 pub(crate) mod tap;
 pub(crate) mod digests;
@@ -52,9 +56,7 @@ use crate::format::record::Number;
 use crate::format::versions::{LINKS_VERSION, VersionEntry, Versions};
 use crate::monitoring::Telemetry;
 use crate::monitoring::metrics::Labels;
-use crate::planted::{self, Bug};
 use crate::ports::runtime::lock;
-use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Worker};
 use crate::replica::progress::Progress;
 use crate::replica::stop::Stop;
@@ -65,9 +67,9 @@ use crate::service::machine::{Describer, Machine, StateCheck, Validator};
 use crate::service::on_disk::live::LiveStore;
 use crate::session::{Kept, SessionTable};
 pub(crate) use apply::AppliedEntry;
-use apply::Backlog;
 use copy_for_leader::AwaitedBarrier;
 use digests::Digests;
+use guard::{Gate, Reload, Undo};
 use interpreter::Fault;
 pub(crate) use jobs::JobSize;
 use jobs::Placement;
@@ -118,6 +120,14 @@ struct AppliedState {
     tap: Arc<Tap>,
     /// `None` if the audit is off.
     digests: Option<Arc<Digests>>,
+    /// The entry that is partly applied.
+    begun: Mutex<Option<apply::Step>>,
+    gate: Arc<Gate>,
+    /// `None` if the replica does not park, or has ended.
+    reload: Mutex<Option<Arc<Reload>>>,
+    undo: Mutex<Option<Undo>>,
+    /// Whether the state may have entries that consensus has yet to pass to the replica.
+    may_be_ahead: AtomicBool,
 }
 
 impl AppliedState {
@@ -138,6 +148,11 @@ impl AppliedState {
             events: Arc::default(),
             tap: Arc::default(),
             digests: None,
+            begun: Mutex::default(),
+            gate: Arc::default(),
+            reload: Mutex::default(),
+            undo: Mutex::default(),
+            may_be_ahead: AtomicBool::new(false),
         }
     }
 
@@ -166,6 +181,8 @@ impl AppliedState {
         // The lock is released before the user's value is dropped.
         let machine = self.machine.lock().unwrap_or_else(PoisonError::into_inner).take();
         drop(machine);
+        let reload = lock(&self.reload).take();
+        drop(reload);
         self.awaited.set(None);
         *lock(&self.sessions) = SessionTable::default();
     }
@@ -213,6 +230,9 @@ pub(crate) struct Replica {
     reached: Progress,
     growth: Growth,
     snapshot_index: AtomicU64,
+    /// Whether consensus is applying the log as a part of its start.
+    pub(crate) is_starting: AtomicBool,
+    trial: tokio::sync::Mutex<migration::Trial>,
     stop: Arc<Stop>,
 }
 
@@ -252,8 +272,21 @@ impl Replica {
             reached: Progress::default(),
             growth: Growth::new(policy),
             snapshot_index: AtomicU64::new(0),
+            is_starting: AtomicBool::new(false),
+            trial: tokio::sync::Mutex::default(),
             stop,
         }
+    }
+
+    /// Gives a new replica the gate of its node.
+    pub(crate) fn guard(&mut self, gate: Gate, reload: Reload) {
+        let applying = Arc::get_mut(&mut self.applying).expect("the replica has not run a job yet");
+        applying.reload = Mutex::new(gate.settings.map(|_| Arc::new(reload)));
+        applying.gate = Arc::new(gate);
+    }
+
+    pub(crate) fn gate(&self) -> &Arc<Gate> {
+        &self.applying.gate
     }
 
     /// The seed of the service's random numbers.
@@ -438,6 +471,7 @@ impl Replica {
     /// Waits for the queued jobs, drops the state machine and the sessions, and ends the replica's thread. All of this happens even if the
     /// caller drops this future.
     pub(crate) async fn end(&self) {
+        self.gate().allowance.set_interrupted(true);
         let (done, ended) = oneshot::channel::<()>();
         let applying = self.applying.clone();
         self.submit(move || {
@@ -451,48 +485,6 @@ impl Replica {
         let applying = self.applying.clone();
         // `clear` drops the user's state. This may block the current thread for a while (see `UserValue`).
         runtime::blocking(move || applying.clear()).await;
-    }
-
-    /// Applies entries. The first of these entries must directly follow the last applied entry. Passes each result to `tell` as soon as the
-    /// entry is applied. Queries can run before all of these entries are applied.
-    pub(crate) async fn apply(
-        &self,
-        entries: Vec<CommittedEntry>,
-        mut tell: impl FnMut(AppliedEntry) + Send,
-    ) -> Result<(), Stopped> {
-        let Some(last) = entries.last().map(|committed| committed.entry.header.raft_index) else {
-            return Ok(());
-        };
-        trace::mark(Point::Committed, last);
-        let bytes = entries.iter().map(|committed| committed.entry.encoded_bytes() as u64).sum();
-        let before = self.applied_index();
-        let mut backlog = Backlog::new(entries);
-        let size = backlog.size(bytes, |records| {
-            self.digests().is_some_and(|digests| digests.has_mark(before, before + records))
-        });
-        let mut applying_one = None;
-        while !backlog.is_empty() {
-            let turn = match applying_one.take() {
-                Some(turn) => turn,
-                None => self.whole_entries.lock().await,
-            };
-            let (rest, applied) = self
-                .run(size, move |machine, applying| {
-                    let applied = backlog.apply_some(applying, machine.as_mut());
-                    (backlog, applied)
-                })
-                .await?;
-            backlog = rest;
-            applying_one = backlog.is_within_entry().then_some(turn);
-            self.publish();
-            applied.into_iter().for_each(&mut tell);
-            if planted::is(Bug::DropRestInPlace) && self.applying.placement.allows() {
-                break;
-            }
-        }
-        trace::mark(Point::Applied, last);
-        self.growth.grow(self.applied_index() - before, bytes, last);
-        Ok(())
     }
 
     /// Wakes the tasks that wait for an entry or record that is now applied.
@@ -529,6 +521,14 @@ fn or_halt<T>(result: Result<T, Fault>) -> T {
         }
         // The panic may have left the state half-changed. Its message was printed already.
         Fault::Panic { index, panic } => halt(Stopped::StateMachine { index, panic }),
+    })
+}
+
+/// Stops the replica if its gate cannot write.
+#[inline]
+fn or_halt_on_disk<T>(result: std::io::Result<T>) -> T {
+    result.unwrap_or_else(|error| {
+        halt(Stopped::Storage(format!("the folder `skips` cannot be written: {error}")))
     })
 }
 

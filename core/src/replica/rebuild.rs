@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::apply::Backlog;
-use super::{AppliedState, CommittedEntry, JobSize, Replica, halt, lock};
+use super::{AppliedState, CommittedEntry, JobSize, Replica, halt, lock, or_halt_on_disk};
 use crate::error::Stopped;
 use crate::ports::log_store::LogStore;
 use crate::ports::snapshot_store::SnapshotFile;
@@ -40,11 +40,16 @@ impl Replica {
             }
             machine.store().inspect(|store| store.doubt());
             let position = lock(&live.position).clone();
-            let scratch = AppliedState::new(live.origin, live.telemetry.clone(), live.supported);
+            let mut scratch = AppliedState::new(live.origin, live.telemetry.clone(), live.supported);
+            scratch.gate = Arc::new(live.gate.for_replay());
             let end = position.last.map_or(0, |last| last.raft_index + 1);
             if let Err(error) = scratch.catch_up(machine.as_mut(), &*file, &*log, end) {
                 halt(Stopped::Storage(error.to_string()));
             }
+            // A parked replica begins its entry again.
+            *lock(&live.begun) = None;
+            or_halt_on_disk(live.gate.restored(position.numbering.last_index, scratch.gate.verdicts()));
+            live.reach(position.numbering.last_index, position.numbering.time);
             std::mem::swap(&mut *lock(&live.sessions), &mut *lock(&scratch.sessions));
             live.update_next_wake(
                 &Interpreter::after(position.numbering, position.version_entry),

@@ -10,6 +10,7 @@ use super::{AppliedState, JobSize, Position, Replica, halt, lock, or_halt};
 use crate::error::Stopped;
 use crate::format::codec::UnfitState;
 use crate::format::entry::EntryId;
+use crate::format::skip::{Verdicts, seal, unseal};
 use crate::monitoring::StateCopy;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{Instant, Worker};
@@ -94,7 +95,7 @@ impl Replica {
                 return Err(io::Error::other("nothing has been applied yet that a snapshot could hold"));
             };
             if applying.reached() != position.numbering.last_index {
-                return Err(io::Error::other("the node stopped in the middle of an entry"));
+                return Err(io::Error::other("the replica has stopped or parked in the middle of an entry"));
             }
             let began = Instant::now();
             let (index, version) = (position.numbering.last_index, position.version_entry.versions.service);
@@ -122,7 +123,11 @@ impl Replica {
                 meta.version_entry.versions.service = 1;
             }
             applying.digests.iter().for_each(|digests| digests.anchor(meta.numbering.last_index));
-            let sessions = lock(&applying.sessions).clone();
+            let mut sessions = lock(&applying.sessions).clone();
+            let verdicts = applying.gate.verdicts();
+            if !verdicts.is_empty() {
+                sessions.skips = seal(&verdicts);
+            }
             applying.telemetry.state_copied(StateCopy::Snapshot, began.until(Instant::now()));
             Ok(CapturedState { meta, sessions, state, check: machine.state_check(), applied })
         });
@@ -166,6 +171,7 @@ impl AppliedState {
         or_halt(check_versions(meta.version_entry.versions, machine));
         let mut input = file.open()?;
         let sessions = read_sessions(&meta, &mut *input)?;
+        let verdicts = if sessions.skips.is_empty() { Verdicts::new() } else { unseal(&sessions.skips)? };
         match contain(|| machine.restore(meta.service_version(), &mut *input)) {
             Ok(Err(_)) if machine.store().is_none() && !matches!(contents_of(file)?, Contents::State) => {
                 return Err(io::Error::other(
@@ -180,6 +186,8 @@ impl AppliedState {
         }
         machine.store().map(|store| store.drop_image(file)).transpose()?;
         self.update_next_wake(&Interpreter::after(meta.numbering, meta.version_entry), machine);
+        self.gate.restored(meta.numbering.last_index, verdicts)?;
+        *lock(&self.begun) = None;
         let last = meta.last_entry();
         *lock(&self.sessions) = sessions;
         *lock(&self.position) = Position {

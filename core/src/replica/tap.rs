@@ -105,12 +105,14 @@ impl TapWriter<'_> {
     pub(super) fn push(&mut self, output: &RawOutput<&[u8]>) {
         output.push(&mut self.batch);
         self.next = output.index + 1;
-        if self.batch.len() >= BATCH_BYTES {
-            self.flush();
-        }
     }
 
-    fn flush(&mut self) {
+    pub(super) fn is_full(&self) -> bool {
+        self.batch.len() >= BATCH_BYTES
+    }
+
+    /// Shows the outputs to the subscribers.
+    pub(super) fn flush(&mut self) {
         let (first, batch) = (std::mem::replace(&mut self.first, self.next), std::mem::take(&mut self.batch));
         let mut recent = lock(&self.tap.recent);
         if batch.is_empty() || self.tap.subscribers.load(Ordering::SeqCst) == 0 {
@@ -132,7 +134,9 @@ impl TapWriter<'_> {
 
 impl Drop for TapWriter<'_> {
     fn drop(&mut self) {
-        self.flush();
+        if !std::thread::panicking() {
+            self.flush();
+        }
     }
 }
 

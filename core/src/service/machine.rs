@@ -13,6 +13,7 @@ use crate::format::codec::{Bincode, Codec, CodecError, Encoding, cbor};
 use crate::format::query_batch::QUERY_BYTES_MAX;
 use crate::format::record::PAYLOAD_BYTES_MAX;
 use crate::format::reply::{push_answer_with, push_reply, push_reply_with};
+use crate::format::skip::{FailureKind, SKIPPED_REPLY};
 use crate::planted::{self, Bug};
 use crate::service::context::Context;
 use crate::service::encoding::{Decoded, Values};
@@ -139,6 +140,27 @@ pub(crate) trait Machine: Send {
     /// # Panics
     /// Panics if the user's code or the store fails.
     fn commit(&mut self, _version: u32) {}
+
+    /// Whether a store should commit before its next record.
+    fn wants_commit(&self) -> bool {
+        false
+    }
+
+    /// Passes over a command, and appends the error that stands for its reply.
+    ///
+    /// # Panics
+    /// Panics if the store fails.
+    fn skip(&mut self, _context: &Context, replies: &mut BytesMut) {
+        push_reply(replies, Err(SKIPPED_REPLY));
+    }
+
+    /// Says why the last call has panicked. `None` if the store is at fault, and not the record.
+    fn last_failure(&self) -> Option<FailureKind> {
+        Some(FailureKind::Panic)
+    }
+
+    /// Drops a store's open transaction, which has begun after the record `committed`.
+    fn roll_back(&mut self, _committed: u64) {}
 }
 
 /// A primary's copy of the state. This copy already includes commands that are not committed yet.

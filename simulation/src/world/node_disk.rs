@@ -34,6 +34,10 @@ impl NodeDisk {
 }
 
 impl Disk for NodeDisk {
+    fn boot_id(&self) -> Option<u64> {
+        self.disk.boot_id()
+    }
+
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         Ok(self.wrap(path, self.disk.create(path)?))
     }

@@ -139,6 +139,7 @@ impl UntypedCluster {
             data_dir: DATA_DIR.into(),
             options: Options { wall_clock, ..self.options },
             repairs: self.repairs,
+            failed_records: self.failed_records,
             rebalances: self.rebalances,
             ..Config::default()
         };

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use lovebird_core::client::{Client, ClientOptions};
 use lovebird_core::format::identity::NodeId;
-use lovebird_core::node::Options;
 use lovebird_core::node::groups::GroupDefinition;
+use lovebird_core::node::{FailedRecords, Options};
 use lovebird_core::ports::runtime;
 use lovebird_core::service::{Erased, Model, NoService};
 use lovebird_feeds::runner::Plan;
@@ -53,6 +53,8 @@ pub struct UntypedCluster {
     /// The number of replicas for all names, if the test has chosen one.
     pub(super) replicas: Option<u32>,
     pub(super) repairs: bool,
+    /// What the nodes that start from now on do at a record that fails.
+    pub failed_records: Option<FailedRecords>,
     model: Model,
     /// The names from [`Cluster::with_groups`](super::Cluster::with_groups).
     names: Vec<(String, StateReader)>,
@@ -83,6 +85,7 @@ impl UntypedCluster {
             make,
             replicas: None,
             repairs: false,
+            failed_records: None,
             model,
             names: Vec::new(),
             machines: (1..=size).map(|id| (id, Machine::new(format!("node-{id}"), id))).collect(),

@@ -36,6 +36,7 @@ use std::sync::{Arc, Mutex};
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::ports::medium::ADVICE;
 use lovebird_core::ports::metadata_store::{Claim, Metadata, MetadataStore, Registrations, Run};
+use lovebird_core::ports::skip_files::SkipFiles;
 
 use super::audit::{self, AUDIT};
 use super::subscribers;
@@ -90,6 +91,10 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Metadata> {
 }
 
 impl MetadataStore for MetadataFile {
+    fn skip_files(&self) -> Option<Box<dyn SkipFiles>> {
+        Some(Box::new(super::skips::SkipFolder { disk: self.disk.clone(), data: self.dir.clone() }))
+    }
+
     fn load(&self) -> io::Result<Metadata> {
         // If this read finds damage, the next save must write the same text again.
         lock(&self.saved).clear();
@@ -218,6 +223,7 @@ fn run(number: &str, token: &str) -> Option<Run> {
 #[cfg(test)]
 mod tests {
     use lovebird_core::ports::metadata_store::Dispute;
+    use lovebird_core::ports::skip_files::SkipFiles;
 
     use super::*;
     use crate::disk::{Fault, MemoryDisk};

@@ -26,6 +26,7 @@ pub(crate) mod metadata;
 pub(crate) mod aside;
 pub(crate) mod audit;
 pub(crate) mod receipts;
+pub(crate) mod skips;
 pub(crate) mod subscribers;
 pub(crate) mod text_file;
 
@@ -57,10 +58,11 @@ pub(crate) const SNAPSHOTS: &str = "snapshots";
 pub(crate) const STORES: &str = "stores";
 
 /// Names of all files and directories that may be in a data directory.
-const KNOWN_NAMES: [&str; 16] = [
+const KNOWN_NAMES: [&str; 17] = [
     aside::REQUESTED,
     aside::ASIDE,
     receipts::RECEIPTS,
+    skips::SKIPS,
     IDENTITY,
     IDENTITY_NEW,
     IDENTITY_REMOVED,

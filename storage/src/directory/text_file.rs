@@ -11,13 +11,18 @@ const BYTES_MAX: u64 = 4 << 20;
 /// Replaces the file `name` in `dir`. The change is atomic, and it is durable when this function returns. Writes the new content to
 /// `name.new` first.
 pub(crate) fn replace(disk: &dyn Disk, dir: &Path, name: &str, text: &str) -> io::Result<()> {
+    replace_bytes(disk, dir, name, text.as_bytes())
+}
+
+/// Like [`replace`], for any content.
+pub(crate) fn replace_bytes(disk: &dyn Disk, dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let new = dir.join(format!("{name}.new"));
     if disk.exists(&new)? {
         lovebird_core::sometimes!("a leftover temporary text file is removed before a write");
         disk.remove(&new)?;
     }
     let file = disk.create(&new)?;
-    file.write_at(0, text.as_bytes())?;
+    file.write_at(0, bytes)?;
     file.sync_data()?;
     disk.rename(&new, &dir.join(name))?;
     disk.sync_dir(dir)

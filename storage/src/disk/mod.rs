@@ -124,6 +124,11 @@ pub trait Disk: Send + Sync + 'static {
         None
     }
 
+    /// A number that changes whenever the machine restarts, and so may have lost unsynced writes. Unknown by default.
+    fn boot_id(&self) -> Option<u64> {
+        None
+    }
+
     /// Whether the operating system does not know these files, so that a database cannot open them.
     fn is_simulated(&self) -> bool {
         false

@@ -16,6 +16,12 @@ use super::{Disk, DiskFile, DiskLock, LOST_AND_FOUND};
 pub struct RealDisk;
 
 impl Disk for RealDisk {
+    fn boot_id(&self) -> Option<u64> {
+        let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+        let id = u128::from_str_radix(&text.trim().replace('-', ""), 16).ok()?;
+        Some((id ^ (id >> 64)) as u64)
+    }
+
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         open_with(path, OpenOptions::new().read(true).write(true).create_new(true).mode(0o600))
     }

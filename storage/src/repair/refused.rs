@@ -65,6 +65,9 @@ impl RefusedDirectory for RefusedFiles {
         if text_file::is_damaged(disk, &path.join(METADATA))? {
             return found(METADATA, "is damaged");
         }
+        if directory::skips::read(disk, path).is_err_and(|error| error.kind() == io::ErrorKind::InvalidData) {
+            return found(directory::skips::SKIPS, "has a damaged ledger");
+        }
         if let Some(text) = directory::receipts::shortened_log(disk, path) {
             return Ok(Some(Diagnosis { text, wanted: Vec::new() }));
         }

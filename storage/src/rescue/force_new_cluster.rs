@@ -86,11 +86,14 @@ pub fn rescue(disk: Arc<dyn Disk>, path: &Path, cluster: ClusterId) -> Result<Re
         unfinished: Some(UnfinishedTask::Rescue(rescued.identity.cluster)),
     };
     let done = IdentityFile { identity: rescued.identity.clone(), unfinished: None };
+    let ledgers = directory::skips::read(&*disk, path)
+        .map_err(|error| unusable(path, format!("cannot be rescued alone: {error}")))?;
     let write_all = || {
         identity::write(&*disk, path, &unfinished_file)?;
         append(&disk, path, &directory_state, entries)?;
         crate::stores::doubt_all(&*disk, path, Doubt::Rescued)?;
         MetadataFile::new(disk.clone(), path).save(&metadata(&directory_state.survey))?;
+        directory::skips::keep_verdicts(&*disk, path, vec![ledgers])?;
         identity::write(&*disk, path, &done)
     };
     write_all().map_err(RescueError::Disk)?;

@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use lovebird_core::format::entry::{Entry, EntryId};
 use lovebird_core::format::identity::{GroupId, Identity, RaftId};
+use lovebird_core::format::skip::{Ledger, Ledgers, RecordId};
 use lovebird_core::ports::past::{Base, Past};
 use lovebird_core::ports::snapshot_store::SnapshotFile;
 
 use super::group_survey::{GroupState, Newest};
-use crate::directory::{LOG, SNAPSHOTS, identity};
+use crate::directory::{LOG, SNAPSHOTS, identity, skips};
 use crate::disk::Disk;
 use crate::log::inspect::{GroupView, Verdict, examine};
 use crate::snapshot::inspect::{Depth, SnapshotView, State, inspect_directory, open_file};
@@ -22,6 +23,7 @@ pub struct StoredHistory {
     disk: Arc<dyn Disk>,
     logs: Vec<Arc<GroupView>>,
     snapshots: Vec<SnapshotView>,
+    ledgers: Ledgers,
 }
 
 impl std::fmt::Debug for StoredHistory {
@@ -48,6 +50,7 @@ impl StoredHistory {
         let snapshots = inspect_directory(&*disk, &path.join(SNAPSHOTS), Depth::Ends)?;
         Ok(StoredHistory {
             identity,
+            ledgers: skips::read(&*disk, path)?,
             disk,
             logs: inspection.views.into_iter().map(Arc::new).collect(),
             snapshots,
@@ -73,6 +76,7 @@ impl StoredHistory {
         let bases = Base::continued(files.iter().map(|(base, _)| *base).collect(), purged);
         Ok(Some(StoredPast {
             disk: self.disk.clone(),
+            ledger: self.ledgers.get(&group).cloned().unwrap_or_default(),
             log,
             files,
             bases,
@@ -90,6 +94,7 @@ pub struct StoredPast {
     bases: Vec<Base>,
     last: Option<EntryId>,
     last_index: u64,
+    ledger: Ledger,
 }
 
 impl std::fmt::Debug for StoredPast {
@@ -122,6 +127,7 @@ impl StoredPast {
         Ok(StoredPast {
             disk,
             log: None,
+            ledger: Ledger::default(),
             files: vec![(base, path.into())],
             bases: vec![base],
             last: base.last,
@@ -131,6 +137,10 @@ impl StoredPast {
 }
 
 impl Past for StoredPast {
+    fn has_skipped(&self, record: RecordId) -> bool {
+        self.ledger.has_skipped(record)
+    }
+
     fn bases(&self) -> Vec<Base> {
         self.bases.clone()
     }

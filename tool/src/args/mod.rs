@@ -2,6 +2,7 @@
 
 mod feeds;
 mod repair;
+mod skip;
 mod groups;
 mod jobs;
 
@@ -19,6 +20,7 @@ pub(crate) use feeds::{Beginning, FeedsCommand};
 pub(crate) use groups::{GroupOption, GroupsCommand, NewName, Recreation};
 pub(crate) use jobs::{JobVersion, JobsCommand};
 pub(crate) use repair::Repair;
+pub(crate) use skip::Skip;
 
 const EXIT_CODES: &str =
     "Exit codes: 0 success; 1 failure, with the reason on the standard error; 2 wrong command line.";
@@ -342,6 +344,9 @@ pub(crate) enum Online {
     /// Rebuilds one replica from the other nodes, and moves its old data to the folder `aside/`. The node's
     /// other shards keep serving during the repair.
     Repair(Repair),
+    /// Skips a record that the replicas cannot apply, or says why that is not safe. Without an index, the command
+    /// lists the failed and the skipped records.
+    Skip(Skip),
     /// Moves the cluster's clock (log time) forward to match the wall clocks of most voters. Timers that
     /// become due fire, and idempotency keys that become too old expire. You cannot undo this command.
     CorrectTime,
@@ -384,6 +389,7 @@ impl Online {
             | Online::Snapshot(option)
             | Online::Audit(option)
             | Online::Repair(Repair { replica: option, .. })
+            | Online::Skip(Skip { log: option, .. })
             | Online::History { group: option, .. }
             | Online::Transfer { group: option, .. } => option.group.as_deref(),
             Online::Export { group, .. } => group.as_deref(),

@@ -15,6 +15,7 @@ mod history;
 mod jobs;
 mod audit;
 mod repair;
+mod skip;
 mod live;
 
 use std::cell::RefCell;
@@ -187,6 +188,7 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
             return backups::run(cluster, &directory, every, keep, output).await;
         }
         Online::Status(_) => status::run(cluster, output).await,
+        Online::Skip(arguments) => skip::run(cluster, arguments).await,
         Online::Repair(arguments) => repair::run(cluster, arguments).await,
         Online::CorrectTime => repair::correct_time(cluster).await,
         Online::Members(_) => members::run(cluster).await,

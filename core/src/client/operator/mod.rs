@@ -18,6 +18,7 @@ mod change;
 mod groups;
 mod history;
 mod repairs;
+mod skips;
 mod extension;
 
 use std::cmp::Reverse;

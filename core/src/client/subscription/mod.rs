@@ -153,7 +153,7 @@ impl<S: Service> Subscription<S> {
     /// - [`SubscribeError::OtherCluster`]: the nodes now belong to a new cluster, in which each log index refers to another record.
     ///   Subscribe again, and call [`Subscription::or_state`] to begin with the state.
     pub async fn next(&mut self) -> Result<Event<S>, SubscribeError> {
-        match self.reader.next().await? {
+        match self.reader.next_unskipped().await? {
             Item::Record(record) => decode(record),
             Item::State { index, version, bytes } => {
                 let unreadable = |error| SubscribeError::Codec {

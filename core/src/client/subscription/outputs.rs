@@ -88,13 +88,13 @@ impl<S: Service, E: Data> Outputs<S, E> {
     /// If a node is unreachable, the subscription first retries for at least ten seconds. After this error, the next call tries all nodes.
     /// After [`SubscribeError::Codec`], the next call continues with the following record.
     pub async fn next(&mut self) -> Result<Output<S, E>, SubscribeError> {
-        let index = self.reader.next;
-        let failed = |CodecError(reason)| SubscribeError::Codec { index, reason };
-        let Item::Record(RawRecord { term, time_ns, payload, reply, events, .. }) =
-            self.reader.next().await?
+        let Item::Record(RawRecord { index, term, time_ns, payload, reply, events, .. }) =
+            self.reader.next_unskipped().await?
         else {
-            return Err(failed(CodecError("the node has sent a state instead".to_owned())));
+            let reason = "the node has sent a state instead".to_owned();
+            return Err(SubscribeError::Codec { index: self.reader.next, reason });
         };
+        let failed = |CodecError(reason)| SubscribeError::Codec { index, reason };
         let reply = replies(reply).next().map(Values::<S>::decode_reply).transpose().map_err(failed)?;
         let command = reply.as_ref().map(|_| Values::<S>::decode(&payload)).transpose().map_err(failed)?;
         let time = SystemTime::UNIX_EPOCH + Duration::from_nanos(time_ns);

@@ -15,6 +15,7 @@ use crate::format::entry::{Entry, EntryKind};
 use crate::format::identity::ClusterId;
 use crate::format::position::{Position, log_identity};
 use crate::format::record::{Record, records};
+use crate::format::skip::PLACEHOLDER;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::refusal::Code;
@@ -291,6 +292,19 @@ impl Reader {
                     crate::sometimes!(reply.is_err(), "a subscription times out and switches nodes");
                     self.try_next_node().await;
                 }
+            }
+        }
+    }
+
+    /// Like [`Reader::next`], but passes over the records that the group has skipped.
+    pub(super) async fn next_unskipped(&mut self) -> Result<Item, SubscribeError> {
+        loop {
+            let item = self.next().await?;
+            let Item::Record(record) = &item else { return Ok(item) };
+            let has_no_command =
+                if self.with_outputs { record.reply.is_empty() } else { record.kind == EntryKind::Wake };
+            if !has_no_command || record.payload != PLACEHOLDER {
+                return Ok(item);
             }
         }
     }

@@ -31,11 +31,13 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 
 use super::refusal::Code;
+use super::skips::{FailedRecord, Inquiry, Testimony};
 use super::{Endpoint, Probe, Route, TransportError, TransportResult};
 use crate::format::codec::{Bincode, Codec, Data};
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
+use crate::format::skip::{RecordId, Verdict, Verdicts};
 use crate::ports::access::Action;
 use crate::ports::extension::Backlog;
 
@@ -153,6 +155,21 @@ macro_rules! table_of_calls {
                 /// Lets `group` continue without the nodes `lost`. Both results are sentences.
                 revive(first: GroupId, group: GroupId, lost: Vec<NodeId>) -> Reply<Result<String, String>>,
                     ChangeMembers, ONCE, "revive";
+                /// Asks a member about a record that cannot be applied.
+                testify(route: Route, inquiry: Inquiry) -> Reply<Testimony>,
+                    Replicate, REPEATABLE, "testify";
+                /// Tells a member that a record is skipped. Succeeds once the member's state lacks the record for good.
+                take_verdict(route: Route, record: RecordId, verdict: Verdict) -> Reply<()>,
+                    Replicate, REPEATABLE, "verdict";
+                /// A log index, and a list that has all skipped records up to there.
+                verdicts(route: Route) -> Reply<(u64, Verdicts)>,
+                    Replicate, REPEATABLE, "verdicts";
+                /// Skips the record before which this replica waits. The error is a sentence, and whether another node may succeed.
+                skip(group: GroupId, index: u64, accepts_risk: bool) -> Reply<Result<(), (String, bool)>>,
+                    ChangeMembers, ONCE, "skip";
+                /// The skipped records, and the record before which this replica waits.
+                failed_records(group: GroupId) -> Reply<Vec<FailedRecord>>,
+                    Monitor, REPEATABLE, "failed records";
                 /// How long a write to the member's log takes at present, in milliseconds.
                 disk_delay(route: Route) -> Reply<u32>,
                     Replicate, REPEATABLE, "probe";

@@ -15,6 +15,8 @@
 #[doc(hidden)]
 pub mod calls;
 #[doc(hidden)]
+pub mod skips;
+#[doc(hidden)]
 pub mod refusal;
 mod clients;
 mod groups;

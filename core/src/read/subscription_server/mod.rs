@@ -33,6 +33,7 @@ use tokio::sync::mpsc;
 use super::other_logs::{Content, OtherLogs};
 use super::state_reader::StateReader;
 use crate::format::entry::Entry;
+use crate::format::skip::with_placeholders;
 use crate::history::History;
 use crate::planted::{self, Bug};
 use crate::ports::budget::{Account, EACH_BYTES, Reservation, held_until_sent};
@@ -313,9 +314,13 @@ impl Feed {
             return Ok(Vec::new());
         }
         self.entry = entries.last().map(|last| last.header.raft_index + 1);
-        let entries: Vec<Entry> = entries.into_iter().filter(has_valid_records).collect();
-        self.advance(&entries);
-        Ok(entries)
+        let mut shown = Vec::with_capacity(entries.len());
+        for entry in entries.into_iter().filter(has_valid_records) {
+            let skipped = replica.gate().skipped_in(&entry.header);
+            with_placeholders(entry, &skipped, &mut shown);
+        }
+        self.advance(&shown);
+        Ok(shown)
     }
 
     fn advance(&mut self, entries: &[Entry]) {

@@ -16,8 +16,10 @@ use super::{CallEnd, NO_PAST};
 use crate::format::codec::CodecError;
 use crate::format::identity::ClusterId;
 use crate::format::output::{RawOutput, take_output};
+use crate::format::skip::FailureKind;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::lock;
+use crate::service::allowance::Allowance;
 use crate::service::context::Context;
 use crate::service::machine::{Capture, Describer, Machine, StateCheck, Validator, WorkingCopy};
 use crate::service::panics::contain;
@@ -40,6 +42,11 @@ pub(super) struct DiskMachine {
     pending: Option<Pending>,
     /// The next stored outputs.
     stored: VecDeque<RawOutput<Bytes>>,
+    /// Whether the replica survives a failure of the current call.
+    is_guarded: bool,
+    last_failure: Option<FailureKind>,
+    /// Whether the open transaction has repeated its calls. A commit keeps it from repeating them again.
+    wants_commit: bool,
 }
 
 /// The open transaction.
@@ -61,7 +68,17 @@ impl LiveStore {
 
 impl DiskMachine {
     pub(super) fn new(live: Arc<LiveStore>, version: u32) -> Self {
-        DiskMachine { live, version, is_replay: false, index: 0, pending: None, stored: VecDeque::new() }
+        DiskMachine {
+            live,
+            version,
+            is_replay: false,
+            index: 0,
+            pending: None,
+            stored: VecDeque::new(),
+            is_guarded: false,
+            last_failure: None,
+            wants_commit: false,
+        }
     }
 
     /// Whether the next record is in the store already.
@@ -76,8 +93,17 @@ impl DiskMachine {
             Ok(Err(failure)) => failure,
             Err(panic) => Failure::Service(panic),
         };
+        self.last_failure = None;
         let text = match failure {
             Failure::Undecodable(error) => return Err(error),
+            Failure::Store(error) if self.is_guarded && is_lack_of_space(&error) => {
+                self.last_failure = Some(FailureKind::Space);
+                error.to_string()
+            }
+            Failure::Service(text) if self.is_guarded => {
+                self.last_failure = Some(FailureKind::Panic);
+                text
+            }
             Failure::Store(error) => {
                 if self.is_replay {
                     self.live.fail_if_damaged(&error)
@@ -96,6 +122,7 @@ impl DiskMachine {
     }
 
     fn record(&mut self, context: &Context, call: Call, replies: &mut BytesMut) -> Result<(), CodecError> {
+        self.is_guarded = context.allowance().is_some() && !matches!(call, Call::Skip);
         self.or_stop(|this| {
             if this.repeats() {
                 Ok(this.repeat(context, replies)?)
@@ -181,8 +208,9 @@ impl DiskMachine {
                 return Err(Failure::Service(format!("record {} is not deterministic", context.index())));
             }
         }
-        // After this commit, no call is repeated a second time.
-        self.finish(pending)
+        self.pending = Some(pending);
+        self.wants_commit = true;
+        Ok(())
     }
 
     /// Adds the notes, and commits.
@@ -210,6 +238,11 @@ impl DiskMachine {
         live.committed.notify_one();
         Ok(())
     }
+}
+
+fn is_lack_of_space(error: &io::Error) -> bool {
+    Allowance::is_exceeded(error)
+        || matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::OutOfMemory)
 }
 
 /// Takes a store through each version up to `version`.
@@ -278,7 +311,27 @@ impl Machine for DiskMachine {
         if self.repeats() { Some(0) } else { self.live.head().next_wake }
     }
 
+    fn skip(&mut self, context: &Context, replies: &mut BytesMut) {
+        self.record(context, Call::Skip, replies).expect("a skip decodes no command");
+    }
+
+    fn last_failure(&self) -> Option<FailureKind> {
+        self.last_failure
+    }
+
+    fn roll_back(&mut self, committed: u64) {
+        self.pending = None;
+        self.index = committed;
+        self.stored.clear();
+    }
+
+    fn wants_commit(&self) -> bool {
+        self.wants_commit
+    }
+
     fn commit(&mut self, version: u32) {
+        self.is_guarded = false;
+        self.wants_commit = false;
         if self.pending.is_some() || self.live.head().version < version {
             let committed = self.or_stop(|this| {
                 let mut pending = this.take_pending()?;

@@ -40,6 +40,7 @@ mod opened;
 mod start;
 pub(crate) mod room;
 mod machine;
+mod dry_run;
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;

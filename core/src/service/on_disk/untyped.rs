@@ -10,6 +10,7 @@ use bytes::BytesMut;
 use super::{CallEnd, DiskStateMachine, Error, OnDisk, Store};
 use crate::format::codec::CodecError;
 use crate::format::reply::push_reply;
+use crate::format::skip::SKIPPED_REPLY;
 use crate::service::context::Context;
 use crate::service::encoding::Values;
 use crate::service::machine::{Describer, Validator, nanos_of, push_answer_of, push_reply_of, validate};
@@ -34,6 +35,8 @@ impl From<io::Error> for Failure {
 pub(super) enum Call {
     Command(Vec<u8>),
     Wake,
+    /// A skipped command. The store keeps its reply, but the service is not called.
+    Skip,
     /// To the version of the call's context.
     Migration,
 }
@@ -149,6 +152,7 @@ impl<S: DiskStateMachine> AnyTransaction for Handle<S, <S::Store as Store>::Tran
                 push_reply_of::<OnDisk<S>>(context, command.encoding, &reply, replies);
                 return Ok(end);
             }
+            Call::Skip => (push_reply(replies, Err(SKIPPED_REPLY)), CallEnd::Kept),
             Call::Wake => {
                 self.within_call(context, |service, transaction| service.wake(transaction, context))?
             }

@@ -18,6 +18,7 @@ use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::not_committed;
 use crate::raft::{LeadershipWatch, ProposeFailure, STOPPED};
 use crate::replica::AppliedEntry;
+use crate::service::Model;
 use crate::write::leader_state::{LeaderState, Plan};
 use crate::write::planner::ExecutionTimer;
 use crate::write::proposal::Batch;
@@ -41,11 +42,14 @@ pub(super) struct Leader<'a> {
     working: Option<LeaderState>,
     in_flight: FuturesOrdered<BoxFuture<'static, Finished>>,
     pub(super) pace: WakePace,
+    /// The number of skipped records when the working state was made.
+    skips: usize,
 }
 
 impl Proposer {
     /// Proposes queued commands as the leader of `term`, until the leadership ends.
     pub(super) async fn lead(&self, term: u64, watch: &mut LeadershipWatch) {
+        let skips = self.replica.gate().skip_count();
         let Some(working) = self.begin(term, watch).await else {
             return self.replica.cancel_leader_start();
         };
@@ -56,7 +60,7 @@ impl Proposer {
         let needs_version = working.is_new() || (is_alone && working.has_no_version());
         let first_version = needs_version.then(|| Instant::now() + FIRST_VERSION_TIMEOUT);
         let (working, in_flight, pace) = (Some(working), FuturesOrdered::new(), WakePace::default());
-        let mut leader = Leader { proposer: self, term, watch, working, in_flight, pace };
+        let mut leader = Leader { proposer: self, term, watch, working, in_flight, pace, skips };
         let Err(Ended) = leader.run(first_version).await;
         leader.end();
     }
@@ -86,7 +90,7 @@ impl Leader<'_> {
             if !self.working()?.has_no_version() {
                 first_version = None;
             }
-            let free = may_propose && first_version.is_none();
+            let free = may_propose && first_version.is_none() && !proposer.upgrade.holds_commands();
             let wake = if free { self.next_wake() } else { None };
             tokio::select! {
                 biased;
@@ -219,6 +223,11 @@ impl Leader<'_> {
 
     fn finish(&self, (plan, outcome): Finished) -> Result<(), Ended> {
         let is_valid = finish(plan, outcome, &self.proposer.replica);
+        // A primary's copy has the effect of a record that the replicas have skipped.
+        let replica = &self.proposer.replica;
+        if replica.model() == Model::PrimaryBackup && replica.gate().skip_count() != self.skips {
+            return Err(Ended);
+        }
         if is_valid || planted::is(Bug::CountByTerm) { Ok(()) } else { Err(Ended) }
     }
 

@@ -76,6 +76,8 @@ struct State {
     locks: BTreeSet<PathBuf>,
     /// Number of crashes and kills so far. Handles from earlier generations no longer work.
     generation: u64,
+    /// Number of power losses so far.
+    boots: u64,
     calls: Option<Vec<Call>>,
     hook: Option<CallHook>,
     plan: FaultPlan,
@@ -106,6 +108,7 @@ impl State {
     }
 
     fn crash(&mut self, keep: &mut dyn FnMut() -> bool) {
+        self.boots += 1;
         self.names.crash(keep);
         let named: BTreeSet<u64> = self.names.iter().map(|(_, file)| file).collect();
         self.files.retain(|number, _| named.contains(number));
@@ -167,9 +170,14 @@ impl MemoryDisk {
 
     /// Creates a second disk with a copy of all files, like a backup.
     pub fn copy(&self) -> MemoryDisk {
-        let State { files, next_file, names, .. } = &*self.state();
-        let state =
-            State { files: files.clone(), next_file: *next_file, names: names.clone(), ..State::default() };
+        let State { files, next_file, names, boots, .. } = &*self.state();
+        let state = State {
+            files: files.clone(),
+            next_file: *next_file,
+            names: names.clone(),
+            boots: *boots,
+            ..State::default()
+        };
         MemoryDisk { shared: Arc::new(Mutex::new(state)), mounted: None }
     }
 
@@ -238,6 +246,10 @@ impl MemoryDisk {
 }
 
 impl Disk for MemoryDisk {
+    fn boot_id(&self) -> Option<u64> {
+        Some(self.state().boots)
+    }
+
     fn is_simulated(&self) -> bool {
         true
     }

@@ -15,6 +15,7 @@ use std::{fmt, io};
 
 use lovebird_core::format::directory::{DIRECTORY_GROUP, is_on_disk};
 use lovebird_core::format::identity::{ClusterId, GroupId, Identity};
+use lovebird_core::format::skip::Ledgers;
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 
 use super::error::RescueError;
@@ -42,6 +43,8 @@ pub struct Join {
     directory_index: u64,
     logs: BTreeMap<GroupId, (Pool, Chain)>,
     groups: BTreeMap<GroupId, JoinedGroup>,
+    /// What the directories know about skipped records.
+    ledgers: Vec<Ledgers>,
     locks: Vec<DiskLock>,
 }
 
@@ -110,7 +113,9 @@ impl Join {
             .max()
             .unwrap_or(0);
         let (directory, source) = (source.named.clone(), source.path.clone());
-        Ok(Join { directory, source, identity, directory_index, logs, groups, locks: Vec::new() })
+        let ledgers =
+            sources.iter().filter_map(|source| directory::skips::read(disk, &source.path).ok()).collect();
+        Ok(Join { ledgers, directory, source, identity, directory_index, logs, groups, locks: Vec::new() })
     }
 
     /// Like [`Join::look`], but first locks the directories, so that no node changes them. [`Join::rescue`] needs this.
@@ -189,6 +194,7 @@ impl Join {
         if disk.exists(&self.source.join(SUBSCRIBERS))? {
             copy(&**disk, &self.source.join(SUBSCRIBERS), new)?;
         }
+        directory::skips::keep_verdicts(&**disk, new, self.ledgers.clone())?;
         MetadataFile::new(disk.clone(), new).save(&metadata)
     }
 

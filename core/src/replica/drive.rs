@@ -1,0 +1,97 @@
+//! Takes committed entries from consensus, and runs jobs until all of them are applied.
+
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::apply::{Backlog, StepEnd};
+use super::{AppliedEntry, CommittedEntry, Replica};
+use crate::error::Stopped;
+use crate::planted::{self, Bug};
+use crate::ports::runtime::trace::{self, Point};
+use crate::ports::snapshot_store::SnapshotFile;
+
+impl Replica {
+    /// Applies entries. The first of these entries must directly follow the last applied entry. Passes each result to `tell` as soon as the
+    /// entry is applied. Queries can run before all of these entries are applied. A parked replica waits here.
+    pub(crate) async fn apply(
+        &self,
+        entries: Vec<CommittedEntry>,
+        mut tell: impl FnMut(Option<AppliedEntry>) + Send,
+    ) -> Result<(), Stopped> {
+        let Some(last) = entries.last().map(|committed| committed.entry.header.raft_index) else {
+            return Ok(());
+        };
+        trace::mark(Point::Committed, last);
+        let bytes = entries.iter().map(|committed| committed.entry.encoded_bytes() as u64).sum();
+        let before = self.applied_index();
+        let mut backlog = Backlog::new(entries);
+        let size = backlog.size(bytes, |records| {
+            self.digests().is_some_and(|digests| digests.has_mark(before, before + records))
+        });
+        let mut applying_one = None;
+        while !backlog.is_empty() {
+            let turn = match applying_one.take() {
+                Some(turn) => turn,
+                None => self.whole_entries.lock().await,
+            };
+            let changes = self.gate().changes.count();
+            let job = self.run(size, move |machine, applying| {
+                let applied = backlog.apply_some(applying, machine.as_mut());
+                (backlog, applied)
+            });
+            let (rest, applied) = self.watched(job).await?;
+            backlog = rest;
+            applying_one = (backlog.end == StepEnd::Paused).then_some(turn);
+            self.publish();
+            applied.into_iter().for_each(&mut tell);
+            if backlog.end == StepEnd::Stalled {
+                self.leave_start()?;
+                tokio::select! {
+                    biased;
+                    reason = self.stop.wait() => return Err(reason),
+                    () = self.gate().changes.after(changes) => {}
+                }
+            }
+            if planted::is(Bug::DropRestInPlace) && self.applying.placement.allows() {
+                break;
+            }
+        }
+        trace::mark(Point::Applied, last);
+        self.growth.grow(self.applied_index() - before, bytes, last);
+        Ok(())
+    }
+
+    /// Waits for a job, and interrupts each record that takes too long.
+    async fn watched<T>(&self, job: impl Future<Output = Result<T, Stopped>>) -> Result<T, Stopped> {
+        let mut job = pin!(job);
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut job => return result,
+                () = self.gate().until_overdue() => self.leave_start()?,
+            }
+        }
+    }
+
+    /// Fails if consensus is still starting. A node answers no calls until then, so a replica must not wait for others.
+    fn leave_start(&self) -> Result<(), Stopped> {
+        if !self.is_starting.swap(false, Ordering::SeqCst) {
+            return Ok(());
+        }
+        self.applying.may_be_ahead.store(true, Ordering::SeqCst);
+        Err(Stopped::Internal("a record holds up the start".to_owned()))
+    }
+
+    /// Restores a snapshot that covers the record before which the replica waits. The replica then passes over the
+    /// entries in that snapshot.
+    pub(crate) async fn jump_to(&self, file: Arc<dyn SnapshotFile>) -> io::Result<()> {
+        let _whole = self.whole_entries.lock().await;
+        if Some(file.meta().last_entry()) <= self.position().last {
+            return Ok(());
+        }
+        self.applying.may_be_ahead.store(true, Ordering::SeqCst);
+        self.restore(file).await
+    }
+}

@@ -1,0 +1,344 @@
+//! Decides for each record whether the replica applies it, skips it, or waits.
+//!
+//! The replica's thread calls [`Gate::admit`] before a record, [`Gate::finish`] or [`Gate::fail`] after it, and
+//! [`Gate::pass`] before anybody can see its effect.
+//!
+//! An ordinary record takes no lock. Another thread can still hold back a record that is running: it raises `attention`
+//! and then reads `finished`, while the replica writes `finished` and then reads `attention`. So at least one of the two
+//! sees the other.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use super::marks::Mark;
+use super::{Book, FailedRecords};
+use crate::format::entry::Header;
+use crate::format::identity::{GroupId, Membership, RaftId};
+use crate::format::skip::{FailureKind, KeptRecord, Ledger, RecordId, Verdicts};
+use crate::format::versions::SURVIVAL_VERSION;
+use crate::ports::log_store::LogState;
+use crate::ports::runtime::{Instant, Signal, lock};
+use crate::service::allowance::Allowance;
+
+/// After the process has ended this often within one record, the replica does not begin it again.
+const ATTEMPTS_MAX: u8 = 2;
+
+/// The answer of [`Gate::admit`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::replica) enum Admission {
+    Apply,
+    Skip,
+    Wait,
+}
+
+/// How a replica learns of the skips within one entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::replica) enum Standpoint {
+    /// No record can be skipped without it, because it was a member then.
+    Member,
+    /// It has joined later. So it follows only as far as a member has told it all verdicts.
+    Newcomer,
+    /// The same, but the entry is older than the version for skips. Only an operator can have skipped a record in it,
+    /// and the members that have applied it may all be gone. So one answer is enough.
+    NewcomerToOldLog,
+}
+
+/// The record before which a replica waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stall {
+    pub(crate) index: u64,
+    pub(crate) obstacle: Obstacle,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    Failed(FailureKind),
+    /// The record has exceeded its time, and is still running.
+    Overdue,
+    Promised,
+    /// The replica is a newcomer, and must ask whether the record was skipped.
+    Uncleared,
+}
+
+impl Obstacle {
+    pub(crate) fn failure(self) -> Option<FailureKind> {
+        match self {
+            Obstacle::Failed(failure) => Some(failure),
+            Obstacle::Overdue => Some(FailureKind::Time),
+            Obstacle::Promised | Obstacle::Uncleared => None,
+        }
+    }
+}
+
+/// The default belongs to no node, and admits every record.
+#[derive(Default)]
+pub(crate) struct Gate {
+    /// `None` if a failed record stops the replica.
+    pub(crate) settings: Option<FailedRecords>,
+    pub(super) book: Arc<Book>,
+    pub(super) group: GroupId,
+    pub(super) replica: Option<RaftId>,
+    /// The end of the log at the start. One of the records up to here may have ended the previous run.
+    suspect_until: u64,
+    /// The records up to this log index need a look at `state`.
+    pub(super) attention: AtomicU64,
+    /// The log index of the last record that was begun, and that of the last one that is in the state.
+    begun: AtomicU64,
+    pub(super) finished: AtomicU64,
+    pub(super) state: Mutex<State>,
+    /// Held while the ledger changes and is saved.
+    pub(super) saving: Mutex<()>,
+    /// Held while the mark changes and is written.
+    marking: Mutex<()>,
+    pub(crate) allowance: Arc<Allowance>,
+    /// Raised when the replica stalls, or may be able to continue.
+    pub(crate) changes: Signal,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) ledger: Ledger,
+    pub(super) mark: Mark,
+    pub(super) stall: Option<Stall>,
+    /// Another member has applied the records up to this log index.
+    pub(super) passed_elsewhere: u64,
+    /// When the verdicts of the last minute have arrived.
+    pub(super) recent_verdicts: VecDeque<Instant>,
+    /// The suspects that have not confirmed a verdict during this run.
+    pub(super) untold: BTreeSet<(RaftId, RecordId)>,
+}
+
+impl State {
+    /// The records up to this log index can no longer be skipped, so a limit would be of no use.
+    pub(super) fn settled(&self) -> u64 {
+        self.mark.passed.max(self.passed_elsewhere).max(self.ledger.cleared.unwrap_or(0))
+    }
+
+    fn obstacle_at(&self, index: u64) -> Option<Obstacle> {
+        self.stall.filter(|stall| stall.index == index).map(|stall| stall.obstacle)
+    }
+}
+
+impl Gate {
+    pub(crate) fn new(
+        book: Arc<Book>,
+        group: GroupId,
+        replica: RaftId,
+        settings: Option<FailedRecords>,
+        log: &LogState,
+    ) -> Gate {
+        // A replica saves a vote before it takes an entry from any leader. So without one, it has applied nothing.
+        let unmarked_until = log.vote.is_none().then_some(0);
+        let incarnation = replica.incarnation;
+        let stored = settings.and_then(|_| book.mark(group)).filter(|mark| mark.incarnation == incarnation);
+        let mark = stored.unwrap_or(Mark { incarnation, unmarked_until, ..Mark::default() });
+        let ledger = book.ledger(group, incarnation);
+        let suspect_until = settings.map_or(0, |_| log.last_index);
+        let gate = Gate { settings, book, group, replica: Some(replica), suspect_until, ..Gate::default() };
+        gate.watch(suspect_until.max(mark.passed));
+        gate.limit_memory(true);
+        let mut state = lock(&gate.state);
+        state.mark = mark;
+        gate.adopt(&mut state, ledger);
+        drop(state);
+        gate
+    }
+
+    /// A gate for applying old records a second time. It skips the same records, and never waits.
+    pub(in crate::replica) fn for_replay(&self) -> Gate {
+        let gate = Gate::default();
+        gate.adopt(&mut lock(&gate.state), Ledger { verdicts: self.verdicts(), ..Ledger::default() });
+        gate
+    }
+
+    /// Makes the records up to `index` look at the state.
+    pub(super) fn watch(&self, index: u64) {
+        self.attention.fetch_max(index, Ordering::SeqCst);
+    }
+
+    /// `members` and `library` are in force at the entry.
+    pub(in crate::replica) fn standpoint(&self, members: &Membership, library: u32) -> Standpoint {
+        match self.replica {
+            Some(own) if members.members.contains_key(&own) => Standpoint::Member,
+            Some(_) if library >= SURVIVAL_VERSION => Standpoint::Newcomer,
+            Some(_) if self.settings.is_some() => Standpoint::NewcomerToOldLog,
+            _ => Standpoint::Member,
+        }
+    }
+
+    #[inline]
+    pub(in crate::replica) fn admit(
+        &self,
+        record: RecordId,
+        standpoint: Standpoint,
+    ) -> io::Result<Admission> {
+        if record.index <= self.attention.load(Ordering::SeqCst) || standpoint != Standpoint::Member {
+            return self.admit_with_care(record, standpoint);
+        }
+        self.begun.store(record.index, Ordering::Relaxed);
+        Ok(Admission::Apply)
+    }
+
+    #[cold]
+    fn admit_with_care(&self, record: RecordId, standpoint: Standpoint) -> io::Result<Admission> {
+        let index = record.index;
+        self.watch(index);
+        let mut state = lock(&self.state);
+        if state.ledger.has_skipped(record) {
+            self.finished.store(index, Ordering::SeqCst);
+            self.set_stall(&mut state, None);
+            return Ok(Admission::Skip);
+        }
+        let is_cleared = match standpoint {
+            Standpoint::Member => true,
+            Standpoint::Newcomer => Some(index) <= state.ledger.cleared,
+            Standpoint::NewcomerToOldLog => state.ledger.cleared.is_some(),
+        };
+        let (attempted, attempts) = state.mark.attempts;
+        let attempts = if attempted == index { attempts } else { 0 };
+        let is_new = index > state.mark.passed;
+        let obstacle = match state.obstacle_at(index) {
+            Some(failed @ Obstacle::Failed(_)) => Some(failed),
+            _ if is_new && !is_cleared => Some(Obstacle::Uncleared),
+            _ if is_new && attempts >= ATTEMPTS_MAX => Some(Obstacle::Failed(FailureKind::Abort)),
+            _ if state.ledger.promises.contains_key(&record) => Some(Obstacle::Promised),
+            _ => None,
+        };
+        self.set_stall(&mut state, obstacle.map(|obstacle| Stall { index, obstacle }));
+        if obstacle.is_some() {
+            return Ok(Admission::Wait);
+        }
+        self.limit_memory(index > state.settled());
+        drop(state);
+
+        // If the process ends within this record, the next run finds the count.
+        if is_new && (attempted..=self.suspect_until).contains(&index) {
+            self.change_mark(|mark| mark.attempts = (index, attempts + 1))?;
+        }
+        self.begun.store(index, Ordering::Relaxed);
+        Ok(Admission::Apply)
+    }
+
+    /// Called when the service has applied a record. Returns `false` if its effect must be undone, because the replica has
+    /// made a promise meanwhile.
+    #[inline]
+    pub(in crate::replica) fn finish(&self, record: RecordId) -> bool {
+        if self.settings.is_none() {
+            return true;
+        }
+        self.finished.store(record.index, Ordering::SeqCst);
+        record.index > self.attention.load(Ordering::SeqCst) || self.finish_with_care(record)
+    }
+
+    #[cold]
+    fn finish_with_care(&self, record: RecordId) -> bool {
+        let mut state = lock(&self.state);
+        let is_held = state.ledger.promises.contains_key(&record) || state.ledger.has_skipped(record);
+        self.end_call(&mut state, record.index, is_held.then_some(Obstacle::Promised));
+        !is_held
+    }
+
+    /// Parks the replica before this record.
+    pub(in crate::replica) fn fail(&self, index: u64, failure: FailureKind) -> io::Result<()> {
+        self.watch(index);
+        let mut state = lock(&self.state);
+        let was_interrupted = state.obstacle_at(index) == Some(Obstacle::Overdue);
+        let failure = if was_interrupted { FailureKind::Time } else { failure };
+        self.end_call(&mut state, index, Some(Obstacle::Failed(failure)));
+        drop(state);
+        self.change_mark(|mark| mark.attempts = Default::default())
+    }
+
+    fn end_call(&self, state: &mut State, index: u64, obstacle: Option<Obstacle>) {
+        self.rewind_to(index - u64::from(obstacle.is_some()));
+        self.allowance.set_interrupted(false);
+        self.limit_memory(true);
+        self.set_stall(state, obstacle.map(|obstacle| Stall { index, obstacle }));
+    }
+
+    /// Notes that the state ends at this log index, and that no record is running.
+    pub(super) fn rewind_to(&self, index: u64) {
+        self.begun.store(index, Ordering::Relaxed);
+        self.finished.store(index, Ordering::SeqCst);
+    }
+
+    fn limit_memory(&self, is_limited: bool) {
+        let limit = self.settings.filter(|_| is_limited).map(|settings| settings.memory_bytes);
+        self.allowance.set_memory_bytes(limit.unwrap_or(u64::MAX));
+    }
+
+    /// The log index of the record that the service is applying.
+    pub(super) fn running(&self) -> Option<u64> {
+        Some(self.begun.load(Ordering::Relaxed)).filter(|begun| *begun > self.finished.load(Ordering::SeqCst))
+    }
+
+    /// Interrupts a record that has exceeded its time. Returns `false` if it has ended, or must run to its end.
+    pub(super) fn interrupt(&self, index: u64) -> bool {
+        let mut state = lock(&self.state);
+        self.watch(index);
+        let is_overdue = self.running() == Some(index) && index > state.settled();
+        if is_overdue {
+            self.allowance.set_interrupted(true);
+            self.set_stall(&mut state, Some(Stall { index, obstacle: Obstacle::Overdue }));
+        }
+        is_overdue
+    }
+
+    /// Allows the replica to show its state up to this log index.
+    pub(in crate::replica) fn pass(&self, index: u64) -> io::Result<()> {
+        self.change_mark(|mark| mark.passed = mark.passed.max(index))
+    }
+
+    /// The other members hear of a new mark only after it is written.
+    pub(super) fn change_mark(&self, change: impl FnOnce(&mut Mark)) -> io::Result<()> {
+        let _marking = lock(&self.marking);
+        let before = lock(&self.state).mark;
+        let mut mark = before;
+        change(&mut mark);
+        if mark != before && self.settings.is_some() {
+            self.book.set_mark(self.group, mark)?;
+        }
+        lock(&self.state).mark = mark;
+        Ok(())
+    }
+
+    pub(super) fn set_stall(&self, state: &mut State, stall: Option<Stall>) {
+        if std::mem::replace(&mut state.stall, stall) != stall {
+            self.changes.raise();
+        }
+    }
+
+    pub(crate) fn stall(&self) -> Option<Stall> {
+        lock(&self.state).stall
+    }
+
+    pub(crate) fn verdicts(&self) -> Verdicts {
+        lock(&self.state).ledger.verdicts.clone()
+    }
+
+    pub(crate) fn skip_count(&self) -> usize {
+        lock(&self.state).ledger.verdicts.len()
+    }
+
+    pub(crate) fn has_skipped(&self, record: RecordId) -> bool {
+        record.index <= self.attention.load(Ordering::SeqCst) && lock(&self.state).ledger.has_skipped(record)
+    }
+
+    /// The log indexes of the skipped records of one entry.
+    pub(crate) fn skipped_in(&self, header: &Header) -> Vec<u64> {
+        let id_of = |index| RecordId::of(header, index);
+        let range = id_of(header.first_index)..id_of(header.first_index + u64::from(header.record_count));
+        let state = lock(&self.state);
+        let records = state.ledger.verdicts.range(range).map(|(record, _)| *record);
+        records.filter(|record| *record == id_of(record.index)).map(|record| record.index).collect()
+    }
+
+    /// Keeps a record for the debugger. The replica does not depend on that.
+    pub(in crate::replica) fn keep(&self, record: &KeptRecord) {
+        if let Err(error) = self.book.keep_record(self.group, record) {
+            crate::throttled!(warn, %error, index = record.id.index, "cannot keep a copy of a failed record");
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Parks a replica, and removes the traces of the failed record from its state.
+//!
+//! A store rolls its transaction back. A state in memory is loaded from a snapshot again. In both cases, the earlier
+//! records are then applied once more. Only the service sees that: the sessions, the replies and the events are sound.
+
+use std::io::{self, Read};
+use std::sync::{Arc, Mutex};
+
+use bytes::BytesMut;
+
+use crate::error::Stopped;
+use crate::format::entry::{Entry, EntryKind};
+use crate::format::skip::{KeptRecord, RecordId};
+use crate::monitoring::journal::Severity;
+use crate::ports::log_store::LogStore;
+use crate::ports::past::Base;
+use crate::ports::runtime::lock;
+use crate::ports::snapshot_store::SnapshotStore;
+use crate::replica::interpreter::{Fault, Interpreter};
+use crate::replica::{AppliedState, halt, or_halt, or_halt_on_disk};
+use crate::service::Erased;
+use crate::service::machine::Machine;
+use crate::service::panics::contain;
+
+/// Number of bytes of entries that are read at a time.
+const READ_BYTES: usize = 4 << 20;
+
+/// What a replica needs to compute its state in memory again.
+pub(crate) struct Reload {
+    pub(crate) log: Arc<dyn LogStore>,
+    pub(crate) snapshots: Arc<dyn SnapshotStore>,
+    /// Creates a service that the panic has not touched. The old one may hold a poisoned lock or a wrong cache.
+    pub(crate) make: Option<Arc<dyn Fn() -> Erased + Send + Sync>>,
+    /// The encoded state before the first entry. A new service is no substitute: it may share its state with the old one.
+    pub(crate) initial: Mutex<Option<Vec<u8>>>,
+}
+
+/// A record whose traces are still in the state.
+pub(in crate::replica) struct Undo {
+    entry: Entry,
+    index: u64,
+}
+
+impl AppliedState {
+    /// Called before the first entry of the log.
+    pub(in crate::replica) fn keep_initial_state(&self, machine: &dyn Machine) {
+        if let Some(reload) = lock(&self.reload).clone().filter(|_| machine.store().is_none()) {
+            let mut bytes = Vec::new();
+            let is_written = machine.capture(machine.version()).is_ok_and(|write| write(&mut bytes).is_ok());
+            *lock(&reload.initial) = is_written.then_some(bytes);
+        }
+    }
+
+    /// Goes back to before the record `index`, which has met `fault` or was held back. Returns that place. `committed` is the
+    /// place in the entry at which the current job has begun. Stops the replica if it cannot survive the fault.
+    #[cold]
+    pub(in crate::replica) fn park(
+        &self,
+        machine: &mut dyn Machine,
+        entry: &Entry,
+        committed: Interpreter,
+        index: u64,
+        fault: Option<Fault>,
+    ) -> Interpreter {
+        match (fault, self.gate.settings.and(machine.last_failure())) {
+            (Some(Fault::Panic { panic, .. }), Some(failure)) => {
+                crate::sometimes!("a replica parks before a record that has failed");
+                self.telemetry.log(Severity::Warning, &format!("record {index} has failed: {panic}"));
+                or_halt_on_disk(self.gate.fail(index, failure));
+            }
+            (Some(fault), _) => or_halt(Err(fault)),
+            (None, _) => {}
+        }
+        drop(self.events.take());
+        let mut place = committed;
+        if machine.store().is_some() {
+            machine.roll_back(committed.index);
+            self.apply_again(machine, &mut place, entry, index);
+            return place;
+        }
+        // A reload may take long, and this job may be running on the async runtime.
+        *lock(&self.undo) = Some(Undo { entry: entry.clone(), index });
+        while place.index + 1 < index {
+            or_halt(place.take_next(entry));
+        }
+        place
+    }
+
+    /// Keeps the command after `place` for the debugger.
+    #[cold]
+    pub(in crate::replica) fn keep_record(&self, entry: &Entry, mut place: Interpreter) {
+        if entry.header.kind != EntryKind::Wake {
+            let command = or_halt(place.take_next(entry)).payload.to_vec();
+            let id = RecordId::of(&entry.header, place.index);
+            self.gate.keep(&KeptRecord {
+                id,
+                origin: self.origin,
+                versions: place.version_entry.versions,
+                command,
+            });
+        }
+    }
+
+    /// Reloads a state in memory if a record has spoilt it. Each job calls this first, so none sees such a state.
+    pub(in crate::replica) fn undo_in_memory(&self, machine: &mut Box<dyn Machine>) {
+        let Some(undo) = lock(&self.undo).take() else { return };
+        let Some(reload) = lock(&self.reload).clone() else { halt(Stopped::Shutdown) };
+        crate::sometimes!("a replica reloads its state after a failed record");
+        let newest_base = || {
+            let bases = Base::continued(reload.snapshots.list(), reload.log.state().purged);
+            bases.into_iter().rfind(|base| base.next_entry() <= undo.entry.header.raft_index)
+        };
+        loop {
+            if let Some(Ok(Erased(new))) = reload.make.as_ref().map(|make| contain(|| make())) {
+                *machine = new;
+            }
+            let base = newest_base();
+            let found = base.ok_or_else(|| io::Error::other("the log continues no snapshot"));
+            match found.and_then(|base| self.reload_from(base, machine.as_mut(), &reload, &undo)) {
+                Ok(()) => return,
+                // A snapshot that was being written has finished, and the log before it is gone.
+                Err(_) if newest_base() != base => {}
+                Err(error) => halt(Stopped::Storage(format!(
+                    "the state before record {} cannot be loaded: {error}",
+                    undo.index
+                ))),
+            }
+        }
+    }
+
+    fn reload_from(
+        &self,
+        base: Base,
+        machine: &mut dyn Machine,
+        reload: &Reload,
+        undo: &Undo,
+    ) -> io::Result<()> {
+        let mut interpreter = contain(|| reload.restore(base, machine)).map_err(io::Error::other)??;
+        let mut next = base.next_entry();
+        let end = undo.entry.header.raft_index + 1;
+        while next < end {
+            let entries = reload.log.read(next..end, READ_BYTES)?;
+            if entries.first().is_none_or(|first| first.header.raft_index != next) {
+                return Err(io::Error::other("the log was purged"));
+            }
+            next += entries.len() as u64;
+            for entry in &entries {
+                or_halt(interpreter.begin(entry, machine));
+                self.apply_again(machine, &mut interpreter, entry, undo.index);
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the rest of an entry, up to the record before `end`.
+    fn apply_again(&self, machine: &mut dyn Machine, interpreter: &mut Interpreter, entry: &Entry, end: u64) {
+        // A store keeps the events of each record, so they must be collected again.
+        let mut context = interpreter.context(self.origin).emitting_to(&self.events);
+        let mut reply = BytesMut::new();
+        while interpreter.has_records() && interpreter.index + 1 < end {
+            or_halt(match self.gate.has_skipped(RecordId::of(&entry.header, interpreter.index + 1)) {
+                true => interpreter.skip_next(entry, machine, &mut context, &mut reply),
+                false => interpreter.apply_next(entry, machine, &mut context, &mut reply, |_, _| ()),
+            });
+            reply.clear();
+            drop(self.events.take());
+        }
+    }
+}
+
+impl Reload {
+    /// Gives `machine` the state of `base`. Returns the place in the log after it.
+    fn restore(&self, base: Base, machine: &mut dyn Machine) -> io::Result<Interpreter> {
+        let Some(last) = base.last else {
+            let initial = lock(&self.initial).clone();
+            let initial = initial.ok_or_else(|| io::Error::other("the initial state cannot be encoded"))?;
+            machine.restore(machine.version(), &mut &initial[..])?;
+            return Ok(Interpreter::default());
+        };
+        let file = self.snapshots.open(last)?;
+        let meta = file.meta();
+        let mut input = file.open()?;
+        io::copy(&mut input.by_ref().take(meta.sessions_bytes), &mut io::sink())?;
+        machine.restore(meta.service_version(), &mut input)?;
+        Ok(Interpreter::after(meta.numbering, meta.version_entry))
+    }
+}

@@ -1,0 +1,133 @@
+//! Tries the migration of a state on disk before its group switches to the new version.
+//!
+//! A trial migrates the real store and rolls back. A build can be rolled back only while none of its groups has switched.
+//! So the first switch on a node also waits for the trials of all other stores on that node.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use super::Replica;
+use crate::format::identity::GroupId;
+use crate::ports::runtime::{Instant, lock};
+
+/// The subject of the alarm about a failed trial.
+pub(super) const ALARM: &str = "migration";
+
+/// A failed trial is repeated after this pause, plus [`REST_FACTOR`] times its own duration. Commands may have corrected
+/// the data by then.
+const RETRY_PAUSE: Duration = Duration::from_secs(30);
+const REST_FACTOR: u32 = 50;
+
+/// If the process has ended during this many trials in a row, the next one waits for [`ABORT_PAUSE`].
+const UNFINISHED_MAX: u32 = 2;
+const ABORT_PAUSE: Duration = Duration::from_secs(3600);
+
+/// The result of a replica's last trial in this run.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Trial {
+    #[default]
+    None,
+    Passed {
+        version: u32,
+    },
+    Failed {
+        version: u32,
+        retry_at: Instant,
+    },
+}
+
+/// The replicas of one node that have their state on disk.
+pub(crate) struct Migrations {
+    build: u64,
+    replicas: Mutex<BTreeMap<GroupId, Weak<Replica>>>,
+}
+
+impl Migrations {
+    pub(crate) fn new(build: u64) -> Self {
+        Migrations { build, replicas: Mutex::default() }
+    }
+
+    pub(crate) fn add(&self, replica: &Arc<Replica>) {
+        lock(&self.replicas).insert(replica.group, Arc::downgrade(replica));
+    }
+
+    /// Whether it is worth holding up the commands of `own` for a trial. Tries the other stores of the node first, once.
+    pub(crate) async fn is_due(&self, own: &Replica, version: u32) -> bool {
+        if own.trial.lock().await.rules_out(version) {
+            return false;
+        }
+        let all: Vec<Arc<Replica>> = lock(&self.replicas).values().filter_map(Weak::upgrade).collect();
+        for other in all {
+            let entry = other.version_entry();
+            let next = entry.raised_to(other.supported()).service;
+            if other.group == own.group || other.has_stopped() || !other.needs_trial(next) {
+                continue;
+            }
+            let mut trial = other.trial.lock().await;
+            let has_passed = matches!(*trial, Trial::Passed { version } if version >= next);
+            if !has_passed && (trial.rules_out(next) || !self.run(&other, &mut trial, next).await) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Tries the migration on the present data. Returns whether it has succeeded.
+    pub(crate) async fn passes(&self, replica: &Replica, version: u32) -> bool {
+        self.run(replica, &mut *replica.trial.lock().await, version).await
+    }
+
+    async fn run(&self, replica: &Replica, trial: &mut Trial, version: u32) -> bool {
+        let build = self.build;
+        let gate = replica.gate().clone();
+        let (noted_build, count) = gate.ledger().unfinished_trials;
+        let unfinished = if noted_build == build { count } else { 0 };
+        let began = Instant::now();
+        let (reason, pause) = if unfinished >= UNFINISHED_MAX && matches!(trial, Trial::None) {
+            (format!("the process has ended {unfinished} times while it tried the migration"), ABORT_PAUSE)
+        } else {
+            let tried = replica.between_entries(move |machine, _| {
+                let note = |count| {
+                    let noted = gate.change_ledger(|ledger| ledger.unfinished_trials = (build, count));
+                    noted.map_err(|error| format!("the trial cannot be noted on the disk: {error}"))
+                };
+                note(unfinished + 1)?;
+                let result = machine.store().map_or(Ok(()), |store| store.try_migration(version));
+                note(0).and(result)
+            });
+            match tried.await {
+                Ok(Ok(())) => {
+                    *trial = Trial::Passed { version };
+                    replica.telemetry().end_alarm(ALARM);
+                    return true;
+                }
+                Ok(Err(reason)) => (reason, RETRY_PAUSE + began.until(Instant::now()) * REST_FACTOR),
+                Err(_) => return false,
+            }
+        };
+        *trial = Trial::Failed { version, retry_at: Instant::now() + pause };
+        let text = format!(
+            "the migration to version {version} fails on this data, so version {} stays in force: {reason}. Correct the data, \
+             start a corrected build, or go back to the previous build",
+            replica.version_entry().versions.service
+        );
+        replica.telemetry().raise_alarm(ALARM, text, Duration::MAX);
+        false
+    }
+}
+
+impl Trial {
+    fn rules_out(self, wanted: u32) -> bool {
+        matches!(self, Trial::Failed { version, retry_at } if version <= wanted && Instant::now() < retry_at)
+    }
+}
+
+impl Replica {
+    /// Whether the switch to this version of the service migrates a store. A new group has no older version to serve on.
+    pub(crate) fn needs_trial(&self, version: u32) -> bool {
+        let entry = self.version_entry();
+        let is_new = entry.cluster_key == 0 && self.applied_index() == 0;
+        self.store().is_some() && version > entry.versions.service && !is_new
+    }
+}

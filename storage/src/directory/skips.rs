@@ -1,0 +1,125 @@
+//! The folder `skips`, with the files about records that cannot be applied. A node creates it when it first needs it.
+//!
+//! | file | content |
+//! |---|---|
+//! | `ledgers` | the skipped records of all groups, and this node's promises. It is replaced as a whole |
+//! | `marks` | how far each replica has shown its state. It is overwritten in place |
+//! | `group-G-record-N` | a failed command, for the debugger |
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use lovebird_core::format::identity::GroupId;
+use lovebird_core::format::skip::{Ledgers, seal, unseal};
+use lovebird_core::ports::medium::ADVICE;
+use lovebird_core::ports::skip_files::{MarkFile, SkipFiles};
+
+use super::text_file;
+use crate::disk::{Disk, DiskFile, read_exact_at};
+
+pub(crate) const SKIPS: &str = "skips";
+const LEDGERS: &str = "ledgers";
+const MARKS: &str = "marks";
+
+/// Number of failed commands that a node keeps of each group.
+const KEPT_RECORDS: usize = 16;
+
+/// Reads the ledgers in the data directory `data`.
+pub(crate) fn read(disk: &dyn Disk, data: &Path) -> io::Result<Ledgers> {
+    let path = data.join(SKIPS).join(LEDGERS);
+    if !disk.exists(&path)? {
+        return Ok(Ledgers::new());
+    }
+    let ledgers = content(&*disk.open(&path)?).and_then(|bytes| unseal(&bytes));
+    ledgers
+        .map_err(|error| io::Error::new(error.kind(), format!("{} cannot be read: {error}", path.display())))
+}
+
+fn write(disk: &dyn Disk, data: &Path, ledgers: &Ledgers) -> io::Result<()> {
+    disk.create_dir(&data.join(SKIPS))?;
+    text_file::replace_bytes(disk, &data.join(SKIPS), LEDGERS, &seal(ledgers))
+}
+
+/// Gives a rescued directory the verdicts of all `sources`. Promises end, because they were made to members that are gone.
+pub(crate) fn keep_verdicts(disk: &dyn Disk, data: &Path, sources: Vec<Ledgers>) -> io::Result<()> {
+    let mut kept = Ledgers::new();
+    for (group, ledger) in sources.into_iter().flatten() {
+        kept.entry(group).or_default().add_verdicts_of(ledger);
+    }
+    if kept.is_empty() { Ok(()) } else { write(disk, data, &kept) }
+}
+
+fn content(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; file.len()? as usize];
+    read_exact_at(file, 0, &mut bytes)?;
+    Ok(bytes)
+}
+
+/// The folder in the data directory `data`.
+pub(super) struct SkipFolder {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) data: PathBuf,
+}
+
+impl SkipFiles for SkipFolder {
+    fn load(&self) -> io::Result<Ledgers> {
+        let ledgers = read(&*self.disk, &self.data)
+            .map_err(|error| io::Error::new(error.kind(), format!("{error}. {ADVICE}")))?;
+        // An earlier process may have ended between the rename and the sync.
+        if !ledgers.is_empty() {
+            self.disk.sync_dir(&self.data.join(SKIPS))?;
+        }
+        Ok(ledgers)
+    }
+
+    fn save(&self, ledgers: &Ledgers) -> io::Result<()> {
+        write(&*self.disk, &self.data, ledgers)
+    }
+
+    fn open_marks(&self) -> io::Result<(Box<dyn MarkFile>, Vec<u8>)> {
+        let folder = self.data.join(SKIPS);
+        let path = folder.join(MARKS);
+        self.disk.create_dir(&folder)?;
+        for unfinished in self.disk.list(&folder)?.iter().filter(|name| name.ends_with(".new")) {
+            self.disk.remove(&folder.join(unfinished))?;
+        }
+        let file = if self.disk.exists(&path)? { self.disk.open(&path)? } else { self.disk.create(&path)? };
+        self.disk.sync_dir(&folder)?;
+        // Marks that cannot be read prove nothing.
+        let bytes = content(&*file).or_else(|_| file.set_len(0).map(|()| Vec::new()))?;
+        Ok((Box::new(OpenMarks(file)), bytes))
+    }
+
+    fn boot_id(&self) -> Option<u64> {
+        self.disk.boot_id()
+    }
+
+    fn keep_record(&self, group: GroupId, index: u64, bytes: &[u8]) -> io::Result<()> {
+        let folder = self.data.join(SKIPS);
+        let prefix = format!("group-{group}-record-");
+        let names = self.disk.list(&folder)?;
+        let mut kept: Vec<u64> =
+            names.iter().filter_map(|name| name.strip_prefix(&prefix)?.parse().ok()).collect();
+        if kept.contains(&index) || kept.iter().filter(|other| **other > index).count() >= KEPT_RECORDS {
+            return Ok(());
+        }
+        kept.sort_unstable();
+        for old in kept.iter().rev().skip(KEPT_RECORDS - 1) {
+            self.disk.remove(&folder.join(format!("{prefix}{old}")))?;
+        }
+        text_file::replace_bytes(&*self.disk, &folder, &format!("{prefix}{index}"), bytes)
+    }
+}
+
+struct OpenMarks(Arc<dyn DiskFile>);
+
+impl MarkFile for OpenMarks {
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.0.write_at(offset, bytes)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+}
