@@ -23,6 +23,7 @@ macro_rules! page {
             "[choosing]: crate::guide::choosing\n",
             "[reads]: crate::guide::reads\n",
             "[retries]: crate::guide::retries\n",
+            "[failed-commands]: crate::guide::failed_commands\n",
             "[timers]: crate::guide::timers\n",
             "[primary-backup]: crate::guide::primary_backup\n",
             "[upgrades]: crate::guide::upgrades\n",
@@ -84,6 +85,8 @@ pub mod choosing {}
 pub mod reads {}
 #[doc = page!("retries.md")]
 pub mod retries {}
+#[doc = page!("failed-commands.md")]
+pub mod failed_commands {}
 #[doc = page!("timers.md")]
 pub mod timers {}
 #[doc = page!("primary-backup.md")]

@@ -18,5 +18,6 @@ async fn count(State(app): State<App<Tasks>>, call: Call) -> Result<String, Fail
 fn main() -> std::process::ExitCode {
     let (command_line, flags) = CommandLine::parse::<Flags>("tasks");
     let routes = Router::new().route("/hello", get(flags.greeting)).route("/count", get(count));
-    Server::new(Tasks::default).routes(routes).run(command_line)
+    let server = Server::new(Tasks::default).failed_records(lovebird::FailedRecords::skip());
+    server.routes(routes).run(command_line)
 }

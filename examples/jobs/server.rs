@@ -1,3 +1,3 @@
 fn main() -> std::process::ExitCode {
-    lovebird::serve::main(Tasks::default)
+    lovebird::serve::Server::new(Tasks::default).failed_records(lovebird::FailedRecords::skip()).main()
 }

@@ -26,6 +26,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut nodes = Vec::new();
     for (id, address) in (1..).zip(&addresses) {
         let mut builder = NodeBuilder::new(Leases::default)
+            .failed_records(lovebird::FailedRecords::skip())
             .repair_automatically()
             .follow_clock_jumps(std::time::Duration::from_hours(24))
             .cluster("leases")

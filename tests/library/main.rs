@@ -6,6 +6,7 @@
 mod clients;
 mod clocks;
 mod encodings;
+mod failed_records;
 mod feeds;
 mod guide;
 mod history;

@@ -129,6 +129,7 @@ async fn alone(part: PartName, options: &Options, scale: &Scale, dir: &Path, rep
         PartName::Tls => parts::tls::measure(dir, scale).boxed_local(),
         PartName::Failover => parts::failover::measure(dir, scale).boxed_local(),
         PartName::Overload => parts::overload::measure(dir, scale).boxed_local(),
+        PartName::Skips => parts::skips::measure(dir, scale).boxed_local(),
         PartName::History => parts::history::measure(dir, scale).boxed_local(),
         PartName::Scrub => parts::scrub::measure(dir, scale).boxed_local(),
         PartName::Encoding => parts::encoding::measure(dir, scale).boxed_local(),

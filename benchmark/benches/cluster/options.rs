@@ -50,6 +50,8 @@ pub(crate) enum PartName {
     Overload,
     /// Memory use after many commands.
     Memory,
+    /// Writes with and without automatic skips, and after a command that panics.
+    Skips,
     /// Writes with and without the audit, and beside replays.
     History,
     /// Writes with and without the scrub.

@@ -21,6 +21,9 @@ impl Keyed for Put {
 /// The highest possible key. Callers count their keys from 0.
 const KEY_MAX: u32 = 1 << 20;
 
+/// A command with this key panics.
+pub(crate) const POISONED_KEY: u32 = KEY_MAX + 13;
+
 /// The values by key, and some extra data that makes snapshots large.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Values<const DESCRIBES: bool = false> {
@@ -47,6 +50,7 @@ impl<const DESCRIBES: bool> StateMachine for Values<DESCRIBES> {
 
     fn apply(&mut self, _: &Context, Put { key, value }: Put) {
         if key > KEY_MAX {
+            assert_ne!(key, POISONED_KEY, "the benchmark has asked for a panic");
             return;
         }
         let place = key as usize;

@@ -363,6 +363,7 @@ impl Replicas {
             self.parts.on_stop(group, &label, reason, is_damage);
             summary
         });
+        self.parts.first.history.node.migrations.note_opened(group);
         let hosted = {
             let mut state = lock(&self.named);
             let is_closed = state.is_closed;

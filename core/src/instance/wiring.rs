@@ -24,7 +24,7 @@ use crate::peers::metadata::NodeMetadata;
 use crate::peers::shares::Shares;
 use crate::ports::log_store::LogStore;
 use crate::ports::queue::Queue;
-use crate::ports::runtime::Worker;
+use crate::ports::runtime::{self, Worker};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{Confirm, Transport};
 use crate::raft::snapshots::{Provenance, SnapshotFetcher, SnapshotInstaller, SnapshotManager};
@@ -136,9 +136,13 @@ impl Foundation {
             Gate::new(metadata.book.clone(), group, identity.id, failed_records, &log.state()),
             Reload { log: log.clone(), snapshots: snapshots.clone(), make, initial: Mutex::default() },
         );
+        if failed_records.is_some() {
+            let gate = replica.gate().clone();
+            runtime::blocking(move || gate.write_first_mark()).await.map_err(StartError::Storage)?;
+        }
         let replica = Arc::new(replica);
         if let Some(store) = replica.store() {
-            shared_history.migrations.add(&replica);
+            shared_history.migrations.add(&replica, log.state().last);
             let no_folders = || {
                 StartError::Config(
                     "a state on disk needs the snapshot store of `lovebird-storage`".to_owned(),

@@ -289,6 +289,8 @@ async fn open(
     // Open the first group.
     let (replays, bookmarks) =
         (Arc::new(ReplayPool::new(options.replays)), Bookmarks::load(metadata.clone()).await);
+    let listing = metadata.clone();
+    let held_groups = Box::new(move || Vec::from_iter(listing.get().replicas.keys().copied()));
     let shared_history = Arc::new(NodeHistory {
         replays,
         bookmarks,
@@ -298,7 +300,7 @@ async fn open(
         extension,
         expects_keys,
         failed_records,
-        migrations: Arc::new(Migrations::new(options.build)),
+        migrations: Arc::new(Migrations::new(options.build, held_groups)),
     });
     let kind = GroupKind::First { if_empty, transport: transport.clone(), members, contacts };
     let foundation = Foundation {

@@ -1,5 +1,6 @@
 //! Answers the calls about records that cannot be applied ([`crate::instance::skips`]).
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::handler::Handler;
@@ -69,7 +70,7 @@ impl Handler {
 
     /// Suspends the replica until it has the state of another member. After a restart, the verdict arrives again.
     fn replace_state(&self, index: u64) {
-        if self.instance.replica.is_suspended() {
+        if self.instance.replica.gate().is_replacing.swap(true, Ordering::SeqCst) {
             return;
         }
         let servers = self.servers.clone();
@@ -85,6 +86,7 @@ impl Handler {
                     crate::throttled!(warn, reason, "cannot take over the state of another member yet");
                     runtime::sleep(REBUILD_PAUSE).await;
                 }
+                servers.instance.replica.gate().is_replacing.store(false, Ordering::SeqCst);
             };
             tokio::select! {
                 biased;

@@ -3,11 +3,12 @@
 //! A trial migrates the real store and rolls back. A build can be rolled back only while none of its groups has switched.
 //! So the first switch on a node also waits for the trials of all other stores on that node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use super::Replica;
+use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
 use crate::ports::runtime::{Instant, lock};
 
@@ -37,31 +38,55 @@ pub(super) enum Trial {
     },
 }
 
+#[derive(Clone)]
+struct Sibling {
+    replica: Weak<Replica>,
+    /// The end of its log at its start. A trial on an older state would say little.
+    log_end: Option<EntryId>,
+}
+
 /// The replicas of one node that have their state on disk.
 pub(crate) struct Migrations {
     build: u64,
-    replicas: Mutex<BTreeMap<GroupId, Weak<Replica>>>,
+    replicas: Mutex<BTreeMap<GroupId, Sibling>>,
+    /// Lists the named groups that the node holds.
+    held: Box<dyn Fn() -> Vec<GroupId> + Send + Sync>,
+    /// Those that have opened in this run, or have failed to.
+    opened: Mutex<BTreeSet<GroupId>>,
 }
 
 impl Migrations {
-    pub(crate) fn new(build: u64) -> Self {
-        Migrations { build, replicas: Mutex::default() }
+    pub(crate) fn new(build: u64, held: Box<dyn Fn() -> Vec<GroupId> + Send + Sync>) -> Self {
+        Migrations { build, replicas: Mutex::default(), held, opened: Mutex::default() }
     }
 
-    pub(crate) fn add(&self, replica: &Arc<Replica>) {
-        lock(&self.replicas).insert(replica.group, Arc::downgrade(replica));
+    pub(crate) fn note_opened(&self, group: GroupId) {
+        lock(&self.opened).insert(group);
+    }
+
+    pub(crate) fn add(&self, replica: &Arc<Replica>, log_end: Option<EntryId>) {
+        lock(&self.replicas).insert(replica.group, Sibling { replica: Arc::downgrade(replica), log_end });
     }
 
     /// Whether it is worth holding up the commands of `own` for a trial. Tries the other stores of the node first, once.
     pub(crate) async fn is_due(&self, own: &Replica, version: u32) -> bool {
-        if own.trial.lock().await.rules_out(version) {
+        let are_all_known = (self.held)().iter().all(|group| lock(&self.opened).contains(group));
+        if !are_all_known || own.trial.lock().await.rules_out(version) {
             return false;
         }
-        let all: Vec<Arc<Replica>> = lock(&self.replicas).values().filter_map(Weak::upgrade).collect();
-        for other in all {
+        let all: Vec<Sibling> = lock(&self.replicas).values().cloned().collect();
+        for Sibling { replica, log_end } in all {
+            let Some(other) =
+                replica.upgrade().filter(|other| other.group != own.group && !other.has_stopped())
+            else {
+                continue;
+            };
             let entry = other.version_entry();
             let next = entry.raised_to(other.supported()).service;
-            if other.group == own.group || other.has_stopped() || !other.needs_trial(next) {
+            if next > entry.versions.service && other.position().last < log_end {
+                return false;
+            }
+            if !other.needs_trial(next) {
                 continue;
             }
             let mut trial = other.trial.lock().await;

@@ -15,7 +15,10 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const ATTEMPTS: u32 = 3;
 
 pub fn main() -> ExitCode {
-    Server::new(Queue::default).name("job-queue").main_with_console(7201, console)
+    Server::new(Queue::default)
+        .name("job-queue")
+        .failed_records(lovebird::FailedRecords::skip())
+        .main_with_console(7201, console)
 }
 
 async fn console(node: Node<Queue>, mut lines: Lines) {

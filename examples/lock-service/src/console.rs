@@ -14,7 +14,10 @@ const LEASE: Duration = Duration::from_secs(20);
 const WAIT: Duration = Duration::from_secs(60);
 
 pub fn main() -> ExitCode {
-    Server::new(Locks::default).name("locks").main_with_console(7101, console)
+    Server::new(Locks::default)
+        .name("locks")
+        .failed_records(lovebird::FailedRecords::skip())
+        .main_with_console(7101, console)
 }
 
 async fn console(node: Node<Locks>, mut lines: Lines) {

@@ -14,7 +14,10 @@ const HELP: &str =
 const LIFETIME: Duration = Duration::from_secs(30);
 
 pub fn main() -> ExitCode {
-    Server::new(Book::default).name("order-book").main_with_console(7301, console)
+    Server::new(Book::default)
+        .name("order-book")
+        .failed_records(lovebird::FailedRecords::skip())
+        .main_with_console(7301, console)
 }
 
 async fn console(node: Node<Book>, mut lines: Lines) {

@@ -57,6 +57,8 @@ enum Command {
     Slow(disasters::Options),
     /// Run a state on disk through crashes, failing disks and damaged stores. This tests the library with a service and a store of its own.
     Stores(disasters::Options),
+    /// Send commands that fail on one, two or all nodes, while nodes crash. This tests the library with a service of its own.
+    Poison(disasters::Options),
     /// Run a topic, a table and a job through faults, while operators switch its versions. This tests the library with a job of its own.
     Jobs(disasters::Options),
     /// Plant each known bug in the library's code, and count the seeds until it is found.
@@ -152,6 +154,7 @@ pub fn main(scenarios: &[Scenario]) -> ExitCode {
         Command::Speed(options) => speed::speed(scenarios, &options),
         Command::Disasters(options) => disasters::run(crate::disasters::Kind::Disasters, &options),
         Command::Slow(options) => disasters::run(crate::disasters::Kind::Slow, &options),
+        Command::Poison(options) => disasters::run(crate::disasters::Kind::Poison, &options),
         Command::Stores(options) => disasters::run(crate::disasters::Kind::Stores, &options),
         Command::Jobs(options) => disasters::run(crate::disasters::Kind::Jobs, &options),
         #[cfg(feature = "planted")]

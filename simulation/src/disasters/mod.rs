@@ -4,7 +4,8 @@
 //! two disasters (`story`). The operator does not know what was damaged, and does only what the nodes' messages say.
 //!
 //! `slow` tells another story with the same nodes and clients: nothing is damaged, but everything is slow. `stores` gives the same nodes a
-//! state on disk, and `jobs` a topic, a table and a job. These three list their own invariants.
+//! state on disk, and `jobs` a topic, a table and a job. `poison` sends them commands that fail. These
+//! stories list their own invariants.
 //!
 //! # Invariants
 //!
@@ -22,6 +23,7 @@ mod story;
 mod slow;
 mod stores;
 mod jobs;
+mod poison;
 mod world;
 mod members;
 mod machine;
@@ -53,6 +55,7 @@ pub(crate) enum Kind {
     Slow,
     Stores,
     Jobs,
+    Poison,
 }
 
 impl Kind {
@@ -63,6 +66,7 @@ impl Kind {
             Kind::Slow => "slow",
             Kind::Stores => "stores",
             Kind::Jobs => "jobs",
+            Kind::Poison => "poison",
         }
     }
 }
@@ -80,6 +84,7 @@ async fn play(kind: Kind, seed: u64, journal: Journal) {
     let played = match (&world.stores, &world.jobs) {
         (Some(setup), _) => stores::play(&world, setup).await,
         (_, Some(setup)) => jobs::play(&world, setup).await,
+        _ if let Some(setup) = &world.poison => poison::play(&world, setup).await,
         _ if kind == Kind::Slow => slow::play(&world).await,
         _ => story::play(&world).await,
     };

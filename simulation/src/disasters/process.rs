@@ -36,7 +36,12 @@ pub(super) async fn run_process(world: Arc<StoryWorld>, machine: Arc<StoryMachin
 async fn start(world: &StoryWorld, machine: &Arc<StoryMachine>) -> Result<AnyNode, StartError> {
     loop {
         let log = LogOptions { segment_bytes: 16 << 10, cache_bytes: 1 << 10, ..LogOptions::default() };
-        match machine.base.host(config(world, machine), program(world), log, machine.clone()).start().await {
+        match machine
+            .base
+            .host(config(world, machine), program(world, machine), log, machine.clone())
+            .start()
+            .await
+        {
             // A node with an empty disk needs an answer from another node. Only in a disaster does an operator read
             // this error. In the other stories, a supervisor keeps trying.
             Err(StartError::NoContact { .. }) if world.kind != Kind::Disasters => {}
@@ -51,6 +56,7 @@ fn config(world: &StoryWorld, machine: &StoryMachine) -> Config {
     let mut config = Config {
         options: options(world),
         repairs: world.is_automatic,
+        failed_records: world.poison.as_ref().map(|setup| setup.settings()),
         clock_jump_max: Duration::from_hours(if follows_clock_jumps { 24 } else { 0 }),
         log_bytes: has_small_log.then_some(8 << 10),
         ..machine.config()
@@ -77,10 +83,18 @@ fn options(world: &StoryWorld) -> Options {
             Options { heartbeat: Duration::from_millis(150), election: Duration::from_millis(600), ..options }
         }
         Kind::Slow => options,
+        // With a long log, a new member meets the skipped records.
+        Kind::Poison if world.seed.is_multiple_of(2) => {
+            Options { applies_in_place: true, ..Options::default() }
+        }
+        Kind::Poison => options,
     }
 }
 
-fn program(world: &StoryWorld) -> Program {
+fn program(world: &StoryWorld, machine: &StoryMachine) -> Program {
+    if let Some(setup) = &world.poison {
+        return setup.program(machine, world.named_groups);
+    }
     if let Some(setup) = &world.stores {
         return setup.program();
     }

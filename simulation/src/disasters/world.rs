@@ -10,7 +10,7 @@ use lovebird_core::format::identity::{GroupId, NodeId};
 
 use super::machine::{State, StoryMachine};
 use super::oracle::Oracle;
-use super::{Broken, Journal, Kind, jobs, stores};
+use super::{Broken, Journal, Kind, jobs, poison, stores};
 use crate::cluster::network::Links;
 use crate::cluster::sync_latency::Latency;
 use crate::cluster::{OPERATOR, address};
@@ -29,6 +29,7 @@ pub(super) struct StoryWorld {
     /// `None` if the states are in memory.
     pub(super) stores: Option<stores::Setup>,
     pub(super) jobs: Option<jobs::Setup>,
+    pub(super) poison: Option<poison::Setup>,
     world: World,
     pub(super) machines: [Arc<StoryMachine>; 3],
     /// Number of rescues and restores. Each one begins a new cluster.
@@ -62,6 +63,7 @@ impl StoryWorld {
             named_groups,
             stores: (kind == Kind::Stores).then(|| stores::Setup::draw(&mut rng, named_groups, &journal)),
             jobs: (kind == Kind::Jobs).then(|| jobs::Setup::draw(&mut rng, &journal)),
+            poison: (kind == Kind::Poison).then(|| poison::Setup::draw(&mut rng, &journal)),
             machines: NODES.map(|id| StoryMachine::new(&world, id)),
             world,
             new_clusters: AtomicU64::new(0),

@@ -68,6 +68,14 @@ impl DiskStateMachine for Till {
             )?;
         }
         transaction.execute("INSERT INTO versions VALUES (?)", [version])?;
+        let has_none = || {
+            transaction.query_row("SELECT count(*) = 0 FROM timers WHERE amount = 0", [], |row| {
+                row.get::<_, bool>(0)
+            })
+        };
+        if version == 2 && !has_none()? {
+            return Err("a timer has no amount".into());
+        }
         Ok(())
     }
 

@@ -42,6 +42,13 @@ impl<S: Entries> DiskStateMachine for Ledger<S> {
         let mut random = context.random();
         let words: Vec<_> = (0..add.bytes.div_ceil(8)).map(|_| random.next_u64().to_le_bytes()).collect();
         let number = S::add(transaction, &add.account, words.as_flattened())?;
+        // These accounts stand for bugs of a service. The variable stands for a build without them.
+        match &*add.account {
+            "panic" | "exit" if std::env::var_os("LEDGER_CORRECTED").is_some() => {}
+            "panic" => panic!("this account is cursed"),
+            "exit" => std::process::exit(70),
+            _ => {}
+        }
         context.emit(&(add.account, number));
         Ok(number)
     }

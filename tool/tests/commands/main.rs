@@ -24,5 +24,6 @@ mod feeds_restored;
 mod groups;
 mod history;
 mod repairs;
+mod skip;
 mod serve;
 mod topics;

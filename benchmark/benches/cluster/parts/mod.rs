@@ -19,6 +19,7 @@ pub(crate) mod paced;
 pub(crate) mod payloads;
 pub(crate) mod reads;
 pub(crate) mod round;
+pub(crate) mod skips;
 pub(crate) mod snapshots;
 pub(crate) mod streams;
 pub(crate) mod tls;

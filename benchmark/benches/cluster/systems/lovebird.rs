@@ -1,5 +1,6 @@
 //! Lovebird: three nodes in their own processes, and Lovebird's own client.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -25,6 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(crate) struct Lovebird {
     nodes: Vec<Process>,
+    /// The arguments of each node, and the file for its output.
+    launches: Vec<(Vec<OsString>, PathBuf)>,
     addresses: Vec<String>,
     /// The security of the clients.
     security: Security,
@@ -54,6 +57,9 @@ pub(crate) struct NodeOptions {
     /// Scrubs the files in the background.
     #[arg(long)]
     scrub: bool,
+    /// Skips commands that fail.
+    #[arg(long)]
+    skip: bool,
     /// Uses the self-describing encoding.
     #[arg(long)]
     describe: bool,
@@ -81,6 +87,8 @@ pub(crate) struct Settings {
     pub(crate) without_audit: bool,
     /// Whether nodes call `NodeBuilder::repair_automatically`.
     pub(crate) scrubs: bool,
+    /// Whether nodes run with `FailedRecords::skip`.
+    pub(crate) skips: bool,
     /// Whether the service is self-describing.
     pub(crate) describes: bool,
     /// Whether nodes call `NodeBuilder::apply_in_place`.
@@ -97,6 +105,7 @@ impl Lovebird {
         let security =
             if settings.uses_tls { Security::Tls(create_certificates(dir)?) } else { Security::Plaintext };
         let mut nodes = Vec::new();
+        let mut launches = Vec::new();
         for id in 1..=addresses.len() {
             let mut command = Command::new(std::env::current_exe()?);
             command.arg("node").arg("--id").arg(id.to_string());
@@ -109,6 +118,7 @@ impl Lovebird {
                 command.arg("--without-audit");
             }
             command.args(settings.describes.then_some("--describe"));
+            command.args(settings.skips.then_some("--skip"));
             if settings.scrubs {
                 command.arg("--scrub");
             }
@@ -125,10 +135,12 @@ impl Lovebird {
                 command.arg("--member").arg(address);
             }
             let log = dir.join(format!("lovebird-{id}.log"));
+            launches.push((command.get_args().map(OsString::from).collect(), log.clone()));
             nodes.push(Process::start(&format!("node {id}"), command, &log)?);
         }
         let name = if settings.uses_tls { "lovebird-tls" } else { "lovebird" };
-        let mut started = Lovebird { nodes, addresses, security, describes: settings.describes, name };
+        let mut started =
+            Lovebird { nodes, launches, addresses, security, describes: settings.describes, name };
         let begun = Instant::now();
         while started.leader().await.is_none() {
             for node in &mut started.nodes {
@@ -193,6 +205,15 @@ impl Lovebird {
     /// Kills the node at this position.
     pub(crate) fn kill(&mut self, place: usize) -> Outcome<()> {
         self.nodes[place].kill()
+    }
+
+    /// Starts the node at this position again, on its data.
+    pub(crate) fn start_again(&mut self, place: usize) -> Outcome<()> {
+        let (arguments, log) = &self.launches[place];
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(arguments);
+        self.nodes[place] = Process::start(&format!("node {}", place + 1), command, log)?;
+        Ok(())
     }
 }
 
@@ -297,6 +318,9 @@ async fn run_with<const DESCRIBES: bool>(options: NodeOptions) -> Outcome<()> {
     }
     if options.without_audit {
         builder = builder.audit(lovebird::Audit::Off);
+    }
+    if options.skip {
+        builder = builder.failed_records(lovebird::FailedRecords::skip());
     }
     if options.scrub {
         builder = builder.repair_automatically();

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::marks::Mark;
@@ -93,6 +93,8 @@ pub(crate) struct Gate {
     /// Held while the mark changes and is written.
     marking: Mutex<()>,
     pub(crate) allowance: Arc<Allowance>,
+    /// Whether the replica is replacing a state that has the effect of a skipped record.
+    pub(crate) is_replacing: AtomicBool,
     /// Raised when the replica stalls, or may be able to continue.
     pub(crate) changes: Signal,
 }
@@ -144,6 +146,12 @@ impl Gate {
         gate.adopt(&mut state, ledger);
         drop(state);
         gate
+    }
+
+    /// Gives the replica its place in the file of marks. That it has applied nothing is evidence, too.
+    pub(crate) fn write_first_mark(&self) -> io::Result<()> {
+        let mark = lock(&self.state).mark;
+        self.book.set_mark(self.group, mark)
     }
 
     /// A gate for applying old records a second time. It skips the same records, and never waits.

@@ -13,17 +13,17 @@ use super::model::{Content, ModelStore, Transaction};
 pub(super) struct Ledger;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Tables {
-    pub(super) rows: Vec<Row>,
+pub(in crate::disasters) struct Tables {
+    pub(in crate::disasters) rows: Vec<Row>,
     /// When each timer is due, and the number of its command.
     pub(super) timers: BTreeSet<(SystemTime, u64)>,
 }
 
 /// A log index, and what happened there. Each row of a record is also an event.
-pub(super) type Row = (u64, Effect);
+pub(in crate::disasters) type Row = (u64, Effect);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Effect {
+pub(in crate::disasters) enum Effect {
     Command(u64),
     Timer(u64),
     Migration(u32),

@@ -19,8 +19,8 @@
 //! A sync of a store and an import take no time, and no thread interrupts another one. Only one node at a time has damage.
 //! A restore or a rescue meets no clients and no faults.
 
-mod model;
-mod ledger;
+pub(super) mod model;
+pub(super) mod ledger;
 mod setup;
 mod story;
 mod damage;

@@ -24,21 +24,21 @@ pub(super) fn damage_page(folder: PathBuf) {
     BAD_PAGES.with_borrow_mut(|folders| folders.insert(folder));
 }
 
-pub(super) struct ModelStore {
+pub(in crate::disasters) struct ModelStore {
     committed: Mutex<Arc<Content>>,
     /// Each open transaction has a clone.
     writers: Arc<()>,
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Content {
-    pub(super) tables: Tables,
+pub(in crate::disasters) struct Content {
+    pub(in crate::disasters) tables: Tables,
     notes: BTreeMap<u64, Bytes>,
     folder: PathBuf,
 }
 
-pub(super) struct Transaction {
-    pub(super) content: Content,
+pub(in crate::disasters) struct Transaction {
+    pub(in crate::disasters) content: Content,
     pub(super) is_rolled_back: bool,
     _writer: Arc<()>,
 }
