@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::handler::Handler;
+use crate::error::Stopped;
 use crate::format::identity::GroupId;
 use crate::format::skip::{RecordId, Verdict, Verdicts};
 use crate::ports::runtime;
@@ -28,17 +29,17 @@ impl Handler {
         let is_suspect = verdict.suspects.contains(&self.instance.identity.id);
         let taken =
             self.instance.at_gate(move |gate, stored| gate.take_verdict(record, verdict, stored)).await;
-        let Err(objection) =
-            taken.map_err(|error| TransportError::refused("the verdict cannot be stored", &error))?
-        else {
-            return Ok(());
+        let taken = taken.map_err(|error| TransportError::refused("the verdict cannot be stored", &error))?;
+        let needs_other_state = match taken {
+            // A crash may have interrupted the replacement.
+            Ok(()) => self.instance.stop.suspension() == Some(Stopped::Diverged { index: record.index }),
+            Err(Objection::Applied) => true,
+            Err(Objection::Unguarded) => self.instance.replica.reached() >= record.index,
         };
-        // A replica that cannot hold the record back needs another state, too, as soon as it has applied it.
-        if is_suspect && (objection == Objection::Applied || self.instance.replica.reached() >= record.index)
-        {
+        if is_suspect && needs_other_state {
             self.replace_state(record.index);
         }
-        Err(refused("this replica may have applied the record"))
+        taken.map_err(|_| refused("this replica may have applied the record"))
     }
 
     pub(super) async fn verdicts(&self, _: Route) -> TransportResult<(u64, Verdicts)> {

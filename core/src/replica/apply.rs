@@ -164,8 +164,12 @@ impl Step {
         let CommittedEntry { entry, is_awaited } = committed;
         let (last, numbering, before, standpoint) = {
             let position = lock(&applying.position);
-            let standpoint =
-                applying.gate.standpoint(&position.membership, position.version_entry.versions.library);
+            let standpoint = match entry.header.kind.holds_records() {
+                true => {
+                    applying.gate.standpoint(&position.membership, position.version_entry.versions.library)
+                }
+                false => Standpoint::Member,
+            };
             (position.last, position.numbering, position.version_entry, standpoint)
         };
         if let Some(last) = last {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::Replica;
 use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
-use crate::ports::runtime::{Instant, lock};
+use crate::ports::runtime::{self, Instant, lock};
 
 /// The subject of the alarm about a failed trial.
 pub(super) const ALARM: &str = "migration";
@@ -23,6 +23,9 @@ const REST_FACTOR: u32 = 50;
 /// If the process has ended during this many trials in a row, the next one waits for [`ABORT_PAUSE`].
 const UNFINISHED_MAX: u32 = 2;
 const ABORT_PAUSE: Duration = Duration::from_secs(3600);
+
+/// A trial that takes longer than this shows in the status.
+const QUIET_TIME: Duration = Duration::from_secs(2);
 
 /// The result of a replica's last trial in this run.
 #[derive(Clone, Copy, Default)]
@@ -121,7 +124,19 @@ impl Migrations {
                 let result = machine.store().map_or(Ok(()), |store| store.try_migration(version));
                 note(0).and(result)
             });
-            match tried.await {
+            let announcing = async {
+                runtime::sleep(QUIET_TIME).await;
+                let text =
+                    format!("commands wait while this replica tries the migration to version {version}");
+                replica.telemetry().raise_alarm(ALARM, text, Duration::MAX);
+                std::future::pending().await
+            };
+            let tried = tokio::select! {
+                biased;
+                tried = tried => tried,
+                never = announcing => never,
+            };
+            match tried {
                 Ok(Ok(())) => {
                     *trial = Trial::Passed { version };
                     replica.telemetry().end_alarm(ALARM);

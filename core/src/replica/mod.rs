@@ -397,6 +397,7 @@ impl Replica {
     pub(crate) fn snapshot_taken(&self, index: u64, applied: Amount) {
         self.snapshot_index.fetch_max(index, Ordering::SeqCst);
         self.growth.cover(applied);
+        lock(&self.applying.reload).iter().for_each(|reload| *lock(&reload.initial) = None);
         self.digests().inspect(|digests| digests.anchor(index));
     }
 

@@ -76,6 +76,7 @@ impl Instance {
             record: RecordId::of(&entry.header, index),
             raft_index,
             source,
+            has_taken_effect: self.replica.gate().is_settled(index),
             allows_skips: position.version_entry.versions.library >= SURVIVAL_VERSION,
             members_then: position.membership,
             members_now: self.consensus.membership(),
@@ -132,7 +133,9 @@ impl Instance {
             if answer.is_none() {
                 self.peers.report_failure(id);
             }
-            Some((id, answer?))
+            // The state of a suspect is about to be replaced. So what it has applied does not bind the others.
+            let is_void = |said: &Testimony| *said == Testimony::Passed && self.replica.gate().suspects(id);
+            Some((id, answer.filter(|said| !is_void(said))?))
         });
         join_all(asking).await.into_iter().flatten().collect()
     }

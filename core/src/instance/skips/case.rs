@@ -17,6 +17,8 @@ pub(super) struct Case {
     pub(super) record: RecordId,
     pub(super) raft_index: u64,
     pub(super) source: Source,
+    /// Whether a member has said earlier that it has applied the record.
+    pub(super) has_taken_effect: bool,
     /// Whether the library's version for skips is in force at the record.
     pub(super) allows_skips: bool,
     pub(super) members_then: Membership,
@@ -73,12 +75,16 @@ pub(super) enum Hindrance {
     )]
     Absent(NodeId),
     #[error(
+        "a member has applied it, and no longer answers. Start that node, or a build that can apply the record. --accept-risk would undo its effect"
+    )]
+    PassedEarlier,
+    #[error(
         "node {0} cannot prove that it has never applied it, because it has lost power or has run without \
          `failed_records`. If no caller can have got a reply, add --accept-risk"
     )]
     Unproven(NodeId),
     #[error(
-        "it was written before all members ran with `failed_records`. If no caller can have got a reply, add --accept-risk"
+        "it was written before library version 6 was in force, so an older release would apply it. If no caller can have got a reply, add --accept-risk"
     )]
     OldVersion,
     #[error(
@@ -148,6 +154,9 @@ impl Case {
 
     /// The first reason why a skip could do harm.
     fn risk(&self, testimonies: &Testimonies) -> Option<Hindrance> {
+        if self.has_taken_effect {
+            return Some(Hindrance::PassedEarlier);
+        }
         for id in self.witnesses() {
             match testimonies.get(&id) {
                 None if planted::is(Bug::SkipByMajority) => {}
@@ -216,6 +225,7 @@ mod tests {
             raft_index: 9,
             source,
             allows_skips: true,
+            has_taken_effect: false,
             members_then: members(3),
             members_now: members(3),
         }

@@ -25,11 +25,13 @@
 //! | `case` | draws the conclusion from the testimonies, without any I/O |
 //! | `agreement` | makes the calls of the steps above |
 //! | `parked` | tries them again and again, and says in the status what is missing |
+//! | `jump` | takes over a later state |
 //! | `newcomer` | asks for the verdicts from before the replica's time |
 
 mod case;
 mod agreement;
 mod parked;
+mod jump;
 mod newcomer;
 
 use std::time::Duration;
@@ -57,7 +59,7 @@ pub(super) fn attend<'a>(instance: &'a Instance, provenance: &'a Provenance) -> 
             loop {
                 let stall = gate.changes.until(|| gate.stall()).await;
                 match stall.obstacle {
-                    Obstacle::Uncleared => Box::pin(newcomer::ask(instance, stall)).await,
+                    Obstacle::Uncleared => Box::pin(newcomer::ask(instance, provenance, stall)).await,
                     _ => Box::pin(parked::attend(instance, provenance, stall.index)).await,
                 }
             }

@@ -1,17 +1,15 @@
 //! Looks after a parked replica until it has passed its record, and says in the status what is missing.
 
-use std::io;
 use std::time::Duration;
 
 use super::RETRY_PAUSE;
-use super::case::{Authority, Case, Hindrance};
-use crate::error::Stopped;
+use super::case::{Authority, Hindrance};
+use super::jump::jump;
 use crate::format::skip::FailureKind;
 use crate::instance::Instance;
 use crate::monitoring::{Telemetry, metrics};
 use crate::ports::runtime;
 use crate::raft::snapshots::Provenance;
-use crate::repair::lenders::Lenders;
 use crate::replica::guard::{Obstacle, Stall};
 
 const ALARM: &str = "applying";
@@ -77,6 +75,13 @@ pub(super) async fn attend(instance: &Instance, provenance: &Provenance, index: 
                     "It is skipped, but `apply` is still running. If it never returns, restart this node",
                 ),
                 (Ok(()), _) => {}
+                // A later state would hide the fault, and the rollout of this build would continue.
+                (Err(Hindrance::Passed(_)), Obstacle::Failed(FailureKind::Panic))
+                    if gate.has_passed(index) =>
+                {
+                    notice
+                        .show(stall, "An earlier run of this node has applied it, so go back to that build");
+                }
                 (Err(Hindrance::Passed(node)), Obstacle::Failed(failure)) if has_run_again => {
                     notice.show(stall, &format!("Node {node} has applied it, so this replica needs a later state, or a build that can apply it"));
                     if let Err(error) = jump(instance, provenance, &case).await {
@@ -103,43 +108,4 @@ pub(super) async fn attend(instance: &Instance, provenance: &Provenance, index: 
         let _ = runtime::timeout(pause, gate.changes.after(changes)).await;
         pause = (pause * 2).min(RETRY_PAUSE);
     }
-}
-
-/// Gives the replica a snapshot that covers its record.
-async fn jump(instance: &Instance, provenance: &Provenance, case: &Case) -> io::Result<()> {
-    let Instance { identity, group, peers, replica, log, history, stop, .. } = instance;
-    let snapshots = history.past.snapshots.clone();
-    let _no_snapshots = replica.rebuilding.write().await;
-    // The leader may have sent a snapshot, which consensus cannot install while the replica waits.
-    let has_own = || snapshots.list().last().is_some_and(|newest| newest.index >= case.record.index);
-    if !has_own() {
-        let mut lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
-        lenders.0.retain(|lender| {
-            lender.status.applied >= case.record.index && !replica.gate().suspects(lender.route.to)
-        });
-        let borrowed = lenders.snapshot(&snapshots, case.raft_index).await.map_err(io::Error::other)?;
-        let meta = borrowed.file.meta().clone();
-        // A state must not be ahead of its own log.
-        while log.state().committed < Some(meta.last_entry()) && !has_own() {
-            runtime::sleep(RETRY_PAUSE).await;
-        }
-        if !has_own() {
-            replica.check_readable(borrowed.file.clone()).await?;
-            provenance.note_received(meta.numbering.last_index).await?;
-            // This node cannot replay the record, so its history begins anew.
-            borrowed.keep(snapshots.clone(), true).await?;
-        }
-    }
-    let file = runtime::blocking(move || snapshots.latest()).await?.ok_or(io::ErrorKind::NotFound)?;
-    let index = file.meta().numbering.last_index;
-    // After a failure, the state is neither the old nor the new one.
-    replica.jump_to(file).await.inspect_err(|error| stop.set(Stopped::Storage(error.to_string())))?;
-    history.forget_replays();
-    crate::sometimes!("a parked replica takes over a later state");
-    let text = format!(
-        "took over the state at log index {index}, because record {} fails only here",
-        case.record.index
-    );
-    replica.telemetry().repaired(&text);
-    Ok(())
 }

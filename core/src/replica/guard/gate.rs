@@ -82,6 +82,8 @@ pub(crate) struct Gate {
     pub(super) replica: Option<RaftId>,
     /// The end of the log at the start. One of the records up to here may have ended the previous run.
     suspect_until: u64,
+    /// Whether the replica has applied records from before its time without asking for their verdicts.
+    owes_question: AtomicBool,
     /// The records up to this log index need a look at `state`.
     pub(super) attention: AtomicU64,
     /// The log index of the last record that was begun, and that of the last one that is in the state.
@@ -115,7 +117,7 @@ pub(super) struct State {
 impl State {
     /// The records up to this log index can no longer be skipped, so a limit would be of no use.
     pub(super) fn settled(&self) -> u64 {
-        self.mark.passed.max(self.passed_elsewhere).max(self.ledger.cleared.unwrap_or(0))
+        self.mark.passed.max(self.passed_elsewhere)
     }
 
     fn obstacle_at(&self, index: u64) -> Option<Obstacle> {
@@ -166,13 +168,25 @@ impl Gate {
         self.attention.fetch_max(index, Ordering::SeqCst);
     }
 
-    /// `members` and `library` are in force at the entry.
+    /// `members` and `library` are in force at an entry with records.
     pub(in crate::replica) fn standpoint(&self, members: &Membership, library: u32) -> Standpoint {
-        match self.replica {
-            Some(own) if members.members.contains_key(&own) => Standpoint::Member,
-            Some(_) if library >= SURVIVAL_VERSION => Standpoint::Newcomer,
-            Some(_) if self.settings.is_some() => Standpoint::NewcomerToOldLog,
-            _ => Standpoint::Member,
+        let is_member = self.replica.is_none_or(|own| members.members.contains_key(&own));
+        match (is_member, library >= SURVIVAL_VERSION) {
+            (false, true) => Standpoint::Newcomer,
+            (false, false) if self.settings.is_some() => Standpoint::NewcomerToOldLog,
+            // Most such groups will never skip anything, and their new members must not depend on a further call. A skip
+            // is followed by the version for skips, so the question can wait until then.
+            (false, false) => {
+                self.owes_question.store(true, Ordering::Relaxed);
+                Standpoint::Member
+            }
+            (true, true)
+                if self.owes_question.load(Ordering::Relaxed)
+                    && lock(&self.state).ledger.cleared.is_none() =>
+            {
+                Standpoint::NewcomerToOldLog
+            }
+            (true, _) => Standpoint::Member,
         }
     }
 
@@ -316,6 +330,16 @@ impl Gate {
         if std::mem::replace(&mut state.stall, stall) != stall {
             self.changes.raise();
         }
+    }
+
+    /// Whether this replica has shown the record's effect, perhaps in an earlier run.
+    pub(crate) fn has_passed(&self, index: u64) -> bool {
+        index <= lock(&self.state).mark.passed
+    }
+
+    /// Whether any replica is known to have shown the record's effect.
+    pub(crate) fn is_settled(&self, index: u64) -> bool {
+        index <= lock(&self.state).settled()
     }
 
     pub(crate) fn stall(&self) -> Option<Stall> {

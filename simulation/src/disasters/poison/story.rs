@@ -59,7 +59,7 @@ pub(in crate::disasters) async fn play(world: &Arc<StoryWorld>, setup: &Setup) -
     world.machines.iter().for_each(|machine| machine.start(world));
     story.recover().await?;
     let mut tasks = clients::start_all(world);
-    for _ in 0..story.rng.between(1, 3) {
+    for _ in 0..story.rng.between(1, 4) {
         let group = *story.rng.one_of(&Vec::from_iter(world.lists()));
         tasks.push(runtime::spawn(subscribe(client(world, group, &NODES), story.seen.clone())));
         story.episode(group).await?;
@@ -226,7 +226,7 @@ impl Story<'_> {
                 format!("{:?}", operator.skip(parked.index).await),
             );
         }
-        if is_fatal_for_all && poison.has_passed {
+        if poison.passes_once && poison.has_passed {
             world.journal.record("corrected builds", format!("for command {command}"));
             lock(&self.setup.poisons).remove(&command);
             world.kill_all();
