@@ -99,7 +99,7 @@ impl Auditor {
             return true;
         }
         let outvoted = poll.outvoted_by(match verdict {
-            Some(Verdict::NotDeterministic) => None,
+            Some(Verdict::NotDeterministic | Verdict::Reordered) => None,
             Some(Verdict::DamagedMemory) => poll.majority(|_| true),
             _ => poll.majority(|ballot| !ballot.may_be_copy),
         });
@@ -346,6 +346,10 @@ fn warning(Finding { divergence, verdict, .. }: &Finding) -> String {
         _ if *verdict == Some(Verdict::NotDeterministic) => format!(
             "replays give different results {place}, so the program is not deterministic: look for a `HashMap` or `HashSet`, a clock or \
              a random number. All replicas go on"
+        ),
+        _ if *verdict == Some(Verdict::Reordered) => format!(
+            "the replicas give the same bytes in different orders {place}: look for a `HashMap` or `HashSet` in a \
+             reply or an event. All replicas go on"
         ),
         _ if *has_stopped => {
             format!("this node's replica differs from a majority {place}, and has stopped serving")

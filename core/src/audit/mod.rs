@@ -10,6 +10,7 @@
 //! |---|---|---|
 //! | differ among themselves, or from what they should repeat | the program is not deterministic | all go on, and warn |
 //! | agree with the majority | this replica's memory was damaged | it is [suspended](crate::replica::stop), and may repair itself |
+//! | are impossible on disk, and the stored outputs differ only in their order | a `HashMap` or the like | all go on, and warn |
 //! | agree with this replica, or are impossible | another build, or a wrong snapshot, here or there | it is suspended if the majority has its build, and needs no *copy* |
 //!
 //! A snapshot copies damage. So a replica that has received one is a *copy*, until it agrees with this replica at a time when no serving

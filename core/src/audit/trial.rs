@@ -1,13 +1,15 @@
 //! Lets replays judge an outvoted replica.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::verdict::{Poll, Replays, Verdict};
 use super::{Audited, Auditor};
-use crate::history::trial::trial;
+use crate::format::identity::RaftId;
+use crate::history::trial::{trial, unordered_digest};
 use crate::ports::budget::Budget;
 use crate::ports::runtime;
-use crate::ports::transport::{Probe, Route, calls};
+use crate::ports::transport::{Endpoint, Probe, Route, calls};
 
 /// The replica serves during its trial. So replays that take longer than this count as impossible.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,6 +22,18 @@ impl Audited {
             Some(seat.run(trial(probe, enough), |_| {}).await.ok()?.0)
         };
         runtime::timeout(TRIAL_TIMEOUT, replaying).await.ok()?
+    }
+
+    /// The [`unordered_digest`] of the outputs that this replica has given. Only a state on disk stores them.
+    pub(crate) async fn unordered_digest(&self, probe: Probe) -> Option<u64> {
+        let Probe::Outcomes { after, last } = probe else { return None };
+        self.replica.store()?;
+        let reading = async {
+            self.replica.wait_index(last).await;
+            let seat = self.history.replay_outputs(&Budget::new(0).account(), after).await.ok()?;
+            Some(seat.run(unordered_digest(after, last), |_| {}).await.ok()?.0)
+        };
+        runtime::timeout(TRIAL_TIMEOUT, reading).await.ok()?
     }
 }
 
@@ -38,11 +52,34 @@ impl Auditor {
         if !alone.stops() {
             return Some(alone);
         }
-        let (to, _) = poll.ballots.iter().find(|(_, ballot)| ballot.serves && ballot.digest == majority)?;
-        let route = Route { group: audited.group, from: audited.id, ..self.peers.route(*to) };
-        let endpoint = self.peers.endpoint_of(self.disk_of(*to)?, &self.first.consensus.membership());
+        let agreeing = poll.ballots.iter().filter(|(_, ballot)| ballot.serves && ballot.digest == majority);
+        let witnesses: Vec<RaftId> = agreeing.map(|(id, _)| *id).collect();
+        if self.differs_only_in_order(audited, &witnesses, probe).await {
+            return Some(Verdict::Reordered);
+        }
+        let (endpoint, route) = self.way_to(audited, *witnesses.first()?)?;
         let witness =
             runtime::timeout(TRIAL_TIMEOUT + self.election, calls::replay(&*endpoint, route, probe)).await;
         Some(poll.verdict(majority, own, replays(witness.ok().and_then(Result::ok).flatten())))
+    }
+
+    /// A state on disk has no replays that could expose a `HashMap`. So its stored outputs are compared with
+    /// those of the first witness that still has them.
+    async fn differs_only_in_order(&self, audited: &Audited, witnesses: &[RaftId], probe: Probe) -> bool {
+        let Some(own) = audited.unordered_digest(probe).await else { return false };
+        for witness in witnesses {
+            let Some((endpoint, route)) = self.way_to(audited, *witness) else { continue };
+            let asking = calls::unordered_digest(&*endpoint, route, probe);
+            if let Ok(Ok(Some(theirs))) = runtime::timeout(TRIAL_TIMEOUT + self.election, asking).await {
+                return theirs == own;
+            }
+        }
+        false
+    }
+
+    fn way_to(&self, audited: &Audited, witness: RaftId) -> Option<(Arc<dyn Endpoint>, Route)> {
+        let route = Route { group: audited.group, from: audited.id, ..self.peers.route(witness) };
+        let endpoint = self.peers.endpoint_of(self.disk_of(witness)?, &self.first.consensus.membership());
+        Some((endpoint, route))
     }
 }

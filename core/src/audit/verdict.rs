@@ -33,6 +33,7 @@ pub(super) enum Replays {
 pub(super) enum Verdict {
     NotDeterministic,
     DamagedMemory,
+    Reordered,
     Stop,
     Warn,
 }

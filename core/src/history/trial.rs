@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::ReplayError;
 use super::explorer::{Explorer, Visit};
 use super::jobs::Job;
+use crate::format::directory::mix;
 use crate::ports::transport::Probe;
 use crate::replica::digests::{EntryDigest, Hasher};
 use crate::service::events::audited;
@@ -68,4 +69,26 @@ fn state_digest(explorer: &mut Explorer, index: u64) -> Result<Option<u64>, Repl
     digest
         .map(|hasher| Some(hasher.digest()))
         .ok_or_else(|| ReplayError::failed("the state cannot be written"))
+}
+
+/// Returns a digest of the outputs after the record `at`, up to the record `last`. It ignores the order of the
+/// bytes within a reply, and within the events of a record. So a `HashMap` has the same digest in any order,
+/// whatever its types are, while any single wrong byte changes the digest.
+pub(crate) fn unordered_digest(mut at: u64, last: u64) -> Job<u64> {
+    let mut digest = 0;
+    Box::new(move |explorer| {
+        if !explorer.seek(at, Visit::PassThrough)? {
+            return Ok(None);
+        }
+        while at < last && !explorer.must_pause() {
+            explorer.step(|output| {
+                for bytes in [output.reply, output.events] {
+                    let terms = bytes.iter().map(|byte| mix(u64::from(*byte) + 1));
+                    digest = mix(terms.fold(digest, u64::wrapping_add));
+                }
+            })?;
+            at += 1;
+        }
+        Ok((at >= last).then_some(digest))
+    })
 }
