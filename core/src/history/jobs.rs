@@ -1,14 +1,17 @@
 //! The work that answers each question. A job runs in slices, and each slice first moves the replay to where the job has paused.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{Bytes, BytesMut};
 
 use super::explorer::{Explorer, Visit};
-use super::replay::ReplayError;
+use super::replay::{Replay, ReplayError};
 use crate::format::reply::first_reply;
 use crate::ports::transport::{HistoryReply, Question, RecordText};
 use crate::replica::digests::Hasher;
+use crate::service::context::Context;
 use crate::service::events::{audited, first_bytes};
 use crate::service::machine::Capture;
 use crate::service::text::state_text;
@@ -19,12 +22,7 @@ pub(crate) type Job<T> = Box<dyn FnMut(&mut Explorer) -> Result<Option<T>, Repla
 /// The job for a question, and the log indexes of the states that it needs. `None` if the question needs no replay.
 pub(crate) fn of(question: &Question) -> Option<(RangeInclusive<u64>, Job<HistoryReply>)> {
     Some(match question.clone() {
-        Question::Query { index, query } => (
-            index..=index,
-            look_at(index, move |at| {
-                Ok(answer(at, &query).map_or(HistoryReply::Panicked(index), HistoryReply::Answer))
-            }),
-        ),
+        Question::Query { index, query } => (index..=index, look_at(index, move |at| Ok(as_of(at, &query)))),
         Question::State { index: Some(index) } => (index..=index, look_at(index, move |at| state(at, index))),
         Question::Record { index: 0 } => {
             (0..=0, Box::new(|_| Err(ReplayError::failed("the first record has the log index 1"))))
@@ -48,10 +46,25 @@ fn look_at(
     )
 }
 
+/// Answers a query of the replay's state. If the query needs a time that this node has forgotten, the state
+/// counts as not kept, and the caller asks another node. An archive has no other, so it uses its snapshot's time.
+fn as_of(explorer: &Explorer, query: &[u8]) -> HistoryReply {
+    let replay = explorer.replay();
+    let index = replay.index();
+    let source = &explorer.source;
+    let has_guessed = Arc::new(AtomicBool::new(false));
+    let guess = || replay.context(source).reporting_reads_of_time(has_guessed.clone());
+    let answered = answer(replay, &replay.context_of_record(source).unwrap_or_else(guess), query);
+    if has_guessed.load(Ordering::Relaxed) && source.stamps.is_some() {
+        return HistoryReply::NotKept { first: index + 1, elsewhere: Vec::new() };
+    }
+    answered.map_or(HistoryReply::Panicked(index), HistoryReply::Answer)
+}
+
 /// Returns a batch with the answer. `None` if the service panics.
-fn answer(explorer: &Explorer, query: &[u8]) -> Option<Bytes> {
-    let (replay, mut answers) = (explorer.replay(), BytesMut::new());
-    let answered = replay.machine.query(&replay.context_of_record(&explorer.source), query, &mut answers);
+fn answer(replay: &Replay, context: &Context, query: &[u8]) -> Option<Bytes> {
+    let mut answers = BytesMut::new();
+    let answered = replay.machine.query(context, query, &mut answers);
     let log = |panic| crate::throttled!(error, index = replay.index(), %panic, "the state machine panicked on a query of a past state");
     answered.map_err(log).ok().map(|()| answers.freeze())
 }
@@ -172,7 +185,11 @@ impl Blame {
             return Ok(None);
         }
         loop {
-            let Some(now) = answer(explorer, &self.query) else {
+            let replay = explorer.replay();
+            let context = replay
+                .context_of_record(&explorer.source)
+                .unwrap_or_else(|| replay.context(&explorer.source));
+            let Some(now) = answer(replay, &context, &self.query) else {
                 return Ok(Some(HistoryReply::Panicked(stretch.at)));
             };
             if stretch.answer.replace(now.clone()).is_some_and(|before| before != now) {

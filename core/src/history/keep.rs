@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use super::bookmarks::Estimate;
 use super::holds::oldest_held;
+use super::stamps::Stamps;
 use super::{LivePast, NodeHistory, Retention};
 use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
@@ -140,6 +141,7 @@ pub(crate) struct Keeper {
     node: Arc<NodeHistory>,
     settings: KeepSettings,
     state: Mutex<State>,
+    pub(super) stamps: Arc<Stamps>,
 }
 
 #[derive(Default)]
@@ -173,7 +175,7 @@ impl Keeper {
             let known = |(file, age): (&Base, Duration)| Some((file.last?, (Instant::now(), age)));
             state.ages = files.iter().zip(ages).filter_map(known).collect_map();
         }
-        let keeper = Keeper { past, node, settings, state: Mutex::new(state) };
+        let keeper = Keeper { past, stamps: Arc::default(), node, settings, state: Mutex::new(state) };
         if keeper.keeps_old_snapshots() {
             lock(&keeper.state).is_holding = !keeper.is_on();
             keeper.past.snapshots.keep_from(0);
@@ -314,6 +316,7 @@ impl Keeper {
 
     /// Deletes the snapshots that the limits and the feeds no longer need. Returns the last entry that the log may purge, if any.
     pub(crate) async fn trim(&self) -> Option<u64> {
+        self.stamps.update(&self.past);
         self.warn_of_subscribers();
         if let Some(retention) = self.settings.retention {
             let needless = retention.needless(&self.stretches(), |base| self.applied_bytes(base));

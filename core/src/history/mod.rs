@@ -14,6 +14,7 @@
 //! | `pool` | runs the jobs of a node on a few threads, and keeps their replays warm |
 //! | `keep` | decides which snapshots and entries a node keeps |
 //! | `holds` | finds the history that feeds still need |
+//! | `stamps` | remembers the time of the last record of each snapshot |
 //! | `retention` | the limits of a name whose records are data |
 //! | `export` | reads a topic's records for a backup |
 //! | `bookmarks` | stores the registered subscribers |
@@ -36,6 +37,7 @@ mod sharing;
 mod pool;
 mod keep;
 mod holds;
+mod stamps;
 mod retention;
 mod export;
 pub(crate) mod bookmarks;
@@ -124,15 +126,21 @@ impl History {
         let (past, origin) = (self.past.clone(), self.past.replica.origin());
         let (store, version) = (past.replica.store().cloned(), past.replica.supported().service);
         let make = store.map_or(make, |store| Arc::new(move || store.replay(version)));
+        let stamps = Some(self.keeper.stamps.clone());
         lock(&self.source)
-            .get_or_insert_with(|| Arc::new(Source { past, origin, make: UserValue::new(make) }));
+            .get_or_insert_with(|| Arc::new(Source { past, stamps, origin, make: UserValue::new(make) }));
     }
 
     /// Makes later jobs ignore the warm replays, because their snapshots were wrong.
     pub(crate) fn forget_replays(&self) {
         if let Some(source) = &mut *lock(&self.source) {
             let make = UserValue::new(MakeService::clone(&source.make));
-            *source = Arc::new(Source { past: source.past.clone(), origin: source.origin, make });
+            *source = Arc::new(Source {
+                past: source.past.clone(),
+                stamps: source.stamps.clone(),
+                origin: source.origin,
+                make,
+            });
         }
     }
 
@@ -275,7 +283,8 @@ impl std::fmt::Debug for Archive {
 impl Archive {
     /// Creates an archive of one group. `origin` is the first id of its cluster ([`Identity::origin`](crate::format::identity::Identity::origin)).
     pub fn new(past: Arc<dyn Past>, origin: ClusterId, group: GroupId, make: MakeService) -> Archive {
-        let source = Source { past, origin: origin_of(origin, group), make: UserValue::new(make) };
+        let source =
+            Source { past, stamps: None, origin: origin_of(origin, group), make: UserValue::new(make) };
         Archive { explorer: Explorer::new(Arc::new(source), u64::MAX) }
     }
 

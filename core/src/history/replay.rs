@@ -9,6 +9,7 @@ use bytes::BytesMut;
 use thiserror::Error;
 
 use super::MakeService;
+use super::stamps::{Stamp, Stamps};
 use crate::format::entry::Entry;
 use crate::format::fence::FenceState;
 use crate::format::identity::ClusterId;
@@ -29,6 +30,8 @@ const READ_BYTES: usize = 256 << 10;
 /// Everything that a replay of one group needs.
 pub(super) struct Source {
     pub(super) past: Arc<dyn Past>,
+    /// `None` for an archive.
+    pub(super) stamps: Option<Arc<Stamps>>,
     /// The seed of the service's random numbers.
     pub(super) origin: ClusterId,
     pub(super) make: UserValue<MakeService>,
@@ -156,8 +159,8 @@ impl Replay {
     }
 
     /// The context of the last applied record, for a query. A snapshot may end with entries that have no records but a later time. So a
-    /// replay that has applied nothing yet looks the record up. If the log has purged it, the snapshot's time is all that is known.
-    pub(super) fn context_of_record(&self, source: &Source) -> Context {
+    /// replay that has applied nothing yet looks the record up. `None` if its time is no longer known.
+    pub(super) fn context_of_record(&self, source: &Source) -> Option<Context> {
         let context = self.context(source);
         let look_up = || {
             for raft_index in (0..self.place.next_entry).rev() {
@@ -166,19 +169,19 @@ impl Replay {
                     return None;
                 }
                 if header.kind.holds_records() && header.first_index > 0 {
-                    return Some((header.term, header.time));
+                    return Some(Stamp { term: header.term, time_ns: header.time });
                 }
             }
             None
         };
         let stamp = match self.index() {
-            0 => Some((0, 0)),
-            _ if self.place.current.is_none() => look_up(),
-            _ => None,
+            0 => Stamp::default(),
+            _ if self.place.current.is_some() => return Some(context),
+            index => look_up().or_else(|| source.stamps.as_ref()?.of(index))?,
         };
-        let Some((term, time)) = stamp else { return context };
-        Context::new(source.origin, self.index(), term, Duration::from_nanos(time))
-            .with_version(context.version())
+        let stamped =
+            Context::new(source.origin, self.index(), stamp.term, Duration::from_nanos(stamp.time_ns));
+        Some(stamped.with_version(context.version()).with_library_version(context.library_version()))
     }
 
     /// Applies the next record, and passes its output to `look`.

@@ -10,3 +10,5 @@ mod slow_services;
 mod keeping;
 mod outputs;
 mod past_states;
+mod past_times;
+mod unordered;
