@@ -11,6 +11,7 @@ mod limits;
 mod moves;
 mod neighbours;
 mod readiness;
+mod recreation;
 mod reports;
 mod restarts;
 mod revivals;

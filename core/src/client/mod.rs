@@ -39,6 +39,7 @@
 mod attempt;
 mod batch;
 mod key;
+mod monotonic;
 mod once;
 mod payload;
 mod callers;
@@ -61,7 +62,6 @@ use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -131,7 +131,7 @@ pub struct Client<S> {
     core: Core,
     numbering: Numbering,
     /// The highest log index that a [`Client::monotonic`] handle has seen. `None` for other handles.
-    seen: Option<Arc<AtomicU64>>,
+    seen: Option<Arc<monotonic::Seen>>,
     timeout: Duration,
     types: PhantomData<fn() -> S>,
 }
@@ -224,6 +224,8 @@ impl<S: Service> Client<S> {
     /// Returns a handle whose queries never go back to an older state, not even with [`Read::Stale`](crate::ports::transport::Read::Stale).
     /// The new handle and its clones remember the highest log index that they have seen. If a replica has not reached this log index yet,
     /// the query waits for the replica. This order covers the state, but not a query's [time](crate::service::context::Context::time).
+    ///
+    /// If an operator restores, rescues or recreates the group, the handle continues with the state of the new log.
     pub fn monotonic(&self) -> Self {
         Client { seen: Some(Arc::default()), ..self.clone() }
     }
@@ -231,14 +233,14 @@ impl<S: Service> Client<S> {
     /// The highest log index that a [`Client::monotonic`] handle has seen; 0 for other handles. If another handle must see at least the
     /// same state, pass this index to [`crate::ports::transport::Read::AtLeast`].
     pub fn seen(&self) -> u64 {
-        self.seen.as_ref().map_or(0, |seen| seen.load(Ordering::SeqCst))
+        self.seen.as_ref().map_or(0, |seen| seen.get())
     }
 
     fn observe(&self, index: u64) {
         if let Some(seen) = &self.seen
             && !planted::is(Bug::ForgetSeen)
         {
-            seen.fetch_max(index, Ordering::SeqCst);
+            seen.observe(index);
         }
     }
 

@@ -4,7 +4,7 @@ use lovebird::{Event, Read};
 use tokio::time::timeout;
 
 use lovebird_tests::in_memory::{
-    ALL, Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, increment, quick, three_nodes,
+    ALL, Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, increment, quick, steady, three_nodes,
 };
 
 #[tokio::test(start_paused = true)]
@@ -52,4 +52,27 @@ async fn a_subscriber_gets_the_state_from_another_node_if_the_service_is_blocked
     let reader = cluster.client_at("reader", &ALL);
     let first = timeout(LONG, reader.subscribe_with_state().next()).await.expect("two nodes have the state");
     assert!(matches!(first, Ok(Event::State { index: 1, .. })));
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn a_subscriber_leaves_a_node_that_hangs_while_it_prepares_the_state() {
+    for hanging in [ServiceCall::Snapshot, ServiceCall::WriteSnapshot] {
+        let gate = Gate::default();
+        let shared = gate.clone();
+        let make = HookedSum::factory(move |node, call| {
+            if node == 1 && call == hanging {
+                shared.pass();
+            }
+        });
+        let cluster = Cluster::start_with(3, steady(), make).await;
+        cluster.make_leader(2).await;
+        cluster.client_at("writer", &[2]).propose(7).await.unwrap();
+        cluster.applied(1).await;
+        let _closed = gate.close();
+        let mut subscription = cluster.client_at("reader", &ALL).subscribe_with_state();
+        let first = timeout(LONG, subscription.next()).await.expect("two nodes have the state");
+        assert!(matches!(first, Ok(Event::State { index: 1, .. })));
+        assert_eq!(gate.waiting(), 1);
+    }
 }

@@ -1,6 +1,7 @@
 //! Queries. The client asks one node after the other, until a node answers or the deadline passes.
 //!
-//! One task sends all queries of a client and watches their deadlines ([`sender`]). So a query needs no timer of its own.
+//! One task sends all queries of a client and watches their deadlines ([`sender`]). So only the query of a
+//! monotonic handle needs a timer of its own.
 
 pub(super) mod sender;
 
@@ -8,9 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
 use super::history::query_as_of;
+use super::monotonic::Seen;
 use super::{Answered, Client};
 use crate::error::{Cause, QueryError};
 use crate::format::query_batch::{QUERY_BYTES_MAX, QUERY_HEADER_BYTES};
@@ -42,7 +45,10 @@ impl<S: Service> Client<S> {
         let deadline = Instant::now() + self.timeout;
         let encoding = self.encoding_of::<S>().await;
         let query = Values::<S>::encode(Values::<S>::fitting(encoding, &query), &query).map_err(disagree)?;
-        let (index, answer) = self.core.ask(query, read, self.seen(), deadline, self.timeout).await?;
+        let (index, answer) = match self.seen.as_deref().filter(|_| !matches!(read, Read::AsOf(_))) {
+            Some(seen) => self.core.ask_monotonic(query, read, seen, deadline, self.timeout).await?,
+            None => self.core.ask(query, read, 0, deadline, self.timeout).await?,
+        };
         // A monotonic handle follows only the present state.
         if !matches!(read, Read::AsOf(_)) {
             self.observe(index);
@@ -58,6 +64,26 @@ fn disagree(reason: impl ToString) -> QueryError {
 }
 
 impl super::Core {
+    /// Like `ask`, but asks again if the index that the query waits for belongs to an earlier log.
+    fn ask_monotonic<'a>(
+        &'a self,
+        query: Vec<u8>,
+        read: Read,
+        seen: &'a Seen,
+        deadline: Instant,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<(u64, Bytes), QueryError>> {
+        Box::pin(async move {
+            let awaited = seen.get();
+            tokio::select! {
+                biased;
+                outcome = self.ask(query.clone(), read, awaited, deadline, timeout) => return outcome,
+                () = seen.until_void(awaited, self, timeout), if awaited > 0 => {}
+            }
+            self.ask(query, read, seen.get(), deadline, timeout).await
+        })
+    }
+
     /// Sends an encoded query. Returns the log index and the bytes of its answer. `seen` is the lowest log index
     /// that the caller accepts for the present state.
     async fn ask(

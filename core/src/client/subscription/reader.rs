@@ -36,6 +36,12 @@ const KEY_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest timeout for one message on a slow link.
 const MESSAGE_TIMEOUT_MAX: Duration = Duration::from_secs(640);
 
+/// A node may send this many heartbeats, one a second, instead of the next piece of the present state. Its
+/// service may hang, so the reader then asks another node. A large state is slow on every node, so each further
+/// node gets [`STATE_PATIENCE_GROWTH`] times as many.
+const STATE_PATIENCE: u32 = 15;
+const STATE_PATIENCE_GROWTH: u32 = 4;
+
 /// A record whose command, reply and events are still encoded.
 #[derive(Clone, Debug)]
 pub struct RawRecord {
@@ -96,6 +102,10 @@ pub struct Reader {
     arrived: VecDeque<RawRecord>,
     /// The part of an encoded state that has arrived so far.
     state: BytesMut,
+    /// The heartbeats that have come instead of the next piece of that state.
+    heartbeats: u32,
+    /// After this many of them, the reader leaves its node.
+    heartbeats_max: u32,
     /// The version in force when the stream was opened. An older node sends a state without its version, so this one is used instead.
     node_version: u32,
     /// The log time of the record before `next`, or 0 if it is not known.
@@ -139,6 +149,8 @@ impl Reader {
             cluster: None,
             arrived: VecDeque::new(),
             state: BytesMut::new(),
+            heartbeats: 0,
+            heartbeats_max: STATE_PATIENCE,
             node_version: 1,
             time_ns: 0,
             unconfirmed: None,
@@ -260,6 +272,7 @@ impl Reader {
                 }
                 Ok(Some(Ok(SubscribeReply::State { index, version, bytes, last }))) => {
                     self.state.extend_from_slice(&bytes);
+                    self.heartbeats = 0;
                     if last {
                         self.after_state = self.stream.take();
                         let version = if version == 0 { self.node_version } else { version };
@@ -278,6 +291,13 @@ impl Reader {
                     (self.next, self.oldest) = (first, Some(first));
                 }
                 Ok(Some(Ok(SubscribeReply::Failed(reason)))) => self.count_failure(reason).await?,
+                Ok(Some(Ok(SubscribeReply::Idle))) if self.next == 0 && !self.nodes.is_single() => {
+                    self.heartbeats += 1;
+                    if self.heartbeats >= self.heartbeats_max {
+                        self.heartbeats_max = self.heartbeats_max.saturating_mul(STATE_PATIENCE_GROWTH);
+                        self.try_next_node().await;
+                    }
+                }
                 Ok(Some(Ok(SubscribeReply::Idle))) => {}
                 Ok(Some(Err(error))) => {
                     crate::sometimes!("a subscription breaks, and goes on at another node");
@@ -319,6 +339,7 @@ impl Reader {
             incarnation: self.incarnation,
         };
         (self.state, self.pieces, self.after_state) = Default::default();
+        self.heartbeats = 0;
         let (turn, endpoint) = self.nodes.preferred();
         if turn != self.turn {
             (self.turn, self.last_reply) = (turn, Instant::now());
