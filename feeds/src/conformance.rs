@@ -49,6 +49,7 @@ impl<S: Subject> Expected<'_, S> {
             after: self.cursor,
             cursor: Cursor { epoch: u64::MAX, position },
             is_beginning: self.cursor.is_none(),
+            follows_gap: false,
             items: (self.count..self.count + items)
                 .map(|number| (id(number + 1), self.subject.item(number)))
                 .collect(),

@@ -48,9 +48,12 @@ pub struct Batch<T> {
     pub after: Option<Cursor>,
     /// The cursor to store.
     pub cursor: Cursor,
-    /// Whether the source begins with this batch, perhaps once more: after a reset, or with a state. A sink that mirrors its source should
-    /// first delete what it has from that source.
+    /// Whether the source begins with this batch, perhaps once more: with its first record, or with a state. A
+    /// sink that mirrors its source should first delete what it has from that source.
     pub is_beginning: bool,
+    /// Whether records may be missing before this batch, because an operator has reset the feed to
+    /// [now](crate::Start::Now). That is no beginning, because the earlier items do not come again.
+    pub follows_gap: bool,
     /// The commands or events, in the order of the log. A state, or the batch of a view, may have none.
     pub items: Vec<(ItemId, T)>,
 }

@@ -35,9 +35,14 @@ impl Groups {
         if directory.is_deleted(&name) {
             return Ok(());
         }
-        let command = Command::Delete { name };
+        let command = Command::Delete { name: name.clone() };
         // A mistyped name must not close the way back to an older release.
         changed(&directory, command.clone()).map_err(Refusal::permanent)?;
+        if let Some(extension) = &self.parts.first.history.node.extension
+            && let Some(reason) = extension.reason_to_keep(&name).await.map_err(Refusal::temporary)?
+        {
+            return Err(Refusal::permanent(reason));
+        }
         if !self.allows_deletion() {
             self.check_releases().await?;
             self.switch_version().await?;

@@ -24,6 +24,12 @@ pub trait Extension: Send + Sync + 'static {
 
     /// Answers a request of a backup. The error is a sentence.
     async fn export(&self, request: Bytes) -> Result<Bytes, String>;
+
+    /// Says why the groups of this name must not be deleted, if the extension still uses them. An error means
+    /// that it cannot tell now. Both texts are sentences.
+    async fn reason_to_keep(&self, _name: &str) -> Result<Option<String>, String> {
+        Ok(None)
+    }
 }
 
 /// Asks a node to keep records, and a state from which it can replay them.

@@ -102,7 +102,16 @@ impl Host {
             .reply
     }
 
-    pub(super) async fn registry(&self) -> Result<Registry, String> {
+    /// Whether the version whose groups have this name is deleted. `None` if the program has no such version.
+    pub(crate) async fn is_deleted_version(&self, name: &str) -> Result<Option<bool>, String> {
+        let Some(declared) = self.declared.iter().find(|declared| declared.id.to_string() == name) else {
+            return Ok(None);
+        };
+        let catalog = self.catalog(Read::Linearizable).await?;
+        Ok(Some(catalog.version(&declared.id).is_some_and(|version| version.is_deleted)))
+    }
+
+    pub(crate) async fn registry(&self) -> Result<Registry, String> {
         let answered = self.place.registry().await?.query(registry::Query::State, Read::Linearizable).await;
         Ok(answered.map_err(|error| error.to_string())?.answer.state().unwrap_or_default())
     }

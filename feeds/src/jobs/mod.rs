@@ -25,11 +25,13 @@
 //! | `input`, `pipe`, `pace` | a lane's side: routing and event time; deliveries and reports of idleness; pauses |
 //! | `catalog` | the state machine that knows the live version of each job |
 //! | `host`, `control`, `switch`, `status` | a node's side: calls to many groups; beginning and deleting; switching and comparing; progress |
+//! | `flaws` | the input that a version has missed or repeated |
 //! | `operator` | an operator's side |
 
 pub(crate) mod catalog;
 mod client;
 pub(crate) mod control;
+mod flaws;
 pub(crate) mod host;
 mod input;
 mod join;
@@ -69,6 +71,11 @@ pub(crate) struct VersionId {
 impl VersionId {
     fn new(job: &str, number: u32) -> Self {
         VersionId { job: job.to_owned(), number }
+    }
+
+    /// The name of the feed that brings this version its input from a source.
+    fn feed_from(&self, source: &str) -> String {
+        format!("{self}.from-{}", if source.is_empty() { "0" } else { source })
     }
 }
 

@@ -1,15 +1,20 @@
 //! How far each version of each job has come.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures_util::future::join;
 use lovebird_core::ports::runtime::{self, join_all};
 use lovebird_core::ports::transport::Read;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Catalog, Version};
+use super::flaws::Flaws;
 use super::host::{Host, ends_of, label};
+use super::version::Declared;
 use super::{VersionId, time_of};
 use crate::Mode;
+use crate::registry::Registry;
 
 /// The time that a node waits for other nodes, at each of two steps.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,37 +51,57 @@ pub struct VersionStatus {
     pub watermark: Option<SystemTime>,
     /// The source group that holds this watermark back, such as `views/3`.
     pub slowest_source: Option<String>,
-    /// What keeps the version or its output from advancing.
+    /// What keeps the version or its output from advancing, and why its results may be wrong.
     pub trouble: Option<String>,
+    /// Number of records that its sources had deleted when it began, or that operators have skipped since the
+    /// last reset.
+    #[serde(default)]
+    pub missed_records: u64,
+    /// Number of source groups in which an operator has reset its input. It may have missed records there, or
+    /// read them twice.
+    #[serde(default)]
+    pub reset_inputs: u64,
 }
 
 pub(super) async fn list(host: &Host) -> Vec<VersionStatus> {
+    if host.declared.is_empty() {
+        return Vec::new();
+    }
     // Without a majority, old figures are better than none.
-    drop(runtime::timeout(ASK_TIMEOUT, host.catalog(Read::Linearizable)).await);
+    let (_, registry) = join(
+        runtime::timeout(ASK_TIMEOUT, host.catalog(Read::Linearizable)),
+        runtime::timeout(ASK_TIMEOUT, host.registry()),
+    )
+    .await;
+    let registry = registry.ok().and_then(Result::ok).map_or_else(|| host.board.registry(), Arc::new);
     let catalog = host.board.jobs();
-    let mut ids: Vec<&VersionId> = host.declared.iter().map(|declared| &declared.id).collect();
-    ids.sort();
-    let statuses: Vec<_> = ids.into_iter().map(|id| status(host, &catalog, id)).collect();
+    let mut versions: Vec<&Declared> = host.declared.iter().map(|declared| &**declared).collect();
+    versions.sort_by_key(|declared| &declared.id);
+    let statuses: Vec<_> =
+        versions.into_iter().map(|declared| status(host, &catalog, &registry, declared)).collect();
     join_all(statuses).await
 }
 
-async fn status(host: &Host, catalog: &Catalog, id: &VersionId) -> VersionStatus {
+async fn status(host: &Host, catalog: &Catalog, registry: &Registry, declared: &Declared) -> VersionStatus {
+    let id = &declared.id;
     let stage = match catalog.version(id) {
         None => Stage::Waiting,
         Some(version) if version.is_deleted => Stage::Deleted,
         Some(_) if catalog.live(&id.job) == Some(id.number) => Stage::Live,
         Some(_) => Stage::Standby,
     };
-    let (job, version, trouble) = (id.job.clone(), id.number, trouble(host, catalog, id));
+    let flaws = Flaws::of(declared, catalog, registry);
     let mut status = VersionStatus {
-        job,
-        version,
+        job: id.job.clone(),
+        version: id.number,
         stage,
         read_records: 0,
         lag_records: None,
         watermark: None,
         slowest_source: None,
-        trouble,
+        trouble: trouble(host, catalog, registry, id),
+        missed_records: flaws.missed_records,
+        reset_inputs: flaws.reset_inputs,
     };
     if let Some(version) = catalog.version(id).filter(|version| !version.is_deleted) {
         let measured = runtime::timeout(ASK_TIMEOUT, measure(host, id, version, &mut status)).await;
@@ -84,6 +109,10 @@ async fn status(host: &Host, catalog: &Catalog, id: &VersionId) -> VersionStatus
             |_| Err("one of its groups or sources does not answer; see `lovebird groups`".to_owned());
         status.trouble = measured.unwrap_or_else(silent).err().or(status.trouble);
     }
+    status.trouble = match (status.trouble, flaws.warning()) {
+        (Some(stopped), Some(wrong)) => Some(format!("{stopped}. Also, {wrong}")),
+        (stopped, wrong) => stopped.or(wrong),
+    };
     status
 }
 
@@ -107,8 +136,9 @@ async fn measure(
     Ok(())
 }
 
-fn trouble(host: &Host, catalog: &Catalog, id: &VersionId) -> Option<String> {
-    let (name, version, registry) = (id.to_string(), catalog.version(id)?, host.board.registry());
+fn trouble(host: &Host, catalog: &Catalog, registry: &Registry, id: &VersionId) -> Option<String> {
+    let name = id.to_string();
+    let version = catalog.version(id)?;
     if version.is_deleted {
         return (!host.place.is_deleted(&name)).then(|| "its groups still exist: delete it again".to_owned());
     }

@@ -42,6 +42,7 @@ pub struct JobVersion<S> {
     inputs: Vec<(MakeFeed, bool)>,
     outputs: Vec<Feed>,
     hold_bytes: u64,
+    allows_late_start: bool,
 }
 
 type MakeFeed = Arc<dyn Fn(Settings) -> Feed + Send + Sync>;
@@ -66,6 +67,7 @@ pub(crate) struct Declared {
     /// The names of the feeds of its output, without the views.
     pub(super) outputs: Vec<String>,
     pub(super) ask: Ask,
+    pub(super) allows_late_start: bool,
     /// Why it cannot run.
     fault: Option<&'static str>,
 }
@@ -90,6 +92,7 @@ impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
             inputs: Vec::new(),
             outputs: Vec::new(),
             hold_bytes: HOLD_BYTES,
+            allows_late_start: false,
         }
     }
 
@@ -139,6 +142,13 @@ impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
         JobVersion { hold_bytes, ..self }
     }
 
+    /// Says that this version does not need the records that its sources had deleted when it began. Otherwise its
+    /// status and its metrics count them as [missed](super::VersionStatus::missed_records). You can add this call
+    /// to a version that already runs.
+    pub fn allow_late_start(self) -> Self {
+        JobVersion { allows_late_start: true, ..self }
+    }
+
     /// Appends the events to a topic, each once. Give all versions the same topic: its readers then notice no switch.
     pub fn output_to<E: Data + Keyed>(self, topic: &str) -> Self {
         self.output(&format!("to-{topic}"), |name, events: Source<_, E>| {
@@ -167,8 +177,7 @@ impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
     ) -> Self {
         let route = route::<S, T, I>(source.decoder.clone(), time, map);
         let make: MakeFeed = Arc::new(move |settings| {
-            let name =
-                format!("{}.from-{}", settings.id, if source.name.is_empty() { "0" } else { &source.name });
+            let name = settings.id.feed_from(&source.name);
             let kind = Kind::Link(settings.id.to_string());
             source.clone().feed(name, kind, |_| {
                 Arc::new(JobOutlet { settings, source: source.name.clone(), route: route.clone() })
@@ -219,7 +228,17 @@ impl<S: StateMachine> JobVersion<S> {
         }
         let outputs =
             self.outputs.iter().filter(|feed| feed.view.is_none()).map(|feed| feed.name.clone()).collect();
-        (Declared { id, sources, outputs, ask: ask::<S>, fault }, feeds)
+        (
+            Declared {
+                id,
+                sources,
+                outputs,
+                ask: ask::<S>,
+                allows_late_start: self.allows_late_start,
+                fault,
+            },
+            feeds,
+        )
     }
 }
 

@@ -1,4 +1,4 @@
-//! The metrics of a feed. `docs/monitoring.md` has the same list, and a test compares the names.
+//! The metrics of feeds and jobs. `docs/monitoring.md` has the same list, and a test compares the names.
 
 use std::time::Duration;
 
@@ -37,4 +37,19 @@ impl FeedFigures {
         );
         node.set_alarm(&format!("feed {feed}"), self.trouble);
     }
+}
+
+/// Shows what the version of a job with this name has missed or repeated. All nodes show the same figures.
+pub(crate) fn publish_flaws(node: &NodeAccess, name: &str, missed_records: u64, reset_inputs: u64) {
+    let set = |metric, help, value: u64| node.set_gauge(metric, help, ("name", name), value as f64);
+    set(
+        "lovebird_job_missed_records",
+        "Records that were deleted before a job's version began, or skipped",
+        missed_records,
+    );
+    set(
+        "lovebird_job_reset_inputs",
+        "Source groups in which an operator has reset the input of a job's version",
+        reset_inputs,
+    );
 }

@@ -1,7 +1,8 @@
 //! What operators see of the feeds, and what they can order.
 
 mod node;
-mod metrics;
+pub(crate) mod metrics;
+mod deletion;
 mod orders;
 
 use std::time::{Duration, SystemTime};
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::registry::Order;
 use crate::{Kind, Mode, Start};
+pub(crate) use deletion::reason_to_keep;
 pub(crate) use node::{answer, publish_figures};
 pub(crate) use orders::obey;
 

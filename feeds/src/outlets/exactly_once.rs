@@ -10,7 +10,7 @@ use super::items::Decoder;
 use super::{Failure, Input, Outlet, Pipe, Rest, Surroundings};
 use crate::registry::Checkpoint;
 use crate::scan::Scan;
-use crate::{Batch, Cursor, Sink};
+use crate::{Batch, Cursor, Sink, Start};
 
 pub(crate) struct ExactlyOnce<T, K> {
     decoder: Decoder<T>,
@@ -65,10 +65,12 @@ impl<T: Send + 'static, K: Sink<T>> Pipe for SinkPipe<T, K> {
     async fn deliver(&mut self, input: Input, end: Position) -> Result<Option<Rest>, Failure> {
         let (outlet, source, after) = (self.outlet.clone(), self.lane.source.clone(), self.stored);
         let cursor = Cursor { epoch: self.lane.epoch, position: end };
-        let is_beginning = self.position().is_none() || !matches!(input, Input::Records(_));
+        let is_first_of_epoch = self.position().is_none();
+        let follows_gap = is_first_of_epoch && after.is_some() && self.lane.start == Start::Now;
+        let is_beginning = (is_first_of_epoch && !follows_gap) || !matches!(input, Input::Records(_));
         let delivery = async move {
             let items = outlet.decoder.items(&source, input)?;
-            Ok(outlet.sink.deliver(Batch { source, after, cursor, is_beginning, items }).await?)
+            Ok(outlet.sink.deliver(Batch { source, after, cursor, is_beginning, follows_gap, items }).await?)
         };
         self.lane.isolation.run(delivery.boxed()).await?;
         self.stored = Some(cursor);

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use crate::isolation::Isolation;
 use crate::place::Place;
 use crate::registry::Checkpoint;
-use crate::{CursorMoved, SinkError, SourceId};
+use crate::{CursorMoved, SinkError, SourceId, Start};
 pub(crate) use at_least_once::AtLeastOnce;
 pub(crate) use exactly_once::ExactlyOnce;
 pub(crate) use link::Link;
@@ -32,6 +32,8 @@ pub(crate) trait Outlet: Send + Sync {
 pub(crate) struct Surroundings {
     pub(crate) source: SourceId,
     pub(crate) epoch: u64,
+    /// Where that epoch begins.
+    pub(crate) start: Start,
     pub(crate) place: Arc<Place>,
     pub(crate) isolation: Arc<Isolation>,
     /// Turns true when the pump should end.

@@ -81,6 +81,7 @@ impl Task {
         let pipe = self.feed.outlet.clone().open(Surroundings {
             source,
             epoch: lane.epoch,
+            start: lane.start,
             place,
             isolation,
             stop: self.stop.clone(),

@@ -327,6 +327,10 @@ impl Extension for Runner {
     async fn export(&self, request: Bytes) -> Result<Bytes, String> {
         crate::backup::node::answer(&*self.place()?, &self.board, &request).await
     }
+
+    async fn reason_to_keep(&self, name: &str) -> Result<Option<String>, String> {
+        operators::reason_to_keep(&self.host()?, &self.plan.feeds, name).await
+    }
 }
 
 impl fmt::Debug for Plan {

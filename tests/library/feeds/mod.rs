@@ -6,6 +6,7 @@ mod failures;
 mod format;
 mod holds;
 mod one_node;
+mod orders;
 mod readers;
 mod restores;
 mod servers;

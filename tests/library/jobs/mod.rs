@@ -2,6 +2,7 @@
 
 pub mod counts;
 mod declarations;
+mod flaws;
 mod joins;
 mod reprocessing;
 mod deletion;

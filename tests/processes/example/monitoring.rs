@@ -51,7 +51,7 @@ fn the_metrics_are_those_of_the_table_and_of_the_grafana_dashboard() {
     served.extend(
         defined
             .into_iter()
-            .filter(|name| ["_group", "_limited_", "_feed_"].iter().any(|part| name.contains(part))),
+            .filter(|name| ["_group", "_limited_", "_feed_", "_job_"].iter().any(|part| name.contains(part))),
     );
     assert_eq!(served, metric_names(include_str!("../../../docs/monitoring.md")));
     assert_eq!(served, metric_names(include_str!("../../../docs/grafana.json")));

@@ -73,6 +73,8 @@ pub(super) async fn list(cluster: &Cluster) -> Result<Answer, Failure> {
             "watermark_ms": status.watermark.map(|time| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64),
             "slowest_source": status.slowest_source,
             "trouble": status.trouble,
+            "missed_records": status.missed_records,
+            "reset_inputs": status.reset_inputs,
         })
     });
     Ok(Answer { text: lines.join("\n"), json: json!({ "jobs": rows.collect::<Vec<_>>() }) })

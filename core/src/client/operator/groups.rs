@@ -33,7 +33,7 @@ impl Operator {
     /// The nodes free the disk space in the background; a node that is down does so when it returns. A program that still defines the name
     /// does not create it again. After its first deletion, a cluster cannot go back to a release without this call.
     ///
-    /// Unlike `lovebird groups delete`, this call does not check whether a feed uses the name.
+    /// The call is refused while a feed reads or writes the name, or a view of the node that answers reads it.
     ///
     /// # Errors
     /// - [`OperatorError::Refused`]: the cluster has never had this name, or the name begins with `lovebird.`. The first deletion is also
