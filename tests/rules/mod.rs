@@ -1,6 +1,7 @@
 //! Checks some coding rules of this workspace.
 
 mod determinism;
+mod features;
 mod layers;
 mod open_types;
 mod source;
