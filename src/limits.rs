@@ -43,12 +43,11 @@
 //! If there are too many new connections, the node groups them by IP address, and by whether they have sent a byte. It closes the oldest
 //! connection of the largest group.
 //!
-//! Two kinds of memory are not under control yet:
+//! A caller's stream keeps no buffer on the node between two messages. If a client reads nothing of its replies for
+//! [`UNREAD_TIMEOUT`], the node ends the call, and frees the replies that it has not begun to send.
 //!
-//! - An open stream keeps a buffer for its largest request, and one for its largest reply. These buffers do not count as memory. So
-//!   600 subscriptions that have each carried a command of 1 MB take 600 MB until they end.
-//! - A reply that the caller never reads counts as memory until the caller ends its call or its connection. So many such connections
-//!   can make the node refuse other clients.
+//! The calling side of a stream does keep buffers for its largest request and its largest reply. That is the memory
+//! of your client program. A node has such buffers only for its own streams to other nodes, and does not count them.
 //!
 //! Without TLS, all callers count as clients, and any caller can claim to be another node.
 
@@ -61,5 +60,5 @@ pub use lovebird_transport::limits::{
     CALL_BYTES, CONNECTION_WINDOW_BYTES, FIRST_CALL_TIMEOUT, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL,
     KEEPALIVE_TIMEOUT, MESSAGE_BYTES_MAX, NEW_CONNECTIONS_MAX, OPERATOR_CONNECTIONS_MAX,
     OPERATOR_MESSAGE_BYTES_MAX, STRANGER_BYTES_MAX, STRANGER_CONNECTIONS_MAX, STREAM_WINDOW_BYTES,
-    STREAMS_MAX, UNACKNOWLEDGED_TIMEOUT,
+    STREAMS_MAX, UNACKNOWLEDGED_TIMEOUT, UNREAD_TIMEOUT,
 };

@@ -7,14 +7,13 @@ use axum::http::{Method, StatusCode};
 use lovebird_core::ports::access::Authorizer;
 
 use super::Failure;
-use super::listener::Visitor;
-use crate::{Action, Denied};
+use crate::{Action, Caller, Denied};
 
 /// Adds the caller to the request, or refuses it.
 pub(super) fn check(
     rules: &Authorizer,
     query_paths: &[&str],
-    Visitor { caller, .. }: Visitor,
+    caller: Result<Caller, String>,
     request: &mut Request,
 ) -> Result<(), Failure> {
     let action = match request.uri().path() {

@@ -69,7 +69,7 @@ pub(super) struct NodeFlags {
     /// Maximum size of an HTTP request body, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 20, value_parser = value_parser!(u32).range(1..=64 << 20))]
     pub(super) body_bytes: u32,
-    /// Maximum number of open HTTP connections. Further clients wait until a connection closes.
+    /// Maximum number of open HTTP connections. A further client replaces an idle connection, or waits.
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u16).range(1..))]
     pub(super) http_connections: u16,
     /// Name of the cluster. It must be the same on all nodes.

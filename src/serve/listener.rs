@@ -12,16 +12,22 @@ use std::time::Duration;
 
 use axum::extract::connect_info::Connected;
 use axum::serve::{self, IncomingStream};
+use lovebird_core::ports::transport::Endpoint;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Sleep, sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
 
+use super::places::{Place, Places};
+use super::usage::Usage;
 use crate::{Caller, Tls};
 
-/// Maximum number of connections whose caller is not known yet. A further one closes the oldest.
+/// Maximum number of connections without a place. A further one closes the oldest whose caller is not known yet.
 const NEW_MAX: usize = 128;
+
+/// Where plain HTTP is allowed, such a connection stays at least this long. So the clients of a burst do not push
+/// each other out before their first request.
+const NEW_GRACE: Duration = Duration::from_millis(500);
 
 /// Maximum number of connections that may ask only for the node's health. They have places of their own, and only for a short time.
 const STRANGERS_MAX: usize = 32;
@@ -34,12 +40,14 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// keep-alive messages at shorter intervals.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Visitor {
     /// The caller of a connection, or the reason why it is a stranger.
     pub(super) caller: Result<Caller, String>,
     /// The timeout of a request that waits for its reply. The connection may be silent for this much longer.
     pub(super) timeout_ms: Arc<AtomicU64>,
+    pub(super) usage: Arc<Usage>,
+    pub(super) places: Arc<Places>,
 }
 
 impl Connected<IncomingStream<'_, Listener>> for Visitor {
@@ -51,15 +59,28 @@ impl Connected<IncomingStream<'_, Listener>> for Visitor {
 pub(super) struct Listener {
     listener: TcpListener,
     door: Arc<Door>,
-    new: JoinSet<Option<(Connection, SocketAddr)>>,
-    oldest: VecDeque<AbortHandle>,
+    /// The connections that are silent so far, or in their handshake.
+    new: JoinSet<Option<Arrival>>,
+    /// Their tasks, each with the time from which it may be aborted.
+    oldest: VecDeque<(AbortHandle, Instant)>,
+    /// The callers that wait for a place.
+    waiting: JoinSet<(Connection, SocketAddr)>,
 }
 
 struct Door {
     tls: Option<Tls>,
     allows_plain: bool,
-    callers: Arc<Semaphore>,
-    strangers: Arc<Semaphore>,
+    callers: Arc<Places>,
+    strangers: Arc<Places>,
+}
+
+/// A connection whose caller is known.
+struct Arrival {
+    stream: Box<dyn Socket>,
+    address: SocketAddr,
+    caller: Result<Caller, String>,
+    /// `None` if the caller must wait for one.
+    place: Option<Place>,
 }
 
 impl Listener {
@@ -69,19 +90,48 @@ impl Listener {
         allows_plain: bool,
         connections_max: usize,
     ) -> Self {
-        let [callers, strangers] =
-            [connections_max, STRANGERS_MAX].map(|places| Arc::new(Semaphore::new(places)));
-        let door = Arc::new(Door { tls, allows_plain, callers, strangers });
-        Listener { listener, door, new: JoinSet::new(), oldest: VecDeque::new() }
+        let callers = Places::new(connections_max);
+        let door = Arc::new(Door { tls, allows_plain, callers, strangers: Places::new(STRANGERS_MAX) });
+        Listener { listener, door, new: JoinSet::new(), oldest: VecDeque::new(), waiting: JoinSet::new() }
+    }
+
+    /// Lets the node count the callers that lose their place.
+    pub(super) fn report_to(&self, node: Arc<dyn Endpoint>) {
+        self.door.callers.node.get_or_init(|| node);
+    }
+
+    fn is_full(&self) -> bool {
+        self.oldest.len() + self.waiting.len() >= NEW_MAX
+    }
+
+    fn identify(&mut self, socket: TcpStream, address: SocketAddr) {
+        if self.is_full()
+            && let Some((task, _)) = self.oldest.pop_front()
+        {
+            task.abort();
+        }
+        let door = self.door.clone();
+        let grace = if door.allows_plain { NEW_GRACE } else { Duration::ZERO };
+        let task =
+            self.new.spawn(async move { timeout(IDLE_MAX, door.identify(socket, address)).await.ok()? });
+        self.oldest.push_back((task, Instant::now() + grace));
+    }
+
+    fn let_wait(&mut self, arrival: Arrival) {
+        // A port with only TLS never stops accepting, so there the callers must leave room for probes.
+        if self.door.allows_plain || self.waiting.len() < NEW_MAX - STRANGERS_MAX {
+            let callers = self.door.callers.clone();
+            self.waiting.spawn(async move { arrival.enter(callers.take().await) });
+        }
     }
 }
 
 impl Door {
-    async fn admit(&self, socket: TcpStream, address: SocketAddr) -> Option<(Connection, SocketAddr)> {
-        socket.set_nodelay(true).ok()?;
-        let mut first = [0];
+    async fn identify(&self, socket: TcpStream, address: SocketAddr) -> Option<Arrival> {
+        let mut first = [0; 16];
+        let count = socket.peek(&mut first).await.ok().filter(|count| *count > 0)?;
         let (stream, mut caller): (Box<dyn Socket>, _) = match &self.tls {
-            Some(tls) if socket.peek(&mut first).await.is_ok() && first == [TLS_HANDSHAKE] => {
+            Some(tls) if first[0] == TLS_HANDSHAKE => {
                 tls.accept_http(socket).await.map(|(stream, caller)| (Box::new(stream) as _, caller)).ok()?
             }
             _ if self.allows_plain => (Box::new(socket), Ok(Caller::default())),
@@ -90,22 +140,37 @@ impl Door {
                 Err("this port requires TLS: use https, with a certificate of this cluster".to_owned()),
             ),
         };
-        let (_permit, time) = match &mut caller {
-            Ok(caller) => {
-                caller.address = Some(address);
-                (self.callers.clone().acquire_owned().await.ok()?, IDLE_MAX)
-            }
-            Err(_) => (self.strangers.clone().acquire_owned().await.ok()?, STRANGER_TIME),
+        let mut place = caller.as_ref().ok().and_then(|_| self.callers.try_take());
+        if place.is_none() && is_probe(&first[..count]) {
+            caller = Err("this connection serves only one health check".to_owned());
+        }
+        if caller.is_err() {
+            place = Some(self.strangers.take().await);
+        }
+        Some(Arrival { stream, address, caller, place })
+    }
+}
+
+/// Whether these first bytes of a connection ask for the node's health.
+fn is_probe(request: &[u8]) -> bool {
+    let mut words = request.split(|byte| b" ?".contains(byte));
+    matches!(words.nth(1), Some(b"/health" | b"/ready")) && words.next().is_some()
+}
+
+impl Arrival {
+    fn enter(self, place: Place) -> (Connection, SocketAddr) {
+        let Arrival { stream, address, mut caller, .. } = self;
+        if let Ok(caller) = &mut caller {
+            caller.address = Some(address);
+        }
+        let idle = Box::pin(sleep(if caller.is_ok() { IDLE_MAX } else { STRANGER_TIME }));
+        let visitor = Visitor {
+            caller,
+            timeout_ms: Arc::default(),
+            usage: place.usage.clone(),
+            places: place.places.clone(),
         };
-        Some((
-            Connection {
-                stream,
-                visitor: Visitor { caller, timeout_ms: Arc::default() },
-                idle: Box::pin(sleep(time)),
-                _permit,
-            },
-            address,
-        ))
+        (Connection { stream, visitor, idle, _place: place }, address)
     }
 }
 
@@ -115,31 +180,45 @@ impl serve::Listener for Listener {
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
         loop {
-            // While all places are taken, further clients wait in the kernel's queue. Where probes have places of their own, they pass.
+            self.oldest.retain(|(task, _)| !task.is_finished());
+            let is_full = self.is_full();
+            // Until there is room, further clients wait in the kernel's queue.
             let next = async {
-                if self.door.allows_plain {
-                    drop(self.door.callers.acquire().await);
+                match self.oldest.front() {
+                    _ if !is_full => {}
+                    Some((_, protected_until)) => sleep_until(*protected_until).await,
+                    None => std::future::pending().await,
                 }
                 serve::Listener::accept(&mut self.listener).await
             };
             let (socket, address) = tokio::select! {
                 biased;
-                Some(admitted) = self.new.join_next() => match admitted {
-                    Ok(Some(admitted)) => return admitted,
-                    _ => continue,
+                Some(admitted) = self.waiting.join_next() => match admitted {
+                    Ok(admitted) => return admitted,
+                    Err(_) => continue,
                 },
+                Some(identified) = self.new.join_next() => {
+                    let Ok(Some(mut arrival)) = identified else { continue };
+                    match arrival.place.take() {
+                        Some(place) => return arrival.enter(place),
+                        None => self.let_wait(arrival),
+                    }
+                    continue;
+                }
                 accepted = next => accepted,
             };
-            let door = self.door.clone();
-            if door.tls.is_none() {
-                let Some(admitted) = door.admit(socket, address).await else { continue };
-                return admitted;
+            if socket.set_nodelay(true).is_err() {
+                continue;
             }
-            self.oldest.retain(|task| !task.is_finished());
-            self.oldest.push_back(
-                self.new.spawn(async move { timeout(IDLE_MAX, door.admit(socket, address)).await.ok()? }),
-            );
-            self.oldest.drain(..self.oldest.len().saturating_sub(NEW_MAX)).for_each(|task| task.abort());
+            // Without TLS, all callers are alike, so a free place need not wait for the first byte.
+            if self.door.tls.is_none()
+                && self.door.allows_plain
+                && let Some(place) = self.door.callers.try_take()
+            {
+                let caller = Ok(Caller::default());
+                return Arrival { stream: Box::new(socket), address, caller, place: None }.enter(place);
+            }
+            self.identify(socket, address);
         }
     }
 
@@ -157,7 +236,7 @@ pub(super) struct Connection {
     stream: Box<dyn Socket>,
     visitor: Visitor,
     idle: Pin<Box<Sleep>>,
-    _permit: OwnedSemaphorePermit,
+    _place: Place,
 }
 
 impl Connection {
@@ -165,8 +244,11 @@ impl Connection {
     /// timeout error. Otherwise, returns `done`.
     fn check_idle<T>(&mut self, context: &mut Context<'_>, done: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if done.is_ready() && self.visitor.caller.is_ok() {
-            self.idle.as_mut().reset(tokio::time::Instant::now() + IDLE_MAX);
+            self.idle.as_mut().reset(Instant::now() + IDLE_MAX);
             return done;
+        }
+        if done.is_pending() && self.visitor.usage.must_close(context.waker()) {
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         while self.idle.as_mut().poll(context).is_ready() {
             match self.visitor.timeout_ms.swap(0, Ordering::Relaxed) {
@@ -196,11 +278,13 @@ impl AsyncWrite for Connection {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.visitor.usage.note_sending(written.is_pending());
         self.check_idle(context, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(context);
+        self.visitor.usage.note_sending(flushed.is_pending());
         if flushed.is_ready() { flushed } else { self.check_idle(context, flushed) }
     }
 

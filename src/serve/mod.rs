@@ -24,7 +24,10 @@ mod launcher;
 mod node;
 mod console;
 mod signals;
+mod output;
 mod listener;
+mod places;
+mod usage;
 mod access;
 mod call;
 mod failure;
@@ -35,8 +38,9 @@ mod events;
 mod monitoring;
 pub mod kafka;
 
+use std::io::Write;
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::Router;
 use axum::routing::{MethodRouter, get};
@@ -272,7 +276,13 @@ impl<S: Service> Server<S> {
     }
 }
 
+/// The server's locks guard only values that are valid after each step, so a panic spoils none.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 fn block_on(name: &str, level: tracing::Level, work: LocalBoxFuture<'_, Outcome>) -> ExitCode {
+    let _output = output::Guard::start();
     monitoring::start_logging(level);
     match tokio::runtime::Runtime::new().map_err(Into::into).and_then(|runtime| {
         let outcome = runtime.block_on(work);
@@ -284,7 +294,7 @@ fn block_on(name: &str, level: tracing::Level, work: LocalBoxFuture<'_, Outcome>
         Err(error) => {
             // One write, because three local nodes share their terminal.
             let line = format!("{name}: {error}\n");
-            eprint!("{line}");
+            let _ = output::Log.write_all(line.as_bytes());
             ExitCode::FAILURE
         }
     }

@@ -36,7 +36,10 @@ pub(super) fn start_logging(level: Level) {
     }
     let output = tracing_subscriber::fmt::layer().with_span_events(FmtSpan::CLOSE).with_target(false);
     // An error means that the program has its own subscriber.
-    let _ = tracing_subscriber::registry().with(output.with_writer(std::io::stderr)).with(filter).try_init();
+    let _ = tracing_subscriber::registry()
+        .with(output.with_writer(|| super::output::Log))
+        .with(filter)
+        .try_init();
 }
 
 /// Installs the metrics exporter. Call this before the node starts.

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::discovery::{Place, RETRY_PAUSE};
 use super::flags::NodeFlags;
 use super::listener::{Listener, Visitor};
-use super::signals::{reload_on_hangup, shutdown_signal};
+use super::signals::{reload_on_hangup, shutdown_signal, survive_other_signals};
 use super::{App, Outcome, Server, monitoring, routes};
 use crate::{NoService, Node, NodeBuilder, Service, StartError, Stopped, Tls};
 
@@ -47,6 +47,7 @@ impl<S: Service> Server<S> {
 
 /// Runs a node until somebody stops it, or until it fails.
 pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> Outcome {
+    survive_other_signals()?;
     let place = flags.place()?;
     let builder = flags.apply(server.builder(&place), flags.tls(place.id)?);
     let builder = server.finish(if server.is_compatible { builder } else { builder.expect_once_keys() });
@@ -79,6 +80,7 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     if let Some(port) = kafka {
         port.serve(&node);
     }
+    listener.report_to(node.endpoint());
     let joining = node.clone();
     tokio::spawn(place.add_itself(tls, Box::new(move || joining.status())));
     let router =

@@ -30,22 +30,24 @@ pub(super) fn guarded(
     body_bytes: usize,
 ) -> Router {
     let guard = move |ConnectInfo(visitor): ConnectInfo<Visitor>, mut request: Request, next: Next| {
-        let (is_stranger, timeout_ms) = (visitor.caller.is_err(), visitor.timeout_ms.clone());
-        let checked = access::check(&rules, &query_paths, visitor, &mut request);
+        let open = visitor.usage.open_request();
+        let checked = access::check(&rules, &query_paths, visitor.caller.clone(), &mut request);
         request.extensions_mut().insert(BodyLimit(body_bytes));
         async move {
             let mut response = match checked {
-                Ok(()) => next.run(request).await,
+                Ok(()) => next.run(request.map(|body| open.receive(body))).await,
                 Err(refusal) => refusal.into_response(),
             };
-            timeout_ms.store(0, std::sync::atomic::Ordering::Relaxed);
+            visitor.timeout_ms.store(0, std::sync::atomic::Ordering::Relaxed);
             if response.status() == StatusCode::SERVICE_UNAVAILABLE {
                 response.headers_mut().entry(RETRY_AFTER).or_insert(HeaderValue::from_static("1"));
             }
-            if is_stranger {
+            if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                visitor.usage.keep_busy();
+            } else if visitor.caller.is_err() || visitor.places.are_awaited() {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            response
+            response.map(|body| open.respond(body))
         }
     };
     let paths = "beside its own routes, this server has POST /commands and /queries, and GET /events, /status, /metrics, /health and /ready";

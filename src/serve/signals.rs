@@ -1,5 +1,6 @@
-//! The signals that stop a server, and the one that reloads its certificates.
+//! The signals that stop a server, the one that reloads its certificates, and those that it ignores.
 
+use rustix::process::Signal;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 use tokio::signal::unix::{SignalKind, signal};
@@ -32,6 +33,16 @@ async fn wait_for_end(pipe: Option<&mut pipe::Receiver>) {
     let mut ignored = [0; 64];
     // A read error is treated as the end of the pipe.
     while pipe.read(&mut ignored).await.is_ok_and(|bytes| bytes > 0) {}
+}
+
+/// Keeps signals from killing a node although they do not ask for its end. Service managers and tools that rotate
+/// logs send the first three. A write beyond `ulimit -f` raises the last one, and now only fails.
+pub(super) fn survive_other_signals() -> std::io::Result<()> {
+    for other in [Signal::HUP, Signal::USR1, Signal::USR2, Signal::XFSZ] {
+        // tokio's handler stays for the life of the process.
+        drop(signal(SignalKind::from_raw(other.as_raw()))?);
+    }
+    Ok(())
 }
 
 /// Reads the files again at each SIGHUP.

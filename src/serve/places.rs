@@ -1,0 +1,103 @@
+//! Limits the number of HTTP connections. A new caller gets the place that has been unused for the longest time.
+//! If all are in use, it gets the place of the next connection that finishes a request.
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use lovebird_core::ports::access::Rejection;
+use lovebird_core::ports::transport::Endpoint;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+use super::lock;
+use super::usage::Usage;
+
+/// A waiting caller looks for an unused connection at this interval.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) struct Places {
+    free: Arc<Semaphore>,
+    taken: Mutex<Vec<Arc<Usage>>>,
+    waiting: AtomicUsize,
+    /// Counts and logs the connections that lose their place.
+    pub(super) node: OnceLock<Arc<dyn Endpoint>>,
+}
+
+/// The place of one connection. Dropping it frees the place.
+pub(super) struct Place {
+    pub(super) usage: Arc<Usage>,
+    pub(super) places: Arc<Places>,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// Counts as a waiting caller until it is dropped.
+struct Waiting<'a>(&'a Places);
+
+impl Places {
+    pub(super) fn new(count: usize) -> Arc<Places> {
+        let free = Arc::new(Semaphore::new(count));
+        Arc::new(Places {
+            free,
+            taken: Mutex::default(),
+            waiting: AtomicUsize::new(0),
+            node: OnceLock::new(),
+        })
+    }
+
+    pub(super) fn are_awaited(&self) -> bool {
+        self.waiting.load(Ordering::Relaxed) > 0
+    }
+
+    pub(super) fn try_take(self: &Arc<Self>) -> Option<Place> {
+        Some(self.occupy(self.free.clone().try_acquire_owned().ok()?))
+    }
+
+    /// Callers get their places in the order of their arrival.
+    pub(super) async fn take(self: &Arc<Self>) -> Place {
+        if let Some(place) = self.try_take() {
+            return place;
+        }
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        let _waiting = Waiting(self);
+        let mut turn = pin!(self.free.clone().acquire_owned());
+        loop {
+            if self.close_one_unused()
+                && let Some(node) = self.node.get()
+            {
+                let text = "all --http-connections are taken, so an unused connection is closed";
+                node.count_rejection(Rejection::Connections, text);
+            }
+            if let Ok(permit) = timeout(SEARCH_INTERVAL, &mut turn).await {
+                return self.occupy(permit.expect("the semaphore is never closed"));
+            }
+        }
+    }
+
+    fn occupy(self: &Arc<Self>, permit: OwnedSemaphorePermit) -> Place {
+        let usage = Usage::new();
+        lock(&self.taken).push(usage.clone());
+        Place { usage, places: self.clone(), _permit: permit }
+    }
+
+    fn close_one_unused(&self) -> bool {
+        let taken = lock(&self.taken);
+        let spare = taken.iter().filter_map(|usage| Some((usage.spare_since()?, usage)));
+        let Some((_, longest)) = spare.min_by_key(|(since, _)| *since) else { return false };
+        longest.ask_to_close();
+        true
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        lock(&self.places.taken).retain(|usage| !Arc::ptr_eq(usage, &self.usage));
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
+    }
+}
