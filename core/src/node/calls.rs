@@ -89,6 +89,10 @@ impl Handler {
         Ok(self.servers.audit.replay(probe, None).await)
     }
 
+    async fn unordered_digest(&self, _: Route, probe: Probe) -> TransportResult<Option<u64>> {
+        Ok(self.servers.audit.unordered_digest(probe).await)
+    }
+
     async fn log_end(&self, _: Route, group: GroupId) -> TransportResult<Result<Option<LogEnd>, String>> {
         Ok(self.groups.upgrade().map_or(Ok(None), |groups| groups.log_end(group)))
     }

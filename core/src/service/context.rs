@@ -1,6 +1,7 @@
 //! The context of a record or a query: its place in the log. A record has the same context on every replica and in every replay.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use bytes::BytesMut;
@@ -27,6 +28,8 @@ pub struct Context {
     index: u64,
     term: u64,
     time: Duration,
+    /// Is set when the service reads the time or the term.
+    has_read_time: Option<Arc<AtomicBool>>,
     origin: ClusterId,
     version: u32,
     library: u32,
@@ -42,7 +45,17 @@ impl Context {
         let time =
             if planted::is(Bug::LocalTime) { Duration::from_nanos(runtime::unix_time()) } else { time };
         let Versions { library, service } = Versions::default();
-        Context { index, term, time, origin, version: service, library, allowance: None, events: None }
+        Context {
+            index,
+            term,
+            time,
+            has_read_time: None,
+            origin,
+            version: service,
+            library,
+            allowance: None,
+            events: None,
+        }
     }
 
     /// The version of the library's rules that is in force at this record.
@@ -84,6 +97,7 @@ impl Context {
     #[doc(hidden)]
     pub fn move_to(&mut self, index: u64, time: Duration) {
         (self.index, self.time) = (index, time);
+        self.has_read_time = None;
     }
 
     /// Calls `apply` with this context. Also returns the events that it emits, as text. For the simulator.
@@ -110,6 +124,17 @@ impl Context {
     /// Makes this the context of another record of the same entry.
     pub(crate) fn set_index(&mut self, index: u64) {
         self.index = index;
+    }
+
+    /// For a time and a term that may be wrong: `flag` tells afterwards whether the service has used them.
+    pub(crate) fn reporting_reads_of_time(self, flag: Arc<AtomicBool>) -> Self {
+        Context { has_read_time: Some(flag), ..self }
+    }
+
+    fn report_read_of_time(&self) {
+        if let Some(flag) = &self.has_read_time {
+            flag.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Creates a context for a unit test that calls `apply` or `query` itself. The version in force is 1.
@@ -166,6 +191,7 @@ impl Context {
     /// The term of the leader that proposed the command. For a query: the term of the latest leader in the part of the log that this
     /// replica has applied.
     pub fn term(&self) -> u64 {
+        self.report_read_of_time();
         self.term
     }
 
@@ -178,6 +204,7 @@ impl Context {
     /// from the lower median of their wall clocks. If the log already contains a later time than this median, log time continues from that
     /// later time.
     pub fn time(&self) -> SystemTime {
+        self.report_read_of_time();
         SystemTime::UNIX_EPOCH + self.time
     }
 

@@ -140,6 +140,9 @@ macro_rules! table_of_calls {
                 /// Replays disputed records. `Some(None)` if the replays differ, and `None` if they are impossible.
                 replay(route: Route, probe: Probe) -> Reply<Option<Option<u64>>>,
                     Replicate, ONCE, "replay";
+                /// A digest of the stored outputs of disputed records that ignores the order of their bytes.
+                unordered_digest(route: Route, probe: Probe) -> Reply<Option<u64>>,
+                    Replicate, ONCE, "unordered digest";
                 /// Describes the replica of a further group on the member's node.
                 log_end(route: Route, group: GroupId) -> Reply<Result<Option<LogEnd>, String>>,
                     Replicate, REPEATABLE, "log end";
