@@ -14,7 +14,7 @@ use crate::ports::runtime::lock;
 use crate::ports::transport::refusal::{self, Code};
 use crate::ports::transport::{Outcome, ProposalKind};
 use crate::service::Service;
-use crate::session::{KEY_BYTES_MAX, Opened, Opening, Order};
+use crate::session::{Opened, Opening, Order};
 
 /// Number of older replies that the cluster keeps for each name. If `n` is the highest number that a name has used, the cluster keeps the
 /// replies to the commands from `n - KEYS_KEPT` to `n`.
@@ -22,6 +22,9 @@ pub const KEYS_KEPT: u16 = 1023;
 
 /// Maximum number of names whose sessions a client remembers.
 const NAMES_MAX: usize = 16 << 10;
+
+const NAMES_FULL: &str =
+    "the memory for keys is full: try again later, or raise its budget with `lovebird keys`";
 
 /// Identifies one command of a caller. The command takes effect only once, even if it is proposed many times under this key.
 ///
@@ -35,7 +38,8 @@ const NAMES_MAX: usize = 16 << 10;
 /// that it has seen. A group remembers only the [`crate::session::GONE_NAMES_MAX`] names that expired most
 /// recently. **An earlier name is new again, and its commands can run twice.** So for one key per request, use a [`OnceKey`](super::OnceKey).
 ///
-/// The cluster never removes a name before the name expires. All names together may take [`crate::session::KEY_BYTES_MAX`] bytes. This is
+/// The cluster never removes a name before the name expires. All names together may take [`crate::session::KEY_BYTES_MAX`] bytes,
+/// unless an operator raises that [budget](crate::session::KeyBudgets). This is
 /// enough for about 370,000 random names of 36 bytes. If names expire after a day, you can use four new names per second. When the memory
 /// for names is full, the cluster refuses new names with an error that says so. If you need more names, let them expire sooner. Or use one
 /// name per process, and number the requests of the process. The memory is enough for about 2,000 such busy names.
@@ -65,7 +69,8 @@ impl<S: Service> Client<S> {
     /// ```
     ///
     /// # Errors
-    /// - [`ProposeError::NotCommitted`] only if the key is invalid, or the command cannot be encoded or is too large.
+    /// - [`ProposeError::NotCommitted`] if the key is invalid, or the command cannot be encoded or is too large. Also if the
+    ///   leader does not know the key, and has no room for it. Keep the key for the retry: another call with it may still be on its way.
     /// - [`ProposeError::Unknown`] for most other failures, because an earlier attempt under the same key may be in flight. It is safe to
     ///   retry. [`ProposeError::is_retryable`] says whether a retry can help.
     /// - [`ProposeError::Expired`] if the name has expired.
@@ -94,7 +99,7 @@ impl<S: Service> Client<S> {
         loop {
             let session = self.session_of(name, deadline).await?;
             let result = self
-                .send_keyed(Number { session, sequence: *number, window }, payload.clone(), deadline)
+                .send_keyed(Number { session, sequence: *number, window }, None, payload.clone(), deadline)
                 .await;
             if !matches!(result, Err(ProposeError::Expired { .. })) {
                 return result;
@@ -107,16 +112,36 @@ impl<S: Service> Client<S> {
         }
     }
 
-    /// Sends a command whose number other callers may use, too.
+    /// Sends a command whose number other callers may use, too. If the key belongs to another request,
+    /// tries the number `fallback`.
     pub(super) async fn send_keyed(
         &self,
         number: Number,
+        fallback: Option<Number>,
         payload: Payload,
         deadline: Instant,
     ) -> Result<Committed<S::Reply>, ProposeError> {
+        let fallback = fallback.map(|number| (number, payload.clone()));
         let mut pending = self.send(Numbering::Given(number), Content::One(payload), deadline, None);
-        let outcome = pending.outcome(deadline).await;
+        let mut outcome = pending.outcome(deadline).await;
+        if let Delivery::Outcome(Outcome::NotCommitted { reason, .. }) | Delivery::UnknownForGood(reason) =
+            &outcome
+            && Code::of(reason) == Code::KeyReused
+            && let Some((number, payload)) = fallback
+        {
+            pending = self.send(Numbering::Given(number), Content::One(payload), deadline, None);
+            match pending.outcome(deadline).await {
+                // A second refusal removes no doubt about the first attempt.
+                Delivery::Outcome(Outcome::NotCommitted { retry: false, .. })
+                    if matches!(outcome, Delivery::UnknownForGood(_)) => {}
+                second => outcome = second,
+            }
+        }
         match &outcome {
+            // The leader looks for the key before it looks for room, and a committed entry has confirmed its answer.
+            // So no attempt has taken effect. If this call had sent another copy, the outcome would be `Unknown`.
+            Delivery::Outcome(Outcome::NotCommitted { reason, retry: false })
+                if Code::of(reason) == Code::SessionsFull => {}
             Delivery::Outcome(Outcome::NotCommitted { reason, .. })
                 if Code::of(reason) == Code::KeyReused =>
             {
@@ -193,10 +218,7 @@ impl<S: Service> Client<S> {
                     );
                     return Err(ProposeError::Expired { reason });
                 }
-                Some(Opened::Full) => format!(
-                    "the memory for keys is full ({KEY_BYTES_MAX} bytes): try again later, or choose a \
-                     shorter `key_expiry`"
-                ),
+                Some(Opened::Full) => NAMES_FULL.to_owned(),
                 None => "the reply to the opening of the session arrived incomplete".to_owned(),
             },
             Outcome::NotCommitted { reason, .. } | Outcome::Unknown { reason } => reason,

@@ -19,9 +19,10 @@ use crate::session::EXPIRY_MS_MAX;
 /// | [plain](OnceKey::plain) | for a time after its first use | it is new, so **its command runs again** |
 /// | [timed](OnceKey::timed) | until its deadline | it is refused, so its command never runs twice |
 ///
-/// Both times are log time, and may be a second longer than asked for. A group remembers up to
-/// [`ONCE_KEYS_MAX`](crate::session::ONCE_KEYS_MAX) keys, in less than 256 MiB, and never forgets one early: it refuses new keys instead. It
-/// keeps 32 MiB of their replies.
+/// Both times are log time, and may be a second longer than asked for. By default, a group remembers up to
+/// [`ONCE_KEYS_MAX`](crate::session::ONCE_KEYS_MAX) keys and 32 MiB of their replies. That allows 12 new keys a second if each
+/// lasts a day, and an operator can raise these [budgets](crate::session::KeyBudgets). A group never forgets a key early: it
+/// refuses new keys instead.
 ///
 /// The first such key switches its group to [version 4](crate::format::versions) of the library's rules. All members must answer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -30,6 +31,8 @@ pub struct OnceKey {
     text: String,
     life: Life,
     fingerprint: Option<[u8; 32]>,
+    /// The fingerprint of another form of the same request.
+    other_fingerprint: Option<[u8; 32]>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -42,19 +45,19 @@ enum Life {
 impl OnceKey {
     /// A key that the group remembers for [`ClientOptions::key_expiry`](super::ClientOptions::key_expiry), by default a day.
     pub fn plain(text: impl Into<String>) -> OnceKey {
-        OnceKey { text: text.into(), life: Life::Default, fingerprint: None }
+        OnceKey { text: text.into(), life: Life::Default, fingerprint: None, other_fingerprint: None }
     }
 
     /// The same key as [`OnceKey::plain`], remembered for `time`: at most 366 days, and at least the client's timeout. The time of
     /// its first use counts.
     pub fn plain_for(text: impl Into<String>, time: Duration) -> OnceKey {
-        OnceKey { text: text.into(), life: Life::For(time), fingerprint: None }
+        OnceKey { text: text.into(), life: Life::For(time), fingerprint: None, other_fingerprint: None }
     }
 
     /// A key that carries its deadline, at most 366 days ahead. **The same text with another deadline is another key.** So store the
     /// deadline with the request, or compute it from the time at which the request was created.
     pub fn timed(text: impl Into<String>, deadline: SystemTime) -> OnceKey {
-        OnceKey { text: text.into(), life: Life::Until(deadline), fingerprint: None }
+        OnceKey { text: text.into(), life: Life::Until(deadline), fingerprint: None, other_fingerprint: None }
     }
 
     /// Binds the key to one request, such as the body of an HTTP call. If the group remembers the key for another request, it refuses
@@ -64,6 +67,13 @@ impl OnceKey {
     #[must_use]
     pub fn for_request(self, request: impl AsRef<[u8]>) -> OnceKey {
         OnceKey { fingerprint: Some(Sha256::digest(request).into()), ..self }
+    }
+
+    /// Accepts the reply to this other form of the request, too. Another build may have bound the key to it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn or_request(self, request: impl AsRef<[u8]>) -> OnceKey {
+        OnceKey { other_fingerprint: Some(Sha256::digest(request).into()), ..self }
     }
 }
 
@@ -104,11 +114,12 @@ impl<S: Service> Client<S> {
             if is_timed { 0 } else { self.timeout.as_secs().saturating_add(1).min(EXPIRY_MS_MAX / 1000) };
         let seconds = seconds.max(floor as u32);
         let (_calling, number) = (self.core.calling(), Once::number(&key.text, is_timed, seconds));
+        let fallback = key.other_fingerprint.map(|fingerprint| Once::bound(number, &fingerprint));
         let number = key.fingerprint.map_or(number, |fingerprint| Once::bound(number, &fingerprint));
         let deadline = Instant::now() + self.timeout;
         let encoding = self.encoding_of::<S>().await;
         let payload = Payload::of::<S>(encoding, &proposal)?;
-        self.send_keyed(number, payload, deadline).await.map_err(|error| match error {
+        self.send_keyed(number, fallback, payload, deadline).await.map_err(|error| match error {
             ProposeError::KeyTooOld if is_timed => ProposeError::Expired {
                 reason: "the key's deadline has passed; its command may have taken effect before, but never will from now on".to_owned(),
             },

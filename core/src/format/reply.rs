@@ -38,7 +38,13 @@ impl Reply {
 pub(crate) const MESSAGE_REPLY_BYTES_MAX: usize = 32 << 20;
 
 /// Length of the header before each reply, in bytes.
-const HEADER_BYTES: usize = 5;
+pub(crate) const HEADER_BYTES: usize = 5;
+
+/// The header before an encoded value of this length.
+pub(crate) fn header_of_reply(length: u32) -> [u8; HEADER_BYTES] {
+    let [a, b, c, d] = length.to_le_bytes();
+    [REPLY, a, b, c, d]
+}
 
 /// Appends one reply to a batch.
 pub fn push_reply(out: &mut BytesMut, reply: Result<&[u8], &str>) {

@@ -103,6 +103,11 @@ impl Versions {
         self.library >= KEYS_VERSION
     }
 
+    /// Whether these versions allow other budgets for keys than the default.
+    pub(crate) fn allow_key_budgets(self) -> bool {
+        self.library >= SURVIVAL_VERSION
+    }
+
     /// The newest versions that this build can follow, even if it would not switch to them.
     pub(crate) fn followed(service: u32) -> Self {
         Versions { library: SURVIVAL_VERSION, service }

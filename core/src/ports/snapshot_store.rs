@@ -17,7 +17,7 @@ use crate::format::codec::{Bincode, Codec, CodecError};
 use crate::format::entry::EntryId;
 use crate::format::fence::FenceState;
 use crate::format::identity::{ClusterId, GroupId, Membership};
-use crate::format::versions::VersionEntry;
+use crate::format::versions::{VersionEntry, Versions};
 use crate::planted::{self, Bug};
 use crate::ports::past::Base;
 use crate::ports::store_folders::StoreFolders;
@@ -125,19 +125,62 @@ pub(crate) fn encode_sessions(meta: &SnapshotMeta, table: &SessionTable) -> io::
     Ok(bytes)
 }
 
+/// Writes the sessions piece by piece, and returns their length.
+pub(crate) fn write_sessions(
+    meta: &SnapshotMeta,
+    table: &SessionTable,
+    out: &mut dyn Write,
+) -> io::Result<u64> {
+    let mut buffer = io::BufWriter::new(Counted { out, bytes: 0 });
+    table.write(meta.version_entry.versions, &mut buffer)?;
+    // A flush would sync the file.
+    Ok(buffer.into_inner().map_err(io::IntoInnerError::into_error)?.bytes)
+}
+
+struct Counted<'a> {
+    out: &'a mut dyn Write,
+    bytes: u64,
+}
+
+impl Write for Counted<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.out.write(bytes).inspect(|written| self.bytes += *written as u64)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
+
 /// Reads the sessions of a snapshot. After this call, the next bytes of `input` are the user's state.
 pub(crate) fn read_sessions(meta: &SnapshotMeta, input: &mut dyn Read) -> io::Result<SessionTable> {
+    let table = read_whole(meta, input, SessionTable::read)?;
+    Ok(if planted::is(Bug::DropSessionsAtRestore) { SessionTable::default() } else { table })
+}
+
+/// Like [`read_sessions`], but only checks the plain and timed keys, and leaves them out.
+pub(crate) fn read_sessions_without_keys(
+    meta: &SnapshotMeta,
+    input: &mut dyn Read,
+) -> io::Result<SessionTable> {
+    read_whole(meta, input, SessionTable::read_without_keys)
+}
+
+fn read_whole(
+    meta: &SnapshotMeta,
+    input: &mut dyn Read,
+    read: fn(Versions, &mut dyn Read) -> io::Result<SessionTable>,
+) -> io::Result<SessionTable> {
     if meta.sessions_bytes == 0 {
         return Ok(SessionTable::default());
     }
     let mut input = input.take(meta.sessions_bytes);
-    let table = SessionTable::read(meta.version_entry.versions, &mut input)?;
+    let table = read(meta.version_entry.versions, &mut input)?;
     match input.limit() {
-        0 if planted::is(Bug::DropSessionsAtRestore) => Ok(SessionTable::default()),
         0 => Ok(table),
         left => Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            format!("{left} bytes are left over after the snapshot's sessions"),
+            format!("the last {left} bytes of the snapshot's sessions are missing"),
         )),
     }
 }

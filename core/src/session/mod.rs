@@ -42,10 +42,13 @@
 //!   drops the replies and log indexes of older commands. The sessions that were idle for the longest time lose this data first. Each
 //!   session keeps the data of its last command, and still recognises its older commands as duplicates.
 //!
-//! All replicas must reach the same decisions from the same log. So the limits are constants. The limits are a part of the log format, like
+//! All replicas must reach the same decisions from the same log. So only an entry of the log can raise the [`KeyBudgets`].
+//! Their defaults and all other limits are a part of the log format, like
 //! the layout of an entry. The version in the log decides which rules apply ([`crate::format::versions`]). Version 0 has an older rule,
 //! from release 0.1: when the memory is full, a new session replaces the session that was idle for the longest time (`WhenFull`).
 
+mod budgets;
+mod shared_map;
 mod rules;
 mod links;
 mod once;
@@ -59,6 +62,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::format::record::Number;
 
+pub use budgets::{KeyBudgets, KeyUsage};
 pub(crate) use links::Links;
 pub(crate) use rules::{Admission, Sessions, WhenFull};
 pub(crate) use table::{Kept, SessionTable};
@@ -69,11 +73,11 @@ pub const CLIENTS_MAX: usize = 1 << 18;
 /// Sessions without a name keep the log indexes and replies of at most this number of commands in total. This data answers duplicates.
 pub const COMMANDS_MAX: usize = 1 << 20;
 
-/// Maximum memory for sessions with a name, in bytes. The memory is estimated with [`KEY_BYTES`] and [`KEY_COMMAND_BYTES`]. The limit
+/// Default budget for sessions with a name, in bytes. The memory is estimated with [`KEY_BYTES`] and [`KEY_COMMAND_BYTES`]. The limit
 /// allows about 370,000 sessions, if each session has a name of 36 bytes and one command.
 pub const KEY_BYTES_MAX: usize = 256 << 20;
 
-/// Maximum number of [plain and timed keys](crate::client::OnceKey) that a group remembers at a time.
+/// Default budget for the number of [plain and timed keys](crate::client::OnceKey) that a group remembers at a time.
 pub const ONCE_KEYS_MAX: usize = 1 << 20;
 
 /// Estimated memory for one session with a name, in bytes. This estimate does not include the name itself, which is stored twice.
@@ -88,7 +92,7 @@ pub(crate) const SESSIONS_MAX_0_1: usize = 1 << 16;
 /// Maximum number of expired names that the cluster remembers.
 pub const GONE_NAMES_MAX: usize = 1 << 16;
 
-/// Maximum total size of the stored replies in a group, in bytes. The sessions store replies to answer duplicates.
+/// Default budget for the total size of the stored replies in a group, in bytes. The sessions store replies to answer duplicates.
 pub const REPLY_BYTES_MAX: usize = 64 << 20;
 
 /// The longest name of a session, in bytes.

@@ -1,16 +1,18 @@
 //! The rules that decide whether a command may enter the log. The decision depends only on the commands that have entered the log before.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::hash::Hasher;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::format::once::Once;
 use crate::format::versions::VersionEntry;
 use crate::planted::{self, Bug};
 
 use super::once::OnceKeys;
+use super::shared_map::{SharedMap, SharedSet};
 use super::{
-    CLIENTS_MAX, COMMANDS_MAX, GONE_NAMES_MAX, KEY_BYTES, KEY_BYTES_MAX, KEY_COMMAND_BYTES, Links, Number,
+    CLIENTS_MAX, COMMANDS_MAX, GONE_NAMES_MAX, KEY_BYTES, KEY_COMMAND_BYTES, KeyBudgets, Links, Number,
     Opened, Opening, Order, SESSIONS_MAX_0_1,
 };
 
@@ -116,15 +118,15 @@ pub(crate) struct SessionUpdate {
 pub(crate) struct Sessions {
     /// The next session gets this id plus 1.
     last_id: u64,
-    live: BTreeMap<u64, Session>,
+    live: SharedMap<u64, Session>,
     /// Number of remembered commands in all sessions.
     held: usize,
-    names: BTreeMap<String, u64>,
+    names: SharedMap<String, u64>,
     /// Expiry time and id of each session.
-    expiries: BTreeSet<(u64, u64)>,
+    expiries: SharedSet<(u64, u64)>,
     /// For each session: the time of its last use, and its id. The session that was idle for the longest time comes first.
-    uses: BTreeSet<(u64, u64)>,
-    gone: BTreeSet<String>,
+    uses: SharedSet<(u64, u64)>,
+    gone: SharedSet<String>,
     /// The names in `gone`, in the order in which their sessions expired.
     gone_in_order: VecDeque<String>,
     #[serde(skip)]
@@ -132,7 +134,7 @@ pub(crate) struct Sessions {
     /// Opening time and id of each session that has no name and no command yet. This field is computed from `live`, and is not part of
     /// snapshots.
     #[serde(skip)]
-    unused: BTreeSet<(u64, u64)>,
+    unused: SharedSet<(u64, u64)>,
     /// A snapshot has these after the sessions, if its version allows links.
     #[serde(skip)]
     pub(crate) links: Links,
@@ -141,7 +143,10 @@ pub(crate) struct Sessions {
     pub(crate) once: OnceKeys,
     /// The last number of the names in `gone`. `None` before version 4.
     #[serde(skip)]
-    pub(super) last_numbers: Option<BTreeMap<String, u64>>,
+    pub(super) last_numbers: Option<SharedMap<String, u64>>,
+    /// A snapshot has these in a section.
+    #[serde(skip)]
+    pub(crate) budgets: KeyBudgets,
 }
 
 /// Total length of the names, and total number of remembered commands, in all sessions with a name. These totals are computed from the
@@ -155,7 +160,7 @@ struct Keys {
 impl Sessions {
     /// Whether this name has a session, or had one that has expired.
     pub(crate) fn knows_name(&self, name: &str) -> bool {
-        self.names.contains_key(name) || self.gone.contains(name)
+        self.names.contains_key(name) || self.gone.contains_key(name)
     }
 
     pub(crate) fn has_names(&self) -> bool {
@@ -170,9 +175,9 @@ impl Sessions {
     /// Reads the sessions from a snapshot, and computes the derived fields.
     pub(super) fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut sessions = Sessions::deserialize(deserializer)?;
-        for (id, session) in &sessions.live {
+        for (id, session) in sessions.live.iter() {
             if session.is_unused() {
-                sessions.unused.insert((session.used, *id));
+                sessions.unused.insert((session.used, *id), ());
             } else if !session.name.is_empty() {
                 sessions.keys.name_bytes += session.name.len();
                 sessions.keys.held += session.held();
@@ -205,7 +210,7 @@ impl Sessions {
     /// Advances log time, and removes the sessions that have expired. Returns their ids.
     pub(crate) fn advance(&mut self, time: u64) -> Vec<u64> {
         let mut expired = Vec::new();
-        while let Some((expires, session)) = self.expiries.first().copied() {
+        while let Some((expires, session)) = self.expiries.first_key().copied() {
             if expires >= time {
                 break;
             }
@@ -232,14 +237,14 @@ impl Sessions {
             }
             let may_continue =
                 self.last_numbers.as_ref().is_some_and(|names| names.contains_key(&opening.name));
-            if self.gone.contains(&opening.name) && !may_continue {
+            if self.gone.contains_key(&opening.name) && !may_continue {
                 crate::sometimes!("the name of a session that has expired is refused");
                 return (Opened::Gone, None);
             }
         }
         let evicted = match when_full {
-            WhenFull::Forget if self.live.len() >= sessions_max() => self.uses.first(),
-            WhenFull::Refuse if !self.has_room_for(opening) => match self.unused.first() {
+            WhenFull::Forget if self.live.len() >= sessions_max() => self.uses.first_key(),
+            WhenFull::Refuse if !self.has_room_for(opening) => match self.unused.first_key() {
                 Some(unused) if opening.name.is_empty() => Some(unused),
                 _ => {
                     crate::sometimes!("a session is refused since there is no memory for it");
@@ -272,13 +277,13 @@ impl Sessions {
             entered: BTreeSet::new(),
         };
         if session.name.is_empty() {
-            self.unused.insert((time, self.last_id));
+            self.unused.insert((time, self.last_id), ());
         } else {
             self.keys.name_bytes += session.name.len();
             self.names.insert(session.name.clone(), self.last_id);
         }
-        self.expiries.insert((session.expires(), self.last_id));
-        self.uses.insert((session.used, self.last_id));
+        self.expiries.insert((session.expires(), self.last_id), ());
+        self.uses.insert((session.used, self.last_id), ());
         self.live.insert(self.last_id, session);
         (Opened::Session(self.last_id), evicted)
     }
@@ -287,11 +292,20 @@ impl Sessions {
         if opening.name.is_empty() {
             return self.live.len() - self.names.len() < CLIENTS_MAX;
         }
-        self.key_bytes() + KEY_BYTES + 2 * opening.name.len() + KEY_COMMAND_BYTES <= KEY_BYTES_MAX
+        self.names_have_room(KEY_BYTES + 2 * opening.name.len() + KEY_COMMAND_BYTES)
+    }
+
+    fn names_have_room(&self, bytes: usize) -> bool {
+        (self.key_bytes() + bytes) as u64 <= self.budgets.name_bytes
+    }
+
+    /// Decides whether a command with a plain or timed key may enter the log at log time `time`.
+    pub(crate) fn admit_once(&self, key: Once, time: u64) -> Admission {
+        self.once.admit(key, time, self.budgets.keys)
     }
 
     /// Memory that sessions with a name take, in bytes.
-    fn key_bytes(&self) -> usize {
+    pub(super) fn key_bytes(&self) -> usize {
         self.names.len() * KEY_BYTES + 2 * self.keys.name_bytes + self.keys.held * KEY_COMMAND_BYTES
     }
 
@@ -307,10 +321,10 @@ impl Sessions {
     /// additional memory is needed. An ordered session without a name always has memory for one more command, because it stores only two
     /// numbers for all its commands.
     fn has_room_in(&self, number: Number) -> bool {
-        let session = &self.live[&number.session];
+        let session = self.live.get(&number.session).expect("the session is open");
         let has_room = match session.name.is_empty() {
             true => session.order == Order::Ordered || self.held - self.keys.held < COMMANDS_MAX,
-            false => self.key_bytes() + KEY_COMMAND_BYTES <= KEY_BYTES_MAX,
+            false => self.names_have_room(KEY_COMMAND_BYTES),
         };
         has_room || !session.grows_with(number)
     }
@@ -400,7 +414,7 @@ impl Sessions {
 
     /// All sessions, ordered by the time of their last use. The session that was idle for the longest time comes first.
     pub(crate) fn least_recently_used(&self) -> impl Iterator<Item = u64> {
-        self.uses.iter().map(|(_, session)| *session)
+        self.uses.iter().map(|((_, session), ())| *session)
     }
 
     fn touch(&mut self, id: u64, time: u64) {
@@ -409,8 +423,8 @@ impl Sessions {
             self.expiries.remove(&(session.expires(), id));
             self.uses.remove(&(session.used, id));
             session.used = time;
-            self.expiries.insert((session.expires(), id));
-            self.uses.insert((session.used, id));
+            self.expiries.insert((session.expires(), id), ());
+            self.uses.insert((session.used, id), ());
         }
     }
 
@@ -426,7 +440,7 @@ impl Sessions {
         self.keys.held -= session.held();
         self.keys.name_bytes -= session.name.len();
         self.names.remove(&session.name);
-        self.gone.insert(session.name.clone());
+        self.gone.insert(session.name.clone(), ());
         if let Some(names) = &mut self.last_numbers {
             names.insert(session.name.clone(), session.last);
         }

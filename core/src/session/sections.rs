@@ -11,6 +11,10 @@ use std::io::{self, Read, Write};
 pub(super) enum Section {
     /// The list of skipped records.
     Skips = 1,
+    /// Some plain and timed keys, with their replies. This section may repeat.
+    Keys = 2,
+    /// The budgets, if they were raised.
+    Budgets = 3,
 }
 
 impl Section {
@@ -27,6 +31,8 @@ impl Section {
         let section = match tag.first() {
             None => return Ok(None),
             Some(1) => Section::Skips,
+            Some(2) => Section::Keys,
+            Some(3) => Section::Budgets,
             Some(tag) => {
                 let text = format!("the snapshot's sessions end with the unknown section {tag}");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, text));

@@ -1,7 +1,6 @@
 //! The applied copy of the sessions, with the replies that clients may still ask for.
 
-use std::collections::BTreeMap;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -11,11 +10,14 @@ use crate::format::fence::Token;
 use crate::format::once::Once;
 use crate::format::versions::{VersionEntry, Versions};
 
-use super::once::OnceReplies;
+use super::once::{OnceKeys, OnceReplies, encoding};
 use super::replies::{KeptReply, Replies, ReplyBytes};
 use super::rules::SessionUpdate;
 use super::sections::Section;
-use super::{Admission, COMMANDS_MAX, Links, Number, Opened, Opening, REPLY_BYTES_MAX, Sessions, WhenFull};
+use super::shared_map::SharedMap;
+use super::{
+    Admission, COMMANDS_MAX, KeyBudgets, KeyUsage, Links, Number, Opened, Opening, Sessions, WhenFull,
+};
 
 /// The stored result for a duplicate command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +36,7 @@ pub(crate) struct SessionTable {
     #[serde(deserialize_with = "Sessions::read")]
     sessions: Sessions,
     /// The replies of each session, by session id.
-    replies: BTreeMap<u64, Replies>,
+    replies: SharedMap<u64, Replies>,
     bytes: usize,
     #[serde(skip)]
     count: Count,
@@ -68,15 +70,47 @@ impl SessionTable {
         &mut self.sessions.links
     }
 
+    /// Applies a record with new budgets.
+    pub(crate) fn set_budgets(&mut self, budgets: KeyBudgets) {
+        self.sessions.budgets = budgets;
+    }
+
+    pub(crate) fn usage(&self) -> KeyUsage {
+        KeyUsage {
+            budgets: self.sessions.budgets,
+            keys: self.sessions.once.count(),
+            reply_bytes: self.once_replies.bytes(),
+            name_bytes: self.sessions.key_bytes() as u64,
+            session_reply_bytes: self.bytes as u64,
+        }
+    }
+
+    /// Drops what [`SessionTable::write`] does not need. New keys would soon copy all of that part, if it stayed
+    /// shared with the replica.
+    pub(crate) fn only_for_writing(mut self) -> Self {
+        self.sessions.once = OnceKeys::default();
+        self
+    }
+
     /// Writes the parts of the table that these versions allow.
-    pub(crate) fn write(&self, versions: Versions, out: &mut Vec<u8>) -> io::Result<()> {
-        let Sessions { links, once, last_numbers, .. } = &self.sessions;
-        if versions.allow_once_keys() {
-            codec::write_to(&(self, links, once, &self.once_replies, last_numbers), out)?;
-        } else if versions.allow_links() {
-            codec::write_to(&(self, links), out)?;
-        } else if !self.is_untouched() || !self.skips.is_empty() {
-            codec::write_to(self, out)?;
+    pub(crate) fn write(&self, versions: Versions, out: &mut dyn Write) -> io::Result<()> {
+        let Sessions { links, last_numbers, budgets, .. } = &self.sessions;
+        if !versions.allow_links() && self.is_untouched() && self.skips.is_empty() {
+            return Ok(());
+        }
+        codec::write_to(self, out)?;
+        if versions.allow_links() {
+            codec::write_to(links, out)?;
+        }
+        if versions.allow_key_budgets() {
+            codec::write_to(last_numbers, out)?;
+            encoding::write_sections(&self.once_replies, out)?;
+            if *budgets != KeyBudgets::default() {
+                Section::Budgets.write(&budgets.encode(), out)?;
+            }
+        } else if versions.allow_once_keys() {
+            encoding::write_lists(&self.once_replies, out)?;
+            codec::write_to(last_numbers, out)?;
         }
         if !self.skips.is_empty() {
             Section::Skips.write(&self.skips, out)?;
@@ -86,23 +120,46 @@ impl SessionTable {
 
     /// Reads the result of [`SessionTable::write`]. `input` must end with it.
     pub(crate) fn read(versions: Versions, input: &mut dyn Read) -> io::Result<SessionTable> {
-        let mut table: SessionTable;
+        let mut replies = OnceReplies::default();
+        let mut table = SessionTable::read_apart(versions, input, Some(&mut replies))?;
+        table.sessions.once = replies.keys();
+        table.once_replies = replies;
+        Ok(table)
+    }
+
+    /// Like [`SessionTable::read`], but only checks the plain and timed keys, which may take much memory.
+    pub(crate) fn read_without_keys(versions: Versions, input: &mut dyn Read) -> io::Result<SessionTable> {
+        SessionTable::read_apart(versions, input, None)
+    }
+
+    /// Puts the plain and timed keys into `keys`, and returns the rest of the table.
+    fn read_apart(
+        versions: Versions,
+        input: &mut dyn Read,
+        mut keys: Option<&mut OnceReplies>,
+    ) -> io::Result<SessionTable> {
+        let mut table: SessionTable = codec::read_from(input)?;
+        if versions.allow_links() {
+            table.sessions.links = codec::read_from(input)?;
+        }
         if versions.allow_once_keys() {
-            (
-                table,
-                table.sessions.links,
-                table.sessions.once,
-                table.once_replies,
-                table.sessions.last_numbers,
-            ) = codec::read_from(input)?;
-        } else if versions.allow_links() {
-            (table, table.sessions.links) = codec::read_from(input)?;
-        } else {
-            table = codec::read_from(input)?;
+            if !versions.allow_key_budgets() {
+                let listed = encoding::read_lists(input)?;
+                if let Some(keys) = keys.as_deref_mut() {
+                    *keys = listed;
+                }
+            }
+            table.sessions.last_numbers = codec::read_from(input)?;
         }
         while let Some((section, content)) = Section::read(input)? {
             match section {
                 Section::Skips => table.skips = content,
+                Section::Keys => encoding::read_section(&content, keys.as_deref_mut())?,
+                Section::Budgets => {
+                    let invalid =
+                        || io::Error::new(io::ErrorKind::InvalidData, "the snapshot's budgets are invalid");
+                    table.sessions.budgets = KeyBudgets::decode(&content).ok_or_else(invalid)?;
+                }
             }
         }
         Ok(table)
@@ -110,10 +167,10 @@ impl SessionTable {
 
     /// Stores a command with a plain or timed key, if the key admits it.
     pub(crate) fn keep_once(&mut self, key: Once, time: u64, index: u64, reply: &[u8]) -> Admission {
-        let admission = self.sessions.once.admit(key, time);
+        let admission = self.sessions.admit_once(key, time);
         if admission == Admission::New {
-            self.sessions.once.enter(key, time);
-            self.once_replies.keep(&self.sessions.once, key.id, index, reply);
+            let end = self.sessions.once.enter(key, time);
+            self.once_replies.keep((end, key.id), index, reply, self.sessions.budgets.reply_bytes);
         }
         admission
     }
@@ -135,7 +192,8 @@ impl SessionTable {
 
     /// Removes the sessions that have expired at log time `time`. Called before each valid entry is applied.
     pub(crate) fn advance(&mut self, time: u64) {
-        self.sessions.once.advance(time, |id| self.once_replies.forget(id));
+        self.sessions.once.advance(time);
+        self.once_replies.advance(time);
         for session in self.sessions.advance(time) {
             self.forget(session);
         }
@@ -159,7 +217,7 @@ impl SessionTable {
     /// entry into different ranges, but must drop the same replies. So near a limit, they store one command at a time.
     pub(crate) fn takes_range(&self, session: u64, count: usize, bytes: usize, when_full: WhenFull) -> bool {
         self.count() + count <= COMMANDS_MAX
-            && self.bytes + bytes <= REPLY_BYTES_MAX
+            && (self.bytes + bytes) as u64 <= self.sessions.budgets.session_reply_bytes
             && self.sessions.takes_ranges(session, when_full)
     }
 
@@ -183,7 +241,7 @@ impl SessionTable {
             self.forget(session);
         }
         let (mut count, first) = (self.count() + range.len(), last.sequence + 1 - range.len() as u64);
-        let replies = self.replies.entry(last.session).or_default();
+        let replies = self.replies.get_or_default(last.session);
         for (nth, reply) in (0..).zip(range) {
             self.bytes += reply.len();
             replies.insert(
@@ -200,7 +258,7 @@ impl SessionTable {
             crate::sometimes!("the session table drops its oldest commands");
             self.evict_oldest();
         }
-        if self.bytes > REPLY_BYTES_MAX {
+        if self.bytes as u64 > self.sessions.budgets.session_reply_bytes {
             crate::sometimes!("the session table drops its oldest replies");
             self.make_room();
         }
@@ -208,11 +266,14 @@ impl SessionTable {
 
     /// The stored result for a duplicate command.
     pub(crate) fn kept(&self, number: Number) -> Kept {
-        let reply = match Once::of(number) {
-            Some(key) => self.once_replies.kept.get(&key.id),
-            None => self.replies.get(&number.session).and_then(|replies| replies.get(number.sequence)),
-        };
-        match reply {
+        if let Some(Once { id, .. }) = Once::of(number) {
+            return self
+                .sessions
+                .once
+                .end_of(id)
+                .map_or(Kept::Nothing, |end| self.once_replies.kept((end, id)));
+        }
+        match self.replies.get(&number.session).and_then(|replies| replies.get(number.sequence)) {
             Some(KeptReply { index, bytes: Some(bytes) }) => Kept::Reply(*index, bytes.to_bytes()),
             Some(KeptReply { index, bytes: None }) => Kept::Index(*index),
             None if self.sessions.has_entered(number) => Kept::Index(0),
@@ -221,7 +282,7 @@ impl SessionTable {
     }
 
     fn count(&self) -> usize {
-        self.count.0.unwrap_or_else(|| self.replies.values().map(Replies::len).sum())
+        self.count.0.unwrap_or_else(|| self.replies.iter().map(|(_, replies)| replies.len()).sum())
     }
 
     /// Drops all stored commands of sessions without a name, except the last command of each session. Begins with the sessions that were
@@ -252,11 +313,11 @@ impl SessionTable {
             replies.iter().filter_map(|reply| reply.bytes.as_ref()).map(ReplyBytes::len).sum::<usize>();
     }
 
-    /// Drops replies until the remaining replies use only half of [`REPLY_BYTES_MAX`]. The other half is then free for the next replies.
+    /// Drops replies until the remaining replies use only half of their budget. The other half is then free for the next replies.
     fn make_room(&mut self) {
         for session in self.sessions.least_recently_used() {
             for reply in self.replies.get_mut(&session).into_iter().flat_map(Replies::iter_mut) {
-                if self.bytes <= REPLY_BYTES_MAX / 2 {
+                if self.bytes as u64 <= self.sessions.budgets.session_reply_bytes / 2 {
                     return;
                 }
                 self.bytes -= reply.bytes.take().map_or(0, |bytes| bytes.len());

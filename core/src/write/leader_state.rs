@@ -34,7 +34,7 @@ use crate::service::Model;
 use crate::service::context::Context;
 use crate::service::machine::{Validator, WorkingCopy, check_version};
 use crate::service::panics::contain;
-use crate::session::{Admission, Opening, Sessions, WhenFull};
+use crate::session::{Admission, KeyBudgets, Opening, Sessions, WhenFull};
 use crate::write::door::{Allowance, Door};
 use crate::write::planner::ExecutionTimer;
 use crate::write::proposal::Batch;
@@ -53,7 +53,7 @@ const NO_KEYS_YET: &str = "the first plain or timed key of a group needs version
                            release that has it, and answer, and no hold may be set";
 
 const KEYS_FULL: &str =
-    "the memory for plain and timed keys is full: try again later, or let keys end sooner";
+    "the budget for plain and timed keys is full: try again later, or raise it with `lovebird keys`";
 
 const NO_LINKS_YET: &str = "links need version 3 of Lovebird's rules: every node must run a program that has a link or calls \
                             `NodeBuilder::allow_feeds`, and no hold may be set";
@@ -171,7 +171,7 @@ impl LeaderState {
     pub(super) fn plan(&mut self, batch: Batch, now: u64, executing: &ExecutionTimer) -> Plan {
         self.time = if planted::is(Bug::TurnTimeBack) { now } else { self.time.max(now) };
         self.sessions.advance(self.time);
-        self.sessions.once.advance(self.time, drop);
+        self.sessions.once.advance(self.time);
         // A busy caller may use one of many groups only seldom. Its name must outlive an expiry there.
         if self.door.is_some() && self.sessions.has_names() {
             self.need.raise(KEYS_VERSION);
@@ -209,6 +209,14 @@ impl LeaderState {
         Plan::without_callers(self.entry(EntryKind::Version, Bincode::ID, after.encode().into(), 0))
     }
 
+    /// Plans an entry that raises the budgets for keys. The caller has seen their version in force.
+    pub(super) fn raise_budgets(&mut self, wish: KeyBudgets) -> Plan {
+        self.sessions.budgets = self.sessions.budgets.raised_to(wish);
+        let mut body = BytesMut::new();
+        push_record(&mut body, KeyBudgets::NUMBER, &self.sessions.budgets.encode());
+        Plan::without_callers(self.entry(EntryKind::Sessions, Bincode::ID, body.freeze(), 0))
+    }
+
     /// Plans a wake at log time `now`. A timer must be due in the state after all earlier entries.
     pub(super) fn wake(&mut self, now: u64, executing: &ExecutionTimer) -> Plan {
         self.time = self.time.max(now);
@@ -228,6 +236,7 @@ impl LeaderState {
     fn context(&self, index: u64) -> Context {
         Context::new(self.origin, index, self.term, Duration::from_nanos(self.time))
             .with_version(self.version_entry.versions.service)
+            .with_library_version(self.version_entry.versions.library)
     }
 
     fn openings(&mut self, batch: Batch) -> Plan {
@@ -386,7 +395,7 @@ impl LeaderState {
                 false => Decision::Duplicate(Once::as_stored(number, stored)),
             });
         }
-        Err(Decision::Refused(match self.sessions.once.admit(key, self.time) {
+        Err(Decision::Refused(match self.sessions.admit_once(key, self.time) {
             Admission::New => return Ok(()),
             Admission::Duplicate => return Err(Decision::Duplicate(number)),
             // `Outcome::Expired` is the answer of an older release, which takes the key for a session.
