@@ -4,6 +4,7 @@ mod feeds;
 mod repair;
 mod groups;
 mod jobs;
+mod keys;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -18,6 +19,7 @@ use crate::output::Format;
 pub(crate) use feeds::{Beginning, FeedsCommand};
 pub(crate) use groups::{GroupOption, GroupsCommand, NewName, Recreation};
 pub(crate) use jobs::{JobVersion, JobsCommand};
+pub(crate) use keys::Keys;
 pub(crate) use repair::Repair;
 
 const EXIT_CODES: &str =
@@ -328,6 +330,9 @@ pub(crate) enum Online {
         #[arg(long, conflicts_with_all = ["group", "hold", "release"])]
         hold_all: bool,
     },
+    /// Shows how much of their budgets the idempotency keys and the stored replies use. The options raise these
+    /// budgets. A budget never falls, and the first raise activates library version 6, which cannot be undone.
+    Keys(Keys),
     /// Shows how far back each node keeps old snapshots and records, and lists the registered subscribers.
     History {
         /// Unregister this subscriber before showing the history.
