@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::extract::{ConnectInfo, FromRequest, Query, Request};
 use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, EXPECT};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use lovebird_core::format::record::SEQUENCE_MAX;
@@ -37,8 +37,21 @@ pub struct Call {
     pub(super) key: Option<(String, Option<u64>)>,
     /// The method and path, which count as a part of the key's request.
     target: String,
+    /// The parameters that count as a part of it, in one canonical form.
+    parameters: String,
     pub(super) group: Option<u32>,
     pub(super) group_key: Option<String>,
+}
+
+/// The parts of its request to which a new plain key is bound.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Binding {
+    /// A member may run release 0.2.0, which binds no keys.
+    Nothing,
+    /// The method, the path and the body. Release 0.2.1 would refuse the retry of a key with another binding.
+    Body,
+    /// Also the parameters.
+    Request,
 }
 
 pub(super) enum AnyKey {
@@ -116,18 +129,25 @@ impl Call {
         call
     }
 
-    pub(super) fn key(&self, binds: bool) -> Option<AnyKey> {
+    pub(super) fn key(&self, binding: Binding) -> Option<AnyKey> {
         Some(match self.key.clone()? {
             (name, Some(number)) => AnyKey::Numbered(Key { name, number }),
-            (text, None) if !binds => AnyKey::Plain(OnceKey::plain(text)),
+            (text, None) if binding == Binding::Nothing => AnyKey::Plain(OnceKey::plain(text)),
             (text, None) => {
                 // A client may write the same JSON with other spaces, or its fields in another order.
                 let sorted = serde_json::from_slice(json::without_mark(&self.body)).map(|mut json: Value| {
                     json.sort_all_objects();
                     json.to_string().into_bytes()
                 });
-                let request = [self.target.as_bytes(), sorted.as_deref().unwrap_or(&self.body)].concat();
-                AnyKey::Plain(OnceKey::plain(text).for_request(request))
+                let without = [self.target.as_bytes(), sorted.as_deref().unwrap_or(&self.body)].concat();
+                // The two forms differ even if there are no parameters, so one never passes for the other.
+                let with = [self.parameters.as_bytes(), &without].concat();
+                // A retry finds its key in either form. The first attempt may be older than the switch to the
+                // longer form, or this node may not have seen that switch yet.
+                AnyKey::Plain(match binding {
+                    Binding::Request => OnceKey::plain(text).for_request(with).or_request(without),
+                    _ => OnceKey::plain(text).for_request(without).or_request(with),
+                })
             }
         })
     }
@@ -137,6 +157,7 @@ impl Call {
             let (parameters, key) =
                 (Query::<Parameters>::try_from_uri(request.uri()), key(request.headers()));
             let target = format!("{} {}", request.method(), request.uri().path());
+            let bound_parameters = bound_parameters(request.uri());
             let visitor = request.extensions().get::<ConnectInfo<Visitor>>().cloned();
             let body = body(request).await?;
             let Query(parameters) =
@@ -159,6 +180,7 @@ impl Call {
                     Failure::invalid(format!("invalid Idempotency-Key: expected {expected}"))
                 })?,
                 target: format!("{target} {}\n", group.unwrap_or_default()),
+                parameters: bound_parameters?,
                 group: parameters.group,
                 group_key: parameters.key,
             })
@@ -172,6 +194,17 @@ impl<S: Send + Sync> FromRequest<S> for Call {
     fn from_request(request: Request, _: &S) -> impl Future<Output = Result<Call, Failure>> + Send {
         Call::of(request)
     }
+}
+
+/// The parameters that say what a request does. Stored keys depend on this form, so never change it.
+fn bound_parameters(uri: &Uri) -> Result<String, Failure> {
+    let Query(mut pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri)
+        .map_err(|rejection| Failure::invalid(rejection.body_text()))?;
+    // A retry may wait longer, or ask for fresher reads.
+    pairs.retain(|(name, _)| !["timeout_ms", "read", "at-least", "at_least"].contains(&name.as_str()));
+    // The values of a repeated name keep their order, because it may matter.
+    pairs.sort_by(|one, other| one.0.cmp(&other.0));
+    Ok(serde_json::json!(pairs).to_string())
 }
 
 async fn body(request: Request) -> Result<Vec<u8>, Failure> {
