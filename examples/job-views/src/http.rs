@@ -10,7 +10,7 @@ use lovebird::serve::axum::{Extension, Json, Router};
 use lovebird::serve::{App, Call, Failure};
 use lovebird::tables::TableClient;
 use lovebird::topics::Topic;
-use lovebird::{Event, GroupClient, NoService, OnceKey, Read, Service};
+use lovebird::{Event, GroupClient, NoService, Read, Service};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -54,12 +54,12 @@ async fn delete_posting(site: Site, Path(number): Path<u32>, call: Call) -> Repl
 
 async fn add_view(site: Site, call: Call) -> Reply {
     let view: View = call.json()?;
-    if view.id.is_empty() || view.time.saturating_sub(now()) > 3600 {
-        return Err(Failure::invalid("a view needs an id, and its time may be at most an hour ahead"));
+    let key = view.numbered_key().ok_or_else(|| Failure::invalid("a view needs an id such as web-7f3a/1"))?;
+    if view.time.saturating_sub(now()) > 3600 {
+        return Err(Failure::invalid("the time of a view may be at most an hour ahead"));
     }
     let views = groups::<Views>(&site, &call, "views").await?;
-    let key = OnceKey::plain(json!([view.member, view.id]).to_string());
-    Ok(Json(json!({ "index": views.propose_once(&key, view).await?.index })))
+    Ok(Json(json!({ "index": views.propose_as(&key, view).await?.index })))
 }
 
 /// A new cluster may still be creating its groups.

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use lovebird::Keyed;
 use lovebird::tables::Table;
 use lovebird::topics::Topic;
+use lovebird::{Key, Keyed};
 use serde::{Deserialize, Serialize};
 
 pub type Views = Topic<View>;
@@ -14,7 +14,7 @@ pub type Postings = Table<u32, Posting>;
 /// A member has looked at a posting.
 #[derive(Serialize, Deserialize)]
 pub struct View {
-    /// The sender chooses it, so that it can repeat a request.
+    /// `SENDER/NUMBER`. Each sender numbers its views from 1, so that it can repeat a request.
     pub id: String,
     pub member: String,
     pub posting: u32,
@@ -37,6 +37,13 @@ pub struct Posting {
 }
 
 impl View {
+    /// The cluster remembers only the latest numbers of each sender. So these keys need no more memory at a
+    /// higher rate of views.
+    pub fn numbered_key(&self) -> Option<Key> {
+        let (sender, number) = self.id.rsplit_once('/')?;
+        Some(Key { name: sender.to_owned(), number: number.parse().ok()? })
+    }
+
     pub fn event_time(&self) -> SystemTime {
         UNIX_EPOCH + Duration::from_secs(self.time.into())
     }

@@ -22,7 +22,7 @@ pub fn postings() -> [(u32, Posting); 3] {
 pub fn views() -> Vec<View> {
     let (run, start) = (UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos(), now() - 3 * 3600);
     let view = |number: u32| View {
-        id: format!("{run:x}-{number}"),
+        id: format!("sample-{run:x}/{}", number + 1),
         member: ["ada", "bob", "cy", "dee", "eve"][number as usize % 5].to_owned(),
         posting: 1 + number % 3,
         time: start + 10 * number,

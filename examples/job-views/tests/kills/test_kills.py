@@ -44,7 +44,7 @@ class Story:
         self.edits = 0
 
     def send(self, *views: tuple[str, int, int]) -> None:
-        new = [View(str(len(self.input.views) + number), *view) for number, view in enumerate(views)]
+        new = [View(f"web/{len(self.input.views) + number + 1}", *view) for number, view in enumerate(views)]
         with ThreadPoolExecutor(8) as senders:
             list(senders.map(lambda view: self.cluster.call("POST", "/views", view._asdict()), new))
         self.input.views += new
@@ -221,10 +221,11 @@ class Story:
         assert sorted(self.rows()) == sorted(self.input.views)
 
     def check_refusals(self) -> None:
-        view = self.input.views[0]._asdict()
+        view = self.input.views[-1]._asdict()
         self.cluster.call("POST", "/views", view)
-        for wrong in ({"id": ""}, {"time": -1}, {"time": 2**32 - 1}, {"time": self.clock * 1000}, {"posting": "one"}):
-            self.cluster.call("POST", "/views", view | {"id": "refused"} | wrong, status=400)
+        assert not any(group["keys"]["used"] for group in self.cluster.tool("keys", "--group", "views")["groups"])
+        for wrong in ({"id": "web"}, {"time": -1}, {"time": 2**32 - 1}, {"time": self.clock * 1000}, {"posting": "one"}):
+            self.cluster.call("POST", "/views", view | {"id": "refused/1"} | wrong, status=400)
         self.cluster.call("GET", "/search?q=" + "a" * 1001, status=400)
 
 
