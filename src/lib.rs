@@ -152,7 +152,7 @@ pub use lovebird_core::service::on_disk::{DiskStateMachine, OnDisk};
 pub use lovebird_core::service::primary_backup::{Primary, PrimaryBackup};
 pub use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 pub use lovebird_core::service::{Model, NoService, Service};
-pub use lovebird_core::session::NAME_BYTES_MAX;
+pub use lovebird_core::session::{KeyBudgets, KeyUsage, NAME_BYTES_MAX};
 pub use lovebird_storage::Compression;
 #[cfg(not(madsim))]
 pub use security::{Action, Caller, CallerRole, Denied, Tls, TlsError};

@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use lovebird_core::format::versions::SURVIVAL_VERSION;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::call::AnyKey;
+use super::call::{AnyKey, Binding};
 use super::{Call, Failure};
 use crate::{
     Answered, Cause, Client, Committed, LazyGroups, NoService, Node, OnceKey, ProposeError, Read, Service,
@@ -29,6 +30,8 @@ pub(super) struct Routing<S: Service> {
     /// Also gets the number of groups.
     pub(super) query_key: fn(&S::Query, u32) -> Option<&[u8]>,
     pub(super) no_effect: Option<fn() -> S::Proposal>,
+    /// Whether the program asks for the version that binds keys to parameters.
+    pub(super) binds_parameters: bool,
 }
 
 impl<S: Service> Default for Routing<S> {
@@ -41,6 +44,7 @@ impl<S: Service> Default for Routing<S> {
             check_command: |_, _| Ok(()),
             query_key: |_, _| None,
             no_effect: None,
+            binds_parameters: false,
         }
     }
 }
@@ -82,6 +86,9 @@ impl<S: Service> App<S> {
         metrics: PrometheusHandle,
         connections: usize,
     ) -> Self {
+        if routing.binds_parameters {
+            node.need_library_version(SURVIVAL_VERSION);
+        }
         let (streams, binds_keys) =
             (Arc::new(Semaphore::new(connections.div_ceil(2))), routing.no_effect.is_none().into());
         let (groups, keys) = (node.lazy_groups(&routing.name), node.lazy_groups(&routing.name_of_keys()));
@@ -150,8 +157,12 @@ impl<S: Service> App<S> {
         let client = self.client_of(call, group).await;
         let client =
             client.map_err(|failure| if call.key.is_some() { failure.under_key() } else { failure })?;
-        let binds = matches!(call.key, Some((_, None))) && self.binds_keys().await;
-        let outcome = match call.key(binds) {
+        let binding = match call.key {
+            Some((_, None)) if self.node().library_version() >= SURVIVAL_VERSION => Binding::Request,
+            Some((_, None)) if self.binds_keys().await => Binding::Body,
+            _ => Binding::Nothing,
+        };
+        let outcome = match call.key(binding) {
             None => client.propose(proposal).await,
             Some(AnyKey::Numbered(key)) => client.propose_as(&key, proposal).await,
             Some(AnyKey::Plain(key)) => match self.claim(call, &key).await {

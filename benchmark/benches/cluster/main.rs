@@ -125,6 +125,7 @@ async fn alone(part: PartName, options: &Options, scale: &Scale, dir: &Path, rep
         PartName::Nodes => parts::nodes::measure(dir, scale).boxed_local(),
         PartName::Log => parts::log::measure(dir, scale).boxed_local(),
         PartName::Snapshots => parts::snapshots::measure(dir, scale).boxed_local(),
+        PartName::Keys => parts::keys::measure(dir, scale).boxed_local(),
         PartName::Trace => parts::trace::measure(dir, scale).boxed_local(),
         PartName::Tls => parts::tls::measure(dir, scale).boxed_local(),
         PartName::Failover => parts::failover::measure(dir, scale).boxed_local(),

@@ -40,6 +40,8 @@ pub(crate) enum PartName {
     Log,
     /// Writes while the nodes take large snapshots.
     Snapshots,
+    /// The memory of ten million idempotency keys, and writes during their snapshot. Needs 3 GB of memory.
+    Keys,
     /// The time of each hop on the way of a write and of a read.
     Trace,
     /// Writes with and without TLS.

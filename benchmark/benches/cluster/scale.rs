@@ -22,6 +22,8 @@ pub(crate) struct Scale {
     pub(crate) snapshot_callers: usize,
     /// Size of the snapshots that are taken during writes, in MiB.
     pub(crate) ballast_mib: usize,
+    /// Number of idempotency keys that the cluster remembers.
+    pub(crate) keys: u64,
     /// Numbers of commands in flight when consensus alone is measured.
     pub(crate) consensus_callers: Vec<usize>,
     /// Number of records that are appended to the log and read back.
@@ -125,6 +127,7 @@ impl Scale {
             read_callers: vec![1, 256],
             snapshot_callers: 64,
             ballast_mib: 256,
+            keys: 10_000_000,
             consensus_callers: vec![1, 64, 256, 1_024],
             log_records: 3_000_000,
             memory_commands: vec![1_000_000, 3_000_000, 10_000_000],
@@ -182,6 +185,7 @@ impl Scale {
             read_callers: vec![8],
             snapshot_callers: 8,
             ballast_mib: 1,
+            keys: 500,
             consensus_callers: vec![16],
             log_records: 3_000,
             memory_commands: vec![2_000, 5_000],

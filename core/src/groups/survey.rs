@@ -14,6 +14,7 @@ use crate::format::directory::{Directory, Name, tombstone};
 use crate::format::identity::GroupId;
 use crate::format::maps::CollectMap;
 use crate::instance::Instance;
+use crate::monitoring::keys::KeyGauges;
 use crate::monitoring::metrics;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{GroupsReport, GroupsRequest, ReplicaActivity, ReplicaStatus, Role};
@@ -131,6 +132,8 @@ impl Groups {
         statuses.retain(|group, _| directory.placements.contains_key(group));
         let live = directory.live_names().map(|(text, name)| (text.clone(), name.clone())).collect_map();
         let before = std::mem::replace(measured, live);
+        let hosted =
+            self.replicas.all().into_iter().map(|hosted| (hosted.instance.group, hosted)).collect_map();
         // Deleted groups leave their metrics to later ones.
         let last_with_metrics = directory.placements.keys().nth(GROUPS_WITH_METRICS - 1).copied();
         let deleted = before.iter().filter(|(text, _)| directory.is_deleted(text));
@@ -151,6 +154,11 @@ impl Groups {
             let moving =
                 directory.placements.range(name.groups()).filter(|(_, placement)| !placement.is_settled);
             labels.gauge(metrics::GROUPS_MOVING).set(moving.count() as f64);
+            let mut keys = KeyGauges::default();
+            hosted
+                .range(name.groups())
+                .for_each(|(_, hosted)| hosted.instance.replica.sample_keys(&mut keys));
+            keys.publish(&labels);
             let has_metrics = |group: &GroupId| last_with_metrics.is_none_or(|last| *group <= last);
             for group in name.groups().take(GROUPS_WITH_METRICS).take_while(has_metrics) {
                 let (labels, status) = (labels.and("group", group - name.first), statuses.get(&group));

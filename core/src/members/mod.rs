@@ -49,6 +49,7 @@ pub(crate) mod goal;
 pub(crate) mod catch_up;
 pub(crate) mod changer;
 mod quorum_checks;
+mod key_budgets;
 pub(crate) mod placement;
 pub(crate) mod hand_over;
 pub(crate) mod replace_lost_disk;

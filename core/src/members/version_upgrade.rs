@@ -13,6 +13,7 @@ use crate::planted::{self, Bug};
 use crate::ports::runtime::{join_all, lock};
 use crate::ports::transport::{Confirm, Role};
 use crate::raft::Refusal;
+use crate::session::KeyBudgets;
 
 /// Timeout for a member to say which versions it supports.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,6 +31,8 @@ pub(crate) enum VersionChange {
     Raise(Versions),
     /// Sets the hold, or releases it.
     Hold(Option<u32>),
+    /// Raises the budgets for keys. They are rules like the versions, but have an entry of their own.
+    KeyBudgets(KeyBudgets),
 }
 
 /// Asks the leader of one term for a version entry.

@@ -55,6 +55,12 @@ pub(crate) const DISK_FREE_BYTES: Metric =
     Metric("lovebird_disk_free_bytes", "Free space on the disk of the data directory");
 pub(crate) const SESSIONS: Metric =
     Metric("lovebird_sessions", "Open sessions, including the names of idempotency keys");
+pub(crate) const KEYS: Metric =
+    Metric("lovebird_keys", "Plain and timed idempotency keys that are remembered");
+pub(crate) const KEY_BUDGET_USED_RATIO: Metric = Metric(
+    "lovebird_key_budget_used_ratio",
+    "Used share of a budget for idempotency keys or replies, in the fullest group of a name",
+);
 pub(crate) const HELD_BYTES: Metric =
     Metric("lovebird_held_bytes", "Memory that the node holds for its callers");
 pub(crate) const REJECTIONS: Metric = Metric("lovebird_rejections_total", "Refused connections and requests");

@@ -17,6 +17,7 @@ mod telemetry;
 pub(crate) mod metrics;
 pub(crate) mod troubles;
 pub(crate) mod journal;
+pub(crate) mod keys;
 mod watch;
 pub(crate) mod spans;
 

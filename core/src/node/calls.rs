@@ -20,6 +20,7 @@ use crate::ports::extension::{Backlog, Extension};
 use crate::ports::runtime::{self, lock};
 use crate::ports::transport::calls::{LogEnd, Retained, encode, unknown_call};
 use crate::ports::transport::{Health, Probe, Replies, Route, TransportError, TransportResult};
+use crate::session::{KeyBudgets, KeyUsage};
 
 /// Time in which a replica must catch up for a call.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,6 +40,41 @@ impl Handler {
 
     async fn binds_keys(&self, _: GroupId) -> TransportResult<()> {
         Ok(())
+    }
+
+    async fn key_usage(&self, _: GroupId) -> TransportResult<KeyUsage> {
+        self.running()?;
+        self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::Refused)?;
+        let usage = self.instance.replica.key_usage();
+        // A replica that has ended meanwhile has forgotten its keys.
+        self.serving().map(|()| usage)
+    }
+
+    async fn raise_key_budgets(
+        &self,
+        _: GroupId,
+        wish: KeyBudgets,
+    ) -> TransportResult<Result<KeyBudgets, (String, bool)>> {
+        self.running()?;
+        Ok(self
+            .instance
+            .changer
+            .raise_key_budgets(wish)
+            .await
+            .map_err(|refusal| (refusal.reason, refusal.retry)))
+    }
+
+    async fn write_key_budgets(
+        &self,
+        _: Route,
+        wish: KeyBudgets,
+    ) -> TransportResult<Result<KeyBudgets, (String, bool)>> {
+        Ok(self
+            .instance
+            .changer
+            .write_key_budgets(wish)
+            .await
+            .map_err(|refusal| (refusal.reason, refusal.retry)))
     }
 
     async fn has_majority(&self, _: GroupId) -> TransportResult<bool> {

@@ -292,6 +292,18 @@ impl<S: Service> Node<S> {
         !membership.members.is_empty() && try_join_all(asked).await.is_ok()
     }
 
+    /// The version of the library's rules that is in force in the first group. All nodes support it.
+    #[doc(hidden)]
+    pub fn library_version(&self) -> u32 {
+        self.inner.first.replica.version_entry().versions.library
+    }
+
+    /// Makes the first group switch to this version when this node leads, and all members support it.
+    #[doc(hidden)]
+    pub fn need_library_version(&self, version: u32) {
+        self.inner.first.replica.need.urge(version);
+    }
+
     /// Says why a state of this node does not fit its encoding, if its last snapshot has shown that. For tests.
     #[doc(hidden)]
     pub fn unfit_state(&self) -> Option<String> {

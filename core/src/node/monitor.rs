@@ -12,6 +12,7 @@ use crate::format::maps::CollectMap;
 use crate::instance::Instance;
 use crate::members::replace_lost_disk::is_replacing;
 use crate::monitoring::journal::{Journal, Severity};
+use crate::monitoring::keys::KeyGauges;
 use crate::monitoring::troubles::Sample;
 use crate::monitoring::{NodeState, Summary, Telemetry, metrics};
 use crate::ports::access::Rejection;
@@ -281,6 +282,9 @@ impl Monitor {
                 labels.gauge(metric).set(value as f64);
             }
         }
+        let mut keys = KeyGauges::default();
+        self.instance.replica.sample_keys(&mut keys);
+        keys.publish(labels);
         // Each store adds its own size.
         labels.gauge(metrics::STORE_BYTES).increment(0);
         labels.gauge(metrics::SYNC_WAIT_SECONDS).set(self.telemetry.load.sync_wait(now));

@@ -24,7 +24,7 @@ use crate::monitoring::spans;
 use crate::ports::runtime::TimeLimit;
 use crate::service::events::audited;
 use crate::service::machine::Machine;
-use crate::session::{Opening, SessionTable, WhenFull};
+use crate::session::{KeyBudgets, Opening, SessionTable, WhenFull};
 
 /// The result of applying an entry.
 #[derive(Clone, Debug, Default)]
@@ -310,6 +310,11 @@ fn open_sessions(
     for record in records_in(&entry.body) {
         let record =
             record.unwrap_or_else(|e| panic!("invalid records in session entry {}: {e}", entry.id()));
+        if record.number == KeyBudgets::NUMBER {
+            let budgets = KeyBudgets::decode(record.payload);
+            table.set_budgets(budgets.unwrap_or_else(|| panic!("invalid budgets in entry {}", entry.id())));
+            continue;
+        }
         let opening = Bincode::decode::<Opening>(record.payload)
             .unwrap_or_else(|e| panic!("invalid session opening in entry {}: {e}", entry.id()));
         let opened = table.open(&opening, time, when_full);

@@ -30,6 +30,7 @@ pub(crate) mod progress;
 mod pace;
 mod on_disk;
 mod recent;
+mod key_usage;
 mod replies;
 mod state;
 mod rebuild;

@@ -1,6 +1,6 @@
 //! Writes a replica's state to a snapshot file, and restores it from one.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::sync::Arc;
 
 use super::interpreter::{Interpreter, check_versions};
@@ -14,7 +14,7 @@ use crate::monitoring::StateCopy;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{Instant, Worker};
 use crate::ports::snapshot_store::{
-    SnapshotFile, SnapshotMeta, SnapshotStore, encode_sessions, read_sessions,
+    SnapshotFile, SnapshotMeta, SnapshotStore, read_sessions, read_sessions_without_keys, write_sessions,
 };
 use crate::service::machine::{Capture, Machine, StateCheck};
 use crate::service::on_disk::{Contents, contents_of};
@@ -39,12 +39,16 @@ impl CapturedState {
         reached: &dyn Fn() -> u64,
     ) -> io::Result<Arc<dyn SnapshotFile>> {
         let sessions = match planted::is(Bug::SnapshotWithoutSessions) {
-            true => Vec::new(),
-            false => encode_sessions(&self.meta, &self.sessions)?,
+            true => SessionTable::default(),
+            false => self.sessions.only_for_writing(),
         };
-        self.meta.sessions_bytes = sessions.len() as u64;
+        // The file begins with the length of the sessions. They may be large, so they are encoded twice, and
+        // never held as bytes.
+        self.meta.sessions_bytes =
+            write_sessions(&self.meta, &sessions, &mut Paced::new(io::sink(), reached))?;
         let mut writer = snapshots.create(&self.meta)?;
-        writer.write_all(&sessions)?;
+        write_sessions(&self.meta, &sessions, &mut Paced::new(&mut writer, reached))?;
+        drop(sessions);
         let fingerprint = (self.state)(&mut Paced::new(&mut writer, reached))?;
         if check(self.check, &self.meta, Paced::new(writer.read_back()?, reached), "it has just written")?
             != fingerprint
@@ -135,7 +139,7 @@ impl Replica {
         let (read, replica) = (self.state_check, Arc::downgrade(self));
         let reading = move || {
             let reached = || replica.upgrade().map_or(0, |replica| replica.reached());
-            read_sessions(file.meta(), &mut *file.open()?)?;
+            read_sessions_without_keys(file.meta(), &mut Paced::new(file.open()?, &reached))?;
             check(read, file.meta(), Paced::new(file.open()?, &reached), "another node has written").map(drop)
         };
         // Reading a deeply nested state needs the large stack of a worker thread.

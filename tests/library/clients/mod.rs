@@ -5,6 +5,7 @@ mod command_retries;
 mod discovery;
 mod error_statuses;
 mod failover_and_limits;
+mod key_budgets;
 mod named_calls;
 mod once_keys;
 mod permissions;
@@ -20,6 +21,7 @@ mod read_rounds;
 const _: fn(&lovebird::Operator, lovebird::Arrangement) = |operator, arrangement| {
     fn is_send(_: impl Send) {}
     is_send((operator.statuses(), operator.reports(), operator.groups(), operator.directory()));
+    is_send((operator.key_usage(), operator.raise_key_budgets(Default::default())));
     is_send((
         operator.hand_over(None),
         operator.arrange(arrangement),

@@ -13,6 +13,7 @@ mod groups;
 mod feeds;
 mod history;
 mod jobs;
+mod keys;
 mod audit;
 mod repair;
 mod live;
@@ -225,6 +226,7 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
         }
         Online::History { forget, .. } => history::run(cluster, forget.as_deref()).await,
         Online::Audit(_) => return audit::run(cluster, is_one_group, output).await,
+        Online::Keys(arguments) => keys::run(cluster, &arguments, output).await,
         Online::Snapshot(_) => snapshot::run(cluster).await,
         Online::Export { file: Some(file), force, group, .. } => {
             let if_exists = if force { IfExists::Replace } else { IfExists::Refuse };

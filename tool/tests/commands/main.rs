@@ -23,6 +23,7 @@ mod feeds;
 mod feeds_restored;
 mod groups;
 mod history;
+mod keys;
 mod repairs;
 mod serve;
 mod topics;

@@ -9,6 +9,7 @@ pub(crate) mod groups;
 pub(crate) mod history;
 pub(crate) mod scrub;
 pub(crate) mod encoding;
+pub(crate) mod keys;
 pub(crate) mod libraries;
 pub(crate) mod limits;
 pub(crate) mod log;

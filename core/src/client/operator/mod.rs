@@ -17,6 +17,7 @@
 mod change;
 mod groups;
 mod history;
+mod keys;
 mod repairs;
 mod extension;
 

@@ -38,6 +38,7 @@ use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
 use crate::ports::access::Action;
 use crate::ports::extension::Backlog;
+use crate::session::{KeyBudgets, KeyUsage};
 
 /// Passes the table to the macro `$expand`. The types in the rows must be in scope there.
 ///
@@ -131,6 +132,15 @@ macro_rules! table_of_calls {
                 /// Succeeds on each release that knows keys which are bound to a request.
                 binds_keys(group: GroupId) -> Reply<()>,
                     Status, REPEATABLE, "binds keys";
+                /// The group's budgets for keys and their use, after all commands that were acknowledged before the call.
+                key_usage(group: GroupId) -> Reply<KeyUsage>,
+                    Monitor, REPEATABLE, "key usage";
+                /// Raises these budgets, and returns them. The error is a sentence, and whether a later call may succeed.
+                raise_key_budgets(group: GroupId, wish: KeyBudgets) -> Reply<Result<KeyBudgets, (String, bool)>>,
+                    ChangeMembers, REPEATABLE, "raise key budgets";
+                /// The same request, on its way from a member to the leader.
+                write_key_budgets(route: Route, wish: KeyBudgets) -> Reply<Result<KeyBudgets, (String, bool)>>,
+                    Replicate, REPEATABLE, "write key budgets";
                 /// The number of groups and of replicas, and the model, with which a member's program defines a name.
                 definition(route: Route, name: String) -> Reply<Option<(u32, Option<u32>, Model)>>,
                     Replicate, REPEATABLE, "definition";

@@ -149,6 +149,11 @@ impl Leader<'_> {
                 Ok(VersionEntry { versions: before.raised_to(supported), ..before })
             }
             VersionChange::Hold(hold) => before.with_hold(hold),
+            VersionChange::KeyBudgets(wish) => {
+                let plan = working.raise_budgets(wish);
+                self.submit(plan).await?;
+                return self.drain().await.map(|()| request.answer(Ok(())));
+            }
         };
         // An entry that changes nothing must not be written: nodes of release 0.1 cannot read any version entry.
         if let Ok(mut after) = changed
