@@ -5,6 +5,7 @@ mod repair;
 mod skip;
 mod groups;
 mod jobs;
+mod keys;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -19,6 +20,7 @@ use crate::output::Format;
 pub(crate) use feeds::{Beginning, FeedsCommand};
 pub(crate) use groups::{GroupOption, GroupsCommand, NewName, Recreation};
 pub(crate) use jobs::{JobVersion, JobsCommand};
+pub(crate) use keys::Keys;
 pub(crate) use repair::Repair;
 pub(crate) use skip::Skip;
 
@@ -330,6 +332,9 @@ pub(crate) enum Online {
         #[arg(long, conflicts_with_all = ["group", "hold", "release"])]
         hold_all: bool,
     },
+    /// Shows how much of their budgets the idempotency keys and the stored replies use. The options raise these
+    /// budgets. A budget never falls, and the first raise activates library version 6, which cannot be undone.
+    Keys(Keys),
     /// Shows how far back each node keeps old snapshots and records, and lists the registered subscribers.
     History {
         /// Unregister this subscriber before showing the history.
