@@ -1,11 +1,12 @@
 //! Brings a request to the group that it belongs to.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use lovebird_core::format::versions::SURVIVAL_VERSION;
+use lovebird_core::ports::runtime::{self, Instant};
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -17,6 +18,13 @@ use crate::{
 };
 
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Requests wait for the version that binds parameters only during this time after the first of them. A hold or
+/// an absent member may put the switch off for long.
+const SWITCH_WAIT: Duration = Duration::from_secs(3);
+
+/// Pause between two looks at that version.
+const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How the service is split.
 pub(super) struct Routing<S: Service> {
@@ -30,8 +38,6 @@ pub(super) struct Routing<S: Service> {
     /// Also gets the number of groups.
     pub(super) query_key: fn(&S::Query, u32) -> Option<&[u8]>,
     pub(super) no_effect: Option<fn() -> S::Proposal>,
-    /// Whether the program asks for the version that binds keys to parameters.
-    pub(super) binds_parameters: bool,
 }
 
 impl<S: Service> Default for Routing<S> {
@@ -44,7 +50,6 @@ impl<S: Service> Default for Routing<S> {
             check_command: |_, _| Ok(()),
             query_key: |_, _| None,
             no_effect: None,
-            binds_parameters: false,
         }
     }
 }
@@ -71,6 +76,8 @@ struct Shared<S: Service> {
     metrics: PrometheusHandle,
     streams: Arc<Semaphore>,
     binds_keys: AtomicBool,
+    /// When this node began to ask for the version that binds parameters.
+    switch_begun: OnceLock<Instant>,
 }
 
 impl<S: Service> Clone for App<S> {
@@ -86,13 +93,19 @@ impl<S: Service> App<S> {
         metrics: PrometheusHandle,
         connections: usize,
     ) -> Self {
-        if routing.binds_parameters {
-            node.need_library_version(SURVIVAL_VERSION);
-        }
         let (streams, binds_keys) =
             (Arc::new(Semaphore::new(connections.div_ceil(2))), routing.no_effect.is_none().into());
         let (groups, keys) = (node.lazy_groups(&routing.name), node.lazy_groups(&routing.name_of_keys()));
-        let app = App(Arc::new(Shared { node, routing, groups, keys, metrics, streams, binds_keys }));
+        let app = App(Arc::new(Shared {
+            node,
+            routing,
+            groups,
+            keys,
+            metrics,
+            streams,
+            binds_keys,
+            switch_begun: OnceLock::new(),
+        }));
         let asking = app.clone();
         tokio::spawn(async move {
             while !asking.binds_keys().await {
@@ -112,6 +125,34 @@ impl<S: Service> App<S> {
             binds_keys.store(true, Ordering::Relaxed);
         }
         binds_keys.load(Ordering::Relaxed)
+    }
+
+    /// Whether the call's key is bound to its parameters. Release 0.2.1 would refuse the retry of such a key, so
+    /// that needs a version. The first call with parameters of its own asks for it.
+    async fn binds_parameters(&self, call: &Call) -> bool {
+        if !self.has_switched() && call.has_own_parameters() {
+            let begun = *self.0.switch_begun.get_or_init(|| {
+                tokio::spawn(self.clone().ask_for_switch());
+                Instant::now()
+            });
+            let end = (begun + SWITCH_WAIT).min(Instant::now() + call.time_left() / 2);
+            while !self.has_switched() && Instant::now() < end {
+                runtime::sleep(SWITCH_POLL_INTERVAL).await;
+            }
+        }
+        self.has_switched()
+    }
+
+    fn has_switched(&self) -> bool {
+        self.node().library_version() >= SURVIVAL_VERSION
+    }
+
+    /// Asks again and again, because the leader may change.
+    async fn ask_for_switch(self) {
+        while !self.has_switched() {
+            let _ = tokio::time::timeout(SWITCH_WAIT, self.node().ask_for_survival_version()).await;
+            tokio::time::sleep(MEMBERS_TIMEOUT).await;
+        }
     }
 
     /// Streams never end by themselves, so they get only half of the connections.
@@ -158,7 +199,7 @@ impl<S: Service> App<S> {
         let client =
             client.map_err(|failure| if call.key.is_some() { failure.under_key() } else { failure })?;
         let binding = match call.key {
-            Some((_, None)) if self.node().library_version() >= SURVIVAL_VERSION => Binding::Request,
+            Some((_, None)) if self.binds_parameters(call).await => Binding::Request,
             Some((_, None)) if self.binds_keys().await => Binding::Body,
             _ => Binding::Nothing,
         };

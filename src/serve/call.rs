@@ -38,7 +38,7 @@ pub struct Call {
     /// The method and path, which count as a part of the key's request.
     target: String,
     /// The parameters that count as a part of it, in one canonical form.
-    parameters: String,
+    parameters: Vec<(String, String)>,
     pub(super) group: Option<u32>,
     pub(super) group_key: Option<String>,
 }
@@ -129,6 +129,11 @@ impl Call {
         call
     }
 
+    /// Whether a parameter needs [`Binding::Request`]. The choice of the group is a part of each binding.
+    pub(super) fn has_own_parameters(&self) -> bool {
+        self.parameters.iter().any(|(name, _)| !["group", "key"].contains(&name.as_str()))
+    }
+
     pub(super) fn key(&self, binding: Binding) -> Option<AnyKey> {
         Some(match self.key.clone()? {
             (name, Some(number)) => AnyKey::Numbered(Key { name, number }),
@@ -141,7 +146,8 @@ impl Call {
                 });
                 let without = [self.target.as_bytes(), sorted.as_deref().unwrap_or(&self.body)].concat();
                 // The two forms differ even if there are no parameters, so one never passes for the other.
-                let with = [self.parameters.as_bytes(), &without].concat();
+                let parameters = serde_json::json!(self.parameters).to_string();
+                let with = [parameters.as_bytes(), &without].concat();
                 // A retry finds its key in either form. The first attempt may be older than the switch to the
                 // longer form, or this node may not have seen that switch yet.
                 AnyKey::Plain(match binding {
@@ -197,14 +203,14 @@ impl<S: Send + Sync> FromRequest<S> for Call {
 }
 
 /// The parameters that say what a request does. Stored keys depend on this form, so never change it.
-fn bound_parameters(uri: &Uri) -> Result<String, Failure> {
+fn bound_parameters(uri: &Uri) -> Result<Vec<(String, String)>, Failure> {
     let Query(mut pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri)
         .map_err(|rejection| Failure::invalid(rejection.body_text()))?;
     // A retry may wait longer, or ask for fresher reads.
     pairs.retain(|(name, _)| !["timeout_ms", "read", "at-least", "at_least"].contains(&name.as_str()));
     // The values of a repeated name keep their order, because it may matter.
     pairs.sort_by(|one, other| one.0.cmp(&other.0));
-    Ok(serde_json::json!(pairs).to_string())
+    Ok(pairs)
 }
 
 async fn body(request: Request) -> Result<Vec<u8>, Failure> {

@@ -212,16 +212,6 @@ impl<S: Service> Server<S> {
         self
     }
 
-    /// Answers 422 if a plain `Idempotency-Key` returns with other URL parameters. Call this if the parameters of
-    /// your routes change what a command does.
-    ///
-    /// Each server does so once group 0 has version 6 of the library's rules. This call only asks for that version.
-    /// The switch comes when all members support it and no hold is set. It closes the way back to release 0.2.1.
-    pub fn bind_keys_to_parameters(mut self) -> Self {
-        self.routing.binds_parameters = true;
-        self
-    }
-
     /// Replaces the commands that the three local nodes suggest after their start. `URL` stands for a node.
     pub fn suggestions(self, suggestions: &'static [&'static str]) -> Self {
         Server { suggestions, ..self }

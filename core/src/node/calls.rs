@@ -16,6 +16,7 @@ use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
 use crate::format::skip::{RecordId, Verdict, Verdicts};
+use crate::format::versions::SURVIVAL_VERSION;
 use crate::ports::access::Action;
 use crate::ports::extension::{Backlog, Extension};
 use crate::ports::runtime::{self, lock};
@@ -77,6 +78,11 @@ impl Handler {
             .write_key_budgets(wish)
             .await
             .map_err(|refusal| (refusal.reason, refusal.retry)))
+    }
+
+    async fn need_survival_version(&self, _: Route) -> TransportResult<()> {
+        self.instance.replica.need.urge(SURVIVAL_VERSION);
+        Ok(())
     }
 
     async fn has_majority(&self, _: GroupId) -> TransportResult<bool> {

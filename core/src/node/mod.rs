@@ -34,6 +34,7 @@ pub use crate::audit::Audit;
 use crate::client::{Client, GroupClient, LazyGroups};
 use crate::error::{GroupsError, StartError, Stopped};
 use crate::format::identity::{GroupId, Identity, NodeId};
+use crate::format::versions::SURVIVAL_VERSION;
 use crate::formation::IfEmpty;
 use crate::groups::Hosting;
 pub use crate::instance::Options;
@@ -45,7 +46,8 @@ use crate::ports::metadata_store::MetadataStore;
 use crate::ports::runtime::{Task, lock, try_join_all};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{
-    Divergence, Endpoint, GroupsReport, GroupsRequest, Health, Status, Transport, calls::binds_keys,
+    Divergence, Endpoint, GroupsReport, GroupsRequest, Health, Status, Transport,
+    calls::{binds_keys, need_survival_version},
 };
 pub use crate::replica::guard::FailedRecords;
 use crate::service::{Erased, Service};
@@ -300,10 +302,18 @@ impl<S: Service> Node<S> {
         self.inner.first.replica.version_entry().versions.library
     }
 
-    /// Makes the first group switch to this version when this node leads, and all members support it.
+    /// Asks the present leader of the first group for version 6. The switch comes when all members support it,
+    /// and no hold is set. [`Node::library_version`] shows the outcome.
     #[doc(hidden)]
-    pub fn need_library_version(&self, version: u32) {
-        self.inner.first.replica.need.urge(version);
+    pub async fn ask_for_survival_version(&self) {
+        let first = &self.inner.first;
+        first.replica.need.urge(SURVIVAL_VERSION);
+        let membership = first.consensus.membership();
+        let leader = first.consensus.leadership().leader.filter(|id| membership.members.contains_key(id));
+        if let Some(leader) = leader.filter(|leader| *leader != first.peers.local()) {
+            let node = first.peers.endpoint_of(leader, &membership);
+            let _ = need_survival_version(&*node, first.peers.route(leader)).await;
+        }
     }
 
     /// Says why a state of this node does not fit its encoding, if its last snapshot has shown that. For tests.

@@ -143,6 +143,9 @@ macro_rules! table_of_calls {
                 /// The same request, on its way from a member to the leader.
                 write_key_budgets(route: Route, wish: KeyBudgets) -> Reply<Result<KeyBudgets, (String, bool)>>,
                     Replicate, REPEATABLE, "write key budgets";
+                /// Asks the leader to put version 6 of the library's rules into force as soon as it may.
+                need_survival_version(route: Route) -> Reply<()>,
+                    Replicate, REPEATABLE, "need version";
                 /// The number of groups and of replicas, and the model, with which a member's program defines a name.
                 definition(route: Route, name: String) -> Reply<Option<(u32, Option<u32>, Model)>>,
                     Replicate, REPEATABLE, "definition";
