@@ -118,13 +118,6 @@ impl SnapshotMeta {
     }
 }
 
-/// Encodes the sessions in the layout of a snapshot.
-pub(crate) fn encode_sessions(meta: &SnapshotMeta, table: &SessionTable) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    table.write(meta.version_entry.versions, &mut bytes)?;
-    Ok(bytes)
-}
-
 /// Writes the sessions piece by piece, and returns their length.
 pub(crate) fn write_sessions(
     meta: &SnapshotMeta,

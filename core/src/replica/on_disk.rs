@@ -13,7 +13,7 @@ use super::{JobSize, Replica};
 use crate::error::Stopped;
 use crate::monitoring::{Telemetry, metrics};
 use crate::ports::runtime::{self, Worker};
-use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, encode_sessions};
+use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, write_sessions};
 use crate::service::context::Context;
 use crate::service::on_disk::live::{LiveStore, View};
 
@@ -103,13 +103,21 @@ impl Replica {
 
     /// An image whose store ends exactly at its checkpoint. A backup needs that, because it has no log.
     pub(crate) async fn exact_image(self: &Arc<Self>) -> io::Result<Arc<dyn SnapshotFile>> {
-        let mut captured = self.capture_with(true).await?;
-        let sessions;
-        (sessions, captured) =
-            runtime::blocking(|| (encode_sessions(&captured.meta, &captured.sessions), captured)).await;
-        let (sessions, state) = (sessions?, captured.state);
-        let meta = SnapshotMeta { sessions_bytes: sessions.len() as u64, ..captured.meta };
-        self.write_image(meta, move |out| out.write_all(&sessions).and_then(|()| state(out)).map(drop)).await
+        let captured = self.capture_with(true).await?;
+        let sessions = captured.sessions.only_for_writing();
+        let state = captured.state;
+        let meta = captured.meta;
+        let (meta, sessions) = runtime::blocking(move || {
+            let sessions_bytes = write_sessions(&meta, &sessions, &mut io::sink())?;
+            io::Result::Ok((SnapshotMeta { sessions_bytes, ..meta }, sessions))
+        })
+        .await?;
+        self.write_image(meta.clone(), move |out| {
+            write_sessions(&meta, &sessions, out)?;
+            drop(sessions);
+            state(out).map(drop)
+        })
+        .await
     }
 
     async fn write_image(

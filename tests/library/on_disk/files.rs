@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use lovebird::{Model, OnceKey, Options, Read, Stopped, operate, remove_data};
+use lovebird::{KeyBudgets, Model, OnceKey, Options, Read, Stopped, operate, remove_data};
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::rescue::{Import, Join, import, rescue, survey};
@@ -168,6 +168,30 @@ async fn a_backup_under_writes_restores_exactly_its_records_and_keys() {
         sell(&cluster.node(1).client(), sold..sold + 1).await;
         cluster.kill(1).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn raised_budgets_survive_a_restart_and_a_restore() {
+    let mut cluster = started(1).await;
+    let file = cluster.data_dir(2);
+    let key = OnceKey::plain("first");
+    cluster.node(1).client().propose_once(&key, Command::Sell(0)).await.unwrap();
+    let wish = KeyBudgets::default().with_keys(2_000_000);
+    let raised = operate([cluster.address(1)]).raise_key_budgets(wish).await.unwrap();
+    assert_eq!(raised.keys, 2_000_000);
+    export(&cluster, &file).await;
+    for restores in [false, true] {
+        cluster.kill(1).await;
+        if restores {
+            let data = cluster.data_dir(1);
+            remove_data(&data).unwrap();
+            restore(&cluster, &file, &data).unwrap();
+        }
+        cluster.restart(1).await;
+        assert_eq!(operate([cluster.address(1)]).key_usage().await.unwrap().budgets, raised);
+        assert_eq!(cluster.node(1).client().propose_once(&key, Command::Sell(0)).await.unwrap().index, 1);
+    }
+    cluster.kill(1).await;
 }
 
 /// Each restored node has the same id and the same number of starts. Its sessions must still be new.
