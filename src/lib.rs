@@ -142,6 +142,7 @@ pub use lovebird_core::history::{Keep, ReplayLimits};
 pub use lovebird_core::monitoring::{NodeState, NodeWatch};
 pub use lovebird_core::node::groups::Group;
 pub use lovebird_core::node::{Audit, Node, Options};
+pub use lovebird_core::ports::room::{Metered, Reservation, Room, TemporaryFolder};
 pub use lovebird_core::ports::transport::{
     Change, ClockReading, ClusterInfo, Divergence, FollowerProgress, GroupsReport, Health, HistoryStatus,
     Measurements, Member, MembershipVersion, NodeEvent, Read, ReplicaActivity, ReplicaStatus, Report, Role,

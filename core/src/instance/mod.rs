@@ -31,6 +31,7 @@ use crate::peers::Peers;
 use crate::ports::extension::Backlog;
 use crate::ports::log_store::LogStore;
 use crate::ports::queue::Queue;
+use crate::ports::room::Room;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{ClusterInfo, Member, Role, Status};
 use crate::raft::Consensus;
@@ -67,6 +68,7 @@ pub(crate) struct Instance {
     pub(crate) stop: Arc<Stop>,
     /// `None` if the node has storage of the program's own, which it cannot repair.
     pub(crate) upkeep: Option<Arc<Upkeep>>,
+    pub(crate) room: Room,
     reads: Arc<ReadRounds>,
 }
 

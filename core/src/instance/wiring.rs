@@ -23,6 +23,7 @@ use crate::peers::metadata::NodeMetadata;
 use crate::peers::shares::Shares;
 use crate::ports::log_store::LogStore;
 use crate::ports::queue::Queue;
+use crate::ports::room::{Room, Volume};
 use crate::ports::runtime::Worker;
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{Confirm, Transport};
@@ -102,6 +103,14 @@ impl Foundation {
             GroupKind::Further { label, retention, .. } => (label.clone(), *retention),
         };
         let retention = retention.or(machine.is_topic().then(Retention::forever));
+
+        let room = match (&kind, &upkeep) {
+            (GroupKind::Further { first, .. }, _) => first.room.clone(),
+            (_, Some(upkeep)) => Room::new(Some(upkeep.medium.volume())),
+            (_, None) => {
+                Room::new(snapshots.store_folders().map(|folders| Arc::new(folders) as Arc<dyn Volume>))
+            }
+        };
 
         // The replica and the peers come first, because consensus needs them.
         let (stop, surroundings) = match &kind {
@@ -277,6 +286,7 @@ impl Foundation {
             changer,
             stop,
             upkeep,
+            room,
             queue: Arc::new(Queue::default()),
             leader_contact: Arc::new(LeaderContact::default()),
             reads: Arc::new(ReadRounds::default()),

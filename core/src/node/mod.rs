@@ -13,6 +13,7 @@ mod mender;
 mod scrub;
 mod stores;
 mod receipts;
+mod room;
 mod endpoint;
 mod router;
 mod extras;

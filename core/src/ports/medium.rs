@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
+use super::room::Volume;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{GroupId, Identity};
 
@@ -13,6 +15,9 @@ pub const ADVICE: &str = "Do not cut or delete any file. Run `lovebird repair --
 
 /// The files of a running node.
 pub trait Medium: Send + Sync + 'static {
+    /// The disk on which the files lie. Never waits.
+    fn volume(&self) -> Arc<dyn Volume>;
+
     /// Checks the next piece of the log, about a megabyte.
     fn scrub_log(&self) -> Scrubbed;
 

@@ -8,6 +8,7 @@ pub mod log_store;
 pub mod snapshot_store;
 #[doc(hidden)]
 pub mod store_folders;
+pub mod room;
 pub mod past;
 pub mod group_stores;
 pub mod metadata_store;

@@ -13,6 +13,7 @@
 //! | `log/` | the log ([`crate::log`]) |
 //! | `snapshots/` | the snapshots ([`crate::snapshot`]) |
 //! | `stores/` | the states on disk; see `stores.rs`. Missing if all states are in memory |
+//! | `stores/tmp/` | temporary folders; see `volume.rs`. Each start removes them |
 //!
 //! In a new directory, the node first writes the identity, with `starts 0`. The node then creates the log. After that, it changes the
 //! number of starts to 1. So if the node crashes before the log exists, the next start creates the log. If the number of starts is not 0
@@ -28,6 +29,7 @@ pub(crate) mod audit;
 pub(crate) mod receipts;
 pub(crate) mod subscribers;
 pub(crate) mod text_file;
+pub(crate) mod volume;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -181,6 +183,7 @@ impl DataDirectory {
                 identity
             }
         };
+        volume::remove_temporary_folders(&*disk, path);
         Ok(DataDirectory { disk, path: path.into(), identity, _lock: lock })
     }
 

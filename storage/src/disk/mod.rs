@@ -124,6 +124,11 @@ pub trait Disk: Send + Sync + 'static {
         None
     }
 
+    /// The size of the disk that holds a directory. Unknown by default.
+    fn size_bytes(&self, _dir: &Path) -> Option<u64> {
+        None
+    }
+
     /// Whether the operating system does not know these files, so that a database cannot open them.
     fn is_simulated(&self) -> bool {
         false

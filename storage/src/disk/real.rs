@@ -73,6 +73,10 @@ impl Disk for RealDisk {
             .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
+    fn size_bytes(&self, dir: &Path) -> Option<u64> {
+        rustix::fs::statvfs(dir).ok().map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize))
+    }
+
     fn lock(&self, path: &Path) -> io::Result<DiskLock> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);

@@ -1,4 +1,4 @@
-//! Temporary folders on the real disk, for databases whose node has a simulated one.
+//! Temporary folders on the real disk.
 
 use std::fs::{DirBuilder, remove_dir_all};
 use std::os::unix::fs::DirBuilderExt;
@@ -10,10 +10,15 @@ use std::{env, io, process};
 pub(crate) struct ScratchFolder(PathBuf);
 
 impl ScratchFolder {
+    /// Creates a folder for a node whose disk is simulated.
     pub(crate) fn create() -> io::Result<Self> {
+        Self::create_in(&env::temp_dir())
+    }
+
+    pub(crate) fn create_in(parent: &Path) -> io::Result<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         loop {
-            let path = env::temp_dir().join(format!(
+            let path = parent.join(format!(
                 "lovebird-store-{}-{}",
                 process::id(),
                 NEXT.fetch_add(1, Ordering::Relaxed)

@@ -7,8 +7,10 @@ use std::{fmt, io};
 use lovebird_core::format::entry::{Entry, EntryId};
 use lovebird_core::format::identity::{GroupId, Identity};
 use lovebird_core::ports::medium::{Medium, Receipts, Scrubbed};
+use lovebird_core::ports::room::Volume;
 
 use crate::directory::identity::IDENTITY;
+use crate::directory::volume::DataVolume;
 use crate::directory::{self, SNAPSHOTS, receipts, text_file};
 use crate::disk::Disk;
 use crate::log::Log;
@@ -45,6 +47,10 @@ impl OpenFiles {
 }
 
 impl Medium for OpenFiles {
+    fn volume(&self) -> Arc<dyn Volume> {
+        Arc::new(DataVolume { disk: self.disk.clone(), path: self.path.clone() })
+    }
+
     fn scrub_log(&self) -> Scrubbed {
         self.scrub.step()
     }

@@ -1,0 +1,287 @@
+//! The ledger of the room on a node's disk. All groups of a node share it.
+//!
+//! A job that needs much room reserves it first, so two jobs never count on the same bytes. Commands and other
+//! programs reserve nothing. So a job also looks at the disk while it writes, and fails before the disk is full.
+//!
+//! All marks are multiples of the *floor*, which is 2 % of the disk, and at most 64 MiB:
+//!
+//! | free floors | below this mark |
+//! |---:|---|
+//! | 4 | backups, uploads and other copies are refused |
+//! | 3 | the node has no room for commands, unless an operator opens the reserve |
+//! | 2 | the reserve is spent, and timers wait |
+//! | 1 | a follower takes no more records, and only small snapshots are written |
+//!
+//! The last floor is for votes, purges and changes of members, and for applying what is already committed.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read, Write};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use super::runtime::lock;
+use super::store_folders::{Scratch, StoreFolders};
+use crate::format::identity::GroupId;
+
+const FLOOR_BYTES_MAX: u64 = 64 << 20;
+const FLOORS_PER_DISK: u64 = 50;
+
+/// A job looks at the disk this many times while it writes as much as one floor.
+const LOOKS_PER_FLOOR: u64 = 16;
+
+/// The disk of a data directory. All methods may wait for it.
+#[doc(hidden)]
+pub trait Volume: Send + Sync + 'static {
+    /// Returns `None` if the disk does not tell.
+    fn measure(&self) -> Option<Measurement>;
+
+    /// Creates an empty folder that the next start removes.
+    fn temporary_folder(&self) -> io::Result<Scratch>;
+}
+
+/// A node that a program has built from parts knows its disk only through the folders of its stores.
+impl Volume for Arc<dyn StoreFolders> {
+    fn measure(&self) -> Option<Measurement> {
+        self.free_bytes().map(|free| Measurement { free, size: u64::MAX })
+    }
+
+    fn temporary_folder(&self) -> io::Result<Scratch> {
+        self.scratch()
+    }
+}
+
+/// What a disk says about itself.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Measurement {
+    /// The bytes that this process may still write.
+    pub free: u64,
+    /// The bytes of the whole disk.
+    pub size: u64,
+}
+
+impl Measurement {
+    pub(crate) fn floor(self) -> u64 {
+        FLOOR_BYTES_MAX.min(self.size / FLOORS_PER_DISK)
+    }
+}
+
+/// Decides how much room a job must leave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// The node can do without the job, so the job must not cost it a command.
+    Copy,
+    /// The job lets the node purge its log, or catch up.
+    Upkeep,
+}
+
+/// The ledger of the room on a node's disk. Clones refer to the same ledger.
+///
+/// The methods ask the file system, so call them where a thread may block. If the disk does not tell its free
+/// space, every reservation succeeds.
+#[derive(Clone)]
+pub struct Room(Arc<Ledger>);
+
+struct Ledger {
+    volume: Option<Arc<dyn Volume>>,
+    /// The bytes that jobs have reserved, and not written yet.
+    reserved: Mutex<u64>,
+    latest: Mutex<Option<Measurement>>,
+    reusable: Mutex<BTreeMap<GroupId, u64>>,
+}
+
+impl Room {
+    pub(crate) fn new(volume: Option<Arc<dyn Volume>>) -> Room {
+        Room(Arc::new(Ledger {
+            volume,
+            reserved: Mutex::default(),
+            latest: Mutex::default(),
+            reusable: Mutex::default(),
+        }))
+    }
+
+    /// Reserves room for a file of your own, such as an upload. Pass 0 if its size is unknown.
+    ///
+    /// # Errors
+    /// Fails with [`io::ErrorKind::StorageFull`] if the node cannot spare that much.
+    pub fn reserve(&self, bytes: u64) -> io::Result<Reservation> {
+        self.reserve_for(Purpose::Copy, bytes)
+    }
+
+    pub(crate) fn reserve_for(&self, purpose: Purpose, bytes: u64) -> io::Result<Reservation> {
+        let mut reservation = Reservation { room: self.clone(), purpose, left: 0, spent: 0, until_look: 0 };
+        reservation.renew(bytes)?;
+        Ok(reservation)
+    }
+
+    /// The most that [`Room::reserve`] would grant now.
+    pub fn available_bytes(&self) -> u64 {
+        let Some(disk) = self.measure() else { return u64::MAX };
+        disk.free.saturating_sub(4 * disk.floor()).saturating_sub(self.reserved_bytes())
+    }
+
+    /// Creates an empty folder in the data directory. If the process dies, the next start removes the folder.
+    ///
+    /// # Errors
+    /// Errors of the disk, and `Unsupported` if the node has storage of its program's own.
+    pub fn temporary_folder(&self) -> io::Result<TemporaryFolder> {
+        let volume = self.0.volume.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+        volume.temporary_folder().map(TemporaryFolder)
+    }
+
+    /// The room that applying a command may take now. A committed command comes before all reservations.
+    #[doc(hidden)]
+    pub fn command_bytes(&self) -> u64 {
+        self.measure().map_or(u64::MAX, |disk| disk.free.saturating_sub(disk.floor() / 4))
+    }
+
+    /// Notes how many bytes are unused within the files of a group's store. Never waits.
+    #[doc(hidden)]
+    pub fn set_reusable_bytes(&self, group: GroupId, bytes: u64) {
+        let mut reusable = lock(&self.0.reusable);
+        match bytes {
+            0 => reusable.remove(&group),
+            _ => reusable.insert(group, bytes),
+        };
+    }
+
+    pub(crate) fn reusable_bytes(&self) -> u64 {
+        lock(&self.0.reusable).values().sum()
+    }
+
+    pub(crate) fn reserved_bytes(&self) -> u64 {
+        *lock(&self.0.reserved)
+    }
+
+    pub(crate) fn measure(&self) -> Option<Measurement> {
+        let disk = self.0.volume.as_ref()?.measure();
+        *lock(&self.0.latest) = disk;
+        disk
+    }
+
+    /// The result of the last [`Room::measure`]. Never waits.
+    pub(crate) fn latest(&self) -> Option<Measurement> {
+        *lock(&self.0.latest)
+    }
+}
+
+impl std::fmt::Debug for Room {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Room").field("reserved_bytes", &self.reserved_bytes()).finish_non_exhaustive()
+    }
+}
+
+/// Room that no other job gets. Dropping it gives back what was not spent.
+#[derive(Debug)]
+pub struct Reservation {
+    room: Room,
+    purpose: Purpose,
+    left: u64,
+    spent: u64,
+    /// The job may write this much before it looks at the disk again.
+    until_look: u64,
+}
+
+impl Reservation {
+    /// Call this before you write `bytes` bytes. A reservation that is used up grows, if there is room.
+    /// With 0 bytes, this only checks that the disk is not nearly full.
+    ///
+    /// # Errors
+    /// Fails with [`io::ErrorKind::StorageFull`] if the node cannot spare the bytes. Remove your file then.
+    pub fn spend(&mut self, bytes: u64) -> io::Result<()> {
+        if bytes == 0 || bytes > self.until_look {
+            self.renew(bytes)?;
+        }
+        let covered = bytes.min(self.left);
+        *lock(&self.room.0.reserved) -= covered;
+        self.left -= covered;
+        self.spent = self.spent.saturating_add(bytes);
+        self.until_look = self.until_look.saturating_sub(bytes);
+        Ok(())
+    }
+
+    /// Wraps a writer or a reader, so that all bytes which pass through it are [spent](Reservation::spend).
+    pub fn meter<T>(self, inner: T) -> Metered<T> {
+        Metered { reservation: self, inner }
+    }
+
+    /// Looks at the disk, and makes sure that at least `bytes` bytes are reserved and free.
+    fn renew(&mut self, bytes: u64) -> io::Result<()> {
+        let Some(disk) = self.room.measure() else {
+            self.until_look = FLOOR_BYTES_MAX / LOOKS_PER_FLOOR;
+            return Ok(());
+        };
+        let mut reserved = lock(&self.room.0.reserved);
+        // A job that stays within its reservation need not give way to the other jobs.
+        let of_others = if bytes > self.left { *reserved - self.left } else { 0 };
+        let untouchable = match self.purpose {
+            Purpose::Copy => 4 * disk.floor() + of_others,
+            // The checkpoint of a store is tiny, and lets the node purge its log.
+            Purpose::Upkeep if self.spent.saturating_add(bytes) <= disk.floor() / 4 => 0,
+            Purpose::Upkeep => disk.floor() + of_others,
+        };
+        let needed = bytes.saturating_add(untouchable);
+        if needed > disk.free {
+            let text = format!(
+                "the disk has no room: this needs at least {} MiB, but only {} MiB are free",
+                needed.div_ceil(1 << 20),
+                disk.free >> 20
+            );
+            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+        }
+        *reserved += bytes.saturating_sub(self.left);
+        self.left = self.left.max(bytes);
+        self.until_look = disk.floor() / LOOKS_PER_FLOOR;
+        Ok(())
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        *lock(&self.room.0.reserved) -= self.left;
+    }
+}
+
+/// A writer or a reader that fails before the disk is full; see [`Reservation::meter`].
+#[derive(Debug)]
+pub struct Metered<T> {
+    pub(crate) reservation: Reservation,
+    pub(crate) inner: T,
+}
+
+impl<T: Write> Write for Metered<T> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // A writer may take only a part. One huge slice must not be counted again for each of its parts.
+        let bytes = &bytes[..bytes.len().min(64 << 10)];
+        self.reservation.spend(bytes.len() as u64)?;
+        self.inner.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush()
+    }
+}
+
+impl<T: Read> Read for Metered<T> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let read = self.inner.read(bytes)?;
+        self.reservation.spend(read as u64)?;
+        Ok(read)
+    }
+}
+
+/// A folder from [`Room::temporary_folder`]. Dropping it removes the folder with its content.
+pub struct TemporaryFolder(Scratch);
+
+impl TemporaryFolder {
+    /// Where the folder is.
+    pub fn path(&self) -> &Path {
+        (*self.0).as_ref()
+    }
+}
+
+impl std::fmt::Debug for TemporaryFolder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("TemporaryFolder").field(&self.path()).finish()
+    }
+}
