@@ -1,5 +1,8 @@
 //! Saves digests of the replies that a node's replicas have given. At its next start, the node applies the same records again. If they give
 //! other replies then, a new build has changed a rule without a new version.
+//!
+//! The same file says how far the log was synced, with or without the audit. Only that shows a log whose end was
+//! replaced by zeros.
 
 use std::time::Duration;
 
@@ -14,14 +17,31 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Runs until the node stops.
 pub(super) async fn keep_saving(mender: Mender) {
     let mut saved = mender.upkeep.receipts.clone();
+    let mut saved_log_bytes = 0;
     while mender.first.instance.stop.get().is_none() {
         runtime::sleep(INTERVAL).await;
-        saved = save(&mender, &saved, false).await;
+        let receipts = collect(&mender, &saved);
+        let log_bytes = mender.upkeep.medium.synced_log_bytes();
+        if (receipts != saved || log_bytes != saved_log_bytes) && save(&mender, receipts.clone(), false).await
+        {
+            saved = receipts;
+            saved_log_bytes = log_bytes;
+        }
     }
 }
 
-/// Saves the receipts, unless they equal `saved`. Returns them.
-pub(super) async fn save(mender: &Mender, saved: &Receipts, syncs: bool) -> Receipts {
+/// Saves the receipts durably, because the node ends.
+pub(super) async fn save_last(mender: &Mender) {
+    save(mender, collect(mender, &mender.upkeep.receipts), true).await;
+}
+
+/// Returns whether the receipts were saved.
+async fn save(mender: &Mender, receipts: Receipts, syncs: bool) -> bool {
+    let saved = mender.upkeep.on_disk(move |medium| medium.save_receipts(&receipts, syncs)).await;
+    saved.inspect_err(|error| tracing::debug!(%error, "cannot save the receipts")).is_ok()
+}
+
+fn collect(mender: &Mender, saved: &Receipts) -> Receipts {
     // A group that has not started yet keeps its receipt.
     let mut receipts = saved.clone();
     for servers in mender.replicas() {
@@ -34,12 +54,6 @@ pub(super) async fn save(mender: &Mender, saved: &Receipts, syncs: bool) -> Rece
     }
     if let Some(directory) = mender.groups.upgrade().map(|groups| groups.local_directory()) {
         receipts.retain(|group, _| directory.deleted_name_of(*group).is_none());
-    }
-    let new = receipts.clone();
-    if new != *saved
-        && let Err(error) = mender.upkeep.on_disk(move |medium| medium.save_receipts(&new, syncs)).await
-    {
-        tracing::debug!(%error, "cannot save the receipts");
     }
     receipts
 }

@@ -49,6 +49,9 @@ pub trait Medium: Send + Sync + 'static {
     /// The receipts that were saved last. Empty if there are none, or if their file is damaged.
     fn load_receipts(&self) -> Receipts;
 
+    /// How many bytes the log has synced since its beginning. It is saved with the receipts. Never waits.
+    fn synced_log_bytes(&self) -> u64;
+
     /// Replaces the receipts. They are only evidence, so a power loss may destroy them unless `syncs`.
     fn save_receipts(&self, receipts: &Receipts, syncs: bool) -> io::Result<()>;
 

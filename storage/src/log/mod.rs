@@ -155,6 +155,7 @@ pub enum Check {
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Size of a segment in bytes. If a single frame is larger, the log creates a larger segment for it.
+    /// Segments are smaller while the disk has room for fewer than eight of them.
     pub segment_bytes: u64,
     /// Size of the cache of group 0 in bytes. All other groups share a second cache of this size. A cache keeps recent entries in memory
     /// after they are on disk. Entries that were appended together share their memory. The cache frees this memory only when it has dropped

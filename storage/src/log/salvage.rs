@@ -17,7 +17,7 @@ use lovebird_core::format::versions::VersionEntry;
 use super::format::footer::{self, FooterState};
 use super::format::frame::{FRAME_HEADER_BYTES, Frame, FrameState};
 use super::format::operation::{DecodeError, Operation, Point};
-use super::format::segment::{self, SEGMENT_HEADER_BYTES, Segment};
+use super::format::segment::{self, HeaderVerdict, SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
 use super::recovery::replay::decode_error;
 use crate::disk::{Disk, DiskFile, SECTOR_BYTES, read_exact_at};
 
@@ -35,6 +35,8 @@ pub(crate) struct Remains {
     pub(crate) purged: Option<(EntryId, FenceState)>,
     /// The last entry of the log. `None` if damage may hide a later one.
     pub(crate) last: Option<EntryId>,
+    /// Whether the last segment was cut short.
+    pub(crate) is_cut: bool,
     /// The key of the last version entry. A group that was created again has another one.
     pub(crate) key: Option<u64>,
     /// The latest log time.
@@ -94,12 +96,25 @@ pub(crate) fn salvage(disk: &dyn Disk, dir: &Path) -> io::Result<Groups> {
             let after = bytes.len().min(at + length as usize);
             end = Some((frame.header.stream + length, segment.clone(), after, bytes.slice(after..)));
         }
+        if is_last && is_cut(&bytes, &frames) {
+            for remains in groups.values_mut() {
+                remains.last = None;
+                remains.is_cut = true;
+            }
+        }
         // A footer shows that a later segment is missing.
         if is_last && (frames.is_empty() || !matches!(footer::read(&segment), Ok(FooterState::Missing))) {
             groups.values_mut().for_each(|remains| remains.last = None);
         }
     }
     Ok(groups)
+}
+
+/// Whether a last segment is too short, and no mark shows that its frames are complete.
+fn is_cut(bytes: &Bytes, frames: &[(usize, Frame)]) -> bool {
+    let HeaderVerdict::Good(header) = SegmentHeader::decode(bytes) else { return false };
+    let is_marked = matches!(frames, [_, .., (_, last)] if last.is_mark());
+    header.size > Some(bytes.len() as u64) && !is_marked
 }
 
 /// The good frames of a segment, with their offsets. This does not need the segment's header: the old frames in a reused file have lower

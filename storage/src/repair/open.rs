@@ -95,6 +95,10 @@ impl Medium for OpenFiles {
         receipts::read(&*self.disk, &self.path).unwrap_or_default().1
     }
 
+    fn synced_log_bytes(&self) -> u64 {
+        self.scrub.synced()
+    }
+
     fn save_receipts(&self, all: &Receipts, syncs: bool) -> io::Result<()> {
         self.change(|disk| receipts::write(disk, &self.path, self.scrub.synced(), all, syncs))
     }

@@ -135,6 +135,10 @@ fn of_the_last_segment() -> Vec<(&'static str, Verdict)> {
     vec![
         ("the last write, not acknowledged, cut at any byte", same((0..512).map(cut_write))),
         (
+            "the last segment cut short",
+            verdict_after(small(Shutdown::PowerLoss), |disk| segment(disk, 0).set_len(frame_of(3)).unwrap()),
+        ),
+        (
             "garbage after the last frame",
             verdict_after(small(Shutdown::PowerLoss), |disk| overwrite(disk, frame_of(6), &garbage)),
         ),

@@ -7,6 +7,7 @@ mod background_work;
 mod concurrency;
 mod allocations;
 mod recovery;
+mod short_files;
 mod reuse;
 mod disk_errors;
 mod unreadable_sectors;

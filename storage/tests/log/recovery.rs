@@ -78,10 +78,11 @@ fn damage_that_was_refused_is_still_refused_after_a_power_loss() {
 }
 
 #[test]
-fn file_cut_in_the_padding_of_its_last_frame_has_lost_nothing() {
+fn file_of_an_older_build_may_end_in_the_padding_of_its_last_frame() {
     let disk = small_log(5);
     let name = segments(&disk)[0].clone();
     let cut = file(&disk, &name);
+    cut.write_at(56, &[0; 12]).unwrap();
     cut.set_len(frame_of(6) - 1).unwrap();
     cut.sync_data().unwrap();
     let group = open(&disk).group(0);

@@ -117,3 +117,15 @@ fn the_only_identity_file_may_have_a_flipped_bit() {
     disk.open(Path::new("/1/identity")).unwrap().write_at(0, &[b'l' ^ 0x80]).unwrap();
     assert_eq!(*Join::look(&memory, &paths()[..1]).unwrap().identity(), before);
 }
+
+#[test]
+fn the_only_copy_has_a_hole_if_its_file_was_cut() {
+    let (_, disk) = directories([(); 3].map(|()| history(9)));
+    let has_hole = |paths: &[PathBuf]| Join::look(&*disk, paths).unwrap().groups()[&0].has_hole;
+    assert!(!has_hole(&paths()[..1]));
+    let report = lovebird_storage::log::inspect::verify(&*disk, Path::new("/1/log")).unwrap();
+    let last = report.segments.last().unwrap();
+    disk.open(&last.path).unwrap().set_len(last.bytes_used - 512).unwrap();
+    assert!(has_hole(&paths()[..1]));
+    assert!(!has_hole(&paths()));
+}

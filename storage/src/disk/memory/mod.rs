@@ -6,6 +6,7 @@ mod names;
 mod sectors;
 mod fault;
 mod damage;
+mod size;
 
 #[cfg(test)]
 mod tests;
@@ -80,6 +81,9 @@ struct State {
     hook: Option<CallHook>,
     plan: FaultPlan,
     space: Space,
+    size: Option<u64>,
+    /// The room that other programs have taken.
+    foreign_bytes: u64,
 }
 
 impl State {
@@ -95,14 +99,6 @@ impl State {
 
     fn handle(&self, disk: &MemoryDisk, path: &Path, file: u64) -> Arc<dyn DiskFile> {
         Arc::new(MemoryFile { disk: disk.clone(), path: path.into(), file, generation: self.generation })
-    }
-
-    /// Fails if the disk is full. Called before every change that needs more space.
-    fn has_space(&self, path: &Path) -> io::Result<()> {
-        match self.space {
-            Space::Free => Ok(()),
-            Space::Full => Err(error_at(path, io::ErrorKind::StorageFull)),
-        }
     }
 
     fn crash(&mut self, keep: &mut dyn FnMut() -> bool) {
@@ -242,6 +238,14 @@ impl Disk for MemoryDisk {
         true
     }
 
+    fn free_bytes(&self, _dir: &Path) -> Option<u64> {
+        self.state().free_bytes()
+    }
+
+    fn size_bytes(&self, _dir: &Path) -> Option<u64> {
+        self.state().size
+    }
+
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let state = self.begin(Call::Create(path.into()))?;
         self.change(state, (Fault::Create, path), |state| {
@@ -251,7 +255,7 @@ impl Disk for MemoryDisk {
             if !path.parent().is_none_or(|dir| state.names.is_dir(dir)) {
                 return Err(error_at(path, io::ErrorKind::NotFound));
             }
-            state.has_space(path)?;
+            state.has_space(path, 0)?;
             let file = state.next_file;
             state.next_file += 1;
             state.files.insert(file, File::default());
@@ -325,7 +329,7 @@ impl Disk for MemoryDisk {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
         let mut state = self.live_state()?;
         if !state.names.is_dir(dir) {
-            state.has_space(dir)?;
+            state.has_space(dir, 0)?;
             state.names.create_dir(dir);
         }
         Ok(())
@@ -407,7 +411,8 @@ impl DiskFile for MemoryFile {
             return Err(e);
         }
         state.plan.fault(Fault::Write, &self.path)?;
-        let space = state.has_space(&self.path);
+        let growth = offset.saturating_add(bytes.len() as u64).saturating_sub(state.file(self.file).len());
+        let space = state.has_space(&self.path, growth);
         let file = state.file(self.file);
         let fits = file.len().saturating_sub(offset).min(bytes.len() as u64) as usize;
         if fits < bytes.len() && space.is_err() {
@@ -449,8 +454,8 @@ impl DiskFile for MemoryFile {
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         let state = self.begin(Call::SetLen(self.path.clone(), bytes))?;
         self.disk.change(state, (Fault::SetLen, &self.path), |state| {
-            if bytes > state.file(self.file).len() {
-                state.has_space(&self.path)?;
+            if let growth @ 1.. = bytes.saturating_sub(state.file(self.file).len()) {
+                state.has_space(&self.path, growth)?;
             }
             state.file(self.file).set_len(bytes);
             Ok(())

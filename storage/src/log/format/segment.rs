@@ -11,7 +11,13 @@
 //! | 32 | 8 | stream offset of the first frame |
 //! | 40 | 8 | sequence of the first frame |
 //! | 48 | 8 | `LBREUSED` if the file held an earlier segment, otherwise 0 |
-//! | 56 | 456 | 0 |
+//! | 56 | 8 | size of the file until it is sealed |
+//! | 64 | 4 | CRC-32C of bytes 16 to 63 |
+//! | 68 | 444 | 0 |
+//!
+//! A file has its size before it gets its name, and only sealing changes that size. So no crash leaves the last
+//! segment shorter than its header says. Older builds ignore the size, and write zeros in its place when they begin a
+//! segment. A size that does not match its checksum counts as unknown.
 //!
 //! In a *reused* segment, old content follows the frames instead of zeros. The checksum does not cover this flag, and older builds ignore
 //! the flag. Both are safe: without the flag, the log treats the old content as an unfinished write and overwrites it with zeros.
@@ -53,6 +59,8 @@ pub(crate) struct SegmentHeader {
     pub(crate) sequence: u64,
     /// Whether the content of an earlier segment may follow the frames.
     pub(crate) reused: bool,
+    /// The size of the file until it is sealed.
+    pub(crate) size: Option<u64>,
 }
 
 /// Result of checking the first sector of a file.
@@ -79,8 +87,11 @@ impl SegmentHeader {
         out.put_u64_le(self.sequence);
         let crc = crc32c::crc32c(&out[16..48]);
         out[12..16].copy_from_slice(&crc.to_le_bytes());
-        if self.reused {
-            out.put_slice(REUSED);
+        out.put_slice(if self.reused { REUSED } else { &[0; 8] });
+        if let Some(size) = self.size {
+            out.put_u64_le(size);
+            let crc = crc32c::crc32c(&out[16..64]);
+            out.put_u32_le(crc);
         }
         out.resize(SEGMENT_HEADER_BYTES, 0);
         out
@@ -110,12 +121,14 @@ impl SegmentHeader {
         if version != SEGMENT_VERSION {
             return HeaderVerdict::Version(version);
         }
+        let has_size = crc32c::crc32c(&sector[16..64]) == (&sector[64..]).get_u32_le();
         HeaderVerdict::Good(SegmentHeader {
             log: fields.get_u64_le(),
             number: fields.get_u64_le(),
             stream: fields.get_u64_le(),
             sequence: fields.get_u64_le(),
             reused: fields.starts_with(REUSED),
+            size: has_size.then(|| (&sector[56..]).get_u64_le()),
         })
     }
 }

@@ -14,7 +14,7 @@ use super::replay::{header, replay};
 use super::scan::{Scan, Tail};
 use crate::disk::{Disk, list_own, read_exact_at};
 use crate::log::error::{OpenError, foreign};
-use crate::log::format::segment::{self, HeaderVerdict, SEGMENT_HEADER_BYTES, Segment};
+use crate::log::format::segment::{self, HeaderVerdict, SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
 use crate::log::group::Group;
 use crate::log::write::spare;
 use crate::log::write::usage::Usage;
@@ -63,6 +63,7 @@ pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Re
     };
     let segment = replay.segments.back().expect("a log that was replayed has a segment");
     repair_tail(segment, &last, replay.stream)?;
+    record_size(segment)?;
     disk.sync_dir(dir)?;
     let group = |(id, disk_state)| (id, Arc::new(Group::new(id, disk_state, options.cache_bytes)));
     let groups: BTreeMap<_, _> = replay.disk_states.into_iter().map(group).collect();
@@ -80,6 +81,18 @@ pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Re
         marked: last.marked,
     };
     Ok(OpenLog { groups, writer: Writer::new(disk, dir, options, end) })
+}
+
+/// Puts the size of the last segment into its header, if an older build has begun the segment, or if its unused end
+/// was cut off. The length of the file must be durable already.
+fn record_size(segment: &Segment) -> io::Result<()> {
+    let found = header(segment)?;
+    let size = Some(segment.file.len()?);
+    if found.size == size {
+        return Ok(());
+    }
+    segment.file.write_at(0, &SegmentHeader { size, ..found }.encode())?;
+    segment.file.sync_data()
 }
 
 /// Syncs the newest segment of a refused log, so that a node also refuses the log after a power loss. Suppose that the last frame is

@@ -64,6 +64,7 @@ fn replay_segments(
                 return Err(replay.missing(dir, segment.number + 1).into());
             }
             let scan = replay.scan(&segment, &header, None)?;
+            replay.check_size(&segment, &header, &scan)?;
             observe(&replay, &header, &scan)?;
             return Ok((replay, scan));
         };
@@ -296,6 +297,20 @@ impl Replay {
         self.sequence = header.sequence + scan.frames.len() as u64;
         self.segments.push_back(segment.clone());
         Ok(scan)
+    }
+
+    /// Refuses a last segment that was cut short, because the lost part may have held entries and votes. An earlier
+    /// segment needs no such check: the header of the next one says where its frames end.
+    fn check_size(&self, segment: &Segment, header: &SegmentHeader, scan: &Scan) -> io::Result<()> {
+        let length = segment.file.len()?;
+        match header.size {
+            // The next frame overwrites a mark. So nothing was acknowledged behind a mark that is still there.
+            Some(size) if length < size && !scan.marked => {
+                let proof = format!("the file was cut from {size} to {length} bytes");
+                Err(self.damaged(segment, scan.end.min(length), proof, Vec::new()).into())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns an error if the segment is damaged.

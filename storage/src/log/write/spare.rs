@@ -10,6 +10,9 @@
 //! With [`Prepare::Reuse`], the file of a purged segment becomes a spare. Its blocks are already written, so it needs no zeros.
 //!
 //! If the log needs a new segment and no spare is ready, the writer creates a file immediately and only reserves its blocks.
+//!
+//! On a disk with little free space, the log makes no spares, and its segments become smaller. So the log never takes
+//! the last room in one step, and a purge gives room back.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,6 +37,9 @@ const LARGE_FRAME_BYTES: u64 = 128 << 10;
 /// Maximum number of spares, including those in preparation.
 const SPARES_MAX: usize = 2;
 
+/// A new segment takes at most this part of the free space, unless its first frame needs more.
+const FREE_SPACE_DIVISOR: u64 = 8;
+
 const SUFFIX: &str = ".spare";
 
 /// A prepared file that the log can use as its next segment.
@@ -56,6 +62,8 @@ pub(crate) struct SparePool {
     drive: Drive,
     /// Fills a new spare with zeros.
     task: Option<Background<Spare>>,
+    /// Whether the disk had no room for a spare. The pool asks again during the next segment.
+    lacks_room: bool,
 }
 
 /// The spares of a log. The writer and the background work share this value. Dropping it removes the spares.
@@ -79,7 +87,7 @@ impl SparePool {
         let Options { segment_bytes: bytes, prepare, drive, .. } = *options;
         let (ready, count, cancelled, names) = Default::default();
         let stock = Arc::new(Stock { disk, dir, bytes, prepare, ready, count, cancelled, names });
-        SparePool { stock, drive, task: None }
+        SparePool { stock, drive, task: None, lacks_room: false }
     }
 
     pub(crate) fn stock(&self) -> Arc<Stock> {
@@ -94,7 +102,11 @@ impl SparePool {
             Prepare::Zeros => true,
             Prepare::Reuse => frame_bytes < LARGE_FRAME_BYTES,
         };
-        if wants_zeros && self.task.is_none() && self.stock.reserve(1) {
+        if wants_zeros && !self.lacks_room && self.task.is_none() && self.stock.reserve(1) {
+            self.lacks_room = !self.stock.has_room();
+            if self.lacks_room {
+                return self.stock.release();
+            }
             let (stock, path) = (self.stock(), self.stock.path());
             let make = move || make(&*stock.disk, path, |file| fill(file, 0, stock.bytes, &stock.cancelled));
             self.task = Some(Background::begin("log-spare", self.drive, make));
@@ -104,12 +116,13 @@ impl SparePool {
     /// Returns a spare with a size of at least `bytes`. If there is no prepared spare of this size, creates a new one.
     pub(crate) fn take(&mut self, bytes: u64) -> io::Result<Spare> {
         self.collect();
+        self.lacks_room = false;
         let stock = &self.stock;
         if let Some(spare) = lock(&stock.ready).pop_if(|spare| spare.bytes >= bytes) {
             stock.release();
             return Ok(spare);
         }
-        let bytes = bytes.max(stock.bytes);
+        let bytes = bytes.max(stock.affordable_bytes());
         make(&*stock.disk, stock.path(), |file| file.allocate(bytes).map(|()| bytes))
     }
 
@@ -141,7 +154,10 @@ impl Stock {
     pub(crate) fn rename_to_spare(&self, segment: &Segment) -> Option<PathBuf> {
         // A sealed file ends with its footer, so it rarely has the exact size of a segment.
         let fits = |length: u64| length.abs_diff(self.bytes) <= self.bytes / 4;
-        if self.prepare != Prepare::Reuse || !segment.file.len().is_ok_and(fits) || !self.reserve(SPARES_MAX)
+        if self.prepare != Prepare::Reuse
+            || !segment.file.len().is_ok_and(fits)
+            || !self.has_room()
+            || !self.reserve(SPARES_MAX)
         {
             return None;
         }
@@ -171,6 +187,16 @@ impl Stock {
         let from = length.min(self.bytes).saturating_sub(SECTOR_BYTES as u64);
         fill(&*file, from, self.bytes, &self.cancelled)?;
         Ok(file)
+    }
+
+    /// The size of a new segment.
+    fn affordable_bytes(&self) -> u64 {
+        let Some(free) = self.disk.free_bytes(&self.dir) else { return self.bytes };
+        self.bytes.min((free / FREE_SPACE_DIVISOR).next_multiple_of(SECTOR_BYTES as u64))
+    }
+
+    fn has_room(&self) -> bool {
+        self.affordable_bytes() == self.bytes
     }
 
     /// Counts one more spare. Returns `false` if the log already has `count_max` spares.

@@ -39,7 +39,6 @@ pub(crate) struct Writer {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     log: u64,
-    segment_bytes: u64,
     /// All segments, oldest first. The writer appends to the last one.
     segments: VecDeque<Arc<Segment>>,
     /// Offset of the next frame in the last segment.
@@ -114,7 +113,6 @@ impl Writer {
             disk,
             dir: dir.into(),
             log: end.log,
-            segment_bytes: options.segment_bytes,
             segments: end.segments,
             end: end.end,
             capacity: end.capacity,
@@ -376,10 +374,10 @@ impl Writer {
             PendingFooter::new(full.clone(), sealed, self.end, version, groups)
         });
 
-        let spare =
-            self.spares.take(need.max(self.segment_bytes).max(HEADS_PER_SEGMENT * head.len() as u64))?;
+        let spare = self.spares.take(need.max(HEADS_PER_SEGMENT * head.len() as u64))?;
         lovebird_core::sometimes!(spare.reused, "a new segment reuses the file of a purged segment");
-        let header = SegmentHeader { log, number, stream, sequence, reused: spare.reused };
+        let header =
+            SegmentHeader { log, number, stream, sequence, reused: spare.reused, size: Some(spare.bytes) };
         let segment =
             Arc::new(Segment { number, path: segment::path(&self.dir, number), file: spare.file.clone() });
         spare.file.write_at(0, &header.encode()).map_err(|e| failed("written", &segment, e))?;

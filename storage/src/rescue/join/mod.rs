@@ -65,6 +65,8 @@ impl Join {
     /// Fails if the directories belong to different clusters, if a later version has written one, or if too little is left of group 0.
     pub fn look(disk: &dyn Disk, directories: &[PathBuf]) -> Result<Join, RescueError> {
         let mut sources = sources::read_all(disk, directories)?;
+        // No other copy can make up for the lost end of the only one.
+        let lacks_end = matches!(&sources[..], [only] if only.has_lost_its_end(disk));
         let mut holdings: BTreeMap<GroupId, Vec<Holding>> = BTreeMap::new();
         for (group, holding) in sources.iter_mut().flat_map(|source| std::mem::take(&mut source.groups)) {
             holdings.entry(group).or_default().push(holding);
@@ -73,7 +75,7 @@ impl Join {
         for (group, pool) in holdings.into_iter().map(|(group, holdings)| (group, Pool::of(holdings))) {
             match pool.best() {
                 (Some(chain), has_hole) => {
-                    groups.insert(group, describe(&pool, &chain, has_hole));
+                    groups.insert(group, describe(&pool, &chain, has_hole || lacks_end));
                     logs.insert(group, (pool, chain));
                 }
                 (None, false) if pool.log.committed.is_empty() => {}

@@ -110,6 +110,11 @@ fn read_groups(
 }
 
 impl Source {
+    pub(super) fn has_lost_its_end(&self, disk: &dyn Disk) -> bool {
+        self.groups.values().any(|holding| holding.log.is_cut)
+            || receipts::shortened_log(disk, &self.path).is_some()
+    }
+
     fn cluster(&self) -> Option<u64> {
         Some(self.identity.as_ref()?.cluster.0)
     }
