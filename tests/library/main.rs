@@ -5,6 +5,7 @@
 
 mod clients;
 mod clocks;
+mod disks;
 mod encodings;
 mod feeds;
 mod guide;

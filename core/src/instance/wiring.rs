@@ -27,7 +27,9 @@ use crate::ports::room::{Room, Volume};
 use crate::ports::runtime::Worker;
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{Confirm, Transport};
-use crate::raft::snapshots::{Provenance, SnapshotFetcher, SnapshotInstaller, SnapshotManager};
+use crate::raft::snapshots::{
+    MeteredSnapshots, Provenance, SnapshotFetcher, SnapshotInstaller, SnapshotManager,
+};
 use crate::raft::{Consensus, ConsensusConfig};
 use crate::read::other_logs::OtherLogs;
 use crate::read::query_server::QueryServer;
@@ -131,6 +133,11 @@ impl Foundation {
             replica.need.raise(KEYS_VERSION);
         }
         let replica = Arc::new(replica);
+        let snapshots: Arc<dyn SnapshotStore> = Arc::new(MeteredSnapshots {
+            inner: snapshots,
+            room: room.clone(),
+            has_store: replica.store().is_some(),
+        });
         if let Some(store) = replica.store() {
             let no_folders = || {
                 StartError::Config(
@@ -153,7 +160,8 @@ impl Foundation {
             GroupKind::First { if_empty, transport, members, contacts } => {
                 let cluster = Cluster::new(identity.cluster, replica.clone(), metadata.clone());
                 let peers =
-                    Peers::new(transport, group, &identity, cluster, metadata.clone(), members, contacts);
+                    Peers::new(transport, group, &identity, cluster, metadata.clone(), members, contacts)
+                        .with_room(room.clone());
                 (
                     peers.sending_at(replica.store().map_or(u64::MAX, |_| options.move_bytes_per_second)),
                     if_empty,

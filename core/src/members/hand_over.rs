@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 use super::catch_up::{LearnerProgress, Rounds};
 use crate::format::identity::{NodeId, RaftId};
 use crate::peers::Peers;
+use crate::peers::shortage::Shortage;
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime::{self, Instant, join_all};
 use crate::ports::transport::{Confirm, HandOverReply, HandOverRequest, Role, Standing};
@@ -91,6 +92,12 @@ impl HandOver {
     /// The present election timeout.
     fn election(&self) -> Duration {
         self.peers.patience().stretch(self.election)
+    }
+
+    fn has_room(&self, id: RaftId) -> bool {
+        let shortages = &self.peers.shortages;
+        let shortage = if id == self.peers.local() { shortages.own() } else { shortages.of(id.node) };
+        shortage == Shortage::None
     }
 
     /// If this node leads, hands over leadership. Otherwise forwards the request to the leader.
@@ -172,6 +179,17 @@ impl HandOver {
 
     /// Hands over to the best of `successors`. If `successors` is `None`, chooses among all voters. Waits until the new leader leads.
     pub(crate) async fn run(&self, successors: Option<BTreeSet<RaftId>>) -> Result<RaftId, Refusal> {
+        // Such a successor would refuse all commands until it had handed the leadership back.
+        if let Some(named) = &successors
+            && let Some(first) = named.first()
+            && !named.iter().any(|id| self.has_room(*id))
+            && self.consensus.membership().is_majority(|id| self.has_room(id))
+        {
+            return Err(Refusal::permanent(format!(
+                "node {} has no room on its disk, and so cannot lead",
+                first.node
+            )));
+        }
         self.run_within(successors, self.election() * 4).await
     }
 
@@ -258,7 +276,7 @@ impl HandOver {
             let asked = present.into_iter().map(|(matched, id)| async move {
                 // Among equal nodes, take the next higher id, or else the lowest. So two stuck nodes do not hand over to each other for
                 // ever.
-                (self.applied(id).await, matched, id > self.peers.local(), Reverse(id))
+                (self.has_room(id), self.applied(id).await, matched, id > self.peers.local(), Reverse(id))
             });
             if let Some((.., Reverse(best))) = join_all(asked).await.into_iter().max() {
                 return Ok(best);

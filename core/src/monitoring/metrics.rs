@@ -53,6 +53,10 @@ pub(crate) const LOG_BYTES: Metric =
     Metric("lovebird_log_bytes", "Size of the entries in the files of the log");
 pub(crate) const DISK_FREE_BYTES: Metric =
     Metric("lovebird_disk_free_bytes", "Free space on the disk of the data directory");
+pub(crate) const DISK_RESERVED_BYTES: Metric =
+    Metric("lovebird_disk_reserved_bytes", "Free space that running jobs have reserved");
+pub(crate) const DISK_SHORTAGE: Metric =
+    Metric("lovebird_disk_shortage", "0 with room for commands, 1 or 2 without, and 3 if the disk is full");
 pub(crate) const SESSIONS: Metric =
     Metric("lovebird_sessions", "Open sessions, including the names of idempotency keys");
 pub(crate) const HELD_BYTES: Metric =

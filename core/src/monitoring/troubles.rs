@@ -123,7 +123,9 @@ impl Sample {
             let mib = free >> 20;
             add(
                 Trouble::FullDisk,
-                &format!("the disk is almost full: {mib} MiB are free; the node stops when a write fails"),
+                &format!(
+                    "the disk is almost full: {mib} MiB are free; a cluster without room refuses commands"
+                ),
             );
         }
         if self.snapshot_fails {

@@ -1,6 +1,7 @@
 //! Checks the requests on a stream of appends, and passes them to consensus.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -8,6 +9,7 @@ use tokio::sync::Semaphore;
 
 use super::handler::Handler;
 use crate::error::Stopped;
+use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::entry::Entry;
 use crate::formation::{FirstEntryGuard, Formation};
 use crate::instance::supervisor::LeaderContact;
@@ -15,12 +17,16 @@ use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::access::CallerRole;
 use crate::ports::log_store::LogStore;
+use crate::ports::runtime;
 use crate::ports::transport::{Acknowledged, AppendReply, AppendRequest, Replies, Route};
 use crate::raft::{Consensus, check_entries, check_leader};
 use crate::replica::stop::Stop;
 
 /// Maximum number of unread replies on one stream of append requests. Must be less than 64, because consensus holds at most 64 replies.
 const UNREAD_MAX: usize = 60;
+
+/// A follower without room waits this long before it ends the stream. The leader would send the entries again at once.
+const FULL_PAUSE: Duration = Duration::from_secs(1);
 
 impl Handler {
     pub(super) fn serve_appends(
@@ -85,6 +91,13 @@ impl Admission {
         admitted.boxed()
     }
 
+    /// Heartbeats, elections, changes of members and the directory go on even if the disk is full.
+    async fn has_room_for(&self, entries: &[Entry]) -> bool {
+        let with_records = entries.iter().filter(|entry| entry.header.record_count > 0);
+        let bytes: usize = with_records.map(Entry::encoded_bytes).sum();
+        bytes == 0 || self.route.group == DIRECTORY_GROUP || self.peers.shortages.admits(bytes as u64).await
+    }
+
     async fn admit(&self, request: &AppendRequest) -> Option<FirstEntryGuard> {
         let AppendRequest { vote, previous, entries, committed, acknowledged, held, .. } = request;
         let named = [previous, committed, acknowledged, held].into_iter().copied().flatten();
@@ -93,6 +106,10 @@ impl Admission {
         self.leader_contact.now();
         if !self.formation.takes_part() {
             self.formation.wait_to_take_part().await;
+        }
+        if !self.has_room_for(entries).await {
+            runtime::sleep(FULL_PAUSE).await;
+            return None;
         }
         // Consensus takes no requests while too many replies are unread. So wait for the sender here, before taking the lock `entering`.
         self.unread.acquire().await.ok()?.forget();

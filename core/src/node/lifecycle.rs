@@ -171,7 +171,7 @@ impl UntypedNode {
             let mender = self.mender().filter(|_| self.first.stop.get().is_none());
             self.close();
             if let Some(mender) = mender {
-                receipts::save(&mender, &mender.upkeep.receipts, true).await;
+                receipts::save_last(&mender).await;
             }
             if let Some(groups) = &self.groups {
                 groups.replicas.end().await;
@@ -334,6 +334,7 @@ async fn open(
     if !clock_jump_max.is_zero() {
         node.life.tasks.add(runtime::spawn(clock_jumps::follow(node.first.clone(), groups, clock_jump_max)));
     }
+    node.watch_room();
     node.watch_history(metadata, &options);
     node.watch_files(&mended.unwrap_or_default());
     Ok(node)

@@ -10,7 +10,7 @@
 //! if the member answers only there ([`Peers::look_for`]).
 //!
 //! [`cluster`] checks whether another node belongs to this cluster. [`metadata`] holds the facts that this node stores outside its log.
-//! [`liveness`] says which nodes run, and [`pace`] how long to wait for them.
+//! [`liveness`] says which nodes run, and [`pace`] how long to wait for them. [`shortage`] says which lack room.
 //! [`shares`] and [`pipeline`] hold the limits that the groups of a name have in common.
 //!
 //! The memberships of a node's further groups contain no addresses. These groups use the addresses and connections of the first group.
@@ -21,6 +21,7 @@ pub(crate) mod metadata;
 pub(crate) mod pace;
 pub(crate) mod pipeline;
 pub(crate) mod shares;
+pub(crate) mod shortage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -33,7 +34,9 @@ use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
 use crate::peers::pace::Pace;
 use crate::peers::shares::{NodeShares, Shares};
+use crate::peers::shortage::Shortages;
 use crate::ports::metadata_store::Run;
+use crate::ports::room::Room;
 use crate::ports::runtime;
 use crate::ports::runtime::{Elapsed, Patience, lock};
 use crate::ports::transport::{Endpoint, Hello, HelloReply, Route, SnapshotProgress, Status, Transport};
@@ -57,6 +60,7 @@ pub(crate) struct Peers {
     shared: Option<Shared>,
     shares: Arc<Shares>,
     pub(crate) pace: Arc<Pace>,
+    pub(crate) shortages: Arc<Shortages>,
 }
 
 /// The things that a further group shares with the rest of its node.
@@ -110,12 +114,18 @@ impl Peers {
             shared: None,
             shares: NodeShares::new(u64::MAX).of_lone_group(),
             pace: Arc::default(),
+            shortages: Arc::new(Shortages::new(Room::new(None))),
         }
     }
 
     /// Limits the rate at which the first group sends its snapshots.
     pub(crate) fn sending_at(self, bytes_per_second: u64) -> Self {
         Peers { shares: NodeShares::new(bytes_per_second).of_lone_group(), ..self }
+    }
+
+    /// Names the ledger of the node's disk.
+    pub(crate) fn with_room(self, room: Room) -> Self {
+        Peers { shortages: Arc::new(Shortages::new(room)), ..self }
     }
 
     /// Creates the peers of one of this node's further groups. `identity` names the replica of that group.
@@ -133,6 +143,7 @@ impl Peers {
             shared: Some(Shared { first: self.clone(), liveness }),
             shares,
             pace: self.pace.clone(),
+            shortages: self.shortages.clone(),
             ..peers
         }
     }

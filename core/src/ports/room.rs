@@ -23,6 +23,10 @@ use super::runtime::lock;
 use super::store_folders::{Scratch, StoreFolders};
 use crate::format::identity::GroupId;
 
+/// Begins the trouble that a node without room reports. `lovebird status` shows it, so never change it.
+#[doc(hidden)]
+pub const NO_ROOM: &str = "the disk has no room for commands";
+
 const FLOOR_BYTES_MAX: u64 = 64 << 20;
 const FLOORS_PER_DISK: u64 = 50;
 
@@ -109,7 +113,8 @@ impl Room {
     }
 
     pub(crate) fn reserve_for(&self, purpose: Purpose, bytes: u64) -> io::Result<Reservation> {
-        let mut reservation = Reservation { room: self.clone(), purpose, left: 0, spent: 0, until_look: 0 };
+        let mut reservation =
+            Reservation { room: self.clone(), purpose, booked: 0, left: 0, spent: 0, until_look: 0 };
         reservation.renew(bytes)?;
         Ok(reservation)
     }
@@ -176,6 +181,8 @@ impl std::fmt::Debug for Room {
 pub struct Reservation {
     room: Room,
     purpose: Purpose,
+    /// What the ledger holds for this job. It follows `left` at each look at the disk.
+    booked: u64,
     left: u64,
     spent: u64,
     /// The job may write this much before it looks at the disk again.
@@ -192,9 +199,7 @@ impl Reservation {
         if bytes == 0 || bytes > self.until_look {
             self.renew(bytes)?;
         }
-        let covered = bytes.min(self.left);
-        *lock(&self.room.0.reserved) -= covered;
-        self.left -= covered;
+        self.left = self.left.saturating_sub(bytes);
         self.spent = self.spent.saturating_add(bytes);
         self.until_look = self.until_look.saturating_sub(bytes);
         Ok(())
@@ -213,7 +218,7 @@ impl Reservation {
         };
         let mut reserved = lock(&self.room.0.reserved);
         // A job that stays within its reservation need not give way to the other jobs.
-        let of_others = if bytes > self.left { *reserved - self.left } else { 0 };
+        let of_others = if bytes > self.left { *reserved - self.booked } else { 0 };
         let untouchable = match self.purpose {
             Purpose::Copy => 4 * disk.floor() + of_others,
             // The checkpoint of a store is tiny, and lets the node purge its log.
@@ -229,8 +234,9 @@ impl Reservation {
             );
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
-        *reserved += bytes.saturating_sub(self.left);
         self.left = self.left.max(bytes);
+        *reserved = *reserved - self.booked + self.left;
+        self.booked = self.left;
         self.until_look = disk.floor() / LOOKS_PER_FLOOR;
         Ok(())
     }
@@ -238,7 +244,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        *lock(&self.room.0.reserved) -= self.left;
+        *lock(&self.room.0.reserved) -= self.booked;
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ::metrics::Counter;
 
-use crate::format::directory::GroupLimits;
+use crate::format::directory::{FEEDS_NAME, GroupLimits};
 use crate::ports::runtime::{Instant, lock};
 use crate::ports::transport::Outcome;
 use crate::ports::transport::refusal::{Code, LIMIT_REACHED};
@@ -81,6 +81,11 @@ impl Door {
 
     pub(crate) fn set_full(&self, is_full: bool) {
         self.is_full.store(is_full, Ordering::Relaxed);
+    }
+
+    /// Whether the commands of this group let the node free room: the checkpoints of feeds release the log.
+    pub(super) fn frees_room(&self) -> bool {
+        self.quota.name == FEEDS_NAME
     }
 
     /// The time for which the leader should take no commands.

@@ -189,6 +189,7 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
         Online::Status(_) => status::run(cluster, output).await,
         Online::Repair(arguments) => repair::run(cluster, arguments).await,
         Online::CorrectTime => repair::correct_time(cluster).await,
+        Online::UseReserve => repair::use_reserve(cluster).await,
         Online::Members(_) => members::run(cluster).await,
         Online::Groups { change: Some(change), .. } => change_groups(cluster, change, output).await,
         Online::Groups { selection, all, .. } => groups::list(cluster, selection.as_deref(), all).await,

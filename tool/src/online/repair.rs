@@ -1,4 +1,4 @@
-//! `repair` for a running node, `groups revive`, and `correct-time`.
+//! `repair` for a running node, `groups revive`, `correct-time` and `use-reserve`.
 
 use lovebird::NodeId;
 use serde_json::json;
@@ -65,4 +65,11 @@ pub(super) async fn correct_time(cluster: &Cluster) -> Result<Answer, Failure> {
     let result = cluster.operator.correct_time().await;
     let result = result.map_err(|error| cluster.failure("correct log time on all nodes", error, "status"))?;
     Ok(Answer { text: format!("Done: {result}."), json: json!({ "done": "correct-time", "result": result }) })
+}
+
+pub(super) async fn use_reserve(cluster: &Cluster) -> Result<Answer, Failure> {
+    let nodes = cluster.operator.use_reserve().await;
+    let nodes = nodes.map_err(|error| cluster.failure("open the reserve", error, "status"))?;
+    let text = format!("Done: for ten minutes, commands may use the reserve of the nodes {nodes:?}.");
+    Ok(Answer { text, json: json!({ "done": "use-reserve", "nodes": nodes }) })
 }

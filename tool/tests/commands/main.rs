@@ -7,6 +7,8 @@
 
 #[cfg(target_os = "linux")]
 mod slow_world;
+#[cfg(target_os = "linux")]
+mod full_disk;
 mod support;
 
 mod grow_and_shrink;

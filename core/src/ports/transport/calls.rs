@@ -156,6 +156,15 @@ macro_rules! table_of_calls {
                 /// How long a write to the member's log takes at present, in milliseconds.
                 disk_delay(route: Route) -> Reply<u32>,
                     Replicate, REPEATABLE, "probe";
+                /// Tells a member how badly the sender lacks room on its disk, from 0 to 3.
+                report_shortage(route: Route, shortage: u8) -> Reply<()>,
+                    Replicate, REPEATABLE, "report shortage";
+                /// Lets commands use the reserve on all members' disks for a while. Returns the members that have agreed.
+                use_reserve(first: GroupId) -> Reply<Vec<NodeId>>,
+                    ChangeMembers, ONCE, "use reserve";
+                /// One member's part of that.
+                open_reserve(route: Route) -> Reply<()>,
+                    Replicate, ONCE, "open reserve";
                 /// Makes all members move their log time forward to the wall clocks. Both results are sentences.
                 correct_time(first: GroupId) -> Reply<Result<String, String>>,
                     ChangeMembers, ONCE, "correct time";

@@ -19,6 +19,11 @@ impl Consensus {
         self.followers.confirm(&membership, own, term, |sent| sent.until(now) <= within)
     }
 
+    /// Whether an append to this follower has failed, and the follower has not answered since.
+    pub(crate) fn is_suspect(&self, follower: RaftId) -> bool {
+        self.followers.get(follower).is_suspect()
+    }
+
     /// Tells the leader that a query or a subscriber on a follower waits for new commands.
     pub(crate) fn expedite_commits(&self, follower: RaftId) {
         self.followers.expedite_commits(follower);

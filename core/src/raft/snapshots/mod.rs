@@ -2,6 +2,7 @@
 
 mod manager;
 mod room;
+mod metered;
 mod fetch;
 pub(super) mod closed;
 pub(super) mod images;
@@ -12,5 +13,6 @@ mod provenance;
 pub(crate) use export::{EXPORT_BYTES, export};
 pub(crate) use fetch::SnapshotFetcher;
 pub(crate) use manager::{SnapshotManager, SnapshotManagerHandle};
+pub(crate) use metered::MeteredSnapshots;
 pub(crate) use provenance::Provenance;
 pub(crate) use receive::SnapshotInstaller;

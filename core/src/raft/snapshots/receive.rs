@@ -16,7 +16,6 @@ use crate::ports::transport::{
     Replies, SnapshotChunk, SnapshotOffer, SnapshotReply, TransportError, TransportResult,
 };
 use crate::raft::Consensus;
-use crate::service::on_disk::room;
 
 /// While a follower verifies and restores a snapshot, it tells the leader at this interval that the work continues.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
@@ -75,13 +74,6 @@ impl SnapshotInstaller {
         let turn = self.transfers.fetch_add(1, Ordering::SeqCst) + 1;
         let snapshots = self.snapshots.clone();
         let mut receiver = runtime::blocking(move || snapshots.receive(offer.id)).await.map_err(storage)?;
-        if let Some(store) = self.provenance.replica.store().cloned() {
-            // The rest of the image, and the new store.
-            let bytes = offer.id.length.saturating_mul(2).saturating_sub(receiver.offset());
-            runtime::blocking(move || room::check(store.setting().folders.free_bytes(), bytes))
-                .await
-                .map_err(storage)?;
-        }
         send_reply(replies, SnapshotReply::Received(receiver.offset())).await?;
         while receiver.offset() < offer.id.length {
             let Some(chunk) = chunks.next().await else {

@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 
+use super::room::Verdict;
 use super::wakes::WakePace;
 use super::{Proposer, TICK, finish, leads};
 use crate::format::versions::VersionEntry;
@@ -15,6 +16,7 @@ use crate::peers::pipeline::Pipeline;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Instant};
+use crate::ports::transport::Confirm;
 use crate::ports::transport::outcome::not_committed;
 use crate::raft::{LeadershipWatch, ProposeFailure, STOPPED};
 use crate::replica::AppliedEntry;
@@ -81,13 +83,16 @@ impl Leader<'_> {
         let mut pipeline = Pipeline::new(&proposer.peers.shares().busy_groups);
         loop {
             let held = proposer.pause.is_paused();
-            let may_propose = pipeline.has_room(self.in_flight.len()) && !held;
+            // Entries that wait for paused followers must not hold up the refusals.
+            let may_propose = (pipeline.has_room(self.in_flight.len()) || !proposer.has_reserve()) && !held;
             first_version = first_version.filter(|until| *until > Instant::now());
             if !self.working()?.has_no_version() {
                 first_version = None;
             }
             let free = may_propose && first_version.is_none();
             let wake = if free { self.next_wake() } else { None };
+            // Timers may use the reserve, because they often delete data.
+            let may_wake = free && (wake.is_none() || proposer.has_reserve());
             tokio::select! {
                 biased;
                 Some(finished) = self.in_flight.next(), if !self.in_flight.is_empty() => self.finish(finished)?,
@@ -100,13 +105,13 @@ impl Leader<'_> {
                     self.change_versions(request).await?;
                 }
                 () = proposer.queue.wait(), if free => self.propose_commands().await?,
-                () = proposer.wait_for_wake(self.term, wake, self.pace), if free => {
+                () = proposer.wait_for_wake(self.term, wake, self.pace), if may_wake => {
                     if self.next_wake().is_some() {
                         self.wake_until(self.now()?).await?;
                     }
                 }
                 () = proposer.pause.released(), if held => {}
-                () = runtime::sleep(TICK), if !free => {
+                () = runtime::sleep(TICK), if !may_wake => {
                     proposer.queue.expire();
                 }
             }
@@ -132,12 +137,34 @@ impl Leader<'_> {
         }
         self.proposer.queue.gather().await;
         let Some(batch) = Batch::take(&self.proposer.queue) else { return Ok(()) };
+        match self.proposer.room_for(batch.kind, batch.batch.len()).await {
+            Verdict::Propose => {}
+            Verdict::Refuse(reason) => return self.refuse(batch, &reason).await,
+            Verdict::AwaitHandOver => {
+                batch.finish(not_committed("the leader has no room on its disk, and is about to hand over"));
+                return Ok(());
+            }
+        }
         let now = self.now()?;
         if !planted::is(Bug::CommandsBeforeWakes) && self.wake_until(now).await.is_err() {
             batch.finish(not_committed("the node is no longer the leader"));
             return Err(Ended);
         }
         self.propose(move |working, executing| working.plan(batch, now, executing)).await
+    }
+
+    /// Refuses the new commands of a batch for good, without writing anything.
+    async fn refuse(&mut self, batch: Batch, reason: &str) -> Result<(), Ended> {
+        // A later leader may have committed an earlier attempt. So a majority must confirm that there is none.
+        let consensus = &self.proposer.consensus;
+        let confirming = consensus.read_index(Confirm::Quorum);
+        let confirmed = self.proposer.while_leading(self.term, self.watch, confirming).await;
+        if !matches!(confirmed, Some(Ok(_))) || !leads(consensus.leadership(), self.term) {
+            batch.finish(not_committed(reason));
+            return confirmed.map(drop).ok_or(Ended);
+        }
+        let plan = self.working()?.refuse_all(batch, reason);
+        self.finish((plan, None))
     }
 
     /// Writes a version entry, and answers the request when the entry is applied.

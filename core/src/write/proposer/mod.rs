@@ -22,6 +22,7 @@
 
 mod begin_leadership;
 mod leader;
+mod room;
 mod wakes;
 
 use std::cell::LazyCell;

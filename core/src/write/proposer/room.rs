@@ -1,0 +1,63 @@
+//! Decides whether the disks of a group have room for more commands. The leader and a majority need it.
+
+use super::Proposer;
+use crate::format::directory::DIRECTORY_GROUP;
+use crate::format::identity::{NodeId, RaftId};
+use crate::peers::shortage::Shortage;
+use crate::ports::transport::ProposalKind;
+use crate::ports::transport::refusal::Code;
+
+/// What the leader does with a batch.
+pub(super) enum Verdict {
+    Propose,
+    /// New commands are not committed, for this reason.
+    Refuse(String),
+    /// Only the leader lacks room. The clients try again, and then find another leader.
+    AwaitHandOver,
+}
+
+impl Proposer {
+    /// The verdict on a batch of this size.
+    pub(super) async fn room_for(&self, kind: ProposalKind, bytes: usize) -> Verdict {
+        let own = self.peers.shortages.expect(bytes as u64).await.max(self.peers.shortages.own());
+        // A client may need a session to learn the outcome of an earlier command.
+        let may_use_reserve =
+            kind == ProposalKind::Openings || self.door.as_ref().is_some_and(|door| door.frees_room());
+        self.judge(own, if may_use_reserve { Shortage::OnlyReserve } else { Shortage::None })
+    }
+
+    /// Whether this node and a majority have at least their reserve left.
+    pub(super) fn has_reserve(&self) -> bool {
+        matches!(self.judge(self.peers.shortages.own(), Shortage::OnlyReserve), Verdict::Propose)
+    }
+
+    fn judge(&self, own: Shortage, tolerated: Shortage) -> Verdict {
+        let shortages = &self.peers.shortages;
+        // The directory deletes names and moves groups, which frees room.
+        if self.group == DIRECTORY_GROUP || (own == Shortage::None && !shortages.exist()) {
+            return Verdict::Propose;
+        }
+        let membership = self.consensus.membership();
+        let local = self.peers.local();
+        let shortage_of = |id: RaftId| if id == local { own } else { shortages.of(id.node) };
+        let short = membership.members.keys().filter(|id| shortage_of(**id) > tolerated);
+        let short: Vec<NodeId> = short.map(|id| id.node).collect();
+        let majority_within = |worst: Shortage| {
+            membership.is_majority(|id| shortage_of(id) <= worst && (id == local || self.answers(id)))
+        };
+        if short.is_empty() || (own <= tolerated && majority_within(tolerated)) {
+            return Verdict::Propose;
+        }
+        if shortages.own() > Shortage::None && majority_within(Shortage::None) {
+            return Verdict::AwaitHandOver;
+        }
+        Verdict::Refuse(Code::LimitReached.mark(format!(
+            "the disks of the nodes {short:?} have no room for commands: an operator must free some space"
+        )))
+    }
+
+    fn answers(&self, id: RaftId) -> bool {
+        // The silence of a follower says nothing in a group that has just slept, or has a new leader.
+        self.peers.seems_up(id) && !self.consensus.is_suspect(id)
+    }
+}

@@ -1,0 +1,4 @@
+//! Nodes whose files have lost their ends, or whose disks are nearly full.
+
+mod room;
+mod short_files;

@@ -1,0 +1,169 @@
+//! No node stops because its disk fills up.
+
+use std::io::{ErrorKind, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use lovebird::{Client, Health, OnceKey, Options, ProposeError, Read};
+use lovebird_storage::Disk;
+use lovebird_tests::in_memory::{ALL, Cluster, Sum, increment, on_machine, operator, steady};
+
+const FLOOR: u64 = 32 << 10;
+
+async fn on_small_disks(cluster: Cluster<Sum>) -> Cluster<Sum> {
+    for id in cluster.ids() {
+        cluster.disk(id).set_size(Some(50 * FLOOR));
+    }
+    let cluster = cluster.started().await;
+    cluster.make_leader(1).await;
+    cluster
+}
+
+fn nodes(count: u64) -> Cluster<Sum> {
+    Cluster::new(count, |_| Sum::default()).with_options(steady())
+}
+
+/// Lets another program take all but this many floors, and gives the nodes the virtual time to notice.
+async fn leave(cluster: &Cluster<Sum>, ids: &[u64], floors: f64) {
+    for id in ids {
+        cluster.disk(*id).leave_free((floors * FLOOR as f64) as u64);
+    }
+    tokio::time::sleep(Duration::from_secs(4)).await;
+}
+
+async fn assert_refused(client: &Client<Sum>) {
+    let error = client.propose(1000).await.unwrap_err();
+    assert!(matches!(error, ProposeError::NotCommitted { .. }) && error.is_retryable(), "{error:?}");
+    assert!(error.to_string().contains("no room for commands"), "{error}");
+}
+
+async fn troubles(cluster: &Cluster<Sum>, id: u64) -> String {
+    cluster.node(id).endpoint().report(0).await.unwrap().troubles.concat()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_cluster_refuses_writes_serves_reads_and_continues() {
+    let cluster = on_small_disks(nodes(3)).await;
+    let client = cluster.client();
+    let key = OnceKey::plain("first");
+    client.propose_once(&key, 1).await.unwrap();
+    for (ids, floors) in [(&ALL[1..], 2.5), (&ALL[..], 2.5), (&ALL[..], 0.0)] {
+        leave(&cluster, ids, floors).await;
+        assert_refused(&client).await;
+        assert_refused(&cluster.client_at("newcomer", &ALL)).await;
+        assert_eq!(client.propose_once(&key, 1).await.unwrap().reply, 1);
+        assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, 1);
+        assert!(troubles(&cluster, 2).await.contains("no room for commands"));
+    }
+    cluster.make_leader(2).await;
+    assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, 1);
+    leave(&cluster, &ALL, 20.0).await;
+    assert_eq!(client.propose(1).await.unwrap().reply, 2);
+    assert_eq!(troubles(&cluster, 2).await, "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_leader_hands_over_pauses_and_catches_up() {
+    let mut cluster = on_small_disks(nodes(3)).await;
+    leave(&cluster, &[1], 0.5).await;
+    increment(&cluster, &ALL, 5).await;
+    let leader = cluster.leader().await;
+    assert_eq!(cluster.node(1).status().last, 0);
+    assert!(troubles(&cluster, 1).await.contains("has paused"));
+    assert!(cluster.node(leader).hand_over(Some(1)).await.unwrap_err().contains("no room"));
+
+    // The paused node still confirms reads.
+    cluster.kill(if leader == 2 { 3 } else { 2 }).await;
+    leave(&cluster, &[1], 0.5).await;
+    let client = cluster.node(leader).client();
+    assert_refused(&client).await;
+    assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, 5);
+    leave(&cluster, &[1], 20.0).await;
+    assert_eq!(client.propose(1).await.unwrap().reply, 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_opens_the_reserve_of_all_groups() {
+    let cluster = on_small_disks(nodes(3).with_groups("sums", 2, |_| Sum::default())).await;
+    let groups = cluster.groups::<Sum>("sums").await;
+    let client = groups.group(0);
+    client.propose(1).await.unwrap();
+    leave(&cluster, &ALL, 2.9).await;
+    assert_refused(&client).await;
+    assert_eq!(operator(&cluster, &[2]).use_reserve().await.unwrap(), ALL);
+    assert_eq!(client.propose(1).await.unwrap().reply, 2);
+    leave(&cluster, &ALL, 1.5).await;
+    assert_refused(&client).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_that_outgrows_its_disk_is_purged_early() {
+    let options = Options { snapshot_records: 100_000, keep_records: 10_000, ..steady() };
+    let cluster = on_small_disks(nodes(1).with_options(options)).await;
+    leave(&cluster, &[1], 5.0).await;
+    let client = cluster.client();
+    let mut sum = 0;
+    for _ in 0..1200 {
+        match client.propose(1).await {
+            Ok(_) => sum += 1,
+            Err(ProposeError::NotCommitted { .. }) => tokio::time::sleep(Duration::from_millis(200)).await,
+            Err(error) => panic!("{error}"),
+        }
+    }
+    assert!(sum > 1100, "only {sum} commands were committed");
+    assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, sum);
+    assert_eq!(cluster.node(1).health(), Health::Ready);
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_jobs_never_count_on_the_same_room() {
+    let cluster = on_small_disks(nodes(1)).await;
+    leave(&cluster, &[1], 14.0).await;
+    let room = cluster.node(1).room();
+    let first = room.reserve(6 * FLOOR).unwrap();
+    assert_eq!(room.reserve(6 * FLOOR).unwrap_err().kind(), ErrorKind::StorageFull);
+    drop(first);
+
+    // A job that writes more than it has announced ends before it costs a command.
+    let mut second = room.reserve(6 * FLOOR).unwrap().meter(std::io::sink());
+    let file = cluster.disk(1).create(Path::new("upload")).unwrap();
+    while second.write_all(&[0; 1024]).is_ok() {
+        file.write_at(file.len().unwrap(), &[0; 1024]).unwrap();
+    }
+    assert!(file.len().unwrap().abs_diff(10 * FLOOR) < FLOOR / 4);
+    cluster.client().propose(1).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_removes_the_temporary_folders_of_the_last_run() {
+    let mut cluster = on_machine::<Sum>(1, steady()).await;
+    let folder = cluster.node(1).room().temporary_folder().unwrap();
+    std::fs::write(folder.path().join("upload"), "half").unwrap();
+    assert!(folder.path().ancestors().any(|data| data.join("identity").exists()));
+    cluster.kill(1).await;
+    cluster.restart(1).await;
+    assert!(!folder.path().exists());
+    cluster.shut_down(1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_refused_command_is_applied_when_the_followers_fill_up_under_load() {
+    let cluster = on_small_disks(nodes(3)).await;
+    let client = &cluster.client();
+    let writers = (0..60).map(|bit| async move {
+        tokio::time::sleep(Duration::from_millis(100 * bit)).await;
+        (bit, client.propose(1 << bit).await)
+    });
+    let filling = async {
+        leave(&cluster, &[2, 3], 0.5).await;
+        leave(&cluster, &[2, 3], 20.0).await;
+    };
+    let (outcomes, ()) = tokio::join!(futures_util::future::join_all(writers), filling);
+    let sum = client.propose(0).await.unwrap().reply;
+    assert!(outcomes.iter().any(|(_, outcome)| outcome.is_err()));
+    for (bit, outcome) in outcomes {
+        if !matches!(outcome, Err(ProposeError::Unknown { .. })) {
+            assert_eq!((sum >> bit) & 1 == 1, outcome.is_ok(), "{bit}: {outcome:?}");
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Another program fills the file system of a node.
+
+use std::fs;
+use std::io::Write;
+use std::process::Command;
+
+use lovebird_tests::harness::{Cluster, until};
+use lovebird_tests::own_process;
+
+use crate::support::run;
+
+#[test]
+#[ignore = "slow"]
+fn the_status_shows_a_full_disk_and_its_advice_lets_commands_through() {
+    own_process::with_own_mounts(|| {
+        let mut cluster = Cluster::stopped_shared(1, &[]);
+        let node = cluster.node(1);
+        fs::create_dir_all(&node.data).unwrap();
+        let mounted =
+            Command::new("mount").args(["-t", "tmpfs", "-o", "size=25m", "tmpfs"]).arg(&node.data).status();
+        assert!(mounted.unwrap().success());
+        node.start();
+        let add = || node.http.statement("a+=1").ok().filter(|reply| reply.status == 200);
+        until("a command is committed", add);
+        let target = format!("--node {}", node.raft);
+        let shows =
+            |text: &str| until(text, || run(&format!("status {target}")).done().contains(text).then_some(()));
+
+        let mut other = fs::File::create(node.data.join("other")).unwrap();
+        while other.write_all(&[1; 1 << 16]).is_ok() {}
+        shows("has paused");
+        assert_eq!(node.http.statement("a+=1").unwrap().text("outcome"), "not-committed");
+
+        // This gives back two floors and a half.
+        other.set_len(other.metadata().unwrap().len() - (1280 << 10)).unwrap();
+        shows("run `lovebird use-reserve`");
+        assert!(
+            node.http
+                .get_text("/metrics")
+                .unwrap()
+                .lines()
+                .any(|line| line.starts_with("lovebird_disk_shortage") && line.ends_with(" 1"))
+        );
+        run(&format!("use-reserve {target}")).done();
+        until("a command uses the reserve", add);
+
+        drop(other);
+        assert!(node.terminate().success());
+        assert!(Command::new("umount").arg(&node.data).status().unwrap().success());
+    });
+}
