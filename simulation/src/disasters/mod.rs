@@ -2,6 +2,7 @@
 //!
 //! Three nodes hold lists, in one group or in several. Clients append to these lists during the whole run. A seed then chooses one or
 //! two disasters (`story`). The operator does not know what was damaged, and does only what the nodes' messages say.
+//! Some seeds begin with a log that loses its end (`short_file`), or with nearly full disks (`tight_disks`).
 //!
 //! `slow` tells another story with the same nodes and clients: nothing is damaged, but everything is slow. `stores` gives the same nodes a
 //! state on disk, and `jobs` a topic, a table and a job. These three list their own invariants.
@@ -29,6 +30,8 @@ mod process;
 mod list;
 mod clients;
 mod damage;
+mod short_file;
+mod tight_disks;
 mod copies;
 mod operator;
 mod rescue;

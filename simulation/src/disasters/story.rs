@@ -13,7 +13,7 @@ use super::clients::{self, QUICK_COMMANDS};
 use super::list::List;
 use super::operator::{INTERVAL, Operator};
 use super::world::{NODES, StoryWorld};
-use super::{Broken, damage};
+use super::{Broken, damage, short_file, tight_disks};
 use crate::cluster::{OPERATOR, address};
 use crate::lock;
 use crate::plan::Rng;
@@ -32,6 +32,15 @@ pub(super) async fn play(world: &Arc<StoryWorld>) -> Result<(), Broken> {
     let clients = clients::start_all(world);
     story.operator.recover().await?;
     story.pause(40 * QUICK_COMMANDS as u64).await;
+    // These two come first, because they need a cluster without hidden damage.
+    let mut rng = Rng::new(world.seed, 3);
+    if rng.once_in(5) {
+        short_file::play(world, &mut rng).await?;
+        story.operator.recover().await?;
+    } else if rng.once_in(4) {
+        tight_disks::play(world, &mut story.operator, &mut rng).await?;
+        story.operator.recover().await?;
+    }
     for _ in 0..*story.rng.one_of(&[1, 1, 2]) {
         if story.rng.once_in(5) {
             story.restore().await?

@@ -80,6 +80,14 @@ impl Disk for NodeDisk {
         self.disk.lock(path)
     }
 
+    fn free_bytes(&self, dir: &Path) -> Option<u64> {
+        self.disk.free_bytes(dir)
+    }
+
+    fn size_bytes(&self, dir: &Path) -> Option<u64> {
+        self.disk.size_bytes(dir)
+    }
+
     fn is_simulated(&self) -> bool {
         self.disk.is_simulated()
     }
