@@ -187,6 +187,27 @@ impl LeaderState {
         self.last_index == 0 && self.has_no_version()
     }
 
+    /// Plans a batch of which nothing may enter the log. Each record that is certainly new gets `refusal`, and a
+    /// duplicate gets its reply. The plan has no entry, so the caller must confirm the leadership in another way.
+    pub(super) fn refuse_all(&self, batch: Batch, refusal: &str) -> Plan {
+        let refused = |retry| Decision::Refused(Outcome::NotCommitted { reason: refusal.to_owned(), retry });
+        let decide = |record: RecordRef<'_>| match batch.kind {
+            // The session of a known name may have committed the command for which its client opens it again.
+            ProposalKind::Openings => {
+                let opening = Bincode::decode::<Opening>(record.payload);
+                refused(opening.is_ok_and(|opening| self.sessions.knows_name(&opening.name)))
+            }
+            ProposalKind::Commands => match self.admit(record.number) {
+                Ok(()) | Err(Decision::Refused(Outcome::NotCommitted { retry: true, .. })) => refused(false),
+                Err(Decision::Duplicate(number)) => Decision::Duplicate(number),
+                // Any other verdict, such as an expiry, may depend on a log time that no entry has recorded yet.
+                Err(_) => refused(true),
+            },
+        };
+        let decisions = records_in(&batch.batch).filter_map(Result::ok).map(decide).collect();
+        Plan { batch, decisions, entry: None }
+    }
+
     /// Whether the log has no version entry, like a log of release 0.1.
     pub(crate) fn has_no_version(&self) -> bool {
         self.version_entry == VersionEntry::default()

@@ -345,6 +345,9 @@ pub(crate) enum Online {
     /// Moves the cluster's clock (log time) forward to match the wall clocks of most voters. Timers that
     /// become due fire, and idempotency keys that become too old expire. You cannot undo this command.
     CorrectTime,
+    /// Lets a cluster with nearly full disks accept commands for ten minutes, so that you can delete data.
+    /// Stop your other writers first.
+    UseReserve,
     /// Takes a snapshot now, on the first node that answers.
     Snapshot(GroupOption),
     /// Writes the state of one Raft group to FILE, and verifies that file. With --out, the command backs up

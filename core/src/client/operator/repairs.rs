@@ -78,6 +78,15 @@ impl Operator {
         })
         .await
     }
+
+    /// Lets commands use the reserve of nearly full disks for ten minutes, so that you can delete data. Stop the
+    /// other writers first. Returns the nodes that have opened their reserve.
+    ///
+    /// # Errors
+    /// [`OperatorError::Unavailable`] if no node answers.
+    pub async fn use_reserve(&self) -> Result<Vec<NodeId>, OperatorError> {
+        self.insist(|node| async move { Ok(Ok(calls::use_reserve(&*node, 0).await?)) }).await
+    }
 }
 
 fn failure(error: TransportError) -> OperatorError {
