@@ -144,6 +144,7 @@ pub use lovebird_core::history::{Keep, ReplayLimits};
 pub use lovebird_core::monitoring::{NodeState, NodeWatch};
 pub use lovebird_core::node::groups::Group;
 pub use lovebird_core::node::{Audit, FailedRecords, Node, Options};
+pub use lovebird_core::ports::room::{Metered, Reservation, Room, TemporaryFolder};
 #[doc(inline)]
 pub use lovebird_core::ports::transport::skips::FailedRecord;
 pub use lovebird_core::ports::transport::{

@@ -24,10 +24,13 @@ use crate::peers::metadata::NodeMetadata;
 use crate::peers::shares::Shares;
 use crate::ports::log_store::LogStore;
 use crate::ports::queue::Queue;
+use crate::ports::room::{Room, Volume};
 use crate::ports::runtime::{self, Worker};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{Confirm, Transport};
-use crate::raft::snapshots::{Provenance, SnapshotFetcher, SnapshotInstaller, SnapshotManager};
+use crate::raft::snapshots::{
+    MeteredSnapshots, Provenance, SnapshotFetcher, SnapshotInstaller, SnapshotManager,
+};
 use crate::raft::{Consensus, ConsensusConfig};
 use crate::read::other_logs::OtherLogs;
 use crate::read::query_server::QueryServer;
@@ -108,6 +111,14 @@ impl Foundation {
         };
         let retention = retention.or(machine.is_topic().then(Retention::forever));
 
+        let room = match (&kind, &upkeep) {
+            (GroupKind::Further { first, .. }, _) => first.room.clone(),
+            (_, Some(upkeep)) => Room::new(Some(upkeep.medium.volume())),
+            (_, None) => {
+                Room::new(snapshots.store_folders().map(|folders| Arc::new(folders) as Arc<dyn Volume>))
+            }
+        };
+
         // The replica and the peers come first, because consensus needs them.
         let (stop, surroundings) = match &kind {
             GroupKind::First { .. } => (Stop::default(), Surroundings::of_first_group(&identity)),
@@ -141,6 +152,11 @@ impl Foundation {
             runtime::blocking(move || gate.write_first_mark()).await.map_err(StartError::Storage)?;
         }
         let replica = Arc::new(replica);
+        let snapshots: Arc<dyn SnapshotStore> = Arc::new(MeteredSnapshots {
+            inner: snapshots,
+            room: room.clone(),
+            has_store: replica.store().is_some(),
+        });
         if let Some(store) = replica.store() {
             shared_history.migrations.add(&replica, log.state().last);
             let no_folders = || {
@@ -164,7 +180,8 @@ impl Foundation {
             GroupKind::First { if_empty, transport, members, contacts } => {
                 let cluster = Cluster::new(identity.cluster, replica.clone(), metadata.clone());
                 let peers =
-                    Peers::new(transport, group, &identity, cluster, metadata.clone(), members, contacts);
+                    Peers::new(transport, group, &identity, cluster, metadata.clone(), members, contacts)
+                        .with_room(room.clone());
                 (
                     peers.sending_at(replica.store().map_or(u64::MAX, |_| options.move_bytes_per_second)),
                     if_empty,
@@ -298,6 +315,7 @@ impl Foundation {
             changer,
             stop,
             upkeep,
+            room,
             queue: Arc::new(Queue::default()),
             leader_contact: Arc::new(LeaderContact::default()),
             reads: Arc::new(ReadRounds::default()),

@@ -14,6 +14,7 @@ mod scrub;
 mod skips;
 mod stores;
 mod receipts;
+mod room;
 mod endpoint;
 mod router;
 mod extras;

@@ -129,6 +129,14 @@ pub trait Disk: Send + Sync + 'static {
         None
     }
 
+        None
+    }
+
+    /// The size of the disk that holds a directory. Unknown by default.
+    fn size_bytes(&self, _dir: &Path) -> Option<u64> {
+        None
+    }
+
     /// Whether the operating system does not know these files, so that a database cannot open them.
     fn is_simulated(&self) -> bool {
         false
