@@ -129,9 +129,6 @@ pub trait Disk: Send + Sync + 'static {
         None
     }
 
-        None
-    }
-
     /// The size of the disk that holds a directory. Unknown by default.
     fn size_bytes(&self, _dir: &Path) -> Option<u64> {
         None
