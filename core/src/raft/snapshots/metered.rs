@@ -26,7 +26,10 @@ impl SnapshotStore for MeteredSnapshots {
         let expected = previous.map_or(0, |previous| previous.file_bytes);
         let reservation = match self.room.reserve_for(Purpose::Upkeep, expected) {
             // Waiting helps only while other jobs hold room. The state may have shrunk, and only an attempt shows that.
-            Err(_) if self.room.reserved_bytes() == 0 => self.room.reserve_for(Purpose::Upkeep, 0)?,
+            Err(_) if self.room.reserved_bytes() == 0 => {
+                // The attempt will probably fail. So it must not cost commands while the node has room for them.
+                self.room.reserve(0).or_else(|_| self.room.reserve_for(Purpose::Upkeep, 0))?
+            }
             reserved => reserved?,
         };
         Ok(Box::new(Writer(reservation.meter(self.inner.create(meta)?))))
