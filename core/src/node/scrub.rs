@@ -27,6 +27,9 @@ const STEP_BYTES_MIN: u64 = 64 << 10;
 /// A log that grows faster than the scrub reads has no end. So the other files get their turn after this many steps.
 const LOG_STEPS_MAX: u32 = 256;
 
+/// A large store continues in the next round after this many steps, so that it does not hold up the other files.
+const STORE_STEPS_MAX: u32 = 256;
+
 /// The scrub of one node.
 pub(super) struct Scrub {
     mender: Mender,
@@ -56,6 +59,7 @@ impl Scrub {
                 {
                     scrub.check_snapshot(&servers.instance, last).await;
                 }
+                scrub.check_store(&servers.instance).await;
             }
             match scrub.trouble.take() {
                 Some(text) => scrub.mender.telemetry().raise_alarm("scrub", text, Duration::MAX),
@@ -118,6 +122,27 @@ impl Scrub {
     async fn mend_log(&mut self, damage: &str) {
         if let Err(reason) = self.mender.mend_log(damage).await {
             self.fail(damage, reason);
+        }
+    }
+
+    async fn check_store(&mut self, instance: &Instance) {
+        // On a simulated disk, a database runs in files that no fault reaches.
+        let Some(store) = instance.replica.store().filter(|store| !store.setting().folders.is_simulated())
+        else {
+            return;
+        };
+        for _ in 0..STORE_STEPS_MAX {
+            let store = store.clone();
+            match runtime::blocking(move || store.scrub()).await {
+                Ok(Some(bytes)) => self.pay_for(bytes).await,
+                Ok(None) => return,
+                // The store has told its healer.
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => return,
+                Err(error) => {
+                    return self
+                        .fail(&format!("the store of group {} cannot be read", instance.group), error);
+                }
+            }
         }
     }
 

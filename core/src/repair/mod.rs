@@ -9,6 +9,7 @@
 //! | a snapshot or the metadata of a running node | write it again from memory | nothing | `node::scrub` |
 //! | a snapshot, at the start | use an older one, or borrow one | one running replica | `files` |
 //! | the store of a state on disk, at the start | apply the whole log, or borrow an image | one running replica | `store` |
+//! | the store of a running replica | borrow an image | one running replica | `instance::healer` |
 //! | the state in memory | borrow a snapshot, and apply the log after it | a majority | `instance::rebuild` |
 //! | entries of a log that does not open | borrow them; the checksum of their write must match again | a copy | `refused` |
 //! | anything else that prevents the start | move all data aside, and replace the disk | a majority of each group | `refused` |

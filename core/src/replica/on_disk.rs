@@ -11,11 +11,13 @@ use tokio::sync::oneshot;
 use super::pace::Paced;
 use super::{JobSize, Replica};
 use crate::error::Stopped;
-use crate::monitoring::{Telemetry, metrics};
+use crate::monitoring::metrics;
 use crate::ports::runtime::{self, Worker};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, encode_sessions};
+use crate::service::allowance::Allowance;
 use crate::service::context::Context;
-use crate::service::on_disk::live::{LiveStore, View};
+use crate::service::on_disk::healing::Wanted;
+use crate::service::on_disk::live::{LiveStore, Unanswered, View};
 
 /// A store is synced this long after a commit. A restart applies again what was not synced.
 const SYNC_DELAY: Duration = Duration::from_secs(1);
@@ -27,8 +29,14 @@ const VIEW_PAUSE: Duration = Duration::from_millis(20);
 /// is open.
 const IMAGE_REST_FACTOR: u32 = 2;
 
+/// The memory that a store may allocate for one query.
+const QUERY_MEMORY_BYTES: u64 = 256 << 20;
+
+/// The temporary files of one query may take one part in this many of the spare room, because queries run side by side.
+const QUERY_DISK_SHARES: u64 = 8;
+
 /// Answers one query, like [`Machine::query`](crate::service::machine::Machine::query).
-pub(crate) type Ask<'a> = &'a mut dyn FnMut(&[u8], &mut BytesMut) -> Result<(), String>;
+pub(crate) type Ask<'a> = &'a mut dyn FnMut(&[u8], &mut BytesMut) -> Result<(), Unanswered>;
 
 impl Replica {
     /// `None` if the state is in memory.
@@ -36,7 +44,8 @@ impl Replica {
         self.store.as_ref()
     }
 
-    /// Lets `job` ask queries of one state. It also gets the log index of that state.
+    /// Lets `job` ask queries of one state. It also gets the log index of that state. On disk, dropping the
+    /// future interrupts the queries.
     pub(crate) async fn answer<T: Send + 'static>(
         &self,
         size: JobSize,
@@ -45,18 +54,29 @@ impl Replica {
         let Some(store) = self.store() else {
             return self
                 .with_state(size, |machine, context| {
-                    job(&mut |query, answers| machine.query(context, query, answers), context.index())
+                    job(
+                        &mut |query, answers| {
+                            machine.query(context, query, answers).map_err(Unanswered::Failed)
+                        },
+                        context.index(),
+                    )
                 })
                 .await;
         };
+        let awaited = InterruptOnDrop(Arc::default());
+        awaited.0.set_memory_bytes(QUERY_MEMORY_BYTES);
         loop {
+            let allowance = awaited.0.clone();
             let ((done, result), live, applied) =
                 (oneshot::channel(), store.clone(), self.applying.context());
             store.setting().readers.worker().submit(move || {
                 let answered = match view_from(&live, applied) {
                     Some((mut view, context)) => {
+                        allowance.set_disk_bytes(live.setting().room.available_bytes() / QUERY_DISK_SHARES);
+                        let context = context.with_allowance(allowance);
                         Ok(job(&mut |query, answers| view.query(&context, query, answers), context.index()))
                     }
+                    None if live.damage().is_some() => Ok(job(&mut |_, _| Err(Unanswered::Damage), 0)),
                     None => Err(job),
                 };
                 drop(done.send(answered));
@@ -72,17 +92,37 @@ impl Replica {
         }
     }
 
-    /// Syncs and measures the store after its commits, until that fails.
+    /// Makes the replica's thread ask for an image in place of its damaged store, and wait for it.
+    pub(crate) async fn plead_for_image(&self) {
+        let _whole = self.whole_entries.lock().await;
+        let pleading = self.run(JobSize::Large, |machine, applying| {
+            let context = applying.context();
+            let index = context.index();
+            if let Some(store) = machine.store().filter(|store| store.damage().is_some()) {
+                store.plead(Wanted {
+                    applied: index,
+                    index,
+                    version: context.version(),
+                    is_within_entry: false,
+                });
+            }
+        });
+        drop(pleading.await);
+    }
+
+    /// Syncs and measures the store after its commits, until that stops the replica.
     pub(crate) async fn keep_syncing(self: Arc<Self>, store: Arc<LiveStore>) {
-        let size = StoreSize(self.telemetry());
+        let size = StoreSize(&self, &store);
         loop {
             let (measured, synced) = (store.clone(), store.clone());
-            if let Ok(bytes) = runtime::blocking(move || measured.bytes()).await {
-                size.set(bytes);
+            if let (Ok(bytes), Ok(unused)) =
+                runtime::blocking(move || (measured.bytes(), measured.unused_bytes())).await
+            {
+                size.set(bytes, unused);
             }
             store.committed.notified().await;
             runtime::sleep(SYNC_DELAY).await;
-            if runtime::blocking(move || synced.sync()).await.is_err() {
+            if runtime::blocking(move || synced.sync()).await.is_err() && self.has_stopped() {
                 return;
             }
         }
@@ -152,19 +192,28 @@ impl Replica {
     }
 }
 
+struct InterruptOnDrop(Arc<Allowance>);
+
+impl Drop for InterruptOnDrop {
+    fn drop(&mut self) {
+        self.0.set_interrupted(true);
+    }
+}
+
 /// A group's part in the size of all stores of its node.
-struct StoreSize<'a>(&'a Telemetry);
+struct StoreSize<'a>(&'a Replica, &'a LiveStore);
 
 impl StoreSize<'_> {
-    fn set(&self, bytes: u64) {
-        let before = self.0.store_bytes.swap(bytes, Ordering::Relaxed);
-        self.0.labels.gauge(metrics::STORE_BYTES).increment(bytes as f64 - before as f64);
+    fn set(&self, bytes: u64, unused_bytes: u64) {
+        self.1.setting().room.set_reusable_bytes(self.0.group, unused_bytes);
+        let before = self.0.telemetry().store_bytes.swap(bytes, Ordering::Relaxed);
+        self.0.telemetry().labels.gauge(metrics::STORE_BYTES).increment(bytes as f64 - before as f64);
     }
 }
 
 impl Drop for StoreSize<'_> {
     fn drop(&mut self) {
-        self.set(0);
+        self.set(0, 0);
     }
 }
 

@@ -9,6 +9,8 @@ use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use serde::Serialize;
 
 use super::allowance::Allowance;
+#[doc(hidden)]
+pub use super::events::EventMark;
 use super::events::Events;
 use crate::format::codec::{CodecError, Data, Encoding};
 use crate::format::identity::ClusterId;
@@ -91,6 +93,20 @@ impl Context {
     pub fn describing_events<T>(self, apply: impl FnOnce(&Context) -> T) -> (T, Vec<String>) {
         let events = Arc::<Events>::default();
         events.describing(|| apply(&self.emitting_to(&events)))
+    }
+
+    /// Notes how far the events of this record have come. A store calls this when it sets a savepoint.
+    #[doc(hidden)]
+    pub fn mark_events(&self) -> EventMark {
+        self.events.as_ref().map(|events| events.mark()).unwrap_or_default()
+    }
+
+    /// Drops the events that were emitted after `mark`.
+    #[doc(hidden)]
+    pub fn undo_events_since(&self, mark: EventMark) {
+        if let Some(events) = &self.events {
+            events.undo_since(mark);
+        }
     }
 
     pub(super) fn encode_events_as(&self, encoding: Encoding) {

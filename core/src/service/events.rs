@@ -37,6 +37,15 @@ struct Batch {
     is_full: bool,
 }
 
+/// How far the events of a record have come.
+#[derive(Clone, Debug, Default)]
+pub struct EventMark {
+    bytes: usize,
+    is_full: bool,
+    texts: usize,
+    twin: Option<Box<EventMark>>,
+}
+
 impl Events {
     pub(super) fn for_test() -> Self {
         let twin = Events { is_self_describing: true.into(), ..Events::default() };
@@ -100,6 +109,30 @@ impl Events {
             None => push_reply(&mut batch.bytes, encoded),
         }
         self.has_any.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn mark(&self) -> EventMark {
+        if !self.has_any.load(Ordering::Relaxed) {
+            return EventMark::default();
+        }
+        let texts = lock(&self.texts).as_ref().map_or(0, Vec::len);
+        let twin = self.twin.as_ref().map(|twin| Box::new(twin.mark()));
+        let batch = lock(&self.batch);
+        EventMark { bytes: batch.bytes.len(), is_full: batch.is_full, texts, twin }
+    }
+
+    /// Drops the events that were added after `mark`.
+    pub(super) fn undo_since(&self, mark: EventMark) {
+        if let Some(twin) = &self.twin {
+            twin.undo_since(*mark.twin.unwrap_or_default());
+        }
+        if let Some(texts) = &mut *lock(&self.texts) {
+            texts.truncate(mark.texts);
+        }
+        let mut batch = lock(&self.batch);
+        batch.bytes.truncate(mark.bytes);
+        batch.is_full = mark.is_full;
+        self.has_any.store(!batch.bytes.is_empty(), Ordering::Relaxed);
     }
 
     pub(super) fn change(&self, change: impl FnOnce(&mut BytesMut)) {

@@ -139,6 +139,9 @@ pub(crate) trait Machine: Send {
     /// # Panics
     /// Panics if the user's code or the store fails.
     fn commit(&mut self, _version: u32) {}
+
+    /// Says which version of the library's rules holds for the migrations of the next [`Machine::commit`].
+    fn follow_library(&mut self, _library: u32) {}
 }
 
 /// A primary's copy of the state. This copy already includes commands that are not committed yet.

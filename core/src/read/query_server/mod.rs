@@ -10,7 +10,8 @@
 //!
 //! One job of the replica answers many queries from one state. Each job has limits ([`JobLimits`]). The remaining queries are
 //! answered by further jobs. At most [`JOBS_MAX`] jobs are queued at a time. So the replica can apply new commands between two jobs, even
-//! if there are many queries. A state on disk answers from views instead, on other threads.
+//! if there are many queries. A state on disk answers from views instead, on other threads, and
+//! interrupts a query when its deadline has passed or its client is gone.
 //!
 //! While a message waits, the node sends the client a heartbeat at the interval [`HEARTBEAT_INTERVAL`]. So the client knows that the node
 //! is still alive. The interval begins again with each new message.
@@ -45,6 +46,8 @@ use crate::ports::transport::{
 use crate::read::read_index::ReadRounds;
 use crate::replica::stop::Stop;
 use crate::replica::{Ask, JobSize, Replica};
+use crate::service::allowance::Allowance;
+use crate::service::on_disk::live::Unanswered;
 use waiting::{Part, PendingParts, parts};
 
 #[cfg(all(test, not(madsim)))]
@@ -70,6 +73,10 @@ const JOBS_MAX: usize = 2;
 
 /// Number of jobs that read a state on disk at the same time.
 const VIEWS_MAX: usize = 8;
+
+/// A query on disk is interrupted this long after its deadline. Its client has given up on it by then. An earlier
+/// failure would make the client leave this node, and repeat all its other queries.
+const OVERTIME: Duration = Duration::from_millis(200);
 
 /// If a message has more queries than this, some of them share a view.
 const VIEWS_OF_MESSAGE: u32 = 32;
@@ -268,7 +275,7 @@ impl Message {
             self.answer(ready).await?;
             let Some(lowest) = waiting.lowest_index() else { return Ok(()) };
             crate::sometimes!("a read waits for the log index that it asks for");
-            if self.wait_or_expire(confirm, &mut waiting, replica.wait_reached(lowest)).await?.is_none() {
+            if self.wait_or_expire(None, &mut waiting, replica.wait_reached(lowest)).await?.is_none() {
                 return Ok(());
             }
         }
@@ -345,25 +352,34 @@ impl Message {
         let size = JobSize::of(queries, parts.iter().map(|part| part.batch.len() as u64).sum());
         while cursor.part < parts.len() {
             let room = self.replies.reserve().await.map_err(|_| ClientGone)?;
-            let permit = self.server.jobs.clone().acquire_owned().await.map_err(|_| ClientGone)?;
             let job_parts = parts.clone();
-            let job = move |ask: Ask<'_>, index| {
-                let _permit = permit;
-                answer_queries(ask, index, &job_parts, cursor)
+            let answering = async move {
+                let permit = self.server.jobs.clone().acquire_owned().await;
+                let job = move |ask: Ask<'_>, index| {
+                    let _permit = permit;
+                    answer_queries(ask, index, &job_parts, cursor)
+                };
+                self.server.replica.answer(size, job).await.map_err(|stopped| (stopped.summary(), false))
             };
-            let result = self.server.replica.answer(size, job).await;
+            let Part { deadline, is_cut_short, .. } = parts[cursor.part];
+            let result = match self.server.replica.store() {
+                None => answering.await,
+                Some(_) => runtime::timeout(Instant::now().until(deadline + OVERTIME), answering)
+                    .await
+                    .unwrap_or(Err(("timed out while the query ran", is_cut_short))),
+            };
             match result {
                 Ok((answers, next)) => {
                     trace::mark(Point::ReplySent, 0);
                     room.send(self.held(answers));
                     cursor = next;
                 }
-                Err(stopped) => {
+                Err((reason, retry)) => {
                     drop(room);
                     let left = parts[cursor.part..].iter().enumerate().map(|(nth, part)| {
                         let answered = if nth == 0 { cursor.query } else { 0 };
                         let (first, count) = (part.first + answered, part.count - answered);
-                        (Part { first, count, ..part.clone() }, stopped.summary().to_owned(), false)
+                        (Part { first, count, ..part.clone() }, reason.to_owned(), retry)
                     });
                     return self.fail(left.collect()).await;
                 }
@@ -411,11 +427,15 @@ fn answer_queries(ask: Ask<'_>, index: u64, parts: &[Part], mut cursor: Cursor) 
     let (mut count, mut bytes) = (0, 0);
     // Each group holds the answers to consecutive queries: the position of the first query, the number of queries, and the answers.
     let mut groups: Vec<(u32, u32, BytesMut)> = Vec::new();
-    let mut panicked = Vec::new();
+    // A failure may have ended the view, so the remaining queries get a new one.
+    let mut has_failed = false;
+    let mut unanswered = Vec::new();
     'parts: while let Some(part) = parts.get(cursor.part) {
         let mut rest = part.batch.slice(cursor.byte..);
         while cursor.query < part.count {
-            if count > 0 && (count >= JOB_LIMITS.queries || bytes >= JOB_LIMITS.bytes || limit.is_over()) {
+            if count > 0
+                && (has_failed || count >= JOB_LIMITS.queries || bytes >= JOB_LIMITS.bytes || limit.is_over())
+            {
                 crate::sometimes!("a message of queries takes several jobs");
                 cursor.byte = part.batch.len() - rest.len();
                 break 'parts;
@@ -427,14 +447,34 @@ fn answer_queries(ask: Ask<'_>, index: u64, parts: &[Part], mut cursor: Cursor) 
             let Some((_, group_count, answers)) = groups.last_mut() else { break 'parts };
             let query = take_query(&mut rest).expect("the number of queries was checked on arrival");
             let before = answers.len();
-            match ask(&query, answers) {
+            let result = ask(&query, answers);
+            has_failed = matches!(result, Err(Unanswered::Damage | Unanswered::Aborted(_)));
+            match result {
                 Ok(()) => *group_count += 1,
-                Err(panic) => {
+                Err(Unanswered::Interrupted) => break 'parts,
+                Err(Unanswered::Damage) => {
+                    let reason = "this replica's store is damaged, and waits for its repair".to_owned();
+                    unanswered.push((at, QueryOutcome::Failed { reason, applied: index, retry: true }));
+                }
+                Err(Unanswered::Aborted(error)) => {
+                    crate::throttled!(warn, index, %error, "the store has ended a query; the node continues");
+                    // Another node would only exceed the same limit, but it may have a better disk.
+                    let outcome = match Allowance::is_exceeded(&error) {
+                        true => QueryOutcome::Panicked { index },
+                        false => QueryOutcome::Failed {
+                            reason: "this replica cannot read its store".to_owned(),
+                            applied: index,
+                            retry: false,
+                        },
+                    };
+                    unanswered.push((at, outcome));
+                }
+                Err(Unanswered::Failed(panic)) => {
                     crate::throttled!(
                         error, index, %panic,
                         "the state machine panicked on a query; the caller gets an error, and the node continues"
                     );
-                    panicked.push(at);
+                    unanswered.push((at, QueryOutcome::Panicked { index }));
                 }
             }
             bytes += answers.len() - before;
@@ -450,6 +490,6 @@ fn answer_queries(ask: Ask<'_>, index: u64, parts: &[Part], mut cursor: Cursor) 
         count,
         outcome: QueryOutcome::Answered { index, answers: answers.freeze() },
     };
-    let failed = |first| Answers { first, count: 1, outcome: QueryOutcome::Panicked { index } };
-    (groups.into_iter().map(answered).chain(panicked.into_iter().map(failed)).collect(), cursor)
+    let failed = |(first, outcome)| Answers { first, count: 1, outcome };
+    (groups.into_iter().map(answered).chain(unanswered.into_iter().map(failed)).collect(), cursor)
 }

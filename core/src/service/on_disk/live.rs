@@ -1,21 +1,22 @@
 //! The store of one replica. The replica's thread writes to it, and other threads read, sync and export it. Most methods wait for the disk.
 
 use std::io::{self, Read, Write};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 
+use super::healing::{Extent, Message};
 use super::notes::{Checkpoint, Head, damaged, open_state};
 use super::opened::Opened;
-use super::room::LeavingRoom;
 use super::untyped::{AnyService, AnyView, Failure};
 use crate::error::Stopped;
 use crate::format::identity::ClusterId;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
+use crate::ports::room::Room;
 use crate::ports::runtime::{self, WorkerPool, lock};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotStore};
 use crate::ports::store_folders::{Doubt, StoreFolders};
@@ -33,6 +34,7 @@ pub(crate) struct Setting {
     pub(crate) folders: Arc<dyn StoreFolders>,
     pub(crate) log: Arc<dyn LogStore>,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
+    pub(crate) room: Room,
     /// The threads for queries.
     pub(crate) readers: WorkerPool,
     pub(crate) stop: Box<dyn Fn(Stopped) + Send + Sync>,
@@ -48,14 +50,36 @@ pub(crate) struct LiveStore {
     changing: RwLock<()>,
     is_closed: AtomicBool,
     has_disk_failed: AtomicBool,
+    pub(super) healer: OnceLock<mpsc::UnboundedSender<Message>>,
+    /// See [`LiveStore::take_output_bytes`].
+    pub(super) output_bytes: AtomicU64,
     /// Notified after each commit.
     pub(crate) committed: Notify,
 }
 
 impl LiveStore {
     pub(super) fn new(service: AnyService) -> Self {
-        let (setting, current, changing, is_closed, has_disk_failed, committed) = Default::default();
-        LiveStore { service, setting, current, changing, is_closed, has_disk_failed, committed }
+        LiveStore {
+            service,
+            setting: OnceLock::new(),
+            current: Mutex::default(),
+            changing: RwLock::default(),
+            is_closed: AtomicBool::new(false),
+            has_disk_failed: AtomicBool::new(false),
+            healer: OnceLock::new(),
+            output_bytes: AtomicU64::new(0),
+            committed: Notify::new(),
+        }
+    }
+
+    /// The version of the library's rules that this kind of store asks for.
+    pub(crate) fn library_version(&self) -> u32 {
+        self.service.library_version
+    }
+
+    /// The size of the replies and events since the last call. The store keeps them until the log drops their records.
+    pub(crate) fn take_output_bytes(&self) -> u64 {
+        self.output_bytes.swap(0, Ordering::Relaxed)
     }
 
     pub(crate) fn attach(&self, setting: Setting) {
@@ -87,7 +111,9 @@ impl LiveStore {
 
     /// Makes the next start check the whole store. If an image replaces the store, it moves aside.
     pub(crate) fn doubt(&self) {
-        self.mark(Doubt::Unchecked);
+        if self.damage().is_none() {
+            self.mark(Doubt::Unchecked);
+        }
     }
 
     fn mark(&self, doubt: Doubt) {
@@ -115,10 +141,10 @@ impl LiveStore {
         (self.setting().stop)(Stopped::Storage(text));
     }
 
-    /// A read may also fail for lack of file descriptors, or because of its destination. That concerns only its caller.
+    /// Reports the error of a read, if it means damage.
     pub(super) fn fail_if_damaged(&self, error: &io::Error) {
-        if error.kind() == io::ErrorKind::InvalidData {
-            self.fail(error);
+        if let Ok(opened) = self.opened() {
+            self.report(&opened, error, Extent::Reads);
         }
     }
 
@@ -129,20 +155,29 @@ impl LiveStore {
 
     /// A sync may wait for the open transaction. So [`LiveStore::close`] waits for it only as long as for the service.
     pub(crate) fn sync(&self) -> io::Result<()> {
-        without_panic(|| self.opened()?.sync()).inspect_err(|error| self.fail(error))
+        let opened = self.opened().inspect_err(|error| self.fail(error))?;
+        opened.sync().inspect_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => self.report(&opened, error, Extent::Writes),
+            _ => self.fail(error),
+        })
     }
 
     pub(crate) fn bytes(&self) -> io::Result<u64> {
         without_panic(|| self.opened()?.store.bytes())
     }
 
+    pub(crate) fn unused_bytes(&self) -> io::Result<u64> {
+        without_panic(|| self.opened()?.store.unused_bytes())
+    }
+
     pub(crate) fn view(self: &Arc<Self>) -> io::Result<View> {
+        let opened = self.opened()?;
         let open = || {
-            let opened = self.opened()?;
             let inner = opened.store.view()?;
-            Ok(View { head: Head::read(&*inner)?, inner, live: self.clone(), _opened: opened })
+            Ok(View { head: Head::read(&*inner)?, inner, live: self.clone(), opened: opened.clone() })
         };
-        without_panic(open).inspect_err(|error| self.fail_if_damaged(error))
+        // A store whose head cannot be read is of no further use.
+        without_panic(open).inspect_err(|error| self.report(&opened, error, Extent::Writes))
     }
 
     /// A view of exactly this state.
@@ -229,6 +264,14 @@ impl LiveStore {
         self.change(|| build().and(folders.tidy()))
     }
 
+    /// Replaces the store by an image that must have this head.
+    pub(super) fn replace_by_image(&self, image: &mut dyn Read, head: Head) -> io::Result<()> {
+        self.replace(Some(image), |new| match Head::read(&*new.store.view()?)? == head {
+            true => Ok(()),
+            false => Err(damaged("the image does not match its checkpoint")),
+        })
+    }
+
     /// Called when the replica has restored `file`. If that is an image, writes its bare checkpoint in its place.
     pub(crate) fn drop_image(&self, file: &dyn SnapshotFile) -> io::Result<()> {
         let mut sessions = Vec::new();
@@ -270,7 +313,19 @@ pub(crate) struct View {
     pub(super) inner: Box<dyn AnyView>,
     pub(crate) head: Head,
     live: Arc<LiveStore>,
-    _opened: Arc<Opened>,
+    opened: Arc<Opened>,
+}
+
+/// The reason why a query has no answer.
+pub(crate) enum Unanswered {
+    /// The service has failed. The text may contain user data.
+    Failed(String),
+    /// The query has exceeded a limit, or a read has failed.
+    Aborted(io::Error),
+    /// Nobody waits for the answer any more.
+    Interrupted,
+    /// This replica's store is damaged, so another replica must answer.
+    Damage,
 }
 
 impl View {
@@ -280,38 +335,42 @@ impl View {
         context: &Context,
         query: &[u8],
         answers: &mut BytesMut,
-    ) -> Result<(), String> {
+    ) -> Result<(), Unanswered> {
+        let is_interrupted = || context.allowance().is_some_and(|allowance| allowance.is_interrupted());
+        if is_interrupted() {
+            return Err(Unanswered::Interrupted);
+        }
         let start = answers.len();
-        let text = match contain(|| self.inner.query(context, query, answers)) {
+        let reason = match contain(|| self.inner.query(context, query, answers)) {
             Ok(Ok(())) => return Ok(()),
-            Ok(Err(Failure::Undecodable(error))) => error.to_string(),
-            Ok(Err(Failure::Service(text))) => text,
-            Ok(Err(Failure::Store(error))) => {
-                // A large sort may need more room than there is.
-                if !matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::OutOfMemory) {
-                    self.live.fail(&error);
-                }
-                error.to_string()
+            Ok(Err(Failure::Undecodable(error))) => Unanswered::Failed(error.to_string()),
+            Ok(Err(Failure::Service(text))) => Unanswered::Failed(text),
+            Ok(Err(Failure::Store(error))) if error.kind() == io::ErrorKind::InvalidData => {
+                self.live.report(&self.opened, &error, Extent::Reads);
+                Unanswered::Damage
             }
+            Ok(Err(Failure::Store(_))) if is_interrupted() => Unanswered::Interrupted,
+            // A query changes nothing. If the disk has really failed, the next write will show that.
+            Ok(Err(Failure::Store(error))) => Unanswered::Aborted(error),
             Err(panic) => {
                 self.live.doubt();
-                panic
+                Unanswered::Failed(panic)
             }
         };
         answers.truncate(start);
-        Err(text)
+        Err(reason)
     }
 
     pub(crate) fn describe(self, out: &mut dyn Write) -> io::Result<()> {
         without_panic(|| self.inner.describe(&mut UntilClosed(out, &self.live)))
-            .inspect_err(|error| self.live.fail_if_damaged(error))
+            .inspect_err(|error| self.live.report(&self.opened, error, Extent::Reads))
     }
 
     pub(crate) fn export(self, out: &mut dyn Write) -> io::Result<()> {
-        let free_bytes = || self.live.setting().folders.free_bytes();
-        let out = LeavingRoom::new(out, &free_bytes, self.live.bytes().unwrap_or(0))?;
+        let copy_bytes = self.live.bytes().unwrap_or(0) + self.live.unused_bytes().unwrap_or(0);
+        let out = self.live.setting().room.reserve(copy_bytes)?.meter(out);
         without_panic(|| self.inner.export(&mut UntilClosed(out, &self.live)))
-            .inspect_err(|error| self.live.fail_if_damaged(error))
+            .inspect_err(|error| self.live.report(&self.opened, error, Extent::Reads))
     }
 
     /// Writes the state of an image whose checkpoint has this log index.

@@ -5,9 +5,11 @@ use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::panic::resume_unwind;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 
+use super::healing::Wanted;
 use super::live::{LiveStore, without_panic};
 use super::notes::{Head, Stamp, damaged, outputs_from, write_note};
 use super::opened::Opened;
@@ -16,6 +18,7 @@ use super::{CallEnd, NO_PAST};
 use crate::format::codec::CodecError;
 use crate::format::identity::ClusterId;
 use crate::format::output::{RawOutput, take_output};
+use crate::format::versions::Versions;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::lock;
 use crate::service::context::Context;
@@ -33,6 +36,8 @@ pub(super) struct DiskMachine {
     live: Arc<LiveStore>,
     /// The newest version that this build supports.
     version: u32,
+    /// The version of the library's rules for the next migration.
+    library: u32,
     /// A replay only repeats stored outputs.
     is_replay: bool,
     /// The log index of the last record that was applied or repeated.
@@ -61,7 +66,15 @@ impl LiveStore {
 
 impl DiskMachine {
     pub(super) fn new(live: Arc<LiveStore>, version: u32) -> Self {
-        DiskMachine { live, version, is_replay: false, index: 0, pending: None, stored: VecDeque::new() }
+        DiskMachine {
+            live,
+            version,
+            library: 0,
+            is_replay: false,
+            index: 0,
+            pending: None,
+            stored: VecDeque::new(),
+        }
     }
 
     /// Whether the next record is in the store already.
@@ -96,15 +109,41 @@ impl DiskMachine {
     }
 
     fn record(&mut self, context: &Context, call: Call, replies: &mut BytesMut) -> Result<(), CodecError> {
+        let start = replies.len();
         self.or_stop(|this| {
-            if this.repeats() {
-                Ok(this.repeat(context, replies)?)
-            } else {
-                this.execute(context, call, replies)
+            let result = match this.repeats() {
+                true => this.repeat(context, replies).map_err(Failure::Store),
+                false => this.execute(context, call, replies),
+            };
+            if !this.has_healed(&result, context.index(), context.version()) {
+                return result;
             }
+            replies.truncate(start);
+            context.with_events(BytesMut::clear);
+            Ok(this.repeat(context, replies)?)
         })?;
         self.index = context.index();
+        if !self.is_replay {
+            let mut bytes = replies.len() - start;
+            context.with_events(|events| bytes += events.len());
+            self.live.output_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        }
         Ok(())
+    }
+
+    /// If `result` shows damage, waits for a new store that has this record and this version already.
+    fn has_healed(&mut self, result: &Result<(), Failure>, index: u64, version: u32) -> bool {
+        let Err(Failure::Store(error)) = result else { return false };
+        self.stored.clear();
+        let wanted = Wanted { applied: self.index, index, version, is_within_entry: true };
+        !self.is_replay && self.live.heal_after(error, wanted)
+    }
+
+    fn migrate_and_finish(&mut self, service: u32) -> Result<(), Failure> {
+        let mut pending = self.take_pending()?;
+        let versions = Versions { library: self.library, service };
+        migrate(&mut *pending.transaction, &mut pending.head, self.live.setting().origin, versions)?;
+        self.finish(pending)
     }
 
     fn repeat(&mut self, context: &Context, replies: &mut BytesMut) -> io::Result<()> {
@@ -212,23 +251,22 @@ impl DiskMachine {
     }
 }
 
-/// Takes a store through each version up to `version`.
+/// Takes a store through each version up to `versions.service`, under the library's rules of `versions`.
 pub(super) fn migrate(
     transaction: &mut dyn AnyTransaction,
     head: &mut Head,
     origin: ClusterId,
-    version: u32,
+    versions: Versions,
 ) -> Result<(), Failure> {
-    while head.version < version {
+    while head.version < versions.service {
         head.version += 1;
-        let text =
-            match contain(|| transaction.call(&head.context(origin), &Call::Migration, &mut BytesMut::new()))
-            {
-                Ok(Ok(CallEnd::Kept)) => continue,
-                Ok(Ok(CallEnd::RolledBack)) => "it has rolled the transaction back".to_owned(),
-                Ok(Err(Failure::Service(text))) | Err(text) => text,
-                Ok(Err(failure)) => return Err(failure),
-            };
+        let context = head.context(origin).with_library_version(versions.library);
+        let text = match contain(|| transaction.call(&context, &Call::Migration, &mut BytesMut::new())) {
+            Ok(Ok(CallEnd::Kept)) => continue,
+            Ok(Ok(CallEnd::RolledBack)) => "it has rolled the transaction back".to_owned(),
+            Ok(Err(Failure::Service(text))) | Err(text) => text,
+            Ok(Err(failure)) => return Err(failure),
+        };
         return Err(Failure::Service(format!("in `migrate` to version {}: {text}", head.version)));
     }
     Ok(())
@@ -278,12 +316,15 @@ impl Machine for DiskMachine {
         if self.repeats() { Some(0) } else { self.live.head().next_wake }
     }
 
+    fn follow_library(&mut self, library: u32) {
+        self.library = library;
+    }
+
     fn commit(&mut self, version: u32) {
         if self.pending.is_some() || self.live.head().version < version {
             let committed = self.or_stop(|this| {
-                let mut pending = this.take_pending()?;
-                migrate(&mut *pending.transaction, &mut pending.head, this.live.setting().origin, version)?;
-                this.finish(pending)
+                let result = this.migrate_and_finish(version);
+                if this.has_healed(&result, this.index, version) { Ok(()) } else { result }
             });
             committed.expect("a commit decodes no command");
         }
@@ -316,12 +357,8 @@ impl Machine for DiskMachine {
         }
         if checkpoint.has_image {
             crate::sometimes!("a replica imports the image of a store");
-            let is_whole = |new: &Opened| match Head::read(&*new.store.view()?)? == checkpoint.head {
-                true => Ok(()),
-                false => Err(damaged("the image does not match its checkpoint")),
-            };
             // The caller looks for damage in the file.
-            self.live.replace(Some(input), is_whole).inspect_err(|error| {
+            self.live.replace_by_image(input, checkpoint.head).inspect_err(|error| {
                 if error.kind() != io::ErrorKind::InvalidData {
                     self.live.fail(error);
                 }

@@ -21,7 +21,7 @@
 //! | `live` | one replica's store: views, syncs, replacement, failure and end |
 //! | `opened` | one open store, on a real or on a simulated disk |
 //! | `start` | decides whether a store continues its log |
-//! | `room` | keeps an image from filling the disk |
+//! | `healing` | replaces a damaged store while its replica runs |
 //! | `machine` | applies records, or repeats their stored outputs |
 //!
 //! # Invariants
@@ -38,7 +38,7 @@ pub(crate) mod notes;
 pub(crate) mod live;
 mod opened;
 mod start;
-pub(crate) mod room;
+pub(crate) mod healing;
 mod machine;
 
 use std::io::{self, Read, Write};
@@ -111,7 +111,8 @@ pub trait DiskStateMachine: Send + Sync + 'static {
     ) -> Result<Self::Reply>;
 
     /// Answers a question. Up to eight queries of a group run at once, beside the commands. An error reaches the caller as
-    /// [`QueryError::Panicked`](crate::error::QueryError::Panicked), and the node logs it.
+    /// [`QueryError::Panicked`](crate::error::QueryError::Panicked), and the node logs it. A query whose caller no longer
+    /// waits is interrupted, as far as its store can do that.
     fn query(
         &self,
         view: &<Self::Store as Store>::View,

@@ -5,9 +5,11 @@
 
 use std::io::{self, Read};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use super::healing::Damage;
+use super::live::without_panic;
 use super::untyped::{AnyService, AnyStore, AnyTransaction};
 use crate::ports::runtime::{self, lock};
 use crate::ports::store_folders::{Scratch, StoreFolders};
@@ -20,8 +22,11 @@ pub(super) struct Opened {
     pub(super) store: Box<dyn AnyStore>,
     pub(super) folder: PathBuf,
     folders: Arc<dyn StoreFolders>,
-    /// Whether a sync has failed. A second attempt might succeed without writing the data.
-    has_failed: Mutex<bool>,
+    pub(super) damage: Mutex<Option<Damage>>,
+    /// The position at which the scrub continues.
+    pub(super) scrubbed: AtomicU64,
+    /// How a sync has failed. A second attempt might succeed without writing the data.
+    sync_failure: Mutex<Option<io::ErrorKind>>,
     saved_bytes: AtomicUsize,
     _scratch: Option<Scratch>,
 }
@@ -45,7 +50,9 @@ impl Opened {
             store,
             folder,
             folders,
-            has_failed: Mutex::default(),
+            damage: Mutex::default(),
+            scrubbed: AtomicU64::new(0),
+            sync_failure: Mutex::default(),
             saved_bytes: AtomicUsize::new(0),
             _scratch: scratch,
         })
@@ -60,10 +67,14 @@ impl Opened {
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
-        let mut has_failed = lock(&self.has_failed);
-        if std::mem::replace(&mut *has_failed, true) {
-            return Err(io::Error::other("an earlier sync has failed"));
+        let mut failure = lock(&self.sync_failure);
+        if let Some(kind) = *failure {
+            return Err(io::Error::new(kind, "an earlier sync has failed"));
         }
+        without_panic(|| self.write_through()).inspect_err(|error| *failure = Some(error.kind()))
+    }
+
+    fn write_through(&self) -> io::Result<()> {
         if self.folders.is_simulated() {
             let mut image = Vec::new();
             self.store.view()?.export(&mut image)?;
@@ -72,7 +83,6 @@ impl Opened {
         } else {
             self.store.sync()?;
         }
-        *has_failed = false;
         Ok(())
     }
 }

@@ -11,6 +11,7 @@ use super::opened::Opened;
 use super::untyped::{AnyView, Failure};
 use crate::format::fence::FenceState;
 use crate::format::output::take_output;
+use crate::format::versions::Versions;
 use crate::ports::runtime::lock;
 use crate::ports::store_folders::Doubt;
 
@@ -73,7 +74,8 @@ impl LiveStore {
             .try_for_each(|last| snapshots.set_aside(last))?;
         self.replace(None, |new| {
             let (mut transaction, mut head) = (new.store.begin()?, Head::default());
-            let migrated = migrate(&mut *transaction, &mut head, *origin, 1)
+            // This comes before the first entry, so the oldest rules hold, whenever a replica is created.
+            let migrated = migrate(&mut *transaction, &mut head, *origin, Versions::default())
                 .and_then(|()| transaction.next_wake(&head.context(*origin)));
             head.next_wake = migrated.map_err(|failure| match failure {
                 Failure::Store(error) => error,

@@ -38,6 +38,10 @@ pub trait Store: Sized + Send + Sync + 'static {
     #[doc(hidden)]
     const HAS_NO_FILES: bool = false;
 
+    /// The version of the library's rules that a group with this store asks for.
+    #[doc(hidden)]
+    const LIBRARY_VERSION: u32 = 0;
+
     /// Opens the store in an existing folder, or creates an empty store there. This must not take longer for a larger store, not even
     /// after a crash.
     fn open(folder: &Path) -> io::Result<Self>;
@@ -61,6 +65,12 @@ pub trait Store: Sized + Send + Sync + 'static {
     /// The size of the data in bytes, roughly.
     fn bytes(&self) -> io::Result<u64>;
 
+    /// The room within the files that holds no data, and that [`Store::bytes`] leaves out. Later writes reuse it,
+    /// and an export may need as much for its copy.
+    fn unused_bytes(&self) -> io::Result<u64> {
+        Ok(0)
+    }
+
     /// Writes an *image* of a view, with bounded memory: all data and all notes. Fails if it notices damage. `out` may be slow.
     /// Even an empty write fails once nobody waits for the image.
     fn export(&self, view: Self::View, out: &mut dyn Write) -> io::Result<()>;
@@ -70,6 +80,12 @@ pub trait Store: Sized + Send + Sync + 'static {
 
     /// Looks for damage in the whole store. Called at a start, if there is a reason for doubt.
     fn check(&mut self) -> io::Result<()>;
+
+    /// Looks for damage in about a mebibyte of the files, beside transactions and views. A round begins at the
+    /// position 0. Returns the position in bytes at which it continues, or `None` at its end.
+    fn scrub(&self, _position: u64) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
 
     /// Sets a note.
     fn put_note(transaction: &mut Self::Transaction, key: u64, note: &[u8]) -> io::Result<()>;

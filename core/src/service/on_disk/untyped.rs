@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -44,6 +45,7 @@ type Open = dyn Fn(&Path, Option<&mut dyn Read>) -> io::Result<Box<dyn AnyStore>
 pub(super) struct AnyService {
     pub(super) format: &'static str,
     pub(super) has_no_files: bool,
+    pub(super) library_version: u32,
     pub(super) validator: Validator,
     pub(super) describer: Describer,
     pub(super) open: Box<Open>,
@@ -55,6 +57,8 @@ pub(super) trait AnyStore: Send + Sync {
     fn view(&self) -> io::Result<Box<dyn AnyView>>;
     fn sync(&self) -> io::Result<()>;
     fn bytes(&self) -> io::Result<u64>;
+    fn unused_bytes(&self) -> io::Result<u64>;
+    fn scrub(&self, position: u64) -> io::Result<Option<u64>>;
     fn check(&mut self) -> io::Result<()>;
 }
 
@@ -79,6 +83,7 @@ pub(super) fn erase<S: DiskStateMachine>(service: S) -> AnyService {
     AnyService {
         format: S::Store::FORMAT,
         has_no_files: S::Store::HAS_NO_FILES,
+        library_version: S::Store::LIBRARY_VERSION,
         validator: validate::<OnDisk<S>>,
         describer: Describer::of::<OnDisk<S>>(),
         open: Box::new(move |folder, image| {
@@ -119,6 +124,14 @@ impl<S: DiskStateMachine> AnyStore for Arc<Typed<S>> {
         self.store.bytes()
     }
 
+    fn unused_bytes(&self) -> io::Result<u64> {
+        self.store.unused_bytes()
+    }
+
+    fn scrub(&self, position: u64) -> io::Result<Option<u64>> {
+        self.store.scrub(position)
+    }
+
     fn check(&mut self) -> io::Result<()> {
         Arc::get_mut(self).expect("a store is checked before its first view").store.check()
     }
@@ -131,8 +144,10 @@ impl<S: DiskStateMachine> Handle<S, <S::Store as Store>::Transaction> {
         call: impl FnOnce(&S, &mut <S::Store as Store>::Transaction) -> Result<T, Error>,
     ) -> Result<(T, CallEnd), Failure> {
         S::Store::begin_call(&mut self.0, context)?;
-        let result = call(&self.1.service, &mut self.0);
+        // A service may unwrap an error that only this replica's store has caused. So the store speaks first.
+        let result = catch_unwind(AssertUnwindSafe(|| call(&self.1.service, &mut self.0)));
         let end = S::Store::end_call(&mut self.0)?;
+        let result = result.unwrap_or_else(|panic| resume_unwind(panic));
         Ok((result.map_err(failure_of::<S>)?, end))
     }
 }
@@ -189,8 +204,10 @@ impl<S: DiskStateMachine> AnyView for Handle<S, <S::Store as Store>::View> {
         match Values::<OnDisk<S>>::decode_new(query) {
             Ok(query) => {
                 S::Store::begin_query(&mut self.0, context)?;
-                let answer = self.1.service.query(&self.0, context, query.value);
+                let answer =
+                    catch_unwind(AssertUnwindSafe(|| self.1.service.query(&self.0, context, query.value)));
                 S::Store::end_query(&mut self.0)?;
+                let answer = answer.unwrap_or_else(|panic| resume_unwind(panic));
                 push_answer_of::<OnDisk<S>>(query.encoding, &answer.map_err(failure_of::<S>)?, answers);
             }
             Err(error) => push_reply(answers, Err(&error.to_string())),
