@@ -57,13 +57,6 @@ impl FirstFailure {
         self.0.get_or_init(|| (kind, error.to_string()));
     }
 
-    /// Keeps `error` if it is a failure.
-    pub(crate) fn notice(&self, error: &Error) {
-        if let Some(kind) = kind_of(error) {
-            self.set(kind, error);
-        }
-    }
-
     pub(crate) fn check(&self) -> io::Result<()> {
         self.0.get().map_or(Ok(()), |(kind, text)| Err(io::Error::new(*kind, text.clone())))
     }

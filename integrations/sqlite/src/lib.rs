@@ -7,6 +7,8 @@
 mod store;
 mod sql;
 mod failure;
+mod limits;
+mod temporary;
 mod sink;
 mod table;
 

@@ -1,12 +1,14 @@
 //! Writes the items of a feed into a SQLite file.
 
 use std::fmt;
-use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lovebird_feeds::{Batch, Cursor, ItemId, Sink, SinkError, SourceId};
-use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior};
+use rusqlite::{Connection, OpenFlags, OptionalExtension, Transaction, TransactionBehavior};
+
+use crate::temporary::Folder;
 
 /// Time to wait for another writer of the file.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,7 +23,7 @@ type Apply<T> = dyn Fn(&Transaction<'_>, ItemId, T) -> rusqlite::Result<()> + Se
 /// The cursors are in the table `lovebird_cursors` of the same file. The file is in WAL mode, so that readers never wait, and each batch is
 /// synced. A file belongs to one machine. So use this sink in a *view*, or in a process that runs its feeds alone.
 ///
-/// The sink opens its file at the first use, and again after each error.
+/// The sink opens its file at the first use, and again after each error. Temporary files lie in the same folder.
 pub struct Sqlite<T> {
     path: PathBuf,
     schema: String,
@@ -55,7 +57,12 @@ impl<T> Sqlite<T> {
     }
 
     fn open(&self) -> rusqlite::Result<Connection> {
-        let connection = Connection::open(&self.path)?;
+        // The path may also be a URI, or `:memory:`. SQLite knows which file it means.
+        let mut connection = Connection::open(&self.path)?;
+        if let Some(folder) = connection.path().and_then(|file| Path::new(file).parent()) {
+            let folder = Arc::new(Folder(folder.to_owned()));
+            connection = lovebird_sqlite_vfs::open(&self.path, OpenFlags::default(), folder)?;
+        }
         connection.busy_timeout(BUSY_TIMEOUT)?;
         connection.execute_batch(SETUP)?;
         connection.execute_batch(&self.schema)?;

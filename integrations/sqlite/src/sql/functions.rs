@@ -31,7 +31,7 @@ pub(super) fn install(raw: &Connection, shared: &Arc<Shared>) -> Result<()> {
         let shared = shared.clone();
         // rusqlite drops the code of a function's error, so a failure must be noticed here.
         raw.create_scalar_function(name, arguments, flags, move |context| {
-            function(&shared, context).inspect_err(|error| shared.failure.notice(error))
+            function(&shared, context).inspect_err(|error| shared.notice(error))
         })
     };
     add("changes", 0, varying, Box::new(|shared, _| Ok(shared.call().changes.cast_signed().into())))?;

@@ -3,24 +3,35 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use lovebird_core::service::context::Random;
+use lovebird_core::service::context::{Context, Random};
 use rusqlite::hooks::{Action, AuthAction, AuthContext, Authorization};
 use rusqlite::{Error, Result, ffi};
 
 use super::rules::{self, Kind};
-use crate::failure::{FirstFailure, error, refusal};
+use crate::failure::{error, kind_of, refusal};
 use crate::lock;
+use crate::store::Guard;
 
 /// SQLite reports its progress after this many steps of a statement. Changing it moves the point at which a limit stops a statement.
 pub(super) const STEPS_PER_REPORT: u16 = 1000;
 
-#[derive(Default)]
 pub(super) struct Shared {
     call: Mutex<Call>,
-    pub(super) failure: FirstFailure,
+    pub(super) guard: Arc<Guard>,
 }
 
 impl Shared {
+    pub(super) fn new(guard: Arc<Guard>) -> Self {
+        Shared { call: Mutex::default(), guard }
+    }
+
+    /// Keeps `error` if it is a failure.
+    pub(super) fn notice(&self, error: &Error) {
+        if let Some(kind) = kind_of(error) {
+            self.guard.fail(kind, error);
+        }
+    }
+
     pub(super) fn call(&self) -> MutexGuard<'_, Call> {
         lock(&self.call)
     }
@@ -45,6 +56,12 @@ pub(super) enum Activity {
 pub(super) struct Call {
     pub(super) unix_time: Duration,
     pub(super) random: Option<Random>,
+    /// The context of a call that writes, if version 6 of the library's rules holds for it.
+    pub(super) strict: Option<Context>,
+    /// The number of open savepoints.
+    pub(super) depth: u32,
+    /// The authorizer has seen a statement that drops this table.
+    pub(super) dropped_table: Option<String>,
     pub(super) activity: Activity,
     pub(super) steps: u64,
     pub(super) step_limit: Option<u64>,
@@ -93,6 +110,9 @@ pub(super) fn install(raw: &mut rusqlite::Connection, shared: &Arc<Shared>, is_w
             return Authorization::Allow;
         };
         call.has_recursion |= context.action == AuthAction::Recursive;
+        if let AuthAction::DropTable { table_name } = context.action {
+            call.dropped_table = Some(table_name.to_owned());
+        }
         rules::authorize(&context, kind, is_writer).unwrap_or_else(|refusal| {
             call.refusal.get_or_insert(refusal);
             Authorization::Deny
@@ -101,7 +121,9 @@ pub(super) fn install(raw: &mut rusqlite::Connection, shared: &Arc<Shared>, is_w
     let state = shared.clone();
     raw.progress_handler(
         STEPS_PER_REPORT.into(),
-        Some(move || state.call().spend(STEPS_PER_REPORT.into()).is_err()),
+        Some(move || {
+            state.guard.limits.check().is_err() || state.call().spend(STEPS_PER_REPORT.into()).is_err()
+        }),
     )?;
     let state = shared.clone();
     raw.update_hook(Some(move |_: Action, _: &str, table: &str, rowid: i64| {

@@ -9,6 +9,7 @@
 //! | `statement` | compiles and runs a statement |
 //! | `session` | transactions, calls and failures of one connection |
 //! | `schema` | reloads and checks the schema |
+//! | `foreign_keys` | checks deferred keys, and the children of a table that is dropped |
 //! | `hooks` | counts steps, and watches rowids |
 //! | `functions` | time and random numbers from the log |
 //!
@@ -24,6 +25,7 @@ mod rules;
 mod statement;
 mod session;
 mod schema;
+mod foreign_keys;
 mod hooks;
 mod functions;
 
@@ -42,7 +44,8 @@ const CACHED_SQL_BYTES: usize = 4096;
 /// Runs SQL in a [`Transaction`](crate::Transaction) or a [`View`](crate::View). Its methods follow those of [`rusqlite::Connection`].
 ///
 /// A statement has the same result on each replica, or is refused. So a service may put any error of these methods into its reply.
-/// If the disk has failed, the store remembers that, and the replica stops before it sends the reply.
+/// If the disk has failed, or the call has exceeded one of the node's limits, the store remembers that, and the reply is
+/// never sent.
 ///
 /// | SQL | here |
 /// |---|---|
@@ -53,7 +56,8 @@ const CACHED_SQL_BYTES: usize = 4096;
 /// | `last_insert_rowid()`, `changes()`, `total_changes()` | begin at 0 in each call. The last two change only between statements |
 /// | `OR ROLLBACK`, `RAISE(ROLLBACK)`, the rowid 2^63 − 1 | [undo the whole call](crate::Transaction::is_rolled_back), and no other |
 /// | `BEGIN`, `COMMIT`, savepoints | refused: use [`atomically`](crate::Transaction::atomically) |
-/// | foreign keys | enforced. `INITIALLY DEFERRED` is refused |
+/// | foreign keys | enforced. A deferred one is checked at the end of its statement, or of the outermost [`atomically`](crate::Transaction::atomically) |
+/// | `DROP TABLE` | refused if a foreign key would delete or change rows of another table: see [`without_foreign_keys`](crate::Transaction::without_foreign_keys) |
 /// | pragmas | only those that describe tables, indexes and foreign keys, and `user_version` and `application_id` |
 /// | temporary objects, `CREATE VIRTUAL TABLE` (FTS, R-tree), `ATTACH`, `VACUUM`, `dbstat`, `lovebird_notes` | refused |
 /// | `sqlite_schema.rootpage` | is `NULL` |
@@ -63,6 +67,10 @@ const CACHED_SQL_BYTES: usize = 4096;
 /// | a value or a row | has at most 16 MiB, or 256 KiB in a recursive statement under a [step limit](Connection::limit_steps) |
 ///
 /// Plans never depend on parameters, so `LIKE ?` uses no index.
+///
+/// A group switches to version 6 of Lovebird's rules once all its members support that, unless there is a hold. Before
+/// that, and always in the migration to version 1, `INITIALLY DEFERRED` is refused, `DROP TABLE` runs the actions of
+/// foreign keys, and `atomically` keeps the events of a closure that has failed.
 pub struct Connection(pub(crate) Box<Session>);
 
 impl Connection {

@@ -48,7 +48,7 @@ impl Kind {
 }
 
 /// Finds the kind of one statement, or refuses it.
-pub(super) fn classify(sql: &str, is_writer: bool) -> Result<Kind> {
+pub(super) fn classify(sql: &str, is_writer: bool, allows_deferred: bool) -> Result<Kind> {
     let mut tokens = tokens(sql);
     let first = tokens.next().ok_or(Error::Empty)?;
     let kind = if first.is_any(&["INSERT", "SELECT", "UPDATE", "DELETE", "REPLACE", "WITH", "VALUES"]) {
@@ -87,7 +87,7 @@ pub(super) fn classify(sql: &str, is_writer: bool) -> Result<Kind> {
                 token.name()
             )));
         }
-        if kind.changes_schema() && last.is("INITIALLY") && token.is("DEFERRED") {
+        if !allows_deferred && kind.changes_schema() && last.is("INITIALLY") && token.is("DEFERRED") {
             return Err(refusal(
                 "deferred foreign keys are not allowed, because commands share a commit: remove INITIALLY DEFERRED",
             ));

@@ -13,6 +13,7 @@ use crate::failure::{kind_of, refusal};
 #[derive(Default)]
 pub(super) struct Schema {
     pub(super) has_autoincrement: bool,
+    pub(super) may_defer: bool,
     may_store_dates: bool,
     /// The results of [`Schema::stored_dates`], by statement.
     explained: HashMap<String, u8>,
@@ -29,6 +30,9 @@ impl Schema {
         for sql in select.query_map([], |row| row.get::<_, String>(0))? {
             let sql = sql?;
             schema.has_autoincrement |= mentions(&sql, &["AUTOINCREMENT"]);
+            schema.may_defer |= tokens(&sql)
+                .zip(tokens(&sql).skip(1))
+                .any(|(first, next)| first.is("INITIALLY") && next.is("DEFERRED"));
             schema.may_store_dates |=
                 mentions(&sql, &DATE_FUNCTIONS) && mentions(&sql, &["INDEX", "AS", "CHECK"]);
         }

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use lovebird_core::format::versions::SURVIVAL_VERSION;
 use lovebird_core::service::context::Context;
 use rusqlite::config::DbConfig;
 use rusqlite::limits::Limit;
@@ -12,8 +13,9 @@ use rusqlite::{Error, Result, ffi};
 
 use super::hooks::{self, Activity, Call, Shared};
 use super::schema::Schema;
-use super::{CACHED_STATEMENTS, MAX_VALUE_BYTES, functions};
+use super::{CACHED_STATEMENTS, MAX_VALUE_BYTES, foreign_keys, functions};
 use crate::failure::{error, kind_of, refusal, to_io};
+use crate::store::Guard;
 
 const WRITER_CACHE_KIB: i32 = 4096;
 const READER_CACHE_KIB: i32 = 512;
@@ -31,11 +33,12 @@ pub(crate) struct Session {
     schema_version: Cell<Option<i64>>,
     /// The transaction must not commit, although SQLite may have kept it open.
     pub(super) is_ruined: Cell<bool>,
+    is_committed: Cell<bool>,
 }
 
 impl Session {
-    pub(crate) fn new(mut raw: rusqlite::Connection, is_writer: bool) -> Result<Session> {
-        let shared = Arc::default();
+    pub(crate) fn new(mut raw: rusqlite::Connection, guard: Arc<Guard>, is_writer: bool) -> Result<Session> {
+        let shared = Arc::new(Shared::new(guard));
         functions::install(&raw, &shared)?;
         hooks::install(&mut raw, &shared, is_writer)?;
         raw.set_prepared_statement_cache_capacity(CACHED_STATEMENTS);
@@ -60,6 +63,7 @@ impl Session {
             first_generation,
             schema_version,
             is_ruined,
+            is_committed: Cell::new(false),
         })
     }
 
@@ -69,7 +73,7 @@ impl Session {
     }
 
     fn must<T>(&self, result: Result<T>) -> Result<T> {
-        result.inspect_err(|error| self.shared.failure.set(kind_of(error).unwrap_or(ErrorKind::Other), error))
+        result.inspect_err(|error| self.shared.guard.fail(kind_of(error).unwrap_or(ErrorKind::Other), error))
     }
 
     pub(crate) fn begin(&self) -> io::Result<()> {
@@ -95,18 +99,26 @@ impl Session {
     pub(crate) fn commit(&self) -> io::Result<()> {
         self.check_open()?;
         self.run("COMMIT").map_err(to_io)?;
+        self.is_committed.set(true);
         self.first_generation.set(self.generation.get());
         Ok(())
     }
 
     /// Ends the transaction, and undoes what it has not committed. A failure shows in [`Session::check`].
     pub(crate) fn end(&self) {
+        let is_exceeded = self.is_exceeded();
+        self.shared.guard.limits.begin(None);
         self.is_ruined.set(false);
         if !self.raw.is_autocommit() {
             self.run("ROLLBACK").ok();
         }
-        if self.is_writer && self.generation != self.first_generation {
+        // A limit can end any of SQLite's work, even that of loading the schema.
+        if is_exceeded || self.is_writer && self.generation != self.first_generation {
             self.reload().ok();
+            self.schema_version.set(None);
+        }
+        if self.is_writer && !self.is_committed.take() {
+            self.must(self.shared.guard.count_pages(&self.raw)).ok();
         }
     }
 
@@ -115,12 +127,34 @@ impl Session {
         let random =
             Some(Context::new(Default::default(), context.random().next_u64(), 0, Duration::ZERO).random());
         let unix_time = context.time().duration_since(UNIX_EPOCH).unwrap_or_default();
-        *self.shared.call() = Call { unix_time, random, ..Call::default() };
+        let strict =
+            (self.is_writer && context.library_version() >= SURVIVAL_VERSION).then(|| context.clone());
+        *self.shared.call() = Call { unix_time, random, strict, ..Call::default() };
+        // SQLite may have ended the transaction, so an excess holds until the library drops it.
+        if !self.is_exceeded() {
+            self.shared.guard.limits.begin(context.allowance().cloned());
+        }
     }
 
-    /// Fails if the machine has ever failed this connection.
+    /// Fails if the call has exceeded a limit, or if the machine has failed. The library's own SQL has no limits.
+    pub(crate) fn end_call(&self) -> io::Result<()> {
+        self.check()?;
+        self.shared.guard.limits.begin(None);
+        // Only a panic that the service has caught can leave a violation behind.
+        if self.schema.borrow().may_defer && foreign_keys::check_deferred(&self.raw).is_err() {
+            self.roll_back();
+        }
+        Ok(())
+    }
+
+    /// Fails if the machine has ever failed this connection, or if the current call must end.
     pub(crate) fn check(&self) -> io::Result<()> {
-        self.shared.failure.check()
+        self.shared.guard.failure.check()?;
+        self.shared.guard.limits.check()
+    }
+
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.shared.guard.limits.is_exceeded()
     }
 
     pub(crate) fn roll_back(&self) {
@@ -185,13 +219,42 @@ impl Session {
         work()
     }
 
+    /// Runs `work`, and drops the events that the service has emitted meanwhile if it fails.
+    pub(super) fn undoing_events<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+        let mark = self.shared.call().strict.as_ref().map(Context::mark_events);
+        work().inspect_err(|_| {
+            if let Some((context, mark)) = self.shared.call().strict.as_ref().zip(mark) {
+                context.undo_events_since(mark);
+            }
+        })
+    }
+
+    /// Whether a change must be followed by a check of the deferred foreign keys.
+    pub(super) fn checks_deferred(&self) -> bool {
+        self.schema.borrow().may_defer && self.shared.call().depth == 0
+    }
+
     pub(crate) fn atomically<T, E: From<Error>>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+        self.undoing_events(|| self.within_savepoint(work))
+    }
+
+    fn within_savepoint<T, E: From<Error>>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         self.admit_change()?;
         self.run("SAVEPOINT service")?;
         let generation = self.generation.get();
-        let result = work();
+        self.shared.call().depth += 1;
+        let mut result = work();
+        self.shared.call().depth -= 1;
         if let Err(ended) = self.admit() {
             return result.and(Err(ended.into()));
+        }
+        // A violation counts even if `work` has dropped its table.
+        let has_new_schema = self.generation.get() != generation && self.shared.call().depth == 0;
+        if result.is_ok() && (self.checks_deferred() || has_new_schema) {
+            match foreign_keys::check_deferred(&self.raw) {
+                Ok(()) => self.must(foreign_keys::reset_deferred(&self.raw))?,
+                Err(violation) => result = Err(violation.into()),
+            }
         }
         if result.is_err() {
             self.run("ROLLBACK TO service")?;
@@ -232,7 +295,11 @@ impl Session {
         };
         // SQLite has the same codes for two limits of its own. But then no call of the system has failed.
         let is_from_sql = cfg!(unix) && from_system != kind;
+        if !is_from_sql {
+            self.shared.guard.limits.notice_shortage(kind);
+        }
         let text = match kind {
+            _ if self.is_exceeded() => return cause,
             ErrorKind::StorageFull | ErrorKind::OutOfMemory if !self.is_writer => {
                 "the query needs too much memory or temporary space"
             }
@@ -241,7 +308,7 @@ impl Session {
             }
             ErrorKind::OutOfMemory if is_from_sql => "the statement is too large for SQLite",
             _ => {
-                self.shared.failure.set(kind, &cause);
+                self.shared.guard.fail(kind, &cause);
                 return cause;
             }
         };

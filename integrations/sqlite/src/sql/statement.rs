@@ -2,12 +2,13 @@
 
 use std::fmt;
 
+use rusqlite::config::DbConfig;
 use rusqlite::limits::Limit;
 use rusqlite::{CachedStatement, Column, Error, Params, Result, Row, StatementStatus};
 
 use super::hooks::{Activity, STEPS_PER_REPORT};
 use super::rules::{self, Kind};
-use super::{CACHED_SQL_BYTES, Session, quoted, schema, tokens};
+use super::{CACHED_SQL_BYTES, Session, foreign_keys, quoted, schema, tokens};
 use crate::failure::refusal;
 use crate::store::notes;
 
@@ -25,17 +26,23 @@ pub struct Statement<'a> {
     stored_dates: u8,
     /// Only the authorizer tells this, so such a statement is never cached.
     is_recursive: bool,
+    dropped_table: Option<String>,
 }
 
 impl<'a> Statement<'a> {
     pub(super) fn new(session: &'a Session, sql: &str) -> Result<Self> {
+        session.shared.guard.limits.watch(|| Statement::compile(session, sql))
+    }
+
+    fn compile(session: &'a Session, sql: &str) -> Result<Self> {
         session.admit()?;
         let mut statements = tokens::split_statements(sql);
         let sql = statements.next().ok_or(Error::Empty)?;
         if statements.next().is_some() {
             return Err(Error::MultipleStatement);
         }
-        let kind = rules::classify(sql, session.is_writer)?;
+        let is_strict = session.shared.call().strict.is_some();
+        let kind = rules::classify(sql, session.is_writer, is_strict)?;
         let generation = session.generation.get();
         let mut statement = Statement {
             session,
@@ -45,13 +52,16 @@ impl<'a> Statement<'a> {
             generation,
             stored_dates: 0,
             is_recursive: false,
+            dropped_table: None,
         };
         session.shared.call().has_recursion = false;
+        session.shared.call().dropped_table = None;
         let compiled = session.during(Activity::Compiling(kind), || {
             rules::check_column_names(statement.compiled.insert(session.raw.prepare_cached(sql)?), sql)?;
             session.schema.borrow_mut().stored_dates(&session.raw, sql, kind)
         });
         statement.is_recursive = session.shared.call().has_recursion;
+        statement.dropped_table = session.shared.call().dropped_table.take().filter(|_| is_strict);
         statement.stored_dates = compiled.map_err(|error| session.judge(error))?;
         if !session.is_writer && !statement.readonly() {
             return Err(refusal("attempt to change database via query operation"));
@@ -132,6 +142,15 @@ impl<'a> Statement<'a> {
         visit: &mut dyn FnMut(&Row<'_>) -> bool,
     ) -> Result<usize> {
         let session = self.session;
+        session.shared.guard.limits.watch(|| self.run_watched(parameters, visit))
+    }
+
+    fn run_watched(
+        &mut self,
+        parameters: impl Params,
+        visit: &mut dyn FnMut(&Row<'_>) -> bool,
+    ) -> Result<usize> {
+        let session = self.session;
         if self.generation != session.generation.get() {
             *self = Statement::new(session, &self.sql)?;
         }
@@ -142,6 +161,19 @@ impl<'a> Statement<'a> {
             session.run(notes::RESET_LAST_ROWID)?;
         }
         match self.kind {
+            // The service may emit events for the rows of `RETURNING`, before a foreign key undoes them.
+            Kind::Rows if !self.readonly() => session.undoing_events(|| match session.checks_deferred() {
+                // The savepoint is only for that check. What a failed statement keeps is up to SQLite.
+                true => {
+                    let mut stepped = Ok(0);
+                    let checked: Result<()> = session.atomically(|| {
+                        stepped = self.step(parameters, visit);
+                        Ok(())
+                    });
+                    stepped.and_then(|changes| checked.map(|()| changes))
+                }
+                false => self.step(parameters, visit),
+            }),
             Kind::Rows | Kind::QueryPlan => self.step(parameters, visit),
             Kind::Pragma => {
                 // Some pragmas make SQLite compile all statements again.
@@ -151,6 +183,11 @@ impl<'a> Statement<'a> {
             }
             Kind::Schema | Kind::Alter => session.atomically(|| {
                 session.forget_statements();
+                if let Some(table) = &self.dropped_table
+                    && session.raw.db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY)?
+                {
+                    foreign_keys::check_drop(&session.raw, table).map_err(|error| session.judge(error))?;
+                }
                 let stale =
                     (self.kind == Kind::Alter).then(|| schema::table_to_reindex(&session.raw, &self.sql));
                 let stale = stale.unwrap_or(Ok(None)).map_err(|error| session.judge(error))?;

@@ -5,8 +5,9 @@ use std::io;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use super::{DATABASE, Files, connect};
+use super::Files;
 use crate::failure::to_io;
+use crate::limits::Limits;
 use crate::lock;
 use crate::sql::{Connection, Session};
 
@@ -28,8 +29,12 @@ impl Transaction {
         Ok(transaction)
     }
 
-    /// Runs `work`, and undoes its changes if it fails. Calls may be nested. Without this, a statement that fails may keep its first
-    /// rows, as `INSERT OR FAIL` does.
+    /// Runs `work`, and undoes its changes and its events if it fails. Calls may be nested. Without this, a statement
+    /// that fails may keep its first rows, as `INSERT OR FAIL` does.
+    ///
+    /// The outermost call checks the deferred foreign keys at its end, and fails if one is violated.
+    ///
+    /// Events are undone only once version 6 of Lovebird's rules is in force; see [`Connection`].
     pub fn atomically<T, E: From<rusqlite::Error>>(
         &self,
         work: impl FnOnce() -> Result<T, E>,
@@ -61,8 +66,13 @@ impl Transaction {
 
 impl Drop for Transaction {
     fn drop(&mut self) {
+        let is_exceeded = self.0.is_exceeded();
         self.0.end();
         *lock(&self.files.writer) = self.connection.take();
+        if is_exceeded {
+            // This gives the room of the undone pages back. The next sync repeats a failure.
+            drop(self.files.sync());
+        }
     }
 }
 
@@ -75,7 +85,10 @@ pub struct View {
 impl View {
     pub(super) fn begin(files: &Arc<Files>) -> io::Result<Self> {
         let idle = lock(&files.readers).pop();
-        let open = || Ok(Connection(Box::new(Session::new(connect(&files.folder.join(DATABASE))?, false)?)));
+        let open = || {
+            let (raw, guard) = files.database.connect(Limits::of_reader(files.evictions.clone()))?;
+            Ok(Connection(Box::new(Session::new(raw, guard, false)?)))
+        };
         let view =
             View { connection: Some(idle.map_or_else(open, Ok).map_err(to_io)?), files: files.clone() };
         view.0.begin()?;

@@ -1,14 +1,14 @@
 //! Reads a whole database, to find damage or to describe its data.
 
 use std::io::{self, Write};
-use std::path::Path;
 
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Params};
 
-use super::connect;
+use super::guard::Database;
 use super::pace::Pace;
 use crate::failure::{damaged, kind_of, to_io};
+use crate::limits::Limits;
 use crate::sql::quoted;
 
 /// How the rows of SQLite's checks begin if they are about pages or indexes. The other rows are about values, which SQL can cause on
@@ -16,8 +16,8 @@ use crate::sql::quoted;
 const STRUCTURAL: [&str; 5] = ["*** ", "wrong # ", "row ", "rowid ", "non-unique "];
 
 /// Runs `quick_check` or `integrity_check`, on a new connection so that no cache hides the file.
-pub(super) fn check(path: &Path, pragma: &str, pace: Option<Pace>) -> io::Result<()> {
-    let mut raw = connect(path).map_err(to_io)?;
+pub(super) fn check(database: &Database, pragma: &str, pace: Option<Pace>) -> io::Result<()> {
+    let (mut raw, guard) = database.connect(Limits::default()).map_err(to_io)?;
     raw.pragma_update(None, "ignore_check_constraints", true).map_err(to_io)?;
     if let Some(mut pace) = pace {
         let is_cancelled = move || {
@@ -34,6 +34,7 @@ pub(super) fn check(path: &Path, pragma: &str, pace: Option<Pace>) -> io::Result
         }
         Ok(())
     });
+    guard.failure.check()?;
     match (finding, result) {
         (Some(text), _) => Err(damaged(text)),
         (None, Err(error)) if kind_of(&error).is_some() => Err(to_io(error)),

@@ -3,6 +3,8 @@
 mod handles;
 pub(crate) mod notes;
 mod wal;
+mod checksums;
+mod guard;
 mod image;
 mod pace;
 mod inspect;
@@ -11,56 +13,73 @@ use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use checksums::Checksums;
+pub(crate) use guard::Guard;
+use guard::{Database, OMITS_CHECKSUMS};
 pub use handles::{Transaction, View};
+use lovebird_core::format::versions::SURVIVAL_VERSION;
 use lovebird_core::service::context::Context;
 use lovebird_core::service::on_disk::{CallEnd, Error, Store};
-use rusqlite::OpenFlags;
-use wal::Wal;
+use wal::{Descriptors, Wal};
 
 use crate::failure::{FirstFailure, kind_of, to_io};
-use crate::lock;
+use crate::limits::{Evictions, Limits};
 use crate::sql::{Connection, Session};
+use crate::{lock, temporary};
 
 const DATABASE: &str = "state.sqlite";
 const PAGE_BYTES: u32 = 4096;
+
+/// One step of the scrub checks this many pages.
+const SCRUBBED_PAGES: u64 = 256;
 
 /// A [`Store`] in a SQLite database. [`Connection`] says which SQL a service can use.
 ///
 /// - **Versions.** Plans, messages and counts of steps depend on SQLite's version. Build all nodes from the same `Cargo.lock`.
 /// - **Images** are ordinary database files, with the extra table `lovebird_notes`. An export needs room for a copy of the database.
-/// - **Memory.** The writer caches 4 MiB of pages, and each reader 512 KiB. Large sorts use files in `SQLITE_TMPDIR` or `TMPDIR`.
-/// - **Open files.** A store has 9, and 2 more for each further view at the same time. With many groups, allow 25 for each in `ulimit -n`.
+/// - **Memory.** The writer caches 4 MiB of pages, and each reader 512 KiB. Large sorts use temporary files in the store's folder.
+/// - **Open files.** A store has 10, and 2 more for each further view at the same time. With many groups, allow 25 for each in `ulimit -n`.
 /// - **Disk.** The file reuses free pages, but never shrinks. Its write-ahead log grows while a view is open. If overlapping views drive
-///   that log beyond 256 MiB, the writer waits up to two seconds for them.
-/// - **Damage.** SQLite has no checksums. The store notices a broken structure, but not a changed byte within a value.
+///   that log beyond 256 MiB, the writer waits up to two seconds for them. If the log also exceeds the database file,
+///   their queries are interrupted.
+/// - **Damage.** Every read verifies a checksum of its page, which lies in the file `export-checksums`. Open only a copy
+///   of the database: a write by another program counts as damage.
 pub struct SqliteStore(Arc<Files>);
 
 struct Files {
-    folder: PathBuf,
+    database: Database,
+    evictions: Evictions,
     /// Empty during a transaction.
     writer: Mutex<Option<Connection>>,
     readers: Mutex<Vec<Connection>>,
     /// The system reports a lost write only once, so a later sync must not succeed.
     sync_failure: FirstFailure,
-    /// Must be dropped after all connections.
     wal: Mutex<Wal>,
+    /// Must be dropped after all connections.
+    descriptors: Arc<Descriptors>,
 }
 
-/// Opens an existing database.
-fn connect(path: &Path) -> rusqlite::Result<rusqlite::Connection> {
-    let raw = rusqlite::Connection::open_with_flags(
-        path,
-        OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX,
-    )?;
-    raw.execute_batch("PRAGMA synchronous = NORMAL; PRAGMA fullfsync = ON; PRAGMA wal_autocheckpoint = 0; PRAGMA cell_size_check = ON")?;
-    Ok(raw)
+impl Files {
+    fn remember(&self, result: io::Result<()>) -> io::Result<()> {
+        result.inspect_err(|error| self.sync_failure.set(error.kind(), error))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let mut wal = lock(&self.wal);
+        self.sync_failure.check()?;
+        self.remember(wal.sync())?;
+        // The lock keeps a new transaction out. If one is open, its commit restarts the WAL.
+        let writer = lock(&self.writer);
+        if writer.is_some() { self.remember(wal.restart()) } else { Ok(()) }
+    }
 }
 
-fn connect_writer(path: &Path) -> rusqlite::Result<Connection> {
-    let raw = connect(path)?;
+fn connect_writer(database: &Database) -> rusqlite::Result<Connection> {
+    let (raw, guard) = database.connect(Limits::default())?;
     raw.pragma_update(None, "page_size", PAGE_BYTES)?;
     raw.pragma_update(None, "journal_mode", "WAL")?;
     raw.pragma_update(None, "journal_size_limit", wal::KEPT_BYTES)?;
@@ -69,13 +88,22 @@ fn connect_writer(path: &Path) -> rusqlite::Result<Connection> {
     }
     // A foreign database fails here.
     notes::first_from(&raw, u64::MAX)?;
-    Ok(Connection(Box::new(Session::new(raw, true)?)))
+    guard.count_pages(&raw)?;
+    Ok(Connection(Box::new(Session::new(raw, guard, true)?)))
 }
 
 impl SqliteStore {
-    fn remember(&self, result: io::Result<()>) -> io::Result<()> {
-        result.inspect_err(|error| self.0.sync_failure.set(error.kind(), error))
+    /// Turns the checksums off for all stores that this process opens later. Their data must be thrown away afterwards.
+    #[doc(hidden)]
+    pub fn omit_checksums_for_benchmark() {
+        OMITS_CHECKSUMS.store(true, Ordering::Relaxed);
     }
+}
+
+/// The size of the pages that a pragma counts.
+fn page_bytes(view: &View, pragma: &str) -> io::Result<u64> {
+    let count: u32 = view.0.raw.pragma_query_value(None, pragma, |row| row.get(0)).map_err(to_io)?;
+    Ok(u64::from(count) * u64::from(PAGE_BYTES))
 }
 
 impl Store for SqliteStore {
@@ -83,21 +111,27 @@ impl Store for SqliteStore {
     type View = View;
 
     const FORMAT: &'static str = "sqlite";
+    const LIBRARY_VERSION: u32 = SURVIVAL_VERSION;
 
     fn open(folder: &Path) -> io::Result<Self> {
         let folder = std::path::absolute(folder)?;
-        image::remove_copies(&folder)?;
+        temporary::remove_all(&folder, checksums::FILE)?;
         let path = folder.join(DATABASE);
         if !path.try_exists()? {
             File::create_new(&path)?;
         }
-        let writer = Mutex::new(Some(connect_writer(&path).map_err(to_io)?));
-        let wal = Mutex::new(Wal::open(&folder)?);
+        let database = Database { path, checksums: Arc::new(Checksums::open(&folder)?) };
+        let writer = Mutex::new(Some(connect_writer(&database).map_err(to_io)?));
+        let descriptors = Arc::new(Descriptors::open(&folder)?);
+        let evictions = Evictions::default();
+        let wal = Mutex::new(Wal::open(&database, descriptors.clone(), evictions.clone())?);
         if cfg!(unix) {
             File::open(&folder)?.sync_all()?;
         }
         let store = SqliteStore(Arc::new(Files {
-            folder,
+            database,
+            evictions,
+            descriptors,
             writer,
             readers: Mutex::default(),
             sync_failure: FirstFailure::default(),
@@ -109,7 +143,7 @@ impl Store for SqliteStore {
     }
 
     fn import(folder: &Path, image: &mut dyn Read) -> io::Result<Self> {
-        image::receive(image, &folder.join(DATABASE))?;
+        image::receive(image, folder)?;
         Self::open(folder)
     }
 
@@ -119,16 +153,11 @@ impl Store for SqliteStore {
 
     fn commit(&self, transaction: Transaction) -> io::Result<()> {
         transaction.0.commit()?;
-        self.0.wal.try_lock().map_or(Ok(()), |mut wal| self.remember(wal.restart()))
+        self.0.wal.try_lock().map_or(Ok(()), |mut wal| self.0.remember(wal.restart()))
     }
 
     fn sync(&self) -> io::Result<()> {
-        let mut wal = lock(&self.0.wal);
-        self.0.sync_failure.check()?;
-        self.remember(wal.sync())?;
-        // The lock keeps a new transaction out. If one is open, its commit restarts the WAL.
-        let writer = lock(&self.0.writer);
-        if writer.is_some() { self.remember(wal.restart()) } else { Ok(()) }
+        self.0.sync()
     }
 
     fn view(&self) -> io::Result<View> {
@@ -137,17 +166,20 @@ impl Store for SqliteStore {
 
     fn bytes(&self) -> io::Result<u64> {
         let view = self.view()?;
-        let count =
-            |name| view.0.raw.pragma_query_value(None, name, |row| row.get::<_, u32>(0)).map_err(to_io);
-        Ok(u64::from(count("page_count")?.saturating_sub(count("freelist_count")?)) * u64::from(PAGE_BYTES))
+        Ok(page_bytes(&view, "page_count")?.saturating_sub(page_bytes(&view, "freelist_count")?))
+    }
+
+    fn unused_bytes(&self) -> io::Result<u64> {
+        page_bytes(&self.view()?, "freelist_count")
     }
 
     fn export(&self, view: View, out: &mut dyn Write) -> io::Result<()> {
-        let copy = image::copy(&view.0.raw, &self.0.folder, out)?;
+        let copy = image::copy(&view.0.raw, self.0.database.folder(), out);
+        view.0.check()?;
         drop(view);
         // The WAL has grown behind the view. If the writes have ended, no other sync will shrink it.
         self.sync()?;
-        image::send(copy, out)
+        image::send(copy?, out)
     }
 
     fn describe(view: &View, out: &mut dyn Write) -> io::Result<()> {
@@ -155,7 +187,31 @@ impl Store for SqliteStore {
     }
 
     fn check(&mut self) -> io::Result<()> {
-        inspect::check(&self.0.folder.join(DATABASE), "integrity_check", None)
+        let mut position = 0;
+        while let Some(next) = self.scrub(position)? {
+            position = next;
+        }
+        inspect::check(&self.0.database, "integrity_check", None)
+    }
+
+    /// The positions count the pages of the database file, and then the frames of the WAL.
+    fn scrub(&self, position: u64) -> io::Result<Option<u64>> {
+        if OMITS_CHECKSUMS.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let Descriptors { wal, database } = &*self.0.descriptors;
+        let checksums = &self.0.database.checksums;
+        let page_bytes = u64::from(PAGE_BYTES);
+        let pages = database.metadata()?.len().max(checksums.covered_bytes()?) / page_bytes;
+        let first = position / page_bytes;
+        let end = (first + SCRUBBED_PAGES).min(pages + checksums.frame_count() as u64);
+        for number in first..end {
+            match number.checked_sub(pages) {
+                None => checksums.scrub_page(database, number * page_bytes)?,
+                Some(frame) => checksums.scrub_frame(wal, frame as usize)?,
+            }
+        }
+        Ok((first < end).then_some(end * page_bytes))
     }
 
     fn put_note(transaction: &mut Transaction, key: u64, note: &[u8]) -> io::Result<()> {
@@ -183,7 +239,7 @@ impl Store for SqliteStore {
     }
 
     fn end_call(transaction: &mut Transaction) -> io::Result<CallEnd> {
-        transaction.0.check()?;
+        transaction.0.end_call()?;
         Ok(if transaction.is_rolled_back() { CallEnd::RolledBack } else { CallEnd::Kept })
     }
 
@@ -193,12 +249,12 @@ impl Store for SqliteStore {
     }
 
     fn end_query(view: &mut View) -> io::Result<()> {
-        view.0.check()
+        view.0.end_call()
     }
 }
 
 impl fmt::Debug for SqliteStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SqliteStore").field("folder", &self.0.folder).finish_non_exhaustive()
+        f.debug_struct("SqliteStore").field("folder", &self.0.database.folder()).finish_non_exhaustive()
     }
 }

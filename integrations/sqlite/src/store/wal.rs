@@ -2,17 +2,23 @@
 //!
 //! SQLite starts the WAL again only when all of it is in the database file. Beside a steady writer that never happens. So
 //! [`Wal::sync`] copies nearly all of it while the writer runs, and [`Wal::restart`] copies the rest between two transactions.
+//!
+//! A view keeps the WAL from starting again. So when the WAL has outgrown its limit, the queries must end.
 
 use std::fs::File;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rusqlite::wal::CheckpointMode;
 use rusqlite::{Connection, ErrorCode};
 
-use super::{DATABASE, connect};
+use super::checksums::Checksums;
+use super::guard::Database;
+use super::{DATABASE, PAGE_BYTES};
 use crate::failure::to_io;
+use crate::limits::{Evictions, Limits};
 
 /// A shorter WAL is only synced. A frame holds a page of 4 KiB.
 const CHECKPOINT_FRAMES: i32 = 1024;
@@ -26,26 +32,64 @@ const PATIENCE: Duration = Duration::from_millis(3);
 /// Slow queries that always overlap would let the WAL grow for ever. From this length on, a restart waits longer.
 const URGENT_FRAMES: i32 = 65_536;
 const URGENT_PATIENCE: Duration = Duration::from_secs(2);
+/// The interval at which queries are asked to end, while the writer waits for them.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The store's own handles on SQLite's files.
+pub(super) struct Descriptors {
+    pub(super) wal: File,
+    /// Closing this drops the POSIX locks of all connections. So it must outlive them.
+    pub(super) database: File,
+}
+
+impl Descriptors {
+    pub(super) fn open(folder: &Path) -> io::Result<Descriptors> {
+        let open = |name: &str| File::options().read(true).write(true).open(folder.join(name));
+        Ok(Descriptors { wal: open(&format!("{DATABASE}-wal"))?, database: open(DATABASE)? })
+    }
+}
+
+/// What a restart does about the views in its way.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Urgency {
+    WaitBriefly,
+    Wait,
+    Evict,
+}
 
 pub(super) struct Wal {
     connection: Connection,
     /// The length of the WAL at the last sync, and how much of it was in the database file.
     frames: i32,
     copied: i32,
-    /// The checkpoint that is due between two transactions, and how long it waits for views.
-    restart: Option<(CheckpointMode, Duration)>,
-    file: File,
-    /// Closing this drops the POSIX locks of all connections. So it must outlive them.
-    database: File,
+    /// The checkpoint that is due between two transactions.
+    restart: Option<(CheckpointMode, Urgency)>,
+    /// The length at which evicting the queries has not helped, because an export or the like was in the way.
+    evicted_in_vain: i32,
+    evictions: Evictions,
+    checksums: Arc<Checksums>,
+    files: Arc<Descriptors>,
 }
 
 impl Wal {
-    pub(super) fn open(folder: &Path) -> io::Result<Wal> {
-        let connection = connect(&folder.join(DATABASE)).map_err(to_io)?;
+    pub(super) fn open(
+        database: &Database,
+        files: Arc<Descriptors>,
+        evictions: Evictions,
+    ) -> io::Result<Wal> {
+        let (connection, _) = database.connect(Limits::default()).map_err(to_io)?;
         connection.busy_timeout(Duration::ZERO).map_err(to_io)?;
-        let open = |name: &str| File::options().write(true).open(folder.join(name));
-        let (file, database) = (open(&format!("{DATABASE}-wal"))?, open(DATABASE)?);
-        Ok(Wal { connection, frames: 0, copied: 0, restart: None, file, database })
+        let checksums = database.checksums.clone();
+        Ok(Wal {
+            connection,
+            frames: 0,
+            copied: 0,
+            restart: None,
+            evicted_in_vain: 0,
+            evictions,
+            checksums,
+            files,
+        })
     }
 
     /// Returns false if another connection is in the way.
@@ -60,9 +104,12 @@ impl Wal {
 
     pub(super) fn sync(&mut self) -> io::Result<()> {
         // A checkpoint is not enough: it syncs nothing while an old view holds it back.
-        self.file.sync_data()?;
+        self.files.wal.sync_data()?;
         self.checkpoint(CheckpointMode::NOOP)?;
-        let is_oversized = self.file.metadata()?.len() > KEPT_BYTES.into();
+        if self.frames < self.evicted_in_vain {
+            self.evicted_in_vain = 0;
+        }
+        let is_oversized = self.files.wal.metadata()?.len() > KEPT_BYTES.into();
         if self.frames < CHECKPOINT_FRAMES && !is_oversized {
             return Ok(());
         }
@@ -70,7 +117,8 @@ impl Wal {
         for _ in 0..MAX_ROUNDS {
             self.checkpoint(CheckpointMode::PASSIVE)?;
             // SQLite would leave this sync to the last checkpoint, for which the writer waits.
-            self.database.sync_data()?;
+            self.files.database.sync_data()?;
+            self.checksums.sync()?;
             self.checkpoint(CheckpointMode::NOOP)?;
             if self.frames - self.copied <= REST_FRAMES {
                 break;
@@ -81,9 +129,12 @@ impl Wal {
         let is_urgent = self.frames >= URGENT_FRAMES && self.copied > first_copied;
         let is_quiet = self.frames == first_frames;
         let mode = if is_oversized && is_quiet { CheckpointMode::TRUNCATE } else { CheckpointMode::RESTART };
+        let pages = self.files.database.metadata()?.len() / u64::from(PAGE_BYTES);
+        let is_over_limit = self.frames - self.evicted_in_vain >= URGENT_FRAMES && self.frames as u64 > pages;
         self.restart = match (has_caught_up, is_urgent) {
-            (true, false) => Some((mode, PATIENCE)),
-            (_, true) => Some((mode, URGENT_PATIENCE)),
+            _ if is_over_limit => Some((mode, Urgency::Evict)),
+            (true, false) => Some((mode, Urgency::WaitBriefly)),
+            (_, true) => Some((mode, Urgency::Wait)),
             (false, false) => None,
         };
         Ok(())
@@ -91,12 +142,22 @@ impl Wal {
 
     /// Finishes the work of the last sync, if there is any. No transaction may be open.
     pub(super) fn restart(&mut self) -> io::Result<()> {
-        if let Some((mode, patience)) = self.restart.take() {
-            let start = Instant::now();
-            while !self.checkpoint(mode)? && start.elapsed() < patience {
-                std::thread::sleep(Duration::from_micros(500));
+        let Some((mode, urgency)) = self.restart.take() else { return Ok(()) };
+        let patience = if urgency == Urgency::WaitBriefly { PATIENCE } else { URGENT_PATIENCE };
+        let start = Instant::now();
+        let mut next_eviction = start;
+        while !self.checkpoint(mode)? {
+            if urgency == Urgency::Evict && Instant::now() >= next_eviction {
+                self.evictions.ask();
+                self.evicted_in_vain = self.frames;
+                next_eviction += EVICTION_INTERVAL;
             }
+            if start.elapsed() >= patience {
+                return Ok(());
+            }
+            std::thread::sleep(Duration::from_micros(500));
         }
+        self.evicted_in_vain = 0;
         Ok(())
     }
 }

@@ -1,0 +1,216 @@
+//! A file of the operating system's VFS, with an [`Observer`] in front of it.
+//!
+//! All methods rely on SQLite's contract for files: it passes a file that [`open`] has set up and that is not closed
+//! yet, from one thread at a time, and each buffer has the stated length.
+
+use std::cell::Cell;
+use std::ffi::{c_int, c_void};
+use std::sync::Arc;
+use std::{io, ptr, slice};
+
+use rusqlite::ffi::{self, SQLITE_OK, sqlite3_file};
+
+use crate::{Observer, Role};
+
+/// The inner file lies directly behind this value.
+#[repr(C, align(8))]
+pub(crate) struct File {
+    base: sqlite3_file,
+    observer: Arc<dyn Observer>,
+    role: Role,
+    /// The length of a temporary file.
+    length: Cell<i64>,
+    /// The inner file keeps a pointer to its name.
+    _temporary_name: Option<Vec<u8>>,
+}
+
+impl File {
+    fn resize(&self, length: i64) -> io::Result<()> {
+        if self.role == Role::Temporary && length != self.length.get() {
+            self.observer.resize_temporary(length - self.length.get())?;
+            self.length.set(length);
+        }
+        Ok(())
+    }
+}
+
+fn inner(file: *mut sqlite3_file) -> *mut sqlite3_file {
+    file.cast::<File>().wrapping_add(1).cast()
+}
+
+/// Calls a method of the inner file.
+macro_rules! call {
+    ($file:ident.$method:ident($($argument:expr),*)) => {
+        match (*(*inner($file)).pMethods).$method {
+            Some(method) => method(inner($file), $($argument),*),
+            None => ffi::SQLITE_IOERR,
+        }
+    };
+}
+
+/// A method that only calls that of the inner file.
+macro_rules! forward {
+    ($method:ident($($argument:ident: $type:ty),*)) => {{
+        unsafe extern "C" fn method(file: *mut sqlite3_file, $($argument: $type),*) -> c_int {
+            // SAFETY: See the module. The arguments stay as SQLite has passed them.
+            unsafe { call!(file.$method($($argument),*)) }
+        }
+        Some(method)
+    }};
+}
+
+/// Version 2 has no memory maps, which would bypass `read`.
+static METHODS: ffi::sqlite3_io_methods = ffi::sqlite3_io_methods {
+    iVersion: 2,
+    xClose: Some(close),
+    xRead: Some(read),
+    xWrite: Some(write),
+    xTruncate: Some(truncate),
+    xSync: Some(sync),
+    xFileSize: forward!(xFileSize(size: *mut i64)),
+    xLock: forward!(xLock(level: c_int)),
+    xUnlock: forward!(xUnlock(level: c_int)),
+    xCheckReservedLock: forward!(xCheckReservedLock(is_locked: *mut c_int)),
+    xFileControl: forward!(xFileControl(operation: c_int, argument: *mut c_void)),
+    xSectorSize: forward!(xSectorSize()),
+    xDeviceCharacteristics: Some(characteristics),
+    xShmMap: forward!(xShmMap(region: c_int, bytes: c_int, extends: c_int, out: *mut *mut c_void)),
+    xShmLock: forward!(xShmLock(first: c_int, count: c_int, flags: c_int)),
+    xShmBarrier: Some(barrier),
+    xShmUnmap: forward!(xShmUnmap(deletes: c_int)),
+    xFetch: None,
+    xUnfetch: None,
+};
+
+/// Opens a file through the VFS `default`.
+///
+/// # Safety
+/// The last four arguments must be those of `xOpen`. `file` must have room for a [`File`] and a file of `default`.
+pub(crate) unsafe fn open(
+    default: *mut ffi::sqlite3_vfs,
+    observer: Arc<dyn Observer>,
+    name: ffi::sqlite3_filename,
+    file: *mut sqlite3_file,
+    flags: c_int,
+    out_flags: *mut c_int,
+) -> c_int {
+    let role = if name.is_null() {
+        Role::Temporary
+    } else if flags & ffi::SQLITE_OPEN_MAIN_DB != 0 {
+        Role::Database
+    } else if flags & ffi::SQLITE_OPEN_WAL != 0 {
+        Role::Wal
+    } else {
+        Role::Journal
+    };
+    // SQLite looks for the parameters of a URI around a name, so the name needs zeros on both sides.
+    const PADDING: &[u8] = &[0; 4];
+    let temporary_name = (role == Role::Temporary)
+        .then(|| [PADDING, observer.temporary_path().as_os_str().as_encoded_bytes(), PADDING].concat());
+    let name = temporary_name.as_ref().map_or(name, |name| name.as_ptr().wrapping_add(PADDING.len()).cast());
+    // SAFETY: The caller vouches for the pointers. The name lives until `close`, which drops the `File`.
+    unsafe {
+        (*inner(file)).pMethods = ptr::null();
+        let Some(open) = (*default).xOpen else { return ffi::SQLITE_CANTOPEN };
+        let code = open(default, name, inner(file), flags, out_flags);
+        // SQLite closes every file that has methods, even if opening it has failed.
+        if !(*inner(file)).pMethods.is_null() {
+            let base = sqlite3_file { pMethods: &METHODS };
+            file.cast::<File>().write(File {
+                base,
+                observer,
+                role,
+                length: Cell::new(0),
+                _temporary_name: temporary_name,
+            });
+        }
+        code
+    }
+}
+
+fn code_of(error: io::Error) -> c_int {
+    match error.kind() {
+        io::ErrorKind::InvalidData => ffi::SQLITE_CORRUPT,
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ffi::SQLITE_FULL,
+        _ => ffi::SQLITE_IOERR,
+    }
+}
+
+unsafe extern "C" fn close(file: *mut sqlite3_file) -> c_int {
+    // SAFETY: See the module. SQLite does not use the file again, so its value can be moved out.
+    unsafe {
+        let code = call!(file.xClose());
+        drop(file.cast::<File>().read().resize(0));
+        (*file).pMethods = ptr::null();
+        code
+    }
+}
+
+unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, count: c_int, offset: i64) -> c_int {
+    // SAFETY: See the module. The whole buffer is initialized after a read, because a short one fills it with zeros.
+    unsafe {
+        let code = call!(file.xRead(buffer, count, offset));
+        if code != SQLITE_OK && code != ffi::SQLITE_IOERR_SHORT_READ {
+            return code;
+        }
+        let own = &*file.cast::<File>();
+        let bytes = slice::from_raw_parts(buffer.cast(), count as usize);
+        own.observer.after_read(own.role, offset as u64, bytes).map_or_else(code_of, |()| code)
+    }
+}
+
+unsafe extern "C" fn write(
+    file: *mut sqlite3_file,
+    buffer: *const c_void,
+    count: c_int,
+    offset: i64,
+) -> c_int {
+    // SAFETY: See the module.
+    unsafe {
+        let own = &*file.cast::<File>();
+        let bytes = slice::from_raw_parts(buffer.cast(), count as usize);
+        let admitted = own
+            .resize(own.length.get().max(offset + i64::from(count)))
+            .and_then(|()| own.observer.before_write(own.role, offset as u64, bytes));
+        match admitted.map_or_else(code_of, |()| call!(file.xWrite(buffer, count, offset))) {
+            SQLITE_OK => {
+                own.observer.after_write(own.role, offset as u64, bytes).map_or_else(code_of, |()| SQLITE_OK)
+            }
+            code => code,
+        }
+    }
+}
+
+unsafe extern "C" fn truncate(file: *mut sqlite3_file, length: i64) -> c_int {
+    // SAFETY: See the module.
+    unsafe {
+        let own = &*file.cast::<File>();
+        own.resize(length)
+            .and_then(|()| own.observer.before_truncate(own.role, length as u64))
+            .map_or_else(code_of, |()| call!(file.xTruncate(length)))
+    }
+}
+
+unsafe extern "C" fn sync(file: *mut sqlite3_file, flags: c_int) -> c_int {
+    // SAFETY: See the module.
+    unsafe {
+        let own = &*file.cast::<File>();
+        own.observer.before_sync(own.role).map_or_else(code_of, |()| call!(file.xSync(flags)))
+    }
+}
+
+/// Keeps SQLite from reading parts of the pages of a large value.
+unsafe extern "C" fn characteristics(file: *mut sqlite3_file) -> c_int {
+    // SAFETY: See the module.
+    let flags = unsafe { call!(file.xDeviceCharacteristics()) };
+    flags & !ffi::SQLITE_IOCAP_SUBPAGE_READ
+}
+
+unsafe extern "C" fn barrier(file: *mut sqlite3_file) {
+    // SAFETY: See the module.
+    unsafe {
+        if let Some(barrier) = (*(*inner(file)).pMethods).xShmBarrier {
+            barrier(inner(file));
+        }
+    }
+}

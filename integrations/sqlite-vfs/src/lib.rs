@@ -1,0 +1,87 @@
+//! Safe hooks into SQLite, for `lovebird-sqlite`. This crate decides nothing itself.
+//!
+//! | item | lets safe code |
+//! |---|---|
+//! | [`open`] | see and refuse the reads and writes of a connection, and place its temporary files |
+//! | [`watch_memory`] | see and refuse the allocations of a statement |
+//! | [`has_deferred_violations`] | check deferred foreign keys without a commit |
+//!
+//! SQLite calls the hooks from C, so a panic in one of them aborts the process.
+
+mod file;
+mod memory;
+mod vfs;
+
+use std::io;
+use std::path::PathBuf;
+
+pub use memory::watch_memory;
+use rusqlite::{Connection, ffi};
+pub use vfs::open;
+
+/// What SQLite uses a file for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Role {
+    /// The database file.
+    Database,
+    /// The write-ahead log.
+    Wal,
+    /// A file without a name, for a sort, a subquery or a savepoint.
+    Temporary,
+    /// A rollback journal.
+    Journal,
+}
+
+/// Follows the file access of one connection. An error makes SQLite's own operation fail.
+pub trait Observer: Send + Sync + 'static {
+    /// An unused, absolute path for a temporary file. SQLite removes the name as soon as it has opened the file.
+    fn temporary_path(&self) -> PathBuf;
+
+    /// Called before a temporary file grows by this many bytes, and with a negative number after it has shrunk.
+    fn resize_temporary(&self, _bytes: i64) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Called before SQLite uses the bytes. What lies beyond the end of the file is zero.
+    fn after_read(&self, _role: Role, _offset: u64, _bytes: &[u8]) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Called before each write.
+    fn before_write(&self, _role: Role, _offset: u64, _bytes: &[u8]) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Called after each write that has succeeded.
+    fn after_write(&self, _role: Role, _offset: u64, _bytes: &[u8]) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Called before a file gets this length.
+    fn before_truncate(&self, _role: Role, _length: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Called before each sync.
+    fn before_sync(&self, _role: Role) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Whether a commit would fail now, because of a deferred foreign key.
+pub fn has_deferred_violations(connection: &Connection) -> bool {
+    let mut current = 0;
+    let mut highest = 0;
+    // SAFETY: The handle is open while `connection` is borrowed, and the call only writes the two numbers.
+    unsafe {
+        ffi::sqlite3_db_status(
+            connection.handle(),
+            ffi::SQLITE_DBSTATUS_DEFERRED_FKS,
+            &mut current,
+            &mut highest,
+            0,
+        );
+    }
+    current != 0
+}

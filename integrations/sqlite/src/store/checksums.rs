@@ -1,0 +1,193 @@
+//! The checksums of a database's pages.
+//!
+//! A second file has four bytes for each page: its CRC-32C, little-endian, or 1 in place of a CRC of 0. The value 0, and
+//! all that lies beyond the end of that file, means "unknown". The scrub fills such gaps. So the database stays an
+//! ordinary one, and a store of an earlier release needs no conversion.
+//!
+//! **Crashes.** Only a checkpoint writes pages, and it syncs their checksums with them. Until then, the WAL keeps the
+//! pages, and after a crash SQLite reads them from there. So it never reads a page that has lost its checksum.
+//!
+//! **The WAL.** SQLite verifies its frames only when it recovers them. So their checksums are kept in memory as well.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::Mutex;
+
+use crate::failure::damaged;
+use crate::lock;
+
+/// Release 0.2.1 takes a file with this name for a leftover, and removes it before it writes. So after a rollback to that
+/// release, no stale checksum remains.
+pub(super) const FILE: &str = "export-checksums";
+
+pub(super) const PAGE: usize = super::PAGE_BYTES as usize;
+const UNKNOWN: u32 = 0;
+const CHECKSUM_BYTES: u64 = 4;
+
+/// SQLite reads parts of the first page's header to get started, and then reads that page again as a whole.
+const DATABASE_HEADER_BYTES: u64 = 100;
+
+const WAL_HEADER_BYTES: u64 = 32;
+pub(super) const FRAME_HEADER: usize = 24;
+pub(super) const FRAME: usize = FRAME_HEADER + PAGE;
+
+/// The frame of the WAL that an offset lies in, and the offset within it.
+pub(super) fn frame_at(offset: u64) -> Option<(usize, usize)> {
+    let offset = offset.checked_sub(WAL_HEADER_BYTES)?;
+    Some(((offset / FRAME as u64) as usize, (offset % FRAME as u64) as usize))
+}
+
+/// The number of the page in a frame. The first page is 1.
+pub(super) fn page_of(frame: &[u8]) -> u64 {
+    frame.first_chunk().map_or(0, |number| u32::from_be_bytes(*number).into())
+}
+
+fn checksum(page: &[u8]) -> u32 {
+    crc32c::crc32c(page).max(1)
+}
+
+/// Like SQLite, takes what lies beyond the end of the file for zeros.
+fn read_padded<const BYTES: usize>(file: &File, offset: u64) -> io::Result<[u8; BYTES]> {
+    let mut bytes = [0; BYTES];
+    let mut filled = 0;
+    while filled < BYTES {
+        match file.read_at(&mut bytes[filled..], offset + filled as u64)? {
+            0 => break,
+            count => filled += count,
+        }
+    }
+    Ok(bytes)
+}
+
+fn place_of(offset: u64) -> u64 {
+    offset / PAGE as u64 * CHECKSUM_BYTES
+}
+
+pub(super) struct Checksums {
+    file: File,
+    /// The offsets of the pages that may differ from their checksums, because a write or a crash has come between.
+    unsettled: Mutex<BTreeSet<u64>>,
+    /// The checksum of the page in each frame of the WAL.
+    frames: Mutex<Vec<u32>>,
+}
+
+impl Checksums {
+    pub(super) fn new(file: File) -> Checksums {
+        Checksums { file, unsettled: Mutex::default(), frames: Mutex::default() }
+    }
+
+    pub(super) fn open(folder: &Path) -> io::Result<Checksums> {
+        File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(folder.join(FILE))
+            .map(Checksums::new)
+    }
+
+    /// Verifies bytes of the database file. Returns whether they have a checksum.
+    pub(super) fn verify(&self, offset: u64, bytes: &[u8]) -> io::Result<bool> {
+        if offset + bytes.len() as u64 <= DATABASE_HEADER_BYTES {
+            return Ok(false);
+        }
+        match u32::from_le_bytes(read_padded(&self.file, place_of(offset))?) {
+            UNKNOWN => Ok(false),
+            expected if expected == checksum(bytes) => Ok(true),
+            _ => Err(damaged(format!("the page at offset {offset} does not match its checksum"))),
+        }
+    }
+
+    /// Called before a page is written.
+    pub(super) fn unsettle(&self, offset: u64) {
+        lock(&self.unsettled).insert(offset);
+    }
+
+    /// Called after pages were written.
+    pub(super) fn record(&self, offset: u64, pages: &[u8]) -> io::Result<()> {
+        self.write(offset, pages)?;
+        lock(&self.unsettled).remove(&offset);
+        Ok(())
+    }
+
+    fn write(&self, offset: u64, pages: &[u8]) -> io::Result<()> {
+        let checksums: Vec<u8> = pages.chunks(PAGE).flat_map(|page| checksum(page).to_le_bytes()).collect();
+        self.file.write_all_at(&checksums, place_of(offset))
+    }
+
+    /// The length of the database file that the checksums cover.
+    pub(super) fn covered_bytes(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.len() / CHECKSUM_BYTES * PAGE as u64)
+    }
+
+    pub(super) fn truncate(&self, length: u64) -> io::Result<()> {
+        if self.covered_bytes()? > length { self.file.set_len(place_of(length)) } else { Ok(()) }
+    }
+
+    pub(super) fn sync(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+
+    /// Verifies a page of the database file, or gives it its first checksum.
+    pub(super) fn scrub_page(&self, database: &File, offset: u64) -> io::Result<()> {
+        // The lock keeps a checkpoint from beginning to write this page.
+        let unsettled = lock(&self.unsettled);
+        if unsettled.contains(&offset) {
+            return Ok(());
+        }
+        let page = read_padded::<PAGE>(database, offset)?;
+        if self.verify(offset, &page)? { Ok(()) } else { self.write(offset, &page) }
+    }
+
+    /// The WAL's file has at least this many frames.
+    pub(super) fn frame_count(&self) -> usize {
+        lock(&self.frames).len()
+    }
+
+    /// Called with `None` before the page of a frame is written, and with that page afterwards.
+    pub(super) fn record_frame(&self, frame: usize, page: Option<&[u8]>) {
+        let checksum = page.map_or(UNKNOWN, checksum);
+        let mut frames = lock(&self.frames);
+        if frames.len() <= frame {
+            frames.resize(frame + 1, UNKNOWN);
+        }
+        frames[frame] = checksum;
+    }
+
+    pub(super) fn truncate_wal(&self, length: u64) {
+        let mut frames = lock(&self.frames);
+        frames.truncate(frame_at(length).map_or(0, |(frame, _)| frame));
+        frames.shrink_to_fit();
+    }
+
+    /// Verifies bytes of the WAL, if they include a page.
+    pub(super) fn verify_wal(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let (Some((frame, _)), Some(page)) = (frame_at(offset), bytes.last_chunk::<PAGE>()) else {
+            return Ok(());
+        };
+        let expected = lock(&self.frames).get(frame).copied().unwrap_or(UNKNOWN);
+        if expected == UNKNOWN && bytes.len() == FRAME {
+            // SQLite recovers this frame, and checks it by its own means. A checkpoint may have been copying it.
+            self.record_frame(frame, Some(page));
+            self.unsettle(page_of(bytes).saturating_sub(1) * PAGE as u64);
+        }
+        verify_frame(frame, page, expected)
+    }
+
+    pub(super) fn scrub_frame(&self, wal: &File, frame: usize) -> io::Result<()> {
+        // The lock keeps the writer from beginning to overwrite this frame.
+        let frames = lock(&self.frames);
+        let bytes = read_padded::<FRAME>(wal, WAL_HEADER_BYTES + frame as u64 * FRAME as u64)?;
+        verify_frame(frame, &bytes[FRAME_HEADER..], frames.get(frame).copied().unwrap_or(UNKNOWN))
+    }
+}
+
+fn verify_frame(frame: usize, page: &[u8], expected: u32) -> io::Result<()> {
+    if expected == UNKNOWN || expected == checksum(page) {
+        return Ok(());
+    }
+    Err(damaged(format!("frame {frame} of the write-ahead log does not match its checksum")))
+}

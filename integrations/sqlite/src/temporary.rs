@@ -1,0 +1,30 @@
+//! Keeps SQLite's temporary files beside their database. The system's folder for them may be small or read-only.
+
+use std::hash::{BuildHasher, RandomState};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use lovebird_sqlite_vfs::Observer;
+
+/// The beginning of the names of all temporary files. Release 0.2.1 removes such files, too.
+pub(crate) const PREFIX: &str = "export-";
+
+/// An absolute path of a folder. As an observer, it only places temporary files.
+pub(crate) struct Folder(pub(crate) PathBuf);
+
+impl Observer for Folder {
+    fn temporary_path(&self) -> PathBuf {
+        self.0.join(format!("{PREFIX}{:016x}", RandomState::new().hash_one(())))
+    }
+}
+
+/// Removes the temporary files that a crash has left, but not the file with the name `kept`.
+pub(crate) fn remove_all(folder: &Path, kept: &str) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let name = entry?.file_name();
+        if name.to_string_lossy().starts_with(PREFIX) && name != kept {
+            fs::remove_file(folder.join(name))?;
+        }
+    }
+    Ok(())
+}
