@@ -10,6 +10,7 @@ use redb::{
 };
 
 use crate::files::Files;
+use crate::limits::Limits;
 
 pub(crate) const NOTES: TableDefinition<u64, &[u8]> = TableDefinition::new("lovebird.notes");
 
@@ -23,15 +24,23 @@ fn check_name(name: &str) -> Result<(), TableError> {
 pub struct Transaction {
     pub(crate) inner: WriteTransaction,
     pub(crate) files: Arc<Files>,
+    pub(crate) limits: Limits,
 }
 
 /// What a service reads through: the tables of a [`ReadTransaction`].
 pub struct View {
     pub(crate) inner: ReadTransaction,
     pub(crate) files: Arc<Files>,
+    pub(crate) limits: Limits,
 }
 
 impl Transaction {
+    /// Fails if this call has taken more time or disk space than the node allows. Return the error with `?`. The call
+    /// has no effect and no reply then, whatever the service does.
+    pub fn check_limits(&self) -> Result<(), StorageError> {
+        self.limits.check(self.files.written_bytes()).map_err(StorageError::Io)
+    }
+
     /// Opens a table. Creates it if it does not exist.
     #[track_caller]
     pub fn open_table<K: Key + 'static, V: Value + 'static>(
@@ -39,6 +48,7 @@ impl Transaction {
         table: TableDefinition<'_, K, V>,
     ) -> Result<Table<'_, K, V>, TableError> {
         check_name(table.name())?;
+        self.check_limits()?;
         self.inner.open_table(table)
     }
 
@@ -67,6 +77,7 @@ impl Transaction {
         table: MultimapTableDefinition<'_, K, V>,
     ) -> Result<MultimapTable<'_, K, V>, TableError> {
         check_name(table.name())?;
+        self.check_limits()?;
         self.inner.open_multimap_table(table)
     }
 
@@ -102,12 +113,18 @@ impl fmt::Debug for Transaction {
 }
 
 impl View {
+    /// Fails if nobody waits for this query any more. Return the error with `?`.
+    pub fn check_limits(&self) -> Result<(), StorageError> {
+        self.limits.check(0).map_err(StorageError::Io)
+    }
+
     /// Opens a table. Fails if no transaction has created it.
     pub fn open_table<K: Key + 'static, V: Value + 'static>(
         &self,
         table: TableDefinition<'_, K, V>,
     ) -> Result<ReadOnlyTable<K, V>, TableError> {
         check_name(table.name())?;
+        self.check_limits()?;
         self.inner.open_table(table)
     }
 
@@ -122,6 +139,7 @@ impl View {
         table: MultimapTableDefinition<'_, K, V>,
     ) -> Result<ReadOnlyMultimapTable<K, V>, TableError> {
         check_name(table.name())?;
+        self.check_limits()?;
         self.inner.open_multimap_table(table)
     }
 

@@ -9,16 +9,18 @@
 
 use std::fs::File;
 use std::io;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
 use crate::errors::{copy_of, damaged, to_io};
+use crate::page_set::PageSet;
 
-const PAGE_BYTES: usize = 4096;
+pub(crate) const PAGE_BYTES: usize = 4096;
 const CHECKSUM_BYTES: usize = 4;
 
 #[derive(Debug)]
@@ -28,6 +30,10 @@ pub(crate) struct Files {
     /// Held during each change of the files.
     queue: Mutex<Queue>,
     failure: OnceLock<io::Error>,
+    /// The pages that have matched their checksums since the start. No crash explains it if one of them differs later.
+    sound: PageSet,
+    /// The end of the last page that has a checksum. redb extends its file long before it fills it.
+    written_bytes: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -51,9 +57,14 @@ impl Files {
         };
         // A killed process may have left unsynced writes.
         let queue = Mutex::new(Queue { steps: vec![Step::Sync], has_unsynced_checksums: true });
+        let pages = open(pages)?;
+        let checksums = open(checksums)?;
+        let written_bytes = pages.len()?.min(checksums.len()? / CHECKSUM_BYTES as u64 * PAGE_BYTES as u64);
         Ok(Arc::new(Files {
-            pages: open(pages)?,
-            checksums: open(checksums)?,
+            pages,
+            checksums,
+            sound: PageSet::default(),
+            written_bytes: AtomicU64::new(written_bytes),
             queue,
             failure: OnceLock::new(),
         }))
@@ -61,6 +72,30 @@ impl Files {
 
     pub(crate) fn bytes(&self) -> io::Result<u64> {
         self.pages.len()
+    }
+
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.written_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Reads a page past redb's cache, and fails if it is certainly damaged. Returns false if it differs from its
+    /// checksum, but may be a free page that a crash has left behind.
+    pub(crate) fn scrub_page(&self, offset: u64) -> io::Result<bool> {
+        let _no_changes = self.queue();
+        self.check()?;
+        let mut page = [0; PAGE_BYTES];
+        if is_header(offset, &page) || offset >= self.written_bytes() {
+            return Ok(true);
+        }
+        self.pages.read(offset, &mut page).map_err(short_as_damage)?;
+        let (found, place) = checksums_of(offset, &page)?;
+        let mut expected = [0; CHECKSUM_BYTES];
+        self.checksums.read(place, &mut expected).map_err(short_as_damage)?;
+        if found != expected && self.sound.contains(offset / PAGE_BYTES as u64) {
+            return Err(mismatch(offset));
+        }
+        let was_never_written = expected == [0; CHECKSUM_BYTES] && page == [0; PAGE_BYTES];
+        Ok(found == expected || was_never_written)
     }
 
     /// Repeats the first failure, if there was one.
@@ -106,13 +141,23 @@ impl Files {
     /// Touches the disk, unless it has failed before.
     fn access(&self, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.check()?;
-        work().map_err(|error| {
-            copy_of(self.failure.get_or_init(|| match error.kind() {
-                io::ErrorKind::UnexpectedEof => damaged("one of its files is too short"),
-                _ => error,
-            }))
-        })
+        work().map_err(|error| copy_of(self.failure.get_or_init(|| short_as_damage(error))))
     }
+}
+
+fn short_as_damage(error: io::Error) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof => damaged("one of its files is too short"),
+        _ => error,
+    }
+}
+
+fn mismatch(offset: u64) -> io::Error {
+    damaged(format!("the page at offset {offset} does not match its checksum"))
+}
+
+fn pages_in(bytes: Range<u64>) -> Range<u64> {
+    bytes.start / PAGE_BYTES as u64..bytes.end / PAGE_BYTES as u64
 }
 
 fn is_header(offset: u64, bytes: &[u8]) -> bool {
@@ -149,8 +194,9 @@ impl StorageBackend for Backend {
             let mut expected = vec![0; found.len()];
             files.checksums.read(place, &mut expected)?;
             if found != expected {
-                return Err(damaged(format!("the page at offset {offset} does not match its checksum")));
+                return Err(mismatch(offset));
             }
+            files.sound.set(pages_in(offset..offset + out.len() as u64), true);
             Ok(())
         })
     }
@@ -165,12 +211,18 @@ impl StorageBackend for Backend {
         files.access(|| {
             let (checksums, place) = checksums_of(offset, data)?;
             files.pages.write(offset, data)?;
-            files.checksums.write(place, &checksums)
+            files.checksums.write(place, &checksums)?;
+            let end = offset + data.len() as u64;
+            files.sound.set(pages_in(offset..end), true);
+            files.written_bytes.fetch_max(end, Ordering::Relaxed);
+            Ok(())
         })
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let _queue = self.0.settled()?;
+        let written_bytes = self.0.written_bytes.fetch_min(len, Ordering::Relaxed);
+        self.0.sound.set(pages_in(len..written_bytes), false);
         self.0.access(|| self.0.pages.set_len(len))
     }
 

@@ -4,6 +4,8 @@
 //!
 //! - Create each table in `migrate`, by opening it. A query cannot open a table that does not exist.
 //! - Your own [`redb::Key`] and [`redb::Value`] types must encode equal values as equal bytes. A `HashMap` does not.
+//! - In a loop that may be long, call [`Transaction::check_limits`] or [`View::check_limits`]. Otherwise the node can end
+//!   the call only when it opens a table.
 //! - Decide nothing by a table's `stats`. Pages differ between replicas.
 //!
 //! # Files and limits
@@ -22,6 +24,8 @@ mod describe;
 mod errors;
 mod files;
 mod image;
+mod limits;
+mod page_set;
 mod store;
 mod table;
 mod untyped;

@@ -7,12 +7,14 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use lovebird_core::service::context::Context;
 use lovebird_core::service::on_disk::{CallEnd, Error, Store};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, WriteTransaction};
 
 use crate::access::{NOTES, Transaction, View};
 use crate::errors::{damaged, failure_of};
-use crate::files::{Backend, Files};
+use crate::files::{Backend, Files, PAGE_BYTES};
+use crate::limits::Limits;
 use crate::{describe, image};
 
 const PAGES_FILE: &str = "state.redb";
@@ -21,6 +23,9 @@ const CHECKSUMS_FILE: &str = "state.checksums";
 
 /// The operating system caches the rest.
 const CACHE_BYTES: usize = 32 << 20;
+
+/// One step of the scrub reads this much.
+const SCRUBBED_BYTES: u64 = 1 << 20;
 
 /// A [`Store`] in a redb database. See the [crate] for its rules and limits.
 #[derive(Debug)]
@@ -31,6 +36,8 @@ pub struct RedbStore {
     next_writer: Mutex<()>,
     /// Changed only under redb's lock for writers.
     needs_sync: AtomicBool,
+    /// Whether the scrub has read all rows since the start.
+    has_read_all: AtomicBool,
 }
 
 impl RedbStore {
@@ -40,7 +47,13 @@ impl RedbStore {
         let database = files
             .run(|| Ok(Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(backend)?))?;
         files.settle()?;
-        Ok(RedbStore { database, files, next_writer: Mutex::default(), needs_sync: AtomicBool::new(true) })
+        Ok(RedbStore {
+            database,
+            files,
+            next_writer: Mutex::default(),
+            needs_sync: AtomicBool::new(true),
+            has_read_all: AtomicBool::new(false),
+        })
     }
 
     /// The file gets its name last, because redb refuses a file whose creation was interrupted.
@@ -94,7 +107,7 @@ impl Store for RedbStore {
         self.files.run(|| {
             let mut inner = self.begin_write()?;
             inner.set_durability(Durability::None)?;
-            Ok(Transaction { inner, files: self.files.clone() })
+            Ok(Transaction { inner, files: self.files.clone(), limits: Limits::default() })
         })
     }
 
@@ -116,7 +129,13 @@ impl Store for RedbStore {
     }
 
     fn view(&self) -> io::Result<View> {
-        self.files.run(|| Ok(View { inner: self.database.begin_read()?, files: self.files.clone() }))
+        self.files.run(|| {
+            Ok(View {
+                inner: self.database.begin_read()?,
+                files: self.files.clone(),
+                limits: Limits::default(),
+            })
+        })
     }
 
     fn bytes(&self) -> io::Result<u64> {
@@ -137,6 +156,17 @@ impl Store for RedbStore {
         // A commit of the check has no map of free pages.
         *self.needs_sync.get_mut() = true;
         self.sync()
+    }
+
+    fn scrub(&self, position: u64) -> io::Result<Option<u64>> {
+        let end = self.files.written_bytes().min(position + SCRUBBED_BYTES);
+        for offset in (position..end).step_by(PAGE_BYTES) {
+            // Only redb knows whether a page is in use. Once it has read all rows, the files know all such pages.
+            if !self.files.scrub_page(offset)? && !self.has_read_all.swap(true, Ordering::Relaxed) {
+                self.export(self.view()?, &mut io::sink())?;
+            }
+        }
+        Ok((position < end).then_some(end))
     }
 
     fn put_note(transaction: &mut Transaction, key: u64, note: &[u8]) -> io::Result<()> {
@@ -160,11 +190,23 @@ impl Store for RedbStore {
         std::iter::successors(Some(error), |error| error.source()).find_map(failure_of)
     }
 
+    fn begin_call(transaction: &mut Transaction, context: &Context) -> io::Result<()> {
+        transaction.limits = Limits::of(context, transaction.files.written_bytes());
+        Ok(())
+    }
+
     fn end_call(transaction: &mut Transaction) -> io::Result<CallEnd> {
-        transaction.files.check().map(|()| CallEnd::Kept)
+        transaction.files.check()?;
+        transaction.limits.check(transaction.files.written_bytes()).map(|()| CallEnd::Kept)
+    }
+
+    fn begin_query(view: &mut View, context: &Context) -> io::Result<()> {
+        view.limits = Limits::of(context, 0);
+        Ok(())
     }
 
     fn end_query(view: &mut View) -> io::Result<()> {
-        view.files.check()
+        view.files.check()?;
+        view.limits.check(0)
     }
 }

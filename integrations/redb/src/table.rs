@@ -33,6 +33,7 @@ impl TableStore for RedbStore {
     fn scan(view: &View, from: &[u8], visit: Visit<'_>) -> Result<()> {
         let entries = view.open_table(ENTRIES)?;
         for entry in ReadableTable::range(&entries, from..)? {
+            view.check_limits()?;
             let (key, value) = entry?;
             if !visit(key.value(), value.value())? {
                 break;

@@ -7,4 +7,5 @@ mod kills;
 mod ledger;
 mod power;
 mod redb;
+mod redb_checks;
 mod wrong_stores;
