@@ -9,6 +9,11 @@
 //!
 //! No name is used twice. So a replaced database that is still open cannot touch the files of its successor.
 
+mod verify;
+#[cfg(feature = "redb")]
+mod redb_pages;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,7 +25,7 @@ use lovebird_core::service::on_disk::{Contents, contents_of};
 
 use crate::directory::{STORES, aside};
 use crate::disk::{Disk, ScratchFolder, list_own, read_exact_at};
-use crate::snapshot::inspect::{Depth, open_file};
+use crate::snapshot::inspect::{Depth, SnapshotView, State, directory_of, open_file};
 
 const PARTIAL: &str = "partial";
 const FORMAT_PREFIX: &str = "format-";
@@ -83,7 +88,8 @@ fn set_doubt(disk: &dyn Disk, folder: &Path, doubt: Doubt) -> io::Result<()> {
 pub(crate) fn doubt_all(disk: &dyn Disk, data: &Path, least: Doubt) -> io::Result<()> {
     let stores = data.join(STORES);
     for group in if disk.exists(&stores)? { list_own(disk, &stores)? } else { Vec::new() } {
-        if let Some(folder) = current(disk, &stores.join(group))?
+        if group.starts_with("group-")
+            && let Some(folder) = current(disk, &stores.join(group))?
             && doubt(disk, &folder)? < least
         {
             set_doubt(disk, &folder, least)?;
@@ -111,6 +117,47 @@ pub(crate) fn needed_by(disk: &dyn Disk, snapshot: &Path) -> io::Result<Option<P
             ),
         )),
     }
+}
+
+/// Like [`needed_by`], but also reads the whole store. It reads each store only once, however many snapshots need it.
+#[derive(Default)]
+pub(crate) struct StoreCheck(BTreeMap<PathBuf, io::Result<()>>);
+
+impl StoreCheck {
+    pub(crate) fn check(&mut self, disk: &dyn Disk, snapshot: &Path) -> io::Result<()> {
+        let Some(folder) = needed_by(disk, snapshot)? else { return Ok(()) };
+        match self.0.entry(folder).or_insert_with_key(|folder| verify::verify(disk, folder)) {
+            Ok(()) => Ok(()),
+            Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
+        }
+    }
+}
+
+/// Reads the stores of a data directory that none of these snapshots belongs to. Returns a sentence for each damaged one.
+#[doc(hidden)]
+pub fn verify_stores_without_snapshot(
+    disk: &dyn Disk,
+    data: &Path,
+    snapshots: &[SnapshotView],
+) -> io::Result<Vec<String>> {
+    let stores = data.join(STORES);
+    let mut checked = BTreeSet::new();
+    for view in snapshots.iter().filter(|view| !matches!(view.state, State::Unfinished)) {
+        checked.insert(directory_of(view.group));
+    }
+    let mut findings = Vec::new();
+    for group in if disk.exists(&stores)? { list_own(disk, &stores)? } else { Vec::new() } {
+        if group.starts_with("group-")
+            && !checked.contains(&group)
+            && let Some(folder) = current(disk, &stores.join(group))?
+        {
+            match verify::verify(disk, &folder) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => findings.push(error.to_string()),
+                result => result?,
+            }
+        }
+    }
+    Ok(findings)
 }
 
 /// Deletes all stores of a group durably.
@@ -152,6 +199,11 @@ impl StoreFolders for GroupStore {
         if current.is_some() {
             // An earlier process may have ended between the rename and its sync.
             disk.sync_dir(&self.dir)?;
+            // The export of a store whose folder is gone keeps its copy here.
+            let names = if self.is_simulated() { Vec::new() } else { disk.list(&self.dir)? };
+            for name in names.iter().filter(|name| name.starts_with("export-")) {
+                drop(disk.remove(&self.dir.join(name)));
+            }
         }
         for (_, folder) in
             folders(disk, &self.dir)?.iter().filter(|(_, folder)| Some(folder) != current.as_ref())

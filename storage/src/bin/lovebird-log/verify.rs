@@ -3,7 +3,7 @@
 use lovebird_storage::Disk;
 use lovebird_storage::log::OpenError;
 use lovebird_storage::log::inspect::{self, Report, SegmentReport, Verdict};
-use lovebird_storage::snapshot::inspect::{Depth, SnapshotView, State};
+use lovebird_storage::snapshot::inspect::{Depth, SnapshotView, State, verify_stores_without_snapshot};
 use serde_json::{Value, json};
 
 use crate::args::Format;
@@ -38,6 +38,8 @@ struct Findings<'a> {
     /// Report about the log. `None` if the log does not exist yet, because the node has never started.
     log: Option<Report>,
     snapshots: Vec<SnapshotView>,
+    /// The damage in stores that have no snapshot yet. The other stores are checked with their snapshots.
+    stores: Vec<String>,
 }
 
 impl Findings<'_> {
@@ -62,21 +64,26 @@ impl Findings<'_> {
             Some(node) => snapshots(disk, &node.snapshots, Depth::Everything)?,
             None => Vec::new(),
         };
+        let stores = match &target.node {
+            Some(_) => verify_stores_without_snapshot(disk, &target.dir, &snapshots)?,
+            None => Vec::new(),
+        };
         let newer = snapshots.iter().find_map(|view| match &view.state {
             State::Newer(message) => Some(message.clone()),
             _ => None,
         });
         match newer {
             Some(message) => Err(Failure::Read(message)),
-            None => Ok(Findings { target, log, snapshots }),
+            None => Ok(Findings { target, log, snapshots, stores }),
         }
     }
 
     fn refused(&self) -> impl Iterator<Item = &str> {
-        self.snapshots.iter().filter_map(|view| match &view.state {
+        let snapshots = self.snapshots.iter().filter_map(|view| match &view.state {
             State::Refused(message) => Some(message.as_str()),
             _ => None,
-        })
+        });
+        snapshots.chain(self.stores.iter().map(String::as_str))
     }
 
     fn log_outcome(&self) -> Outcome {
