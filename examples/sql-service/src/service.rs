@@ -87,17 +87,24 @@ fn execute(transaction: &Transaction, request: &Request) -> Vec<Outcome> {
     let (mut outcomes, mut room, mut foreign_keys) = (Vec::new(), Room(MAX_RESULT_BYTES), true);
     // Most requests have one statement, and need no savepoint.
     if let [statement] = &request.statements[..] {
-        let result = run_script(transaction, statement, &mut room, &mut foreign_keys);
+        let mut run = || run_script(transaction, statement, &mut room, &mut foreign_keys);
+        // A transaction checks its deferred foreign keys only at its end.
+        let result = if is_transaction { transaction.atomically(run) } else { run() };
         return vec![result.inspect_err(|_| transaction.roll_back()).unwrap_or_else(failed)];
     }
     for unit in request.statements.chunks(if is_transaction { usize::MAX } else { 1 }) {
+        let end = outcomes.len() + unit.len();
         let result = transaction.atomically(|| {
             unit.iter().try_for_each(|statement| {
                 run_script(transaction, statement, &mut room, &mut foreign_keys)
                     .map(|outcome| outcomes.push(outcome))
             })
         });
-        outcomes.extend(result.err().map(failed));
+        if let Err(error) = result {
+            // A deferred foreign key fails after the last statement, and takes the place of its outcome.
+            outcomes.truncate(end - 1);
+            outcomes.push(failed(error));
+        }
     }
     if transaction.is_rolled_back() && !is_transaction {
         for outcome in outcomes.iter_mut().filter(|outcome| !matches!(outcome, Outcome::Error(_))) {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use futures_util::{StreamExt, stream};
+use lovebird::Room;
 use lovebird::serve::axum::body::Body;
 use lovebird::serve::axum::extract::{FromRequest, Query, State};
 use lovebird::serve::axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
@@ -25,8 +26,19 @@ use crate::{Command, Outcome, Request};
 
 const DEFAULT_TIMEOUT_MS: u64 = 600_000;
 
+/// Beside the upload, a load needs room for this many copies of its file: in the log, as staged pieces, as new tables,
+/// and in the write-ahead log.
+const LOAD_COPIES: u64 = 4;
+
 fn internal(error: impl Display) -> Failure {
     Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error)
+}
+
+fn disk_failure(error: io::Error) -> Failure {
+    match error.kind() {
+        io::ErrorKind::StorageFull => Failure::new(StatusCode::INSUFFICIENT_STORAGE, error),
+        _ => internal(error),
+    }
 }
 
 fn refused(reason: impl Display) -> Failure {
@@ -83,7 +95,7 @@ pub(super) async fn backup(
         }
     });
     // An early error becomes a status. A later one breaks the connection, so that no client takes half a file for a backup.
-    let first = receiver.recv().await.transpose().map_err(internal)?;
+    let first = receiver.recv().await.transpose().map_err(disk_failure)?;
     let chunks =
         stream::iter(first.map(Ok)).chain(stream::poll_fn(move |context| receiver.poll_recv(context)));
     Ok(([(CONTENT_TYPE, "application/octet-stream")], Body::from_stream(chunks)).into_response())
@@ -95,9 +107,11 @@ pub(super) async fn load(
     head: Parts,
     body: Body,
 ) -> Result<Response, Failure> {
-    let (start, folder) = (Instant::now(), tempfile::tempdir().map_err(internal)?);
+    let start = Instant::now();
+    let room = app.node().room();
+    let folder = block_in_place(|| room.temporary_folder()).map_err(disk_failure)?;
     let path = folder.path().join("upload.sqlite");
-    let hash = receive(body, &path).await?;
+    let hash = receive(body, &path, &room).await?;
     // The task goes on if the client leaves, so that no pieces stay behind.
     let task = tokio::spawn(async move {
         let load = RandomState::new().hash_one(()).cast_signed();
@@ -112,15 +126,26 @@ pub(super) async fn load(
     Ok(output::respond(task.await.map_err(internal)??, &options, start))
 }
 
-/// Writes the body to a file, and returns its hash.
-async fn receive(body: Body, path: &Path) -> Result<Vec<u8>, Failure> {
-    let unwritable = |error| internal(format!("cannot keep the file in TMPDIR: {error}"));
-    let (mut file, mut hash, mut chunks) =
-        (File::create(path).map_err(unwritable)?, Sha256::new(), body.into_data_stream());
+/// Writes the body to a file, and returns its hash. Fails as soon as the disk lacks room for the whole load.
+async fn receive(body: Body, path: &Path, room: &Room) -> Result<Vec<u8>, Failure> {
+    let mut chunks = body.into_data_stream();
+    let mut file = File::create(path).map_err(disk_failure)?;
+    let mut hash = Sha256::new();
+    let mut length = 0;
     while let Some(chunk) = chunks.next().await {
         let chunk = chunk.map_err(refused)?;
         hash.update(&chunk);
-        block_in_place(|| file.write_all(&chunk)).map_err(unwritable)?;
+        length += chunk.len() as u64;
+        let written = block_in_place(|| {
+            let _reservation = room.reserve(chunk.len() as u64 + length * LOAD_COPIES)?;
+            file.write_all(&chunk)
+        });
+        if let Err(error) = written {
+            // Many clients read the response only after they have sent the whole body.
+            file.set_len(0).ok();
+            while let Some(Ok(_)) = chunks.next().await {}
+            return Err(disk_failure(error));
+        }
     }
     Ok(hash.finalize().to_vec())
 }
@@ -138,6 +163,9 @@ async fn replicate(
     };
     // The connection must stay open while the file is checked.
     long_call(head, hash).await?;
+    // This keeps backups and other loads from taking the room that the last command needs.
+    let reserve = || app.node().room().reserve(path.metadata()?.len() * LOAD_COPIES / 2);
+    let _reservation = block_in_place(reserve).map_err(disk_failure)?;
     let (sender, mut receiver) = mpsc::channel(1);
     let reader = spawn_blocking(move || read_file(&path, &mut |piece| Ok(sender.blocking_send(piece)?)));
     let mut pieces = 0;

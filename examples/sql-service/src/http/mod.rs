@@ -5,7 +5,7 @@
 //! | `POST /db/execute`, `POST /db/request` | statements that write or read. All go through the log |
 //! | `GET /db/query?q=SQL`, `POST /db/query` | statements that read |
 //! | `GET /db/backup` | nothing, and returns a SQLite file |
-//! | `POST /db/load` | a SQLite file of any size, which [replaces the database](crate::load). It waits in `TMPDIR` |
+//! | `POST /db/load` | a SQLite file of any size, which [replaces the database](crate::load). It waits in the data directory |
 //!
 //! A body is `["SQL", ["SQL", 1, "two"], ["SQL", {"name": 3}]]`, or plain SQL as `text/plain`. A blob is `[1, 255]` or `"x'01ff'"`.
 //!

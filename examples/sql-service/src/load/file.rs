@@ -3,7 +3,9 @@
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
+use std::time::UNIX_EPOCH;
 
+use lovebird::Context;
 use lovebird::store::{Result, Store};
 use lovebird_sqlite::SqliteStore;
 use lovebird_sqlite::rusqlite::Connection;
@@ -28,6 +30,7 @@ struct Object {
 }
 
 /// Passes the schema and the rows of a file to `out`, with their rowids. The statistics of `ANALYZE` stay behind.
+/// The folder of the file must be writable.
 pub fn read_file(path: &Path, out: Output<'_>) -> Result<()> {
     let source = open(path)?;
     let mut objects: Vec<Object> = source
@@ -41,7 +44,7 @@ pub fn read_file(path: &Path, out: Output<'_>) -> Result<()> {
         );
     }
     objects.retain(|object| !is_internal(&object.table));
-    let has_sequences = try_schema(&objects)?;
+    let has_sequences = try_schema(&objects, path.parent().unwrap_or(path))?;
     let verdict: String = source.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
     if verdict != "ok" {
         return Err(format!("the file is damaged: {verdict}").into());
@@ -85,10 +88,12 @@ fn open(path: &Path) -> Result<Connection> {
 }
 
 /// Refuses a schema that the replicas would refuse, before any row travels. Returns whether a table has `AUTOINCREMENT`.
-fn try_schema(objects: &[Object]) -> Result<bool> {
-    let folder = tempfile::tempdir()?;
+fn try_schema(objects: &[Object], scratch: &Path) -> Result<bool> {
+    let folder = tempfile::tempdir_in(scratch)?;
     let store = SqliteStore::open(folder.path())?;
-    let transaction = store.begin()?;
+    let mut transaction = store.begin()?;
+    // This context has the newest rules for SQL.
+    SqliteStore::begin_call(&mut transaction, &Context::for_test(0, UNIX_EPOCH))?;
     transaction.limit_steps(MAX_STEPS);
     for Object { sql, .. } in objects {
         transaction.execute(sql, []).map_err(|error| format!("{error}, in: {sql}"))?;

@@ -1,6 +1,7 @@
-"""Three processes of the service on this machine."""
+"""Three processes of the service on this machine, with the restrictions of the systemd unit."""
 
 import json
+import os
 import socket
 import subprocess
 import time
@@ -12,16 +13,19 @@ from typing import Any
 HOST = "127.0.0.1"
 NODES = (1, 2, 3)
 PATIENCE_SECONDS = 60
+CONFINE = Path(__file__).resolve().with_name("confine")
 
 
 class Cluster:
-    def __init__(self, program: str, folder: Path) -> None:
-        self.program = program
+    def __init__(self, program: str, folder: Path, nodes: tuple[int, ...] = NODES, disk_mib: int | None = None) -> None:
+        self.program = str(Path(program).resolve())
+        self.nodes = nodes
+        self.environment = {**os.environ, "DISK_MIB": str(disk_mib or "")}
         self.folder = folder
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.reservations = ExitStack()
-        self.http = {node: self.reserve_port() for node in NODES}
-        self.raft = {node: self.reserve_port() for node in NODES}
+        self.http = {node: self.reserve_port() for node in self.nodes}
+        self.raft = {node: self.reserve_port() for node in self.nodes}
 
     def reserve_port(self) -> int:
         """Linux gives a bound port to nobody else, but lets a node listen on it."""
@@ -33,14 +37,19 @@ class Cluster:
     def log(self, node: int) -> Path:
         return self.folder / f"{node}.log"
 
+    def data(self, node: int) -> Path:
+        """The data directory, as the running node sees it."""
+        return Path(f"/proc/{self.processes[node].pid}/root{self.folder}/{node}")
+
     def start(self) -> None:
-        for node in NODES:
-            command = [self.program, "node", f"--id={node}", f"--data={self.folder / str(node)}"]
+        for node in self.nodes:
+            command = ["sh", str(CONFINE), str(self.folder), self.program]
+            command += ["node", f"--id={node}", f"--data={self.folder / str(node)}"]
             command += [f"--http={HOST}:{self.http[node]}", f"--raft={HOST}:{self.raft[node]}"]
             command += [f"--peer={peer}={HOST}:{port}" for peer, port in self.raft.items()]
             with self.log(node).open("ab") as log:
-                self.processes[node] = subprocess.Popen(command, stdout=log, stderr=log)
-        for node in NODES:
+                self.processes[node] = subprocess.Popen(command, stdout=log, stderr=log, env=self.environment)
+        for node in self.nodes:
             self.wait_for(node)
 
     def wait_for(self, node: int) -> None:
@@ -77,6 +86,6 @@ class Cluster:
 
     def rows(self, sql: str) -> Any:
         """The rows on which all nodes agree."""
-        first, *others = (self.results(node, "/db/query", [sql])[0] for node in NODES)
-        assert others == [first, first] and "error" not in first, (first, others)
+        first, *others = (self.results(node, "/db/query", [sql])[0] for node in self.nodes)
+        assert others == [first] * len(others) and "error" not in first, (first, others)
         return first.get("values", [])

@@ -76,7 +76,6 @@ fn a_file_that_cannot_work_is_refused_with_its_reason() {
         ("", "not a SQLite file"),
         ("PRAGMA journal_mode = WAL", "-wal file"),
         ("CREATE VIRTUAL TABLE f USING fts5(a)", "virtual tables"),
-        ("CREATE TABLE t (a PRIMARY KEY REFERENCES t DEFERRABLE INITIALLY DEFERRED)", "deferred"),
         ("CREATE TABLE t AS SELECT CAST(x'ff' AS TEXT) a", "not UTF-8"),
         ("CREATE TABLE t AS SELECT zeroblob(16000000)", "a row has more"),
     ] {

@@ -7,3 +7,7 @@ mod requests;
 mod limits;
 mod loading;
 mod files;
+mod events;
+mod foreign_keys;
+mod allowances;
+mod checksums;

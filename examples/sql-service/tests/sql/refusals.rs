@@ -86,8 +86,6 @@ fn files_settings_and_temporary_objects_are_refused() {
             "SELECT * FROM pragma_page_count",
             "CREATE VIRTUAL TABLE f USING fts5(a)",
             "CREATE VIRTUAL TABLE r USING rtree(id, a, b)",
-            "CREATE TABLE u (a REFERENCES t DEFERRABLE INITIALLY /**/ deferred)",
-            "ALTER TABLE t ADD a REFERENCES t DEFERRABLE INITIALLY DEFERRED",
         ],
     );
 }

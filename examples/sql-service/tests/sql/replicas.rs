@@ -47,6 +47,13 @@ impl Replica {
         (result, end)
     }
 
+    /// Begins a transaction with one call.
+    pub fn begin(&self, context: &Context) -> Transaction {
+        let mut transaction = self.store.begin().unwrap();
+        SqliteStore::begin_call(&mut transaction, context).unwrap();
+        transaction
+    }
+
     pub fn describe(&self) -> String {
         let mut text = Vec::new();
         SqliteStore::describe(&self.store.view().unwrap(), &mut text).unwrap();

@@ -1,0 +1,89 @@
+"""Sorts, uploads and backups stay within the data directory, and do not fill it. `run` starts these tests."""
+
+import os
+import shutil
+import socket
+import sqlite3
+import tempfile
+import time
+import unittest
+from collections.abc import Callable
+from contextlib import closing, suppress
+from pathlib import Path
+
+from cluster import HOST, PATIENCE_SECONDS, Cluster
+
+MIB = 1 << 20
+EXECUTE = f"/db/execute?timeout_ms={PATIENCE_SECONDS * 1000}"
+
+
+def table(rows: int, row_bytes: int) -> str:
+    numbers = f"WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {rows})"
+    return f"CREATE TABLE t AS {numbers} SELECT zeroblob({row_bytes} + i) AS a FROM n"
+
+
+def until(what: str, holds: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while not holds():
+        assert time.monotonic() < deadline, f"timed out before {what}"
+        time.sleep(0.05)
+
+
+def size(cluster: Cluster, name: str) -> int:
+    total = 0
+    for file in cluster.data(1).rglob(name):
+        with suppress(FileNotFoundError):
+            total += file.stat().st_size
+    return total
+
+
+class Resources(unittest.TestCase):
+    def start(self, disk_mib: int | None = None) -> Cluster:
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        cluster = Cluster(os.environ["SQL_SERVICE"], Path(folder.name), (1,), disk_mib)
+        self.addCleanup(cluster.close)
+        cluster.start()
+        return cluster
+
+    def execute(self, cluster: Cluster, *statements: str) -> None:
+        for result in cluster.results(1, EXECUTE, statements):
+            self.assertNotIn("error", result)
+
+    def test_large_sorts_and_updates_need_no_other_folder(self) -> None:
+        cluster = self.start()
+        self.execute(cluster, table(1000, 8000))
+        self.assertEqual(cluster.rows("SELECT count(DISTINCT a) FROM t"), [[1000]])
+        self.execute(cluster, "CREATE INDEX by_a ON t (a)", "UPDATE t SET a = length(a)")
+        self.assertEqual(cluster.rows("SELECT max(a) FROM t"), [[9000]])
+
+    def test_a_restart_removes_an_unfinished_upload(self) -> None:
+        cluster = self.start()
+        head = f"POST /db/load HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: {2 * MIB}\r\n\r\n"
+        with socket.create_connection((HOST, cluster.http[1])) as connection:
+            connection.sendall(head.encode() + bytes(MIB))
+            until("the upload is in the data directory", lambda: size(cluster, "upload.sqlite") > 0)
+            cluster.kill()
+        cluster.start()
+        self.assertEqual(size(cluster, "upload.sqlite"), 0)
+
+    def test_what_does_not_fit_is_refused_and_the_node_serves_on(self) -> None:
+        cluster = self.start(disk_mib=400)
+        self.execute(cluster, table(320, MIB // 8))
+        self.execute(cluster, "DELETE FROM t WHERE rowid > 1")
+        until("the pages have left the WAL", lambda: size(cluster, "*-wal") <= 16 * MIB)
+        # This also waits until the store has given the room of its WAL back.
+        self.assertEqual(cluster.send(1, "/db/backup")[0], 200)
+        with (cluster.data(1).parent / "ballast").open("wb") as ballast:
+            os.posix_fallocate(ballast.fileno(), 0, shutil.disk_usage(cluster.data(1)).free - 60 * MIB)
+
+        # A copy would include the free pages.
+        self.assertEqual(cluster.send(1, "/db/backup")[0], 507)
+        upload = cluster.folder / "file.sqlite"
+        with closing(sqlite3.connect(upload)) as file:
+            file.execute(table(20, MIB))
+        self.assertEqual(cluster.send(1, "/db/load", upload.read_bytes())[0], 507)
+        sort = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 900) SELECT zeroblob(1e5 + i) FROM n ORDER BY -i"
+        self.assertEqual(cluster.send(1, "/db/query", [sort])[0], 500)
+        self.execute(cluster, "INSERT INTO t VALUES (1)")
+        self.assertEqual(cluster.rows("SELECT count(*) FROM t"), [[2]])

@@ -1,0 +1,100 @@
+//! A flipped bit is found wherever it is, and nothing else counts as one.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use lovebird::store::Store;
+use lovebird_sqlite::SqliteStore;
+use lovebird_sqlite::rusqlite::Connection;
+
+use crate::replicas::Replica;
+
+const DATABASE: &str = "state.sqlite";
+const SMALL: &str = "'pay 1000'";
+/// The text lies on an overflow page, which SQLite would read past its cache.
+const LARGE: &str = "hex(zeroblob(9000)) || 'pay 1000' || hex(zeroblob(9000))";
+
+fn with_order(value: &str) -> Replica {
+    let replica = Replica::new();
+    replica.write(&format!("CREATE TABLE orders AS SELECT {value} AS text"));
+    replica
+}
+
+fn flip(file: &Path) {
+    let offset = fs::read(file).unwrap().windows(8).rposition(|bytes| bytes == b"pay 1000").unwrap();
+    File::options().write(true).open(file).unwrap().write_all_at(b"pay 9", offset as u64).unwrap();
+}
+
+fn scrub(store: &SqliteStore) -> io::Result<()> {
+    let mut position = 0;
+    while let Some(next) = store.scrub(position)? {
+        position = next;
+    }
+    Ok(())
+}
+
+#[track_caller]
+fn assert_flip_is_found(mut replica: Replica, file: &str) {
+    scrub(&replica.store).unwrap();
+    flip(&replica.folder.path().join(file));
+    let store = &mut replica.store;
+    let mut view = store.view().unwrap();
+    view.query_row("SELECT text FROM orders", [], |row| row.get::<_, String>(0)).unwrap_err();
+    let results = [
+        SqliteStore::end_query(&mut view),
+        store.export(store.view().unwrap(), &mut io::sink()),
+        scrub(store),
+        store.check(),
+    ];
+    assert_eq!(results.map(|result| result.map_err(|error| error.kind())), [Err(ErrorKind::InvalidData); 4]);
+}
+
+#[test]
+fn a_flipped_bit_reaches_neither_a_query_nor_an_image() {
+    for value in [SMALL, LARGE] {
+        assert_flip_is_found(with_order(value), "state.sqlite-wal");
+        assert_flip_is_found(Replica::open(with_order(value).close()), DATABASE);
+    }
+}
+
+#[test]
+fn an_imported_store_has_checksums_at_once() {
+    let source = with_order(SMALL);
+    let mut image = Vec::new();
+    source.store.export(source.store.view().unwrap(), &mut image).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let store = SqliteStore::import(folder.path(), &mut &image[..]).unwrap();
+    flip(&folder.path().join(DATABASE));
+    assert_eq!(scrub(&store).unwrap_err().kind(), ErrorKind::InvalidData);
+}
+
+#[test]
+fn the_scrub_gives_checksums_to_a_store_that_an_old_release_has_written() {
+    let folder = with_order("'nothing'").close();
+    fs::remove_file(folder.path().join("export-checksums")).unwrap();
+    let old = Connection::open(folder.path().join(DATABASE)).unwrap();
+    old.execute("UPDATE orders SET text = 'pay 1000'", []).unwrap();
+    drop(old);
+    assert_flip_is_found(Replica::open(folder), DATABASE);
+}
+
+#[test]
+fn a_crash_between_a_page_and_its_checksum_is_no_damage() {
+    for survivor in [DATABASE, "export-checksums"] {
+        let replica = Replica::open(with_order(SMALL).close());
+        replica.write(&format!("UPDATE orders SET text = {LARGE}"));
+        let expected = replica.describe();
+        let remains = tempfile::tempdir().unwrap();
+        for file in fs::read_dir(&replica.folder).unwrap().map(Result::unwrap) {
+            fs::copy(file.path(), remains.path().join(file.file_name())).unwrap();
+        }
+        // Closing makes a checkpoint. Only one file of it reaches the disk.
+        fs::copy(replica.close().path().join(survivor), remains.path().join(survivor)).unwrap();
+        let mut restarted = Replica::open(remains);
+        restarted.store.check().unwrap();
+        assert_eq!(restarted.describe(), expected);
+        Replica::open(restarted.close()).store.check().unwrap();
+    }
+}
