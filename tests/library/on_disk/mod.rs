@@ -2,5 +2,7 @@
 
 mod contract;
 mod files;
+mod healing;
 mod images;
+mod sql;
 pub mod till;

@@ -70,6 +70,9 @@ class Ledger:
     def check(self, cluster, node, count):
         assert_equal(cluster.request(node, 'POST /queries?read=stale&key=ann "ann"')["answer"], count)
 
+    def check_new_rules(self, cluster):
+        """This service behaves the same under all rules."""
+
     def check_output(self, cluster, count):
         file = cluster.folder / "sink/events.json"
         assert file.exists()
@@ -100,11 +103,20 @@ class Sql:
         assert_equal(row, self.rows[number])
 
     def operate(self, cluster):
+        assert "error" in self.defer(cluster)
         assert_equal(cluster.tool("audit", build="old")["difference"], None)
 
     def check(self, cluster, node, count):
         answer = cluster.request(node, 'POST /db/query?level=none ["SELECT * FROM draws ORDER BY id"]')
         assert_equal(answer["results"][0].get("values"), [self.rows[at] for at in range(1, count + 1)])
+
+    def defer(self, cluster):
+        """Only version 6 of the library's rules allows this statement."""
+        create = "CREATE TABLE IF NOT EXISTS notes (draw REFERENCES draws DEFERRABLE INITIALLY DEFERRED)"
+        return cluster.post("/db/execute", [create])["results"][0]
+
+    def check_new_rules(self, cluster):
+        eventually(lambda: assert_equal(self.defer(cluster), {}))
 
     def check_output(self, cluster, count):
         """This service has no feed."""
@@ -141,6 +153,9 @@ class Pipeline:
         for (item, price), sold in sales.items():
             assert_equal(cluster.request(node, f'POST /totals "{item}"'), price * sold)
         assert_equal(sorted(cluster.request(node, "GET /reports")), self.reports(count))
+
+    def check_new_rules(self, cluster):
+        """This job behaves the same under all rules."""
 
     def check_output(self, cluster, count):
         assert_equal(set(self.reports(count)) - set(cluster.request(1, "GET /reports")), set())
@@ -337,6 +352,7 @@ def upgrade_and_roll_back(cluster):
             cluster.switch(node, "new")
         cluster.tool("versions --all --release" if has_many_groups else "versions --release")
         cluster.wait_for_writes()
+        cluster.workload.check_new_rules(cluster)
     cluster.check()
     for node in NODES:
         cluster.stop_node(node)

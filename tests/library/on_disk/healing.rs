@@ -1,0 +1,117 @@
+//! A flipped bit in a store reaches nobody, and the running replica gets a new store.
+
+use std::fs;
+use std::path::PathBuf;
+
+use lovebird::{Read, Stopped, operate};
+use lovebird_storage::ReadOnlyDisk;
+use lovebird_storage::rescue::survey;
+use lovebird_storage::snapshot::inspect::verify_stores_without_snapshot;
+use lovebird_tests::in_memory::{Cluster, LONG, steady, stop_reason, until};
+
+use super::sql::{Service, Sql, run, started};
+
+const SELECT: &str = "SELECT text FROM orders";
+
+async fn with_order(size: u64) -> Cluster<Service> {
+    let cluster = started(size, &Sql::default(), steady()).await;
+    run(&cluster.node(1).client(), "INSERT INTO orders VALUES (1, 'PAY 1000') RETURNING 'done'").await;
+    cluster.applied(1).await;
+    cluster
+}
+
+/// Shuts node 1 down, and damages the order in its store. Returns the folder of that store.
+async fn flip(cluster: &mut Cluster<Service>) -> PathBuf {
+    cluster.shut_down(1).await;
+    let store =
+        fs::read_dir(cluster.data_dir(1).join("stores/group-0")).unwrap().next().unwrap().unwrap().path();
+    let mut bytes = fs::read(store.join("state.sqlite")).unwrap();
+    let offset = bytes.windows(8).position(|bytes| bytes == b"PAY 1000").unwrap();
+    bytes[offset + 4] = b'9';
+    fs::write(store.join("state.sqlite"), bytes).unwrap();
+    store
+}
+
+async fn read_order(cluster: &Cluster<Service>) -> String {
+    cluster
+        .node(1)
+        .client()
+        .with_timeout(LONG)
+        .query(SELECT.to_owned(), Read::Linearizable)
+        .await
+        .unwrap()
+        .answer
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_running_leader_heals_whoever_finds_the_damage() {
+    enum Finder {
+        Query,
+        Command,
+        Export,
+        Scrub,
+    }
+    let mut cluster = with_order(3).await;
+    for finder in [Finder::Query, Finder::Command, Finder::Export, Finder::Scrub] {
+        let store = flip(&mut cluster).await;
+        cluster.restart(1).await;
+        // On a slow machine, the scrub may come first, and the node then declines.
+        drop(cluster.node(cluster.leader().await).hand_over(Some(1)).await);
+        let client = cluster.node(1).client();
+        match finder {
+            Finder::Query => assert_eq!(read_order(&cluster).await, "PAY 1000"),
+            Finder::Command => {
+                let insert = "INSERT INTO other VALUES (1) RETURNING 'done'";
+                let replies = tokio::join!(
+                    run(&client, insert),
+                    run(&client, "SELECT lower(text) FROM orders"),
+                    run(&client, insert)
+                );
+                assert_eq!(<[String; 3]>::from(replies), ["done", "pay 1000", "done"]);
+            }
+            Finder::Export => {
+                let file = tempfile::NamedTempFile::new().unwrap();
+                drop(cluster.node(1).export_store(0, file.reopen().unwrap()).await);
+                assert!(!fs::read(&file).unwrap().windows(8).any(|bytes| bytes == b"PAY 9000"));
+            }
+            Finder::Scrub => {}
+        }
+        until("the damaged store is aside", || (!store.exists()).then_some(())).await;
+        assert_eq!(read_order(&cluster).await, "PAY 1000");
+        cluster.assert_equal_states().await;
+    }
+    assert_eq!(run(&cluster.node(1).client(), "SELECT count(*) || ' rows' FROM other").await, "2 rows");
+    cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_lone_node_serves_until_a_command_needs_the_damaged_page() {
+    let mut cluster = with_order(1).await;
+    flip(&mut cluster).await;
+    cluster.restart(1).await;
+    let client = cluster.node(1).client().with_timeout(LONG);
+    cluster.node(1).export_store(0, std::io::sink()).await.unwrap_err();
+    assert_eq!(run(&client, "INSERT INTO other VALUES (1) RETURNING 'done'").await, "done");
+    client.propose(SELECT.to_owned()).await.unwrap_err();
+    assert!(
+        matches!(stop_reason(cluster.node(1)).await, Stopped::Storage(text) if text.contains("checksum"))
+    );
+    cluster.kill(1).await;
+    cluster.restart(1).await;
+    assert_eq!(read_order(&cluster).await, "PAY 1000");
+    cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn verify_and_rescue_read_the_store() {
+    let mut cluster = with_order(1).await;
+    let data = cluster.data_dir(1);
+    operate([cluster.address(1)]).take_snapshot().await.unwrap();
+    assert!(survey(&ReadOnlyDisk, &data).unwrap().is_usable());
+    flip(&mut cluster).await;
+    let problems = survey(&ReadOnlyDisk, &data).unwrap().problems.concat();
+    assert!(problems.contains("does not match its checksum"), "{problems}");
+    assert_eq!(verify_stores_without_snapshot(&ReadOnlyDisk, &data, &[]).unwrap().len(), 1);
+}

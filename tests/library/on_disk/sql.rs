@@ -1,0 +1,117 @@
+//! Services that run their callers' SQL: the version of the rules, and reads that must not harm the node.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use lovebird::store::Result;
+use lovebird::{Client, Context, DiskStateMachine, OnDisk, Options, Read};
+use lovebird_sqlite::{SqliteStore, Transaction, View};
+use lovebird_tests::harness::ports::free_address;
+use lovebird_tests::in_memory::{Cluster, LONG, steady, until};
+
+#[derive(Clone, Default)]
+pub struct Sql {
+    running_queries: Arc<AtomicU64>,
+}
+
+impl DiskStateMachine for Sql {
+    type Store = SqliteStore;
+    type Command = String;
+    /// The first value, or the error.
+    type Reply = String;
+    type Query = String;
+    type Answer = String;
+
+    const VERSION: u32 = 2;
+
+    fn migrate(&self, db: &mut Transaction, version: u32) -> Result<()> {
+        Ok(db.execute_batch(match version {
+            1 => "CREATE TABLE orders (id INTEGER PRIMARY KEY, text); CREATE TABLE other (a)",
+            _ => "CREATE TABLE items (id REFERENCES orders DEFERRABLE INITIALLY DEFERRED)",
+        })?)
+    }
+
+    fn apply(&self, db: &mut Transaction, context: &Context, sql: String) -> Result<String> {
+        let result = db.atomically(|| {
+            context.emit(&context.index());
+            db.query_row(&sql, [], |row| row.get(0))
+        });
+        Ok(result.unwrap_or_else(|error| error.to_string()))
+    }
+
+    fn query(&self, db: &View, _: &Context, sql: String) -> Result<String> {
+        self.running_queries.fetch_add(1, Ordering::SeqCst);
+        let result = db.query_row(&sql, [], |row| row.get(0));
+        self.running_queries.fetch_sub(1, Ordering::SeqCst);
+        Ok(result?)
+    }
+}
+
+pub type Service = OnDisk<Sql>;
+
+/// Nodes on real disks, which repair themselves.
+pub async fn started(size: u64, service: &Sql, options: Options) -> Cluster<Service> {
+    let service = service.clone();
+    let cluster = Cluster::new(size, move |_| OnDisk::new(service.clone())).with_options(options);
+    cluster
+        .on_machine(tempfile::tempdir().unwrap(), free_address, |_, builder| builder.repair_automatically())
+        .started()
+        .await
+}
+
+pub async fn run(client: &Client<Service>, sql: &str) -> String {
+    client.clone().with_timeout(LONG).propose(sql.to_owned()).await.unwrap().reply
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_switches_to_the_rules_that_undo_events_and_a_new_store_follows_them() {
+    let mut cluster = started(1, &Sql::default(), steady()).await;
+    let client = cluster.node(1).client();
+    assert_eq!(
+        run(&client, "INSERT INTO items VALUES (1) RETURNING 'done'").await,
+        "FOREIGN KEY constraint failed"
+    );
+    run(&client, "SELECT 'done'").await;
+    for _ in 0..2 {
+        let mut outputs = cluster.node(1).client().outputs::<u64>(1);
+        assert!(outputs.next().await.unwrap().events.is_empty());
+        assert_eq!(outputs.next().await.unwrap().events, [2]);
+        cluster.kill(1).await;
+        std::fs::remove_dir_all(cluster.data_dir(1).join("stores")).unwrap();
+        cluster.restart(1).await;
+    }
+    cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_query_ends_at_its_deadline() {
+    let service = Sql::default();
+    let mut cluster = started(1, &service, steady()).await;
+    let client = cluster.node(1).client().with_timeout(Duration::from_millis(300));
+    let endless = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT max(i) FROM n";
+    client.query(endless.to_owned(), Read::Stale).await.unwrap_err();
+    until("the query has ended", || (service.running_queries.load(Ordering::SeqCst) == 0).then_some(()))
+        .await;
+    assert_eq!(run(&client, "SELECT 'alive'").await, "alive");
+    cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_replies_leave_the_store_although_their_commands_are_small() {
+    let options = Options { snapshot_bytes: 500_000, keep_bytes: 500_000, ..steady() };
+    let mut cluster = started(1, &Sql::default(), options).await;
+    let node = cluster.node(1);
+    for _ in 0..50 {
+        run(&node.client(), "SELECT hex(zeroblob(50000))").await;
+    }
+    until("the log has dropped most records", || (node.status().first > 35).then_some(())).await;
+    run(&node.client(), "SELECT 'the next commit removes their replies'").await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    node.export_store(0, file.reopen().unwrap()).await.unwrap();
+    let copy = lovebird_sqlite::rusqlite::Connection::open(&file).unwrap();
+    let kept: u32 =
+        copy.query_row("SELECT sum(length(note)) FROM lovebird_notes", [], |row| row.get(0)).unwrap();
+    assert!(kept < 2_000_000, "{kept} bytes");
+    cluster.kill_all().await;
+}
