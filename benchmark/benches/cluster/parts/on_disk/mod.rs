@@ -1,6 +1,7 @@
 //! States on disk. Each row starts its own clusters, so `--only on-disk --disk-rows inserts` measures one alone.
 
 mod inserts;
+mod checksums;
 mod sizes;
 mod footprint;
 mod fill;
@@ -20,6 +21,8 @@ use crate::systems::on_disk::{Redb, Sqlite};
 pub(crate) enum DiskRow {
     /// Single inserts. The feature `peers` builds and adds hiqlite.
     Inserts,
+    /// Inserts into SQLite, with and without the checksums of its pages.
+    Checksums,
     /// Restart, memory, disk space and a new node, with SQLite stores of several sizes.
     Sqlite,
     /// The same with redb.
@@ -38,6 +41,7 @@ pub(crate) async fn measure(
         let dir = dir.join(format!("{row:?}"));
         let part = match row {
             DiskRow::Inserts => inserts::measure(&dir, scale, with_hiqlite).await,
+            DiskRow::Checksums => checksums::measure(&dir, scale).await,
             DiskRow::Sqlite => sizes::measure::<Sqlite>(&dir, scale).await,
             DiskRow::Redb => sizes::measure::<Redb>(&dir, scale).await,
         };
