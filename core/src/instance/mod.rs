@@ -6,6 +6,7 @@
 //! | `lifecycle` | opens an instance, lets it take part, watches it for failures, and ends it |
 //! | `wiring` | builds the parts, and starts their tasks |
 //! | `rebuild` | gives a running replica the state of another one |
+//! | `healer` | borrows an image for a running replica whose store is damaged |
 //! | `supervisor` | watches the instance's role and membership |
 //! | `tasks` | tasks that end together |
 
@@ -13,6 +14,7 @@ mod options;
 mod lifecycle;
 mod wiring;
 mod rebuild;
+mod healer;
 mod heirs;
 pub(crate) mod supervisor;
 mod tasks;

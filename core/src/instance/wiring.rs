@@ -137,12 +137,14 @@ impl Foundation {
                     "a state on disk needs the snapshot store of `lovebird-storage`".to_owned(),
                 )
             };
+            replica.need.raise(store.library_version());
             let stop = stop.clone();
             store.attach(Setting {
                 origin: replica.origin(),
                 folders: snapshots.store_folders().ok_or_else(no_folders)?,
                 log: log.clone(),
                 snapshots: snapshots.clone(),
+                room: room.clone(),
                 readers: shared_history.readers.clone(),
                 stop: Box::new(move |reason| stop.set(reason)),
             });
@@ -297,6 +299,7 @@ impl Foundation {
             tasks.add(spawn_critical(&instance.stop, instance.replica.clone().keep_syncing(store.clone())));
         }
         let servers = start_servers(instance, receiving, &options, tasks);
+        super::healer::start(&servers, tasks);
         if let Some(index) = suspension {
             let command = format!("lovebird repair {} --group {label}", servers.instance.identity.id.node);
             servers.audit.suspend(index, format!("this node's replica has differed from a majority at record {index}, and does not serve: run `{command}`"));

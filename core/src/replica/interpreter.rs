@@ -193,6 +193,7 @@ impl Interpreter {
 
     /// Commits what was applied to a state on disk.
     pub(crate) fn commit(&self, machine: &mut dyn Machine) -> Result<(), Fault> {
+        machine.follow_library(self.version_entry.versions.library);
         contain(|| machine.commit(self.version_entry.versions.service))
             .map_err(|panic| Fault::Panic { index: self.index, panic })
     }

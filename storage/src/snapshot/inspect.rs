@@ -11,6 +11,8 @@ use super::file::{self, OpenSnapshot};
 use super::{PARTIAL_SUFFIX, SUFFIX, damaged, format, open_finished, sort_key};
 use crate::disk::stable_read::stable_read;
 use crate::disk::{Disk, list_own};
+#[doc(hidden)]
+pub use crate::stores::verify_stores_without_snapshot;
 
 /// How much of each file to check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,11 +126,12 @@ pub fn inspect_directory(disk: &dyn Disk, dir: &Path, depth: Depth) -> io::Resul
         views.extend(stable_read(&dir, || inspect_group(disk, &dir, group, depth), |_| None::<()>)?);
     }
     // The checkpoint of a state on disk is of no use without its store.
+    let mut stores = crate::stores::StoreCheck::default();
     for view in views
         .iter_mut()
         .filter(|view| depth == Depth::Everything && matches!(view.state, State::Finished { .. }))
     {
-        if let Err(error) = crate::stores::needed_by(disk, &view.path)
+        if let Err(error) = stores.check(disk, &view.path)
             && error.kind() == io::ErrorKind::InvalidData
         {
             view.state = State::Refused(error.to_string());

@@ -384,6 +384,9 @@ impl SnapshotManagerHandle {
         if last.term == 0 && self.consensus.membership().members.contains_key(&route.from) {
             // Two replicas that rebuild themselves must not wait for each other.
             drop(self.replica.rebuilding.try_read().map_err(|_| refused("this replica is under repair"))?);
+            if self.replica.store().is_some_and(|store| store.damage().is_some()) {
+                return Err(refused("this replica's store is damaged"));
+            }
             let applied = runtime::timeout(RETRY_MIN, self.replica.wait_applied(last.raft_index)).await;
             applied.map_err(|_| refused("this replica is behind"))?;
             self.renew().await?;

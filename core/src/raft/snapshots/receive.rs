@@ -16,7 +16,6 @@ use crate::ports::transport::{
     Replies, SnapshotChunk, SnapshotOffer, SnapshotReply, TransportError, TransportResult,
 };
 use crate::raft::Consensus;
-use crate::service::on_disk::room;
 
 /// While a follower verifies and restores a snapshot, it tells the leader at this interval that the work continues.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
@@ -78,7 +77,7 @@ impl SnapshotInstaller {
         if let Some(store) = self.provenance.replica.store().cloned() {
             // The rest of the image, and the new store.
             let bytes = offer.id.length.saturating_mul(2).saturating_sub(receiver.offset());
-            runtime::blocking(move || room::check(store.setting().folders.free_bytes(), bytes))
+            runtime::blocking(move || store.setting().room.reserve(bytes).map(drop))
                 .await
                 .map_err(storage)?;
         }

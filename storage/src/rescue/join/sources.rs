@@ -98,7 +98,8 @@ fn read_groups(
     for group in stored_groups(disk, &path.join(SNAPSHOTS))? {
         let diverged = metadata.and_then(|metadata| metadata.diverged.get(&group)).map(|(_, index)| *index);
         let files = damage::verify_all(disk, &path.join(SNAPSHOTS), group)?.into_iter();
-        let files = files.filter(|(path, _)| stores::needed_by(disk, path).is_ok());
+        let mut stores = stores::StoreCheck::default();
+        let files = files.filter(|(path, _)| stores.check(disk, path).is_ok());
         groups.entry(group).or_default().snapshots =
             files.filter_map(|(path, meta)| Some(Snapshot { path, meta: meta.ok()?, diverged })).collect();
     }
