@@ -7,6 +7,7 @@
 //! | `wiring` | builds the parts, and starts their tasks |
 //! | `rebuild` | gives a running replica the state of another one |
 //! | `skips` | agrees with the other members on a record that cannot be applied |
+//! | `healer` | borrows an image for a running replica whose store is damaged |
 //! | `supervisor` | watches the instance's role and membership |
 //! | `tasks` | tasks that end together |
 
@@ -14,6 +15,7 @@ mod options;
 mod lifecycle;
 mod wiring;
 mod rebuild;
+mod healer;
 mod heirs;
 pub(crate) mod skips;
 pub(crate) mod supervisor;

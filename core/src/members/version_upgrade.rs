@@ -149,7 +149,7 @@ impl Changer {
             return false;
         }
         // A trial may take long. Meanwhile an operator may have gone back to the old build, or another leader may have written.
-        self.migrations.passes(&self.replica, versions.service).await
+        self.migrations.passes(&self.replica, versions).await
             && self.supported_by_all(members).await.is_some_and(|supported| supported.supports(versions))
             && self.consensus.leadership() == leadership
     }

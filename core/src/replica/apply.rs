@@ -254,7 +254,7 @@ impl Step {
         let gate = &*applying.gate;
         let has_store = machine.store().is_some();
         if let Some(store) = machine.store().filter(|_| gate.settings.is_some()) {
-            gate.allowance.set_disk_bytes(store.room_for_call());
+            gate.allowance.set_disk_bytes(store.setting().room.command_bytes());
             context = context.with_allowance(gate.allowance.clone());
         }
         let mut tap = applying.tap.writer(interpreter.index + 1);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::Replica;
 use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
+use crate::format::versions::Versions;
 use crate::ports::runtime::{self, Instant, lock};
 
 /// The subject of the alarm about a failed trial.
@@ -85,7 +86,8 @@ impl Migrations {
                 continue;
             };
             let entry = other.version_entry();
-            let next = entry.raised_to(other.supported()).service;
+            let versions = entry.raised_to(other.wanted_versions());
+            let next = versions.service;
             if next > entry.versions.service && other.position().last < log_end {
                 return false;
             }
@@ -94,7 +96,7 @@ impl Migrations {
             }
             let mut trial = other.trial.lock().await;
             let has_passed = matches!(*trial, Trial::Passed { version } if version >= next);
-            if !has_passed && (trial.rules_out(next) || !self.run(&other, &mut trial, next).await) {
+            if !has_passed && (trial.rules_out(next) || !self.run(&other, &mut trial, versions).await) {
                 return false;
             }
         }
@@ -102,11 +104,12 @@ impl Migrations {
     }
 
     /// Tries the migration on the present data. Returns whether it has succeeded.
-    pub(crate) async fn passes(&self, replica: &Replica, version: u32) -> bool {
-        self.run(replica, &mut *replica.trial.lock().await, version).await
+    pub(crate) async fn passes(&self, replica: &Replica, versions: Versions) -> bool {
+        self.run(replica, &mut *replica.trial.lock().await, versions).await
     }
 
-    async fn run(&self, replica: &Replica, trial: &mut Trial, version: u32) -> bool {
+    async fn run(&self, replica: &Replica, trial: &mut Trial, versions: Versions) -> bool {
+        let version = versions.service;
         let build = self.build;
         let gate = replica.gate().clone();
         let (noted_build, count) = gate.ledger().unfinished_trials;
@@ -121,7 +124,8 @@ impl Migrations {
                     noted.map_err(|error| format!("the trial cannot be noted on the disk: {error}"))
                 };
                 note(unfinished + 1)?;
-                let result = machine.store().map_or(Ok(()), |store| store.try_migration(version));
+                let result =
+                    machine.store().map_or(Ok(()), |store| store.try_migration(versions, &gate.allowance));
                 note(0).and(result)
             });
             let announcing = async {

@@ -161,6 +161,9 @@ pub(crate) trait Machine: Send {
 
     /// Drops a store's open transaction, which has begun after the record `committed`.
     fn roll_back(&mut self, _committed: u64) {}
+
+    /// Says which version of the library's rules holds for the migrations of the next [`Machine::commit`].
+    fn follow_library(&mut self, _library: u32) {}
 }
 
 /// A primary's copy of the state. This copy already includes commands that are not committed yet.

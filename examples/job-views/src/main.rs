@@ -37,6 +37,7 @@ fn main() -> ExitCode {
     let warehouse = Warehouse { folder, pause: Duration::from_secs(5) };
 
     Server::new(NoService::default)
+        .failed_records(lovebird::FailedRecords::skip())
         .topic::<View>("views", 2, Retention::forever())
         .topic::<Hour>("hours", 1, Retention::forever())
         .other_groups("members", 2, |_| Members::default())

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::BytesMut;
 
@@ -9,24 +10,22 @@ use super::live::LiveStore;
 use super::machine::migrate;
 use super::notes::open_state;
 use super::untyped::{Call, Failure};
+use crate::format::versions::Versions;
 use crate::ports::snapshot_store::SnapshotFile;
+use crate::service::allowance::Allowance;
 use crate::service::context::Context;
 use crate::service::panics::contain;
 
 impl LiveStore {
-    /// The disk space that one call of the service may take now.
-    pub(crate) fn room_for_call(&self) -> u64 {
-        self.setting().folders.free_bytes().map_or(u64::MAX, |free| free / 2)
-    }
-
-    /// Does all that the switch to `version` would do. Only the replica's thread may call this, between two jobs.
-    pub(crate) fn try_migration(&self, version: u32) -> Result<(), String> {
+    /// Does all that the switch to `versions` would do. Only the replica's thread may call this, between two jobs.
+    pub(crate) fn try_migration(&self, versions: Versions, allowance: &Arc<Allowance>) -> Result<(), String> {
+        allowance.set_disk_bytes(self.setting().room.command_bytes());
         as_text(|| {
             let opened = self.opened()?;
             let origin = self.setting().origin;
             let mut transaction = opened.store.begin()?;
             let mut head = self.head();
-            migrate(&mut *transaction, &mut head, origin, version)?;
+            migrate(&mut *transaction, &mut head, origin, versions, Some(allowance))?;
             transaction.next_wake(&head.context(origin)).map(drop)
         })
     }
