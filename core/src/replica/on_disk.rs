@@ -12,6 +12,7 @@ use super::pace::Paced;
 use super::{JobSize, Replica};
 use crate::error::Stopped;
 use crate::monitoring::metrics;
+use crate::ports::room::{Purpose, Room};
 use crate::ports::runtime::{self, Worker};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, encode_sessions};
 use crate::service::allowance::Allowance;
@@ -72,7 +73,7 @@ impl Replica {
             store.setting().readers.worker().submit(move || {
                 let answered = match view_from(&live, applied) {
                     Some((mut view, context)) => {
-                        allowance.set_disk_bytes(live.setting().room.available_bytes() / QUERY_DISK_SHARES);
+                        allowance.set_disk_bytes(query_disk_bytes(&live.setting().room));
                         let context = context.with_allowance(allowance);
                         Ok(job(&mut |query, answers| view.query(&context, query, answers), context.index()))
                     }
@@ -136,7 +137,7 @@ impl Replica {
         let Some(store) = self.store().cloned() else { return Ok(file) };
         self.write_image(file.meta().clone(), move |out| {
             io::copy(&mut file.open()?.take(file.meta().sessions_bytes), out)?;
-            store.view()?.write_image(file.meta().numbering.last_index, out)
+            store.view()?.write_image_for(Purpose::Upkeep, file.meta().numbering.last_index, out)
         })
         .await
     }
@@ -190,6 +191,11 @@ impl Replica {
         });
         copied.await.map_err(io::Error::other)?
     }
+}
+
+/// A nearly full node has no spare room, but still serves reads. Its queries share a quarter of what is left.
+fn query_disk_bytes(room: &Room) -> u64 {
+    room.available_bytes().max(room.command_bytes() / 4) / QUERY_DISK_SHARES
 }
 
 struct InterruptOnDrop(Arc<Allowance>);

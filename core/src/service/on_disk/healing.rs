@@ -182,7 +182,8 @@ impl LiveStore {
         if !checkpoint.has_image || !wanted.is_met_by(checkpoint.head) {
             return Err(io::Error::other(format!("it does not continue after record {}", wanted.applied)));
         }
-        let mut state = self.setting().room.reserve_for(Purpose::Upkeep, image.content_bytes())?.meter(state);
+        // The transfer of the image still holds the room for the new store.
+        let mut state = self.setting().room.reserve_for(Purpose::Upkeep, 0)?.meter(state);
         self.replace_by_image(&mut state, checkpoint.head)
     }
 }

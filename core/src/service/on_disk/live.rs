@@ -16,7 +16,7 @@ use crate::error::Stopped;
 use crate::format::identity::ClusterId;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
-use crate::ports::room::Room;
+use crate::ports::room::{Purpose, Reservation, Room};
 use crate::ports::runtime::{self, WorkerPool, lock};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotStore};
 use crate::ports::store_folders::{Doubt, StoreFolders};
@@ -272,6 +272,12 @@ impl LiveStore {
         })
     }
 
+    /// Keeps other jobs from taking the room for the import of the newest snapshot. The import must begin in any case.
+    pub(super) fn reserve_for_import(&self) -> Option<Reservation> {
+        let Setting { snapshots, room, .. } = self.setting();
+        room.reserve_for(Purpose::Upkeep, snapshots.latest().ok()??.content_bytes()).ok()
+    }
+
     /// Called when the replica has restored `file`. If that is an image, writes its bare checkpoint in its place.
     pub(crate) fn drop_image(&self, file: &dyn SnapshotFile) -> io::Result<()> {
         let mut sessions = Vec::new();
@@ -367,14 +373,23 @@ impl View {
     }
 
     pub(crate) fn export(self, out: &mut dyn Write) -> io::Result<()> {
+        self.export_for(Purpose::Copy, out)
+    }
+
+    fn export_for(self, purpose: Purpose, out: &mut dyn Write) -> io::Result<()> {
         let copy_bytes = self.live.bytes().unwrap_or(0) + self.live.unused_bytes().unwrap_or(0);
-        let out = self.live.setting().room.reserve(copy_bytes)?.meter(out);
+        let out = self.live.setting().room.reserve_for(purpose, copy_bytes)?.meter(out);
         without_panic(|| self.inner.export(&mut UntilClosed(out, &self.live)))
             .inspect_err(|error| self.live.report(&self.opened, error, Extent::Reads))
     }
 
     /// Writes the state of an image whose checkpoint has this log index.
     pub(crate) fn write_image(self, index: u64, out: &mut dyn Write) -> io::Result<()> {
+        self.write_image_for(Purpose::Copy, index, out)
+    }
+
+    /// Like [`View::write_image`]. An image that another replica needs may take more of the disk than a backup.
+    pub(crate) fn write_image_for(self, purpose: Purpose, index: u64, out: &mut dyn Write) -> io::Result<()> {
         if !(self.head.outputs_after..=self.head.last.index).contains(&index) {
             return Err(io::Error::other(format!(
                 "the store does not continue the checkpoint at log index {index}"
@@ -382,7 +397,7 @@ impl View {
         }
         Checkpoint { format: self.live.service.format.to_owned(), index, head: self.head, has_image: true }
             .write(out)?;
-        self.export(out)
+        self.export_for(purpose, out)
     }
 }
 

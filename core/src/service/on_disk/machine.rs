@@ -357,6 +357,7 @@ impl Machine for DiskMachine {
         }
         if checkpoint.has_image {
             crate::sometimes!("a replica imports the image of a store");
+            let _room = self.live.reserve_for_import();
             // The caller looks for damage in the file.
             self.live.replace_by_image(input, checkpoint.head).inspect_err(|error| {
                 if error.kind() != io::ErrorKind::InvalidData {

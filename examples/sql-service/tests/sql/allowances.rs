@@ -101,6 +101,17 @@ fn memory_and_room_that_were_given_back_do_not_count() {
 }
 
 #[test]
+fn a_tight_disk_gets_the_room_of_a_short_wal_back() {
+    let replica = Replica::new();
+    let mut db = replica.begin(&context(1).with_allowance(allowance()));
+    db.execute_batch("CREATE TABLE t AS SELECT zeroblob(2 << 20)").unwrap();
+    SqliteStore::end_call(&mut db).unwrap();
+    replica.store.commit(db).unwrap();
+    replica.store.sync().unwrap();
+    assert_eq!(wal_mib(&replica), 0);
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_query_ends_before_the_wal_grows_without_bound() {
     let replica = Replica::open(tempfile::tempdir().unwrap());

@@ -16,7 +16,7 @@ const IDLE_READERS: usize = 4;
 /// What a service writes through. See [`Connection`] for its SQL.
 pub struct Transaction {
     connection: Option<Connection>,
-    files: Arc<Files>,
+    pub(super) files: Arc<Files>,
 }
 
 impl Transaction {

@@ -14,7 +14,7 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::path::Path;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use checksums::Checksums;
@@ -33,6 +33,9 @@ use crate::{lock, temporary};
 
 const DATABASE: &str = "state.sqlite";
 const PAGE_BYTES: u32 = 4096;
+
+/// With less room than this, the size that the WAL keeps for reuse could decide whether the node takes commands.
+const TIGHT_BYTES: u64 = 4 * wal::KEPT_BYTES as u64;
 
 /// One step of the scrub checks this many pages.
 const SCRUBBED_PAGES: u64 = 256;
@@ -53,6 +56,8 @@ pub struct SqliteStore(Arc<Files>);
 struct Files {
     database: Database,
     evictions: Evictions,
+    /// Whether the last limited command was allowed less than [`TIGHT_BYTES`].
+    is_disk_tight: AtomicBool,
     /// Empty during a transaction.
     writer: Mutex<Option<Connection>>,
     readers: Mutex<Vec<Connection>>,
@@ -71,7 +76,7 @@ impl Files {
     fn sync(&self) -> io::Result<()> {
         let mut wal = lock(&self.wal);
         self.sync_failure.check()?;
-        self.remember(wal.sync())?;
+        self.remember(wal.sync(self.is_disk_tight.load(Ordering::Relaxed)))?;
         // The lock keeps a new transaction out. If one is open, its commit restarts the WAL.
         let writer = lock(&self.writer);
         if writer.is_some() { self.remember(wal.restart()) } else { Ok(()) }
@@ -131,6 +136,7 @@ impl Store for SqliteStore {
         let store = SqliteStore(Arc::new(Files {
             database,
             evictions,
+            is_disk_tight: AtomicBool::new(false),
             descriptors,
             writer,
             readers: Mutex::default(),
@@ -234,6 +240,9 @@ impl Store for SqliteStore {
     }
 
     fn begin_call(transaction: &mut Transaction, context: &Context) -> io::Result<()> {
+        if let Some(allowance) = context.allowance() {
+            transaction.files.is_disk_tight.store(allowance.disk_bytes() < TIGHT_BYTES, Ordering::Relaxed);
+        }
         transaction.0.begin_call(context);
         Ok(())
     }

@@ -102,14 +102,16 @@ impl Wal {
         Ok(true)
     }
 
-    pub(super) fn sync(&mut self) -> io::Result<()> {
+    /// If the disk is tight, the file keeps no room for reuse.
+    pub(super) fn sync(&mut self, is_disk_tight: bool) -> io::Result<()> {
         // A checkpoint is not enough: it syncs nothing while an old view holds it back.
         self.files.wal.sync_data()?;
         self.checkpoint(CheckpointMode::NOOP)?;
         if self.frames < self.evicted_in_vain {
             self.evicted_in_vain = 0;
         }
-        let is_oversized = self.files.wal.metadata()?.len() > KEPT_BYTES.into();
+        let kept_bytes = if is_disk_tight { 0 } else { u64::from(KEPT_BYTES) };
+        let is_oversized = self.files.wal.metadata()?.len() > kept_bytes;
         if self.frames < CHECKPOINT_FRAMES && !is_oversized {
             return Ok(());
         }
