@@ -6,6 +6,7 @@
 //! | `NUMBER-RANDOM.partial/` | a store that is being created or imported |
 //! | `format-NAME`, in a store | an empty file that names the kind of database |
 //! | `unchecked`, `rescued` or `unusable`, in a store | an empty file for a [`Doubt`] |
+//! | `only-copy`, in a store | an empty file from an operator: starts and rescues use this store in spite of its damage |
 //!
 //! No name is used twice. So a replaced database that is still open cannot touch the files of its successor.
 
@@ -28,6 +29,7 @@ use crate::disk::{Disk, ScratchFolder, list_own, read_exact_at};
 use crate::snapshot::inspect::{Depth, SnapshotView, State, directory_of, open_file};
 
 const PARTIAL: &str = "partial";
+const ONLY_COPY: &str = "only-copy";
 const FORMAT_PREFIX: &str = "format-";
 const MARKS: [(Doubt, &str); 3] =
     [(Doubt::Unusable, "unusable"), (Doubt::Rescued, "rescued"), (Doubt::Unchecked, "unchecked")];
@@ -72,6 +74,11 @@ fn doubt(disk: &dyn Disk, folder: &Path) -> io::Result<Doubt> {
         .map_or(Doubt::None, |(doubt, _)| *doubt))
 }
 
+fn is_only_copy(disk: &dyn Disk, folder: &Path) -> bool {
+    // No operator reaches a simulated disk.
+    !cfg!(madsim) && !disk.is_simulated() && disk.exists(&folder.join(ONLY_COPY)).unwrap_or(false)
+}
+
 fn set_doubt(disk: &dyn Disk, folder: &Path, doubt: Doubt) -> io::Result<()> {
     for (meaning, mark) in MARKS.map(|(meaning, mark)| (meaning, folder.join(mark))) {
         match (meaning == doubt, disk.exists(&mark)?) {
@@ -90,7 +97,7 @@ pub(crate) fn doubt_all(disk: &dyn Disk, data: &Path, least: Doubt) -> io::Resul
     for group in if disk.exists(&stores)? { list_own(disk, &stores)? } else { Vec::new() } {
         if group.starts_with("group-")
             && let Some(folder) = current(disk, &stores.join(group))?
-            && doubt(disk, &folder)? < least
+            && (doubt(disk, &folder)? < least || least == Doubt::Rescued && is_only_copy(disk, &folder))
         {
             set_doubt(disk, &folder, least)?;
         }
@@ -108,11 +115,14 @@ pub(crate) fn needed_by(disk: &dyn Disk, snapshot: &Path) -> io::Result<Option<P
     }
     let dir = dir_beside(snapshot.parent().unwrap_or(snapshot));
     match current(disk, &dir)? {
-        Some(folder) if doubt(disk, &folder)? != Doubt::Unusable => Ok(Some(folder)),
+        Some(folder) if doubt(disk, &folder)? != Doubt::Unusable || is_only_copy(disk, &folder) => {
+            Ok(Some(folder))
+        }
         _ => Err(io::Error::new(
             io::ErrorKind::InvalidData,
             format!(
-                "the store in {} is missing or unusable. A starting node copies it from another node",
+                "the store in {} is missing or unusable. A starting node copies it from another node. If it is the \
+                 only copy, create an empty file `only-copy` beside its database",
                 dir.display()
             ),
         )),
@@ -125,7 +135,9 @@ pub(crate) struct StoreCheck(BTreeMap<PathBuf, io::Result<()>>);
 
 impl StoreCheck {
     pub(crate) fn check(&mut self, disk: &dyn Disk, snapshot: &Path) -> io::Result<()> {
-        let Some(folder) = needed_by(disk, snapshot)? else { return Ok(()) };
+        let Some(folder) = needed_by(disk, snapshot)?.filter(|folder| !is_only_copy(disk, folder)) else {
+            return Ok(());
+        };
         match self.0.entry(folder).or_insert_with_key(|folder| verify::verify(disk, folder)) {
             Ok(()) => Ok(()),
             Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
@@ -133,7 +145,8 @@ impl StoreCheck {
     }
 }
 
-/// Reads the stores of a data directory that none of these snapshots belongs to. Returns a sentence for each damaged one.
+/// Reads the stores of a data directory that none of these snapshots belongs to, or that count as the only copy.
+/// Returns a sentence for each damaged one.
 #[doc(hidden)]
 pub fn verify_stores_without_snapshot(
     disk: &dyn Disk,
@@ -148,8 +161,8 @@ pub fn verify_stores_without_snapshot(
     let mut findings = Vec::new();
     for group in if disk.exists(&stores)? { list_own(disk, &stores)? } else { Vec::new() } {
         if group.starts_with("group-")
-            && !checked.contains(&group)
-            && let Some(folder) = current(disk, &stores.join(group))?
+            && let Some(folder) = current(disk, &stores.join(&group))?
+            && (!checked.contains(&group) || is_only_copy(disk, &folder))
         {
             match verify::verify(disk, &folder) {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => findings.push(error.to_string()),
@@ -222,6 +235,10 @@ impl StoreFolders for GroupStore {
 
     fn set_doubt(&self, folder: &Path, doubt: Doubt) -> io::Result<()> {
         set_doubt(&*self.disk, folder, doubt)
+    }
+
+    fn is_only_copy(&self, folder: &Path) -> bool {
+        is_only_copy(&*self.disk, folder)
     }
 
     fn free_bytes(&self) -> Option<u64> {

@@ -43,6 +43,11 @@ pub trait StoreFolders: Send + Sync + 'static {
     /// Marks a folder, durably.
     fn set_doubt(&self, folder: &Path, doubt: Doubt) -> io::Result<()>;
 
+    /// Whether an operator wants this store to be used in spite of its damage, because there is no other.
+    fn is_only_copy(&self, _folder: &Path) -> bool {
+        false
+    }
+
     /// The free space of the disk, if it tells.
     fn free_bytes(&self) -> Option<u64>;
 

@@ -91,7 +91,8 @@ pub(super) fn verify(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
         Err(error) => return Err(error),
     };
     let text = format!(
-        "the store {} is damaged: {problem}. `lovebird repair --data DIR` makes the next start replace it",
+        "the store {} is damaged: {problem}. `lovebird repair --data DIR` makes the next start replace it. If it \
+         is the only copy, create an empty file `only-copy` in its folder instead",
         folder.display()
     );
     Err(io::Error::new(io::ErrorKind::InvalidData, text))

@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use lovebird::{Read, Stopped, operate};
-use lovebird_storage::ReadOnlyDisk;
-use lovebird_storage::rescue::survey;
+use lovebird::{Options, Read, Stopped, operate};
+use lovebird_core::format::identity::ClusterId;
+use lovebird_storage::rescue::{rescue, survey};
 use lovebird_storage::snapshot::inspect::verify_stores_without_snapshot;
+use lovebird_storage::{ReadOnlyDisk, RealDisk};
 use lovebird_tests::in_memory::{Cluster, LONG, steady, stop_reason, until};
 
 use super::sql::{Service, Sql, run, started};
@@ -14,7 +16,7 @@ use super::sql::{Service, Sql, run, started};
 const SELECT: &str = "SELECT text FROM orders";
 
 async fn with_order(size: u64) -> Cluster<Service> {
-    let cluster = started(size, &Sql::default(), steady()).await;
+    let cluster = started(size, &Sql::default(), Options { keep_records: 5, ..steady() }).await;
     run(&cluster.node(1).client(), "INSERT INTO orders VALUES (1, 'PAY 1000') RETURNING 'done'").await;
     cluster.applied(1).await;
     cluster
@@ -114,4 +116,37 @@ async fn verify_and_rescue_read_the_store() {
     let problems = survey(&ReadOnlyDisk, &data).unwrap().problems.concat();
     assert!(problems.contains("does not match its checksum"), "{problems}");
     assert_eq!(verify_stores_without_snapshot(&ReadOnlyDisk, &data, &[]).unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_copy_starts_and_is_rescued_in_spite_of_a_damaged_page() {
+    async fn serves_the_other_rows(cluster: &mut Cluster<Service>) {
+        cluster.restart(1).await;
+        cluster.node(1).export_store(0, std::io::sink()).await.unwrap_err();
+        assert_eq!(run(&cluster.node(1).client(), "SELECT count(*) || ' rows' FROM other").await, "10 rows");
+        cluster.shut_down(1).await;
+    }
+    let mut cluster = with_order(1).await;
+    let data = cluster.data_dir(1);
+    for _ in 0..10 {
+        run(&cluster.node(1).client(), "INSERT INTO other VALUES (1) RETURNING 'done'").await;
+    }
+    operate([cluster.address(1)]).take_snapshot().await.unwrap();
+    until("the log has lost the order", || (cluster.node(1).status().first > 1).then_some(())).await;
+    let store = flip(&mut cluster).await;
+    // The second start follows a run that has found the damage.
+    serves_the_other_rows(&mut cluster).await;
+    serves_the_other_rows(&mut cluster).await;
+
+    let refusal = rescue(Arc::new(RealDisk), &data, ClusterId(7)).unwrap_err().to_string();
+    assert!(refusal.contains("only-copy"), "{refusal}");
+    fs::write(store.join("only-copy"), []).unwrap();
+    rescue(Arc::new(RealDisk), &data, ClusterId(7)).unwrap();
+    serves_the_other_rows(&mut cluster).await;
+
+    // Without its checksums, the store can be exported as it is.
+    fs::remove_file(store.join("export-checksums")).unwrap();
+    cluster.restart(1).await;
+    cluster.node(1).export_store(0, std::io::sink()).await.unwrap();
+    cluster.kill_all().await;
 }

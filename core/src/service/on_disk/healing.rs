@@ -105,11 +105,19 @@ impl LiveStore {
         if error.kind() != io::ErrorKind::InvalidData || !is_current() {
             return;
         }
-        let Some(healer) = self.healer.get() else { return self.fail(error) };
+        let Some(healer) = self.healer.get() else {
+            if extent == Extent::Writes || !self.setting().folders.is_only_copy(&opened.folder) {
+                self.fail(error);
+            }
+            return;
+        };
         if lock(&opened.damage).as_ref().is_some_and(|known| known.extent >= extent) {
             return;
         }
-        if let Err(error) = self.change(|| self.setting().folders.set_doubt(&opened.folder, Doubt::Unusable))
+        // A store that can still write gets no mark. It may be the only copy, and must then survive a restart.
+        if extent == Extent::Writes
+            && let Err(error) =
+                self.change(|| self.setting().folders.set_doubt(&opened.folder, Doubt::Unusable))
         {
             tracing::debug!(%error, "cannot mark a store as damaged");
         }
@@ -127,7 +135,8 @@ impl LiveStore {
     /// Checks the next piece of the store. Returns its size, or `None` if the round is over.
     pub(crate) fn scrub(&self) -> io::Result<Option<u64>> {
         let Ok(opened) = self.opened() else { return Ok(None) };
-        if lock(&opened.damage).is_some() {
+        // Some databases refuse all work once they have met damage.
+        if self.setting().folders.is_only_copy(&opened.folder) || lock(&opened.damage).is_some() {
             return Ok(None);
         }
         let position = opened.scrubbed.swap(0, Ordering::Relaxed);
@@ -184,6 +193,8 @@ impl LiveStore {
         }
         // The transfer of the image still holds the room for the new store.
         let mut state = self.setting().room.reserve_for(Purpose::Upkeep, 0)?.meter(state);
+        // The mark makes the old store move aside, so that it is not deleted.
+        self.mark(Doubt::Unusable);
         self.replace_by_image(&mut state, checkpoint.head)
     }
 }

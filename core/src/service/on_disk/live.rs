@@ -116,7 +116,7 @@ impl LiveStore {
         }
     }
 
-    fn mark(&self, doubt: Doubt) {
+    pub(super) fn mark(&self, doubt: Doubt) {
         let folders = &self.setting().folders;
         if let Err(error) =
             self.change(|| folders.current()?.map_or(Ok(()), |folder| folders.set_doubt(&folder, doubt)))

@@ -15,6 +15,9 @@ use crate::format::versions::Versions;
 use crate::ports::runtime::lock;
 use crate::ports::store_folders::Doubt;
 
+const LAST_RESORT: &str =
+    "if there is no other copy, an empty file `only-copy` in its folder lets the node use it";
+
 impl LiveStore {
     /// Opens the store, or creates the first one. The inner error says why the replica needs another store.
     pub(crate) fn open(&self) -> io::Result<Result<(), String>> {
@@ -102,9 +105,14 @@ impl LiveStore {
         }
         let doubt = folders.doubt(&folder)?;
         let mut opened = Opened::new(&self.service, folders.clone(), folder, None)?;
-        if doubt != Doubt::None {
+        if folders.is_only_copy(&opened.folder) {
+            tracing::warn!(target: "lovebird", "using the store {} without a check, because it is marked as the only copy", opened.folder.display());
+        } else if doubt != Doubt::None {
             tracing::info!(target: "lovebird", "checking the whole store {}", opened.folder.display());
-            opened.store.check()?;
+            opened.store.check().map_err(|error| match error.kind() {
+                io::ErrorKind::InvalidData => damaged(format!("{error} ({LAST_RESORT})")),
+                _ => error,
+            })?;
             check_outputs(&*opened.store.view()?)?;
         }
         let head = Head::read(&*opened.store.view()?)?;
