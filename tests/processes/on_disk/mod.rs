@@ -3,6 +3,7 @@
 mod conformance;
 mod deletion;
 mod full_disk;
+mod healing;
 mod kills;
 mod ledger;
 mod power;

@@ -41,10 +41,10 @@ class Cluster:
         """The data directory, as the running node sees it."""
         return Path(f"/proc/{self.processes[node].pid}/root{self.folder}/{node}")
 
-    def start(self) -> None:
+    def start(self, *flags: str) -> None:
         for node in self.nodes:
             command = ["sh", str(CONFINE), str(self.folder), self.program]
-            command += ["node", f"--id={node}", f"--data={self.folder / str(node)}"]
+            command += ["node", *flags, f"--id={node}", f"--data={self.folder / str(node)}"]
             command += [f"--http={HOST}:{self.http[node]}", f"--raft={HOST}:{self.raft[node]}"]
             command += [f"--peer={peer}={HOST}:{port}" for peer, port in self.raft.items()]
             with self.log(node).open("ab") as log:

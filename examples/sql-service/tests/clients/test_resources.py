@@ -1,4 +1,4 @@
-"""Sorts, uploads and backups stay within the data directory, and do not fill it. `run` starts these tests."""
+"""No request exhausts a node's time, memory or disk, or writes outside its data. `run` starts these tests."""
 
 import os
 import shutil
@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
 
-from cluster import HOST, PATIENCE_SECONDS, Cluster
+from cluster import HOST, NODES, PATIENCE_SECONDS, Cluster
 
 MIB = 1 << 20
 EXECUTE = f"/db/execute?timeout_ms={PATIENCE_SECONDS * 1000}"
@@ -38,17 +38,44 @@ def size(cluster: Cluster, name: str) -> int:
 
 
 class Resources(unittest.TestCase):
-    def start(self, disk_mib: int | None = None) -> Cluster:
+    def start(self, *flags: str, nodes: tuple[int, ...] = (1,), disk_mib: int | None = None) -> Cluster:
         folder = tempfile.TemporaryDirectory()
         self.addCleanup(folder.cleanup)
-        cluster = Cluster(os.environ["SQL_SERVICE"], Path(folder.name), (1,), disk_mib)
+        cluster = Cluster(os.environ["SQL_SERVICE"], Path(folder.name), nodes, disk_mib)
         self.addCleanup(cluster.close)
-        cluster.start()
+        cluster.start(*flags)
         return cluster
 
     def execute(self, cluster: Cluster, *statements: str) -> None:
         for result in cluster.results(1, EXECUTE, statements):
             self.assertNotIn("error", result)
+
+    def assert_fails_alone(self, cluster: Cluster, runaway: str) -> None:
+        status, text = cluster.send(1, EXECUTE, ["CREATE TABLE undone (a)", runaway])
+        self.assertEqual(status, 422, text)
+        self.execute(cluster, "CREATE TABLE later (a)")
+        self.assertEqual(
+            cluster.rows("SELECT name FROM sqlite_schema WHERE name IN ('undone', 'later')"), [["later"]]
+        )
+
+    def test_a_statement_that_takes_too_long_fails_alone_also_after_a_restart(self) -> None:
+        cluster = self.start("--record-limit-ms=2000", nodes=NODES)
+        self.execute(cluster, table(100, 10_000))
+        self.assert_fails_alone(cluster, "SELECT max(hex(hex(hex(x.a || y.a || z.a)))) FROM t x, t y, t z")
+        cluster.kill()
+        cluster.start()
+        self.execute(cluster, "CREATE TABLE undone (a)")
+
+    def test_a_statement_that_needs_too_much_memory_fails_alone(self) -> None:
+        cluster = self.start(f"--record-limit-bytes={16 * MIB}", nodes=NODES)
+        self.execute(cluster, table(10, 50_000))
+        columns = ", ".join(f"length(group_concat(hex(a), {number}))" for number in range(100))
+        self.assert_fails_alone(cluster, f"SELECT {columns} FROM t")
+
+    def test_a_join_that_would_fill_the_disks_fails_alone(self) -> None:
+        cluster = self.start(nodes=NODES, disk_mib=200)
+        self.execute(cluster, table(100, 50_000))
+        self.assert_fails_alone(cluster, "CREATE TABLE report AS SELECT x.a FROM t x, t y")
 
     def test_large_sorts_and_updates_need_no_other_folder(self) -> None:
         cluster = self.start()
