@@ -1,6 +1,6 @@
 //! A shop whose stock is in redb.
 
-use lovebird::{Context, DiskStateMachine, OnDisk, store::Result};
+use lovebird::{Context, DiskStateMachine, FailedRecords, OnDisk, store::Result};
 use lovebird_redb::redb::{ReadableTable, TableDefinition};
 use lovebird_redb::{RedbStore, Transaction, View};
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,7 @@ struct Shop;
 impl DiskStateMachine for Shop {
     type Store = RedbStore;
     type Command = Command;
-    /// The new stock, or `None` for a refusal. An error would stop the replica.
+    /// The new stock, or `None` for a refusal. An error would count as a failed command.
     type Reply = Option<u64>;
     type Query = String;
     type Answer = u64;
@@ -48,5 +48,5 @@ impl DiskStateMachine for Shop {
 }
 
 fn main() -> std::process::ExitCode {
-    lovebird::serve::main(|| OnDisk::new(Shop))
+    lovebird::serve::Server::new(|| OnDisk::new(Shop)).failed_records(FailedRecords::skip()).main()
 }

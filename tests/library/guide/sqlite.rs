@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use lovebird::{Context, DiskStateMachine, OnDisk, store::Result};
+use lovebird::{Context, DiskStateMachine, FailedRecords, OnDisk, store::Result};
 use lovebird_sqlite::{SqliteStore, Transaction, View};
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +46,7 @@ impl DiskStateMachine for Seats {
                 (seat, guest, unix_ms(context.time())),
             ),
         };
-        // A taken seat violates the primary key. Returning that error would stop every replica.
+        // A taken seat violates the primary key. That is a reply, and not a failed command.
         Ok(outcome.is_ok_and(|changed_rows| changed_rows == 1))
     }
 
@@ -73,7 +73,7 @@ fn unix_ms(time: SystemTime) -> i64 {
 }
 
 fn main() -> std::process::ExitCode {
-    lovebird::serve::main(|| OnDisk::new(Seats))
+    lovebird::serve::Server::new(|| OnDisk::new(Seats)).failed_records(FailedRecords::skip()).main()
 }
 
 #[tokio::test]
