@@ -8,6 +8,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use super::{Instance, Servers, Tasks, spawn_critical};
 use crate::audit::Audited;
 use crate::ports::runtime;
+use crate::ports::store_folders::DAMAGED_STORE;
 use crate::raft::snapshots::Provenance;
 use crate::repair::lenders::Lenders;
 use crate::service::on_disk::healing::{Extent, Message, Plea};
@@ -71,7 +72,7 @@ impl Healer {
         let mut pause = PAUSE;
         let mut attempts_left = ATTEMPTS;
         while let Some(damage) = self.store.damage() {
-            let text = format!("the store is damaged: {}", damage.text);
+            let text = format!("{DAMAGED_STORE}: {}", damage.text);
             if pause == PAUSE {
                 telemetry.raise_alarm(
                     ALARM,
@@ -79,7 +80,9 @@ impl Healer {
                     Duration::MAX,
                 );
             }
-            match self.attempt().await {
+            // If all replicas are damaged, the leadership must not go round for ever.
+            let hands_over = pause == PAUSE || damage.extent == Extent::Writes;
+            match self.attempt(hands_over).await {
                 Ok(done) => {
                     telemetry.repaired(&format!("{text}; {done}"));
                     continue;
@@ -107,7 +110,7 @@ impl Healer {
     }
 
     /// Both results are parts of a sentence.
-    async fn attempt(&mut self) -> Result<String, String> {
+    async fn attempt(&mut self, hands_over: bool) -> Result<String, String> {
         let instance = self.instance.clone();
         let Instance { identity, group, peers, replica, history, changer, .. } = &*instance;
         let mut lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
@@ -117,7 +120,7 @@ impl Healer {
             return Err("no other replica runs".to_owned());
         }
         // Commands would wait for the import. If nobody takes over, they have to.
-        if instance.leads() {
+        if hands_over && instance.leads() {
             drop(changer.hand_over.run(None).await);
         }
         // The replica stands still from here on, so the image cannot fall behind it.
