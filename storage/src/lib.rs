@@ -63,6 +63,8 @@ pub mod log;
 pub mod snapshot;
 
 mod stores;
+#[doc(hidden)]
+pub use stores::sqlite_wal;
 
 mod group_files;
 

@@ -11,6 +11,7 @@
 //! No name is used twice. So a replaced database that is still open cannot touch the files of its successor.
 
 mod verify;
+pub mod sqlite_wal;
 #[cfg(feature = "redb")]
 mod redb_pages;
 

@@ -18,11 +18,11 @@ impl Observer for Folder {
     }
 }
 
-/// Removes the temporary files that a crash has left, but not the file with the name `kept`.
-pub(crate) fn remove_all(folder: &Path, kept: &str) -> io::Result<()> {
+/// Removes the temporary files that a crash has left, but not those with a name in `kept`.
+pub(crate) fn remove_all(folder: &Path, kept: &[&str]) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let name = entry?.file_name();
-        if name.to_string_lossy().starts_with(PREFIX) && name != kept {
+        if name.to_string_lossy().starts_with(PREFIX) && kept.iter().all(|kept| name != *kept) {
             fs::remove_file(folder.join(name))?;
         }
     }

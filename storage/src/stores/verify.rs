@@ -8,6 +8,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::sqlite_wal;
 use crate::disk::{Disk, DiskFile};
 
 pub(super) const PAGE_BYTES: u64 = 4096;
@@ -82,12 +83,13 @@ impl Pages {
 
 /// Fails with `InvalidData` if the store in this folder is damaged. A store of an unknown kind passes.
 pub(super) fn verify(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
-    let problem = match damaged_page(disk, folder) {
+    let problem = match check_wal(disk, folder).and_then(|()| damaged_page(disk, folder)) {
         Ok(None) => return Ok(()),
         Ok(Some(page)) => format!("the page at offset {} does not match its checksum", page * PAGE_BYTES),
         // A running node has replaced the store.
         Err(_) if !disk.exists(folder)? => return Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => "one of its files is missing".to_owned(),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
         Err(error) => return Err(error),
     };
     let text = format!(
@@ -96,6 +98,21 @@ pub(super) fn verify(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
         folder.display()
     );
     Err(io::Error::new(io::ErrorKind::InvalidData, text))
+}
+
+fn check_wal(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
+    let note = folder.join(sqlite_wal::NOTE_FILE);
+    if !disk.exists(&note)? {
+        return Ok(());
+    }
+    let note = disk.open(&note)?;
+    let wal = match disk.open(&folder.join("state.sqlite-wal")) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        opened => opened?,
+    };
+    sqlite_wal::check(&|offset, bytes| note.read_at(offset, bytes), &|offset, bytes| {
+        wal.read_at(offset, bytes)
+    })
 }
 
 fn damaged_page(disk: &dyn Disk, folder: &Path) -> io::Result<Option<u64>> {

@@ -27,6 +27,14 @@ fn flip(file: &Path) {
     File::options().write(true).open(file).unwrap().write_all_at(b"pay 9", offset as u64).unwrap();
 }
 
+fn after_a_kill(replica: &Replica) -> tempfile::TempDir {
+    let remains = tempfile::tempdir().unwrap();
+    for file in fs::read_dir(&replica.folder).unwrap().map(Result::unwrap) {
+        fs::copy(file.path(), remains.path().join(file.file_name())).unwrap();
+    }
+    remains
+}
+
 fn scrub(store: &SqliteStore) -> io::Result<()> {
     let mut position = 0;
     while let Some(next) = store.scrub(position)? {
@@ -86,10 +94,7 @@ fn a_crash_between_a_page_and_its_checksum_is_no_damage() {
         let replica = Replica::open(with_order(SMALL).close());
         replica.write(&format!("UPDATE orders SET text = {LARGE}"));
         let expected = replica.describe();
-        let remains = tempfile::tempdir().unwrap();
-        for file in fs::read_dir(&replica.folder).unwrap().map(Result::unwrap) {
-            fs::copy(file.path(), remains.path().join(file.file_name())).unwrap();
-        }
+        let remains = after_a_kill(&replica);
         // Closing makes a checkpoint. Only one file of it reaches the disk.
         fs::copy(replica.close().path().join(survivor), remains.path().join(survivor)).unwrap();
         let mut restarted = Replica::open(remains);
@@ -97,4 +102,28 @@ fn a_crash_between_a_page_and_its_checksum_is_no_damage() {
         assert_eq!(restarted.describe(), expected);
         Replica::open(restarted.close()).store.check().unwrap();
     }
+}
+
+#[test]
+fn the_beginning_of_a_damaged_wal_is_not_laid_over_newer_pages() {
+    let replica = with_order(SMALL);
+    // This is enough for a checkpoint. The WAL stays valid until the next write.
+    replica.write("CREATE TABLE large AS SELECT zeroblob(5 << 20)");
+    replica.store.sync().unwrap();
+    Replica::open(after_a_kill(&replica)).store.check().unwrap();
+    let harms: [fn(&mut Vec<u8>); 3] =
+        [|wal| wal[30_000] ^= 1, |wal| wal[17] ^= 1, |wal| wal.truncate(30_000)];
+    for harm in harms {
+        let remains = after_a_kill(&replica);
+        let path = remains.path().join("state.sqlite-wal");
+        let mut wal = fs::read(&path).unwrap();
+        harm(&mut wal);
+        fs::write(path, wal).unwrap();
+        // The first attempt must not destroy the evidence.
+        for _ in 0..2 {
+            assert_eq!(SqliteStore::open(remains.path()).unwrap_err().kind(), ErrorKind::InvalidData);
+        }
+    }
+    replica.write("DELETE FROM orders");
+    Replica::open(after_a_kill(&replica)).store.check().unwrap();
 }

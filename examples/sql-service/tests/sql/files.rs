@@ -27,7 +27,7 @@ fn an_image_is_a_database_file_with_the_rows_of_its_view() {
     let rowids =
         Connection::open(&file).unwrap().query_row("SELECT group_concat(rowid) FROM t", [], |row| row.get(0));
     assert_eq!(rowids, Ok("5,70".to_owned()));
-    assert_eq!(fs::read_dir(&replica.folder).unwrap().count(), 4, "the copy is gone");
+    assert_eq!(fs::read_dir(&replica.folder).unwrap().count(), 5, "the copy is gone");
 
     let (image, folder) = (fs::read(&file).unwrap(), tempfile::tempdir().unwrap());
     assert_eq!(

@@ -24,6 +24,7 @@ pub use handles::{Transaction, View};
 use lovebird_core::format::versions::SURVIVAL_VERSION;
 use lovebird_core::service::context::Context;
 use lovebird_core::service::on_disk::{CallEnd, Error, Store};
+use lovebird_storage::sqlite_wal;
 use wal::{Descriptors, Wal};
 
 use crate::failure::{FirstFailure, kind_of, to_io};
@@ -45,7 +46,7 @@ const SCRUBBED_PAGES: u64 = 256;
 /// - **Versions.** Plans, messages and counts of steps depend on SQLite's version. Build all nodes from the same `Cargo.lock`.
 /// - **Images** are ordinary database files, with the extra table `lovebird_notes`. An export needs room for a copy of the database.
 /// - **Memory.** The writer caches 4 MiB of pages, and each reader 512 KiB. Large sorts use temporary files in the store's folder.
-/// - **Open files.** A store has 10, and 2 more for each further view at the same time. With many groups, allow 25 for each in `ulimit -n`.
+/// - **Open files.** A store has 11, and 2 more for each further view at the same time. With many groups, allow 25 for each in `ulimit -n`.
 /// - **Disk.** The file reuses free pages, but never shrinks. Its write-ahead log grows while a view is open. If overlapping views drive
 ///   that log beyond 256 MiB, the writer waits up to two seconds for them. If the log also exceeds the database file,
 ///   their queries are interrupted.
@@ -120,7 +121,8 @@ impl Store for SqliteStore {
 
     fn open(folder: &Path) -> io::Result<Self> {
         let folder = std::path::absolute(folder)?;
-        temporary::remove_all(&folder, checksums::FILE)?;
+        temporary::remove_all(&folder, &[checksums::FILE, sqlite_wal::NOTE_FILE])?;
+        let note = wal::open_note(&folder)?;
         let path = folder.join(DATABASE);
         if !path.try_exists()? {
             File::create_new(&path)?;
@@ -129,7 +131,7 @@ impl Store for SqliteStore {
         let writer = Mutex::new(Some(connect_writer(&database).map_err(to_io)?));
         let descriptors = Arc::new(Descriptors::open(&folder)?);
         let evictions = Evictions::default();
-        let wal = Mutex::new(Wal::open(&database, descriptors.clone(), evictions.clone())?);
+        let wal = Mutex::new(Wal::open(&database, note, descriptors.clone(), evictions.clone())?);
         if cfg!(unix) {
             File::open(&folder)?.sync_all()?;
         }

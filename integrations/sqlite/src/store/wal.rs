@@ -7,10 +7,12 @@
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use lovebird_storage::sqlite_wal;
 use rusqlite::wal::CheckpointMode;
 use rusqlite::{Connection, ErrorCode};
 
@@ -49,6 +51,21 @@ impl Descriptors {
     }
 }
 
+/// Opens the [note](sqlite_wal) on the WAL, and checks the WAL against it. This must come before any connection, which
+/// would copy the remains of a damaged WAL into the database file when it closes.
+pub(super) fn open_note(folder: &Path) -> io::Result<File> {
+    let path = folder.join(sqlite_wal::NOTE_FILE);
+    let note = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+    let wal = match File::open(folder.join(format!("{DATABASE}-wal"))) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(note),
+        opened => opened?,
+    };
+    sqlite_wal::check(&|offset, bytes| note.read_at(bytes, offset), &|offset, bytes| {
+        wal.read_at(bytes, offset)
+    })?;
+    Ok(note)
+}
+
 /// What a restart does about the views in its way.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Urgency {
@@ -68,12 +85,16 @@ pub(super) struct Wal {
     evicted_in_vain: i32,
     evictions: Evictions,
     checksums: Arc<Checksums>,
+    note: File,
+    /// The salt and the number of frames that this run has noted last.
+    noted: Option<([u8; 8], i32)>,
     files: Arc<Descriptors>,
 }
 
 impl Wal {
     pub(super) fn open(
         database: &Database,
+        note: File,
         files: Arc<Descriptors>,
         evictions: Evictions,
     ) -> io::Result<Wal> {
@@ -88,22 +109,43 @@ impl Wal {
             evicted_in_vain: 0,
             evictions,
             checksums,
+            note,
+            noted: None,
             files,
         })
     }
 
     /// Returns false if another connection is in the way.
     fn checkpoint(&mut self, mode: CheckpointMode) -> io::Result<bool> {
+        let salt = self.salt()?;
         match self.connection.wal_checkpoint_v2(Some("main"), mode) {
             Ok(counts) => (self.frames, self.copied) = counts,
             Err(error) if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => return Ok(false),
             Err(error) => return Err(to_io(error)),
         }
-        Ok(true)
+        // A checkpoint syncs the frames before it copies them.
+        self.note_durable(salt, self.copied).map(|()| true)
+    }
+
+    fn salt(&self) -> io::Result<Option<[u8; 8]>> {
+        sqlite_wal::salt_of(&|offset, bytes| self.files.wal.read_at(bytes, offset))
+    }
+
+    /// `salt` is from before the frames were counted. The writer may have started the WAL again since then.
+    fn note_durable(&mut self, salt: Option<[u8; 8]>, frames: i32) -> io::Result<()> {
+        let Some(salt) = salt else { return Ok(()) };
+        let known = self.noted.filter(|(noted, _)| *noted == salt).map_or(0, |(_, frames)| frames);
+        if frames > known && self.salt()? == Some(salt) {
+            self.note.write_all_at(&sqlite_wal::note(salt, frames.cast_unsigned()), 0)?;
+            self.noted = Some((salt, frames));
+        }
+        Ok(())
     }
 
     /// If the disk is tight, the file keeps no room for reuse.
     pub(super) fn sync(&mut self, is_disk_tight: bool) -> io::Result<()> {
+        let salt = self.salt()?;
+        let synced_frames = if self.checkpoint(CheckpointMode::NOOP)? { self.frames } else { 0 };
         // A checkpoint is not enough: it syncs nothing while an old view holds it back.
         self.files.wal.sync_data()?;
         self.checkpoint(CheckpointMode::NOOP)?;
@@ -115,6 +157,9 @@ impl Wal {
         if self.frames < CHECKPOINT_FRAMES && !is_oversized {
             return Ok(());
         }
+        // This covers a crash in the middle of the checkpoints.
+        self.note_durable(salt, synced_frames)?;
+        self.note.sync_data()?;
         let (first_frames, first_copied) = (self.frames, self.copied);
         for _ in 0..MAX_ROUNDS {
             self.checkpoint(CheckpointMode::PASSIVE)?;
