@@ -82,7 +82,7 @@ pub(super) async fn backup(
         ));
     }
     let (None, client) = app.client(&call).await? else {
-        return Err(Failure::invalid("this route does not work with --groups: use `lovebird backup`"));
+        return Err(Failure::invalid("this route does not work with --groups: use `lovebird export`"));
     };
     // After this query, the node has all acknowledged commands.
     client.query(Request::new(Vec::new(), false), options.read(&call)?).await?;

@@ -31,13 +31,13 @@ mod files;
 use std::time::Instant;
 
 use input::Options;
-use lovebird::OnDisk;
 use lovebird::serve::axum::Router;
 use lovebird::serve::axum::extract::{Query, State};
-use lovebird::serve::axum::http::{HeaderMap, Method};
+use lovebird::serve::axum::http::{HeaderMap, Method, StatusCode};
 use lovebird::serve::axum::response::Response;
 use lovebird::serve::axum::routing::{get, post};
 use lovebird::serve::{self, Call, Failure};
+use lovebird::{OnDisk, QueryError};
 
 use crate::{Command, Database, Request, Statement};
 
@@ -79,6 +79,13 @@ async fn query(
         None => return Err(Failure::invalid("the query is missing: give its SQL as the parameter q")),
     };
     let (_, client) = app.client(&call).await?;
-    let done = client.query(Request::new(statements, false), options.read(&call)?).await?;
+    let done = match client.query(Request::new(statements, false), options.read(&call)?).await {
+        // This service turns all errors of its SQL into answers, so only the node can have ended the query.
+        Err(QueryError::Panicked { .. }) => {
+            let text = "the query needs too much memory or disk space: the node's log says which";
+            return Err(Failure::new(StatusCode::INTERNAL_SERVER_ERROR, text));
+        }
+        result => result?,
+    };
     Ok(output::respond(done.answer, &options, start))
 }

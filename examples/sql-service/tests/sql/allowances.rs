@@ -112,6 +112,17 @@ fn a_tight_disk_gets_the_room_of_a_short_wal_back() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_commit_takes_the_room_that_its_checkpoint_will_need() {
+    use std::os::unix::fs::MetadataExt;
+
+    let replica = Replica::new();
+    replica.write("CREATE TABLE t AS SELECT zeroblob(2 << 20)");
+    let file = replica.folder.path().join("state.sqlite").metadata().unwrap();
+    assert!(file.blocks() * 512 >= 2 << 20, "{file:?}");
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_query_ends_before_the_wal_grows_without_bound() {
     let replica = Replica::open(tempfile::tempdir().unwrap());

@@ -153,6 +153,11 @@ impl Session {
         self.shared.guard.limits.check()
     }
 
+    /// The length that the database file will have after a checkpoint. Only the writer knows it.
+    pub(crate) fn database_bytes(&self) -> u64 {
+        self.shared.guard.database_bytes()
+    }
+
     pub(crate) fn is_exceeded(&self) -> bool {
         self.shared.guard.limits.is_exceeded()
     }

@@ -70,6 +70,10 @@ impl Guard {
         Ok(())
     }
 
+    pub(crate) fn database_bytes(&self) -> u64 {
+        self.pages.load(Ordering::Relaxed) * PAGE as u64
+    }
+
     fn before_wal_write(&self, checksums: &Checksums, offset: u64, bytes: &[u8]) -> io::Result<()> {
         match frame_at(offset) {
             // A frame with a new page makes the database file grow later.

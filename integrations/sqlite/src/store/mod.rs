@@ -5,6 +5,7 @@ pub(crate) mod notes;
 mod wal;
 mod checksums;
 mod guard;
+mod growth;
 mod image;
 mod pace;
 mod inspect;
@@ -18,6 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use checksums::Checksums;
+use growth::Growth;
 pub(crate) use guard::Guard;
 use guard::{Database, OMITS_CHECKSUMS};
 pub use handles::{Transaction, View};
@@ -57,6 +59,7 @@ pub struct SqliteStore(Arc<Files>);
 struct Files {
     database: Database,
     evictions: Evictions,
+    growth: Growth,
     /// Whether the last limited command was allowed less than [`TIGHT_BYTES`].
     is_disk_tight: AtomicBool,
     /// Empty during a transaction.
@@ -139,6 +142,7 @@ impl Store for SqliteStore {
             database,
             evictions,
             is_disk_tight: AtomicBool::new(false),
+            growth: Growth::of(&descriptors.database)?,
             descriptors,
             writer,
             readers: Mutex::default(),
@@ -161,6 +165,7 @@ impl Store for SqliteStore {
 
     fn commit(&self, transaction: Transaction) -> io::Result<()> {
         transaction.0.commit()?;
+        self.0.growth.prepare_for(&self.0.descriptors.database, transaction.0.database_bytes());
         self.0.wal.try_lock().map_or(Ok(()), |mut wal| self.0.remember(wal.restart()))
     }
 
