@@ -113,6 +113,13 @@ impl Limits {
         })
     }
 
+    /// The room that the call may still take.
+    pub(crate) fn disk_bytes_left(&self) -> u64 {
+        lock(&self.call)
+            .as_ref()
+            .map_or(u64::MAX, |usage| usage.allowance.disk_bytes().saturating_sub(usage.disk_bytes))
+    }
+
     /// Runs the work for one statement.
     pub(crate) fn watch<T>(&self, work: impl FnOnce() -> T) -> T {
         let allows = |held| {

@@ -93,6 +93,14 @@ fn new_pages_count_for_both_files() {
 }
 
 #[test]
+fn pages_that_are_still_in_the_cache_count() {
+    ends_a_command("disk", |db, allowance| {
+        allowance.set_disk_bytes(3 << 20);
+        db.execute("INSERT INTO t VALUES (zeroblob(2 << 20))", []).unwrap();
+    });
+}
+
+#[test]
 fn memory_and_room_that_were_given_back_do_not_count() {
     let replica = Replica::new();
     let mut db = replica.begin(&context(1).with_allowance(allowance()));

@@ -20,6 +20,9 @@ use crate::store::Guard;
 const WRITER_CACHE_KIB: i32 = 4096;
 const READER_CACHE_KIB: i32 = 512;
 
+/// The changed pages in the writer's cache need less room than this, in the WAL and the database file together.
+const CACHED_ROOM_BYTES: u64 = 3 * 1024 * WRITER_CACHE_KIB as u64;
+
 pub(crate) struct Session {
     pub(crate) raw: rusqlite::Connection,
     pub(super) shared: Arc<Shared>,
@@ -138,6 +141,13 @@ impl Session {
 
     /// Fails if the call has exceeded a limit, or if the machine has failed. The library's own SQL has no limits.
     pub(crate) fn end_call(&self) -> io::Result<()> {
+        // Pages count when they are written. At the commit, it would be too late to blame this call.
+        if self.is_writer
+            && self.shared.guard.limits.disk_bytes_left() < CACHED_ROOM_BYTES
+            && self.admit().is_ok()
+        {
+            self.must(self.raw.cache_flush()).ok();
+        }
         self.check()?;
         self.shared.guard.limits.begin(None);
         // Only a panic that the service has caught can leave a violation behind.

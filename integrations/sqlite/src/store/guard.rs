@@ -145,7 +145,8 @@ impl Observer for Guard {
 
     fn before_sync(&self, role: Role) -> io::Result<()> {
         match (role, &self.checksums) {
-            (Role::Database, Some(checksums)) => checksums.sync(),
+            // A failed sync must not look like a full disk, after which a checkpoint is tried again.
+            (Role::Database, Some(checksums)) => checksums.sync().map_err(io::Error::other),
             _ => Ok(()),
         }
     }

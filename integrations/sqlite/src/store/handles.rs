@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::Files;
 use crate::failure::to_io;
@@ -71,6 +72,7 @@ impl Drop for Transaction {
         *lock(&self.files.writer) = self.connection.take();
         if is_exceeded {
             // This gives the room of the undone pages back. The next sync repeats a failure.
+            self.files.is_disk_tight.store(true, Ordering::Relaxed);
             drop(self.files.sync());
         }
     }

@@ -60,7 +60,7 @@ struct Files {
     database: Database,
     evictions: Evictions,
     growth: Growth,
-    /// Whether the last limited command was allowed less than [`TIGHT_BYTES`].
+    /// Whether the last limited command was allowed less than [`TIGHT_BYTES`], or has exceeded a limit.
     is_disk_tight: AtomicBool,
     /// Empty during a transaction.
     writer: Mutex<Option<Connection>>,

@@ -115,12 +115,14 @@ impl Wal {
         })
     }
 
-    /// Returns false if another connection is in the way.
+    /// Returns false if another connection is in the way, or if the disk is full.
     fn checkpoint(&mut self, mode: CheckpointMode) -> io::Result<bool> {
         let salt = self.salt()?;
         match self.connection.wal_checkpoint_v2(Some("main"), mode) {
             Ok(counts) => (self.frames, self.copied) = counts,
             Err(error) if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => return Ok(false),
+            // The WAL keeps all pages, and a later checkpoint writes them again.
+            Err(error) if error.sqlite_error_code() == Some(ErrorCode::DiskFull) => return Ok(false),
             Err(error) => return Err(to_io(error)),
         }
         // A checkpoint syncs the frames before it copies them.
