@@ -8,14 +8,14 @@ use std::time::Duration;
 use super::Node;
 use super::handler::Handler;
 use super::lifecycle::UntypedNode;
-use crate::format::identity::{GroupId, RaftId};
+use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::instance::{Instance, Servers};
 use crate::monitoring::journal::Severity;
 use crate::monitoring::metrics;
 use crate::peers::shortage::{REPORT_LIFETIME, Shortage};
 use crate::ports::room::{NO_ROOM, Room};
 use crate::ports::runtime::{self, join_all};
-use crate::ports::transport::{Route, TransportResult, calls};
+use crate::ports::transport::{Route, TransportError, TransportResult, calls};
 use crate::service::panics::contain;
 
 /// The time between two looks at the disk.
@@ -56,11 +56,15 @@ impl Handler {
     pub(super) async fn open_reserve(&self, _: Route) -> TransportResult<()> {
         self.instance.peers.shortages.open_reserve();
         // The operator's next command must find a leader that knows of the room.
-        tell_others(&self.instance, self.instance.peers.shortages.own()).await;
-        Ok(())
+        let shortage = self.instance.peers.shortages.own();
+        tell_others(&self.instance, shortage).await;
+        match shortage {
+            Shortage::None => Ok(()),
+            _ => Err(TransportError::Refused("the reserve is spent".to_owned())),
+        }
     }
 
-    pub(super) async fn use_reserve(&self, _: GroupId) -> TransportResult<Vec<u64>> {
+    pub(super) async fn use_reserve(&self, _: GroupId) -> TransportResult<Result<Vec<NodeId>, String>> {
         self.running()?;
         let peers = &self.instance.peers;
         let membership = &self.instance.consensus.membership();
@@ -74,7 +78,11 @@ impl Handler {
             matches!(opened, Ok(Ok(()))).then_some(id.node)
         });
         let asked: Vec<_> = asked.collect();
-        Ok(join_all(asked).await.into_iter().flatten().collect())
+        let opened: Vec<NodeId> = join_all(asked).await.into_iter().flatten().collect();
+        Ok(match membership.is_majority(|id| opened.contains(&id.node)) {
+            true => Ok(opened),
+            false => Err("no majority of the nodes answers and has a reserve left: enlarge their disks, or remove other files".to_owned()),
+        })
     }
 }
 

@@ -93,6 +93,7 @@ async fn an_operator_opens_the_reserve_of_all_groups() {
     assert_eq!(operator(&cluster, &[2]).use_reserve().await.unwrap(), ALL);
     assert_eq!(client.propose(1).await.unwrap().reply, 2);
     leave(&cluster, &ALL, 1.5).await;
+    assert!(operator(&cluster, &[2]).use_reserve().await.unwrap_err().to_string().contains("reserve left"));
     assert_refused(&client).await;
 }
 

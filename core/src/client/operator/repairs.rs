@@ -83,9 +83,12 @@ impl Operator {
     /// other writers first. Returns the nodes that have opened their reserve.
     ///
     /// # Errors
-    /// [`OperatorError::Unavailable`] if no node answers.
+    /// [`OperatorError::Refused`] if no majority has a reserve left.
     pub async fn use_reserve(&self) -> Result<Vec<NodeId>, OperatorError> {
-        self.insist(|node| async move { Ok(Ok(calls::use_reserve(&*node, 0).await?)) }).await
+        self.insist(|node| async move {
+            Ok(calls::use_reserve(&*node, 0).await?.map_err(|reason| (reason, false)))
+        })
+        .await
     }
 }
 

@@ -193,7 +193,7 @@ macro_rules! table_of_calls {
                 report_shortage(route: Route, shortage: u8) -> Reply<()>,
                     Replicate, REPEATABLE, "report shortage";
                 /// Lets commands use the reserve on all members' disks for a while. Returns the members that have agreed.
-                use_reserve(first: GroupId) -> Reply<Vec<NodeId>>,
+                use_reserve(first: GroupId) -> Reply<Result<Vec<NodeId>, String>>,
                     ChangeMembers, ONCE, "use reserve";
                 /// One member's part of that.
                 open_reserve(route: Route) -> Reply<()>,
