@@ -135,9 +135,10 @@ impl Room {
     }
 
     /// The room that applying a command may take now. A committed command comes before all reservations.
+    /// It leaves the floor, or half of what is left, because a store knows its needs only roughly.
     #[doc(hidden)]
     pub fn command_bytes(&self) -> u64 {
-        self.measure().map_or(u64::MAX, |disk| disk.free.saturating_sub(disk.floor() / 4))
+        self.measure().map_or(u64::MAX, |disk| disk.free - disk.floor().min(disk.free / 2))
     }
 
     /// Notes how many bytes are unused within the files of a group's store. Never waits.
