@@ -62,7 +62,8 @@ impl Changer {
         let needs = "higher budgets need version 6 of Lovebird's rules";
         if self.replica.version_entry().hold.is_some() {
             return Err(Refusal::permanent(format!(
-                "{needs}, but a hold is set: end it with `lovebird versions --release`"
+                "{needs}, but a hold is set: end it with `lovebird versions --release`, and add \
+                 --all in a cluster with many groups"
             )));
         }
         let membership = self.consensus.membership();
