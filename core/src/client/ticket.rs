@@ -83,7 +83,9 @@ impl<Q: Deref<Target = Queue<Command>>> Ticket<Q> {
                     crate::sometimes!("a caller gives up a command that was never sent");
                     not_committed("no leader took the command before its deadline")
                 } else {
-                    unknown("the command was proposed, but no majority confirmed it before its deadline")
+                    unknown(
+                        "the command was proposed, but no majority confirmed and applied it before its deadline",
+                    )
                 }))
             }
             outcome => outcome,

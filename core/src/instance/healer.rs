@@ -8,7 +8,6 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use super::{Instance, Servers, Tasks, spawn_critical};
 use crate::audit::Audited;
 use crate::ports::runtime;
-use crate::ports::store_folders::DAMAGED_STORE;
 use crate::raft::snapshots::Provenance;
 use crate::repair::lenders::Lenders;
 use crate::service::on_disk::healing::{Extent, Message, Plea};
@@ -72,7 +71,7 @@ impl Healer {
         let mut pause = PAUSE;
         let mut attempts_left = ATTEMPTS;
         while let Some(damage) = self.store.damage() {
-            let text = format!("{DAMAGED_STORE}: {}", damage.text);
+            let text = format!("the store is damaged: {}", damage.text);
             if pause == PAUSE {
                 telemetry.raise_alarm(
                     ALARM,

@@ -13,7 +13,7 @@ use crate::instance::{Instance, Servers};
 use crate::monitoring::journal::Severity;
 use crate::monitoring::metrics;
 use crate::peers::shortage::{REPORT_LIFETIME, Shortage};
-use crate::ports::room::{NO_ROOM, Room};
+use crate::ports::room::Room;
 use crate::ports::runtime::{self, join_all};
 use crate::ports::transport::{Route, TransportError, TransportResult, calls};
 use crate::service::panics::contain;
@@ -116,7 +116,7 @@ fn tell_operator(first: &Instance, before: Shortage, shortage: Shortage) {
         Shortage::ReserveSpent => ", and its reserve is spent: free some space",
         Shortage::Full => ", so this node has paused its replication: free some space",
     };
-    telemetry.raise_alarm(ALARM, format!("{NO_ROOM}{advice}"), REPORT_LIFETIME);
+    telemetry.raise_alarm(ALARM, format!("the disk has no room for commands{advice}"), REPORT_LIFETIME);
 }
 
 async fn tell_others(first: &Instance, shortage: Shortage) {

@@ -23,10 +23,6 @@ use super::runtime::lock;
 use super::store_folders::{Scratch, StoreFolders};
 use crate::format::identity::GroupId;
 
-/// Begins the trouble that a node without room reports. `lovebird status` shows it, so never change it.
-#[doc(hidden)]
-pub const NO_ROOM: &str = "the disk has no room for commands";
-
 const FLOOR_BYTES_MAX: u64 = 64 << 20;
 const FLOORS_PER_DISK: u64 = 50;
 

@@ -4,10 +4,6 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Is part of the trouble that a node with a damaged store reports. `lovebird status` shows it, so never change it.
-#[doc(hidden)]
-pub const DAMAGED_STORE: &str = "the store is damaged";
-
 /// What is known against a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Doubt {

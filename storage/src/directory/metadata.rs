@@ -223,7 +223,6 @@ fn run(number: &str, token: &str) -> Option<Run> {
 #[cfg(test)]
 mod tests {
     use lovebird_core::ports::metadata_store::Dispute;
-    use lovebird_core::ports::skip_files::SkipFiles;
 
     use super::*;
     use crate::disk::{Fault, MemoryDisk};

@@ -94,15 +94,13 @@ async fn a_cluster_that_has_stopped_without_the_setting_gets_it_and_goes_on() {
     cluster.operator().skip_accepting_risk(2).await.unwrap();
     assert_eq!(numbers(&cluster).await, [1]);
 
-    // A new member without the setting can apply the record, and does. It finds that out before the next one.
+    // A new member without the setting could apply the record.
     cluster.failed_records = None;
-    cluster.options.audit = lovebird::Audit::Off;
     cluster.join(4).await;
     let add = Change::Add { node: 4, address: cluster.address(4), standing: Standing::Learner };
     cluster.operator().change(add, None, |_| ()).await.unwrap();
     tokio::time::sleep(Duration::from_secs(3)).await;
-    cluster.client().propose(2).await.unwrap();
-    assert_eq!(cluster.client_at("client", &[4]).query((), Read::AtLeast(3)).await.unwrap().answer, [1, 2]);
+    assert_eq!(cluster.client_at("client", &[4]).query((), Read::AtLeast(2)).await.unwrap().answer, [1]);
     cluster.operator().change(Change::Remove { node: 4 }, None, |_| ()).await.unwrap();
 
     // From now on, the members have their proofs.

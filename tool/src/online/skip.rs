@@ -4,7 +4,7 @@ use lovebird::{FailedRecord, OperatorError};
 use serde_json::json;
 
 use super::Cluster;
-use super::groups::check_only_group;
+use super::groups::GroupMap;
 use crate::args::Skip;
 use crate::failure::Failure;
 use crate::output::Answer;
@@ -15,10 +15,11 @@ pub(super) async fn run(
     Skip { index, log, accept_risk }: Skip,
 ) -> Result<Answer, Failure> {
     let Some(index) = index else {
-        if log.group.is_none() {
-            check_only_group(cluster, "list the failed records", "name one with --group").await?;
+        let mut answer = list(cluster).await?;
+        if log.group.is_none() && GroupMap::find(cluster, "list the failed records").await?.is_some() {
+            answer.text += "\nThis covers only group 0. `lovebird status` names the parked shards, and --group lists one.";
         }
-        return list(cluster).await;
+        return Ok(answer);
     };
     let skipped = match accept_risk {
         true => cluster.operator.skip_accepting_risk(index).await,

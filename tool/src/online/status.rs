@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 
 use lovebird::{ClusterInfo, NodeId, Operator, OperatorError, Status, TransportError};
-use lovebird_core::ports::room::NO_ROOM;
-use lovebird_core::ports::store_folders::DAMAGED_STORE;
 use serde_json::{Value, json};
 
 use super::Cluster;
@@ -62,7 +60,7 @@ async fn with_groups(cluster: &Cluster, answers: &[NodeStatus], leader: Option<&
     let mut answer = answer(answers, leader);
     let running: Vec<String> =
         answers.iter().filter(|(_, status)| status.is_ok()).map(|(address, _)| address.clone()).collect();
-    add_disk_troubles(cluster, &running, &mut answer).await;
+    add_troubles(cluster, &running, &mut answer).await;
     if let Some(target) = &cluster.target {
         let is_asleep = !target.sleepers.is_empty();
         let state = if is_asleep { ", which is asleep" } else { "" };
@@ -87,20 +85,18 @@ async fn with_groups(cluster: &Cluster, answers: &[NodeStatus], leader: Option<&
     answer
 }
 
-/// Adds a line for each node whose disk has no room or whose store is damaged, if the caller may see the nodes' reports.
-async fn add_disk_troubles(cluster: &Cluster, running: &[String], answer: &mut Answer) {
+/// Adds a line for each trouble of each node, if the caller may see the nodes' reports.
+async fn add_troubles(cluster: &Cluster, running: &[String], answer: &mut Answer) {
     if running.is_empty() {
         return;
     }
     for (address, report) in Operator::over(&cluster.transport, running.to_vec()).reports().await {
         let troubles = report.map(|report| report.troubles).unwrap_or_default();
-        if let Some(trouble) = troubles.iter().find(|trouble| trouble.contains(DAMAGED_STORE)) {
+        for trouble in &troubles {
             answer.text += &format!("\nAt {address}, {trouble}.");
-            answer.json["damaged_store"][&address] = trouble.as_str().into();
         }
-        if let Some(trouble) = troubles.iter().find(|trouble| trouble.starts_with(NO_ROOM)) {
-            answer.text += &format!("\nAt {address}, {trouble}.");
-            answer.json["no_room"][&address] = trouble.as_str().into();
+        if !troubles.is_empty() {
+            answer.json["troubles"][&address] = troubles.into();
         }
     }
 }

@@ -4,7 +4,8 @@
 //! enough, because the absent member may have sent the reply. The log is stuck, so the members agree through calls:
 //!
 //! 1. A parked replica asks all members about the record. These are the members at that record, and the present ones.
-//! 2. If one has applied the record, that releases all promises. The replica runs the record without limits. If it
+//! 2. If one has applied the record, that releases all promises. The replica runs the record without limits on
+//!    time and memory. If it
 //!    fails again, the replica takes a later snapshot from another member.
 //! 3. If all can prove that they have not, the replica asks each for a durable promise not to apply it.
 //! 4. All promises together are the verdict. The replica syncs it, skips the record, and tells the others. A member
@@ -59,7 +60,7 @@ pub(super) fn attend<'a>(instance: &'a Instance, provenance: &'a Provenance) -> 
             loop {
                 let stall = gate.changes.until(|| gate.stall()).await;
                 match stall.obstacle {
-                    Obstacle::Uncleared => Box::pin(newcomer::ask(instance, provenance, stall)).await,
+                    Obstacle::Uncleared => Box::pin(newcomer::ask(instance, stall)).await,
                     _ => Box::pin(parked::attend(instance, provenance, stall.index)).await,
                 }
             }

@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use super::jump::jump;
-use super::{REPLY_TIMEOUT, RETRY_PAUSE};
+use super::REPLY_TIMEOUT;
 use crate::format::entry::EntryKind;
 use crate::format::identity::{Membership, RaftId};
-use crate::format::skip::{RecordId, Verdicts};
+use crate::format::skip::Verdicts;
 use crate::instance::Instance;
 use crate::ports::runtime::{self, join_all};
 use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{TransportError, calls};
-use crate::raft::snapshots::Provenance;
 use crate::replica::guard::Stall;
 
 /// Pause before the replica asks again.
@@ -21,28 +19,13 @@ const ASK_PAUSE: Duration = Duration::from_millis(50);
 const READ_BYTES: usize = 4 << 20;
 
 /// Makes one attempt to clear the record before which the replica waits.
-pub(super) async fn ask(instance: &Instance, provenance: &Provenance, stall: Stall) {
+pub(super) async fn ask(instance: &Instance, stall: Stall) {
     let gate = instance.replica.gate();
     instance.consensus.wake();
     if let Some((index, verdicts)) = clearance(instance, stall.index).await {
-        // A replica that asks late may have applied a skipped record. Its state is then of no use.
-        let has_applied = |record: &RecordId| {
-            let at =
-                instance.log.find(record.index).and_then(|raft_index| instance.log.numbering_at(raft_index));
-            record.index < stall.index
-                && !gate.has_skipped(*record)
-                && at.is_none_or(|at| at.time == record.time)
-        };
-        if verdicts.keys().any(has_applied) {
-            if let Some(case) = instance.case_at(stall.index).await
-                && let Err(error) = jump(instance, provenance, &case).await
-            {
-                crate::throttled!(warn, %error, "this replica has applied a skipped record, and cannot take over another state yet");
-            }
-            return runtime::sleep(RETRY_PAUSE).await;
-        }
+        let library = instance.replica.version_entry().versions.library;
         // After an error, the replica still waits, and asks again.
-        drop(instance.at_gate(move |gate, _| gate.clear(index, verdicts)).await);
+        drop(instance.at_gate(move |gate, _| gate.clear(index, verdicts, library)).await);
     }
     let _ =
         runtime::timeout(ASK_PAUSE, gate.changes.until(|| (gate.stall() != Some(stall)).then_some(()))).await;

@@ -93,8 +93,10 @@ pub(super) async fn attend(instance: &Instance, provenance: &Provenance, index: 
                 }
                 (Err(Hindrance::Passed(node)), obstacle) => {
                     crate::sometimes!("a parked replica learns that another member has applied its record");
-                    notice
-                        .show(stall, &format!("Node {node} has applied it, so it runs here without limits"));
+                    notice.show(
+                        stall,
+                        &format!("Node {node} has applied it, so only the free disk space limits it here"),
+                    );
                     let released = instance.at_gate(move |gate, _| gate.release(case.record)).await;
                     has_run_again = released.is_ok() && obstacle != Obstacle::Overdue;
                 }

@@ -81,9 +81,7 @@ pub(crate) struct Gate {
     pub(super) group: GroupId,
     pub(super) replica: Option<RaftId>,
     /// The end of the log at the start. One of the records up to here may have ended the previous run.
-    suspect_until: u64,
-    /// Whether the replica has applied records from before its time without asking for their verdicts.
-    owes_question: AtomicBool,
+    log_end: u64,
     /// The records up to this log index need a look at `state`.
     pub(super) attention: AtomicU64,
     /// The log index of the last record that was begun, and that of the last one that is in the state.
@@ -106,6 +104,8 @@ pub(super) struct State {
     pub(super) ledger: Ledger,
     pub(super) mark: Mark,
     pub(super) stall: Option<Stall>,
+    /// Whether a member has said during this run that the group has skipped nothing.
+    pub(super) has_asked: bool,
     /// Another member has applied the records up to this log index.
     pub(super) passed_elsewhere: u64,
     /// When the verdicts of the last minute have arrived.
@@ -139,9 +139,9 @@ impl Gate {
         let stored = settings.and_then(|_| book.mark(group)).filter(|mark| mark.incarnation == incarnation);
         let mark = stored.unwrap_or(Mark { incarnation, unmarked_until, ..Mark::default() });
         let ledger = book.ledger(group, incarnation);
-        let suspect_until = settings.map_or(0, |_| log.last_index);
-        let gate = Gate { settings, book, group, replica: Some(replica), suspect_until, ..Gate::default() };
-        gate.watch(suspect_until.max(mark.passed));
+        let log_end = log.last_index;
+        let gate = Gate { settings, book, group, replica: Some(replica), log_end, ..Gate::default() };
+        gate.watch(settings.map_or(0, |_| log_end.max(mark.passed)));
         gate.limit_memory(true);
         let mut state = lock(&gate.state);
         state.mark = mark;
@@ -170,23 +170,10 @@ impl Gate {
 
     /// `members` and `library` are in force at an entry with records.
     pub(in crate::replica) fn standpoint(&self, members: &Membership, library: u32) -> Standpoint {
-        let is_member = self.replica.is_none_or(|own| members.members.contains_key(&own));
-        match (is_member, library >= SURVIVAL_VERSION) {
-            (false, true) => Standpoint::Newcomer,
-            (false, false) if self.settings.is_some() => Standpoint::NewcomerToOldLog,
-            // Most such groups will never skip anything, and their new members must not depend on a further call. A skip
-            // is followed by the version for skips, so the question can wait until then.
-            (false, false) => {
-                self.owes_question.store(true, Ordering::Relaxed);
-                Standpoint::Member
-            }
-            (true, true)
-                if self.owes_question.load(Ordering::Relaxed)
-                    && lock(&self.state).ledger.cleared.is_none() =>
-            {
-                Standpoint::NewcomerToOldLog
-            }
-            (true, _) => Standpoint::Member,
+        match self.replica.is_none_or(|own| members.members.contains_key(&own)) {
+            true => Standpoint::Member,
+            false if library >= SURVIVAL_VERSION => Standpoint::Newcomer,
+            false => Standpoint::NewcomerToOldLog,
         }
     }
 
@@ -216,7 +203,9 @@ impl Gate {
         let is_cleared = match standpoint {
             Standpoint::Member => true,
             Standpoint::Newcomer => Some(index) <= state.ledger.cleared,
-            Standpoint::NewcomerToOldLog => state.ledger.cleared.is_some(),
+            // A program that asks for nothing must be able to replay its own log without a leader.
+            Standpoint::NewcomerToOldLog if self.settings.is_none() && index <= self.log_end => true,
+            Standpoint::NewcomerToOldLog => state.has_asked || state.ledger.cleared.is_some(),
         };
         let (attempted, attempts) = state.mark.attempts;
         let attempts = if attempted == index { attempts } else { 0 };
@@ -236,7 +225,7 @@ impl Gate {
         drop(state);
 
         // If the process ends within this record, the next run finds the count.
-        if is_new && (attempted..=self.suspect_until).contains(&index) {
+        if is_new && self.settings.is_some() && (attempted..=self.log_end).contains(&index) {
             self.change_mark(|mark| mark.attempts = (index, attempts + 1))?;
         }
         self.begun.store(index, Ordering::Relaxed);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::gate::{Gate, Obstacle, State};
 use crate::format::identity::RaftId;
 use crate::format::skip::{Ledger, RecordId, Verdict, Verdicts};
+use crate::format::versions::SURVIVAL_VERSION;
 use crate::ports::runtime::{Instant, lock};
 use crate::ports::transport::skips::{Demand, FailedRecord, Inquiry, Testimony};
 
@@ -109,8 +110,14 @@ impl Gate {
         (state.mark.passed.max(state.ledger.cleared.unwrap_or(0)), state.ledger.verdicts.clone())
     }
 
-    /// Takes a member's [`Gate::clearance`], while this replica waits for it.
-    pub(crate) fn clear(&self, index: u64, verdicts: Verdicts) -> io::Result<()> {
+    /// Takes a member's [`Gate::clearance`], while this replica waits for it under the version `library`.
+    pub(crate) fn clear(&self, index: u64, verdicts: Verdicts, library: u32) -> io::Result<()> {
+        // A group that knows nothing of skips gets no ledger on the disk.
+        if self.settings.is_none() && library < SURVIVAL_VERSION && verdicts.is_empty() {
+            lock(&self.state).has_asked = true;
+            self.changes.raise();
+            return Ok(());
+        }
         self.change_ledger(|ledger| {
             ledger.cleared = ledger.cleared.max(Some(index));
             ledger.verdicts.extend(verdicts);
