@@ -74,9 +74,9 @@ const JOBS_MAX: usize = 2;
 /// Number of jobs that read a state on disk at the same time.
 const VIEWS_MAX: usize = 8;
 
-/// A query on disk is interrupted this long after its deadline. Its client has given up on it by then. An earlier
-/// failure would make the client leave this node, and repeat all its other queries.
-const OVERTIME: Duration = Duration::from_millis(200);
+/// A query on disk is interrupted this long after its deadline. So one with hardly any time left can
+/// still finish, and its client, which waits a little longer, still learns the reason.
+const OVERTIME: Duration = Duration::from_millis(20);
 
 /// If a message has more queries than this, some of them share a view.
 const VIEWS_OF_MESSAGE: u32 = 32;
