@@ -6,11 +6,20 @@
 //!
 //! The note is written after the frames are synced. So a note that a crash has lost or left outdated proves less, but
 //! nothing false. `lovebird-sqlite` writes it, and checks it before SQLite opens the files.
+//!
+//! One more byte says that the database file is incomplete without its WAL. It is set before a checkpoint writes, and
+//! durably cleared when a checkpoint has copied all frames. Only after that does SQLite empty or remove the WAL.
 
 use std::io;
 
 /// The name of the note's file. Release 0.2.1 removes files with this prefix.
 pub const NOTE_FILE: &str = "export-wal-note";
+
+/// The offset of the byte in the note's file that has the value [`INCOMPLETE`], or otherwise 0.
+pub const STATE_OFFSET: u64 = 16;
+
+/// The database file has only a part of the WAL's pages. No single flipped bit turns 0 into this value.
+pub const INCOMPLETE: u8 = 0x5a;
 
 const HEADER_BYTES: usize = 32;
 const SALT_OFFSET: u64 = 16;
@@ -35,8 +44,19 @@ pub fn note(salt: [u8; 8], frames: u32) -> Vec<u8> {
     note
 }
 
-/// Fails with `InvalidData` if SQLite would recover fewer frames than the note names.
+/// Fails with `InvalidData` if SQLite would recover fewer frames than the note names. A missing WAL counts as empty.
 pub fn check(note_file: ReadAt<'_>, wal: ReadAt<'_>) -> io::Result<()> {
+    let lacks_wal = || -> io::Result<bool> {
+        let mut state = [0];
+        note_file(STATE_OFFSET, &mut state)?;
+        Ok(state == [INCOMPLETE] && valid_frames(wal, 1)? == 0)
+    };
+    // A running node may finish its checkpoint between the two reads of one look.
+    let first_look = lacks_wal()?;
+    if first_look && lacks_wal()? {
+        let text = "its write-ahead log is lost, and the database file has only a part of its pages";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+    }
     let mut bytes = [0; 16];
     note_file(0, &mut bytes)?;
     let noted: [u8; 8] = std::array::from_fn(|at| bytes[at]);

@@ -107,11 +107,11 @@ fn check_wal(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
     }
     let note = disk.open(&note)?;
     let wal = match disk.open(&folder.join("state.sqlite-wal")) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        opened => opened?,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        opened => Some(opened?),
     };
     sqlite_wal::check(&|offset, bytes| note.read_at(offset, bytes), &|offset, bytes| {
-        wal.read_at(offset, bytes)
+        wal.as_ref().map_or(Ok(0), |wal| wal.read_at(offset, bytes))
     })
 }
 

@@ -127,3 +127,30 @@ fn the_beginning_of_a_damaged_wal_is_not_laid_over_newer_pages() {
     replica.write("DELETE FROM orders");
     Replica::open(after_a_kill(&replica)).store.check().unwrap();
 }
+
+#[test]
+fn a_lost_wal_is_damage_only_after_a_partial_checkpoint() {
+    let replica = with_order(SMALL);
+    let without_wal = || {
+        let remains = after_a_kill(&replica);
+        fs::remove_file(remains.path().join("state.sqlite-wal")).unwrap();
+        remains
+    };
+    replica.write("CREATE TABLE large AS SELECT zeroblob(5 << 20)");
+    // The view keeps the checkpoint from copying the last commit.
+    let view = replica.store.view().unwrap();
+    replica.write("DELETE FROM orders");
+    replica.store.sync().unwrap();
+    let remains = without_wal();
+    let error = SqliteStore::open(remains.path()).unwrap_err();
+    assert!(error.to_string().contains("write-ahead log is lost"), "{error}");
+    fs::write(remains.path().join("state.sqlite-wal"), []).unwrap();
+    assert_eq!(SqliteStore::open(remains.path()).unwrap_err().kind(), ErrorKind::InvalidData);
+
+    // With its WAL, the same state opens. Closing it completes the checkpoint.
+    let restarted = Replica::open(after_a_kill(&replica));
+    assert_eq!(Replica::open(restarted.close()).describe(), replica.describe());
+    drop(view);
+    replica.store.sync().unwrap();
+    assert_eq!(Replica::open(without_wal()).describe(), replica.describe());
+}

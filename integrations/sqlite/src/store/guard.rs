@@ -1,11 +1,14 @@
 //! Stands between one connection and its files. It applies the checksums, and counts the room that a call takes.
 
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use lovebird_sqlite_vfs::{Observer, Role};
+use lovebird_storage::sqlite_wal::{INCOMPLETE, STATE_OFFSET};
 use rusqlite::{Connection, OpenFlags};
 
 use super::checksums::{Checksums, FRAME, FRAME_HEADER, PAGE, frame_at, page_of};
@@ -20,6 +23,8 @@ pub(super) static OMITS_CHECKSUMS: AtomicBool = AtomicBool::new(false);
 #[derive(Clone)]
 pub(super) struct Database {
     pub(super) path: PathBuf,
+    /// The note on the WAL. A temporary copy has none.
+    pub(super) note: Option<Arc<File>>,
     pub(super) checksums: Arc<Checksums>,
 }
 
@@ -33,6 +38,8 @@ impl Database {
         let guard = Arc::new(Guard {
             folder: Folder(self.folder().to_owned()),
             checksums: (!OMITS_CHECKSUMS.load(Ordering::Relaxed)).then(|| self.checksums.clone()),
+            note: self.note.clone(),
+            has_noted_incomplete: AtomicBool::new(false),
             limits,
             failure: FirstFailure::default(),
             pages: AtomicU64::new(0),
@@ -47,6 +54,8 @@ impl Database {
 pub(crate) struct Guard {
     folder: Folder,
     checksums: Option<Arc<Checksums>>,
+    note: Option<Arc<File>>,
+    has_noted_incomplete: AtomicBool,
     pub(crate) limits: Limits,
     /// SQLite ignores some failed reads, such as those of its statistics. So damage is kept here at once.
     pub(crate) failure: FirstFailure,
@@ -72,6 +81,24 @@ impl Guard {
 
     pub(crate) fn database_bytes(&self) -> u64 {
         self.pages.load(Ordering::Relaxed) * PAGE as u64
+    }
+
+    fn note_incomplete(&self) -> io::Result<()> {
+        if let Some(note) = &self.note
+            && !self.has_noted_incomplete.load(Ordering::Relaxed)
+        {
+            note.write_all_at(&[INCOMPLETE], STATE_OFFSET)?;
+            self.has_noted_incomplete.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// SQLite syncs the database file only when a checkpoint has copied all frames.
+    fn note_complete(&self) -> io::Result<()> {
+        let Some(note) = &self.note else { return Ok(()) };
+        self.has_noted_incomplete.store(false, Ordering::Relaxed);
+        note.write_all_at(&[0], STATE_OFFSET)?;
+        note.sync_data()
     }
 
     fn before_wal_write(&self, checksums: &Checksums, offset: u64, bytes: &[u8]) -> io::Result<()> {
@@ -116,7 +143,10 @@ impl Observer for Guard {
 
     fn before_write(&self, role: Role, offset: u64, bytes: &[u8]) -> io::Result<()> {
         match (role, &self.checksums) {
-            (Role::Database, Some(checksums)) => checksums.unsettle(offset),
+            (Role::Database, Some(checksums)) => {
+                self.note_incomplete()?;
+                checksums.unsettle(offset);
+            }
             (Role::Wal, Some(checksums)) => self.before_wal_write(checksums, offset, bytes)?,
             _ => {}
         }
@@ -146,7 +176,9 @@ impl Observer for Guard {
     fn before_sync(&self, role: Role) -> io::Result<()> {
         match (role, &self.checksums) {
             // A failed sync must not look like a full disk, after which a checkpoint is tried again.
-            (Role::Database, Some(checksums)) => checksums.sync().map_err(io::Error::other),
+            (Role::Database, Some(checksums)) => {
+                checksums.sync().and_then(|()| self.note_complete()).map_err(io::Error::other)
+            }
             _ => Ok(()),
         }
     }

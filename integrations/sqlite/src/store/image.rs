@@ -44,7 +44,7 @@ impl Duplicate {
         let file = NamedTempFile::with_prefix_in(temporary::PREFIX, folder)?;
         let checksums = Checksums::new(NamedTempFile::with_prefix_in(temporary::PREFIX, folder)?.into_file());
         Ok(Duplicate {
-            database: Database { path: file.path().to_owned(), checksums: Arc::new(checksums) },
+            database: Database { path: file.path().to_owned(), note: None, checksums: Arc::new(checksums) },
             file,
         })
     }

@@ -125,12 +125,13 @@ impl Store for SqliteStore {
     fn open(folder: &Path) -> io::Result<Self> {
         let folder = std::path::absolute(folder)?;
         temporary::remove_all(&folder, &[checksums::FILE, sqlite_wal::NOTE_FILE])?;
-        let note = wal::open_note(&folder)?;
+        let note = Arc::new(wal::open_note(&folder)?);
         let path = folder.join(DATABASE);
         if !path.try_exists()? {
             File::create_new(&path)?;
         }
-        let database = Database { path, checksums: Arc::new(Checksums::open(&folder)?) };
+        let database =
+            Database { path, note: Some(note.clone()), checksums: Arc::new(Checksums::open(&folder)?) };
         let writer = Mutex::new(Some(connect_writer(&database).map_err(to_io)?));
         let descriptors = Arc::new(Descriptors::open(&folder)?);
         let evictions = Evictions::default();

@@ -57,11 +57,11 @@ pub(super) fn open_note(folder: &Path) -> io::Result<File> {
     let path = folder.join(sqlite_wal::NOTE_FILE);
     let note = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
     let wal = match File::open(folder.join(format!("{DATABASE}-wal"))) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(note),
-        opened => opened?,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        opened => Some(opened?),
     };
     sqlite_wal::check(&|offset, bytes| note.read_at(bytes, offset), &|offset, bytes| {
-        wal.read_at(bytes, offset)
+        wal.as_ref().map_or(Ok(0), |wal| wal.read_at(bytes, offset))
     })?;
     Ok(note)
 }
@@ -85,7 +85,7 @@ pub(super) struct Wal {
     evicted_in_vain: i32,
     evictions: Evictions,
     checksums: Arc<Checksums>,
-    note: File,
+    note: Arc<File>,
     /// The salt and the number of frames that this run has noted last.
     noted: Option<([u8; 8], i32)>,
     files: Arc<Descriptors>,
@@ -94,7 +94,7 @@ pub(super) struct Wal {
 impl Wal {
     pub(super) fn open(
         database: &Database,
-        note: File,
+        note: Arc<File>,
         files: Arc<Descriptors>,
         evictions: Evictions,
     ) -> io::Result<Wal> {
