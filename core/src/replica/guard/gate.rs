@@ -170,7 +170,8 @@ impl Gate {
 
     /// `members` and `library` are in force at an entry with records.
     pub(in crate::replica) fn standpoint(&self, members: &Membership, library: u32) -> Standpoint {
-        match members.members.is_empty() || self.replica.is_none_or(|own| members.members.contains_key(&own)) {
+        match members.members.is_empty() || self.replica.is_none_or(|own| members.members.contains_key(&own))
+        {
             true => Standpoint::Member,
             false if library >= SURVIVAL_VERSION => Standpoint::Newcomer,
             false => Standpoint::NewcomerToOldLog,

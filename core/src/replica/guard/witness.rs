@@ -3,6 +3,7 @@
 //! A promise binds as soon as it is in memory, and is reported when it is durable. Every other change of the ledger is
 //! durable before it takes effect. The methods that return an `io::Result` may wait for the disk.
 
+use std::collections::btree_map::Entry;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -80,11 +81,11 @@ impl Gate {
         if state.ledger.has_skipped(record) {
             return Ok(Ok(()));
         }
-        if !state.ledger.promises.contains_key(&record) {
+        if let Entry::Vacant(promise) = state.ledger.promises.entry(record) {
             if let Some(objection) = self.objection(record, stored) {
                 return Ok(Err(objection));
             }
-            state.ledger.promises.insert(record, false);
+            promise.insert(false);
         }
         state.recent_verdicts.push_back(Instant::now());
         drop(state);
