@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lovebird::feeds::events;
 use lovebird::{Change, FailedRecords, FailureKind, Primary, Read, Standing};
 use lovebird_tests::in_memory::{ALL, Cluster, restart_all};
 
@@ -121,4 +122,25 @@ async fn only_an_operator_skips_an_outcome_and_the_primary_then_forgets_it() {
     assert_skipped(&outcome.unwrap_err());
     client.propose(1).await.unwrap();
     assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_operator_skips_the_command_of_a_link_and_the_link_then_continues() {
+    let weak = Weak::new(&ALL);
+    let cluster = Cluster::new(1, move |node| weak.service(node))
+        .with_failed_records(FailedRecords::skip())
+        .with_groups("source", 1, |_| Weak::new(&[]).service(1))
+        .with_feed(|_| {
+            events::<Fragile, u64>("source").link_to_first::<Fragile, _>("copy", |number| [number])
+        })
+        .started()
+        .await;
+    let source = cluster.groups::<Fragile>("source").await;
+    for number in [1, POISON, 2] {
+        source.group(0).propose(number).await.unwrap();
+    }
+    until_trouble(&cluster.operator(), "it comes from a link").await;
+    cluster.operator().skip(2).await.unwrap();
+    cluster.feeds_delivered().await;
+    assert_eq!(numbers(&cluster).await, [1, 2]);
 }
