@@ -5,6 +5,7 @@ mod deletion;
 mod full_disk;
 mod healing;
 mod kills;
+mod large_images;
 mod ledger;
 mod power;
 mod redb;

@@ -40,7 +40,9 @@ impl<S: Entries> DiskStateMachine for Ledger<S> {
 
     fn apply(&self, transaction: &mut S::Transaction, context: &Context, add: Add) -> Result<u32> {
         let mut random = context.random();
-        let words: Vec<_> = (0..add.bytes.div_ceil(8)).map(|_| random.next_u64().to_le_bytes()).collect();
+        // This account stands for data that compresses well.
+        let mut word = || if add.account == "zeros" { 0 } else { random.next_u64() };
+        let words: Vec<_> = (0..add.bytes.div_ceil(8)).map(|_| word().to_le_bytes()).collect();
         let number = S::add(transaction, &add.account, words.as_flattened())?;
         // These accounts stand for bugs of a service. The variable stands for a build without them.
         match &*add.account {

@@ -39,7 +39,8 @@ impl SnapshotStore for MeteredSnapshots {
         let receiver = self.inner.receive(id)?;
         let copies = if self.has_store { 2 } else { 1 };
         let bytes = id.length.saturating_mul(copies).saturating_sub(receiver.offset());
-        Ok(Box::new(Receiver(self.room.reserve_for(Purpose::Upkeep, bytes)?.meter(receiver))))
+        let file = self.room.reserve_for(Purpose::Upkeep, bytes)?.meter(receiver);
+        Ok(Box::new(Receiver { file, is_image: self.has_store }))
     }
 
     fn latest(&self) -> io::Result<Option<Arc<dyn SnapshotFile>>> {
@@ -106,23 +107,32 @@ impl SnapshotWriter for Writer {
     }
 }
 
-struct Receiver(Metered<Box<dyn SnapshotReceiver>>);
+struct Receiver {
+    file: Metered<Box<dyn SnapshotReceiver>>,
+    is_image: bool,
+}
 
 impl SnapshotReceiver for Receiver {
     fn offset(&self) -> u64 {
-        self.0.inner.offset()
+        self.file.inner.offset()
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.0.reservation.spend(bytes.len() as u64)?;
-        self.0.inner.write(bytes)
+        self.file.reservation.spend(bytes.len() as u64)?;
+        self.file.inner.write(bytes)
     }
 
     fn read_back(&mut self) -> io::Result<Arc<dyn SnapshotFile>> {
-        self.0.inner.read_back()
+        let received = self.file.inner.read_back()?;
+        if self.is_image {
+            // The file is compressed, so only its end tells how large the store will be.
+            // This is the last moment to refuse it: the replica must import a file that is finished.
+            self.file.reservation.spend(received.content_bytes())?;
+        }
+        Ok(received)
     }
 
     fn finish(self: Box<Self>) -> io::Result<Arc<dyn SnapshotFile>> {
-        self.0.inner.finish()
+        self.file.inner.finish()
     }
 }
