@@ -1,5 +1,6 @@
 //! The cluster of a plan: its nodes in the simulated world, and the faults that the plan injects into them.
 
+mod software;
 mod node_state;
 mod node_settings;
 mod node_process;
@@ -31,7 +32,7 @@ pub(crate) use crate::cluster::members::OPERATOR;
 use crate::feeds::Setup;
 use crate::lock;
 use crate::plan::{Fault, Groups, Plan, Request, Target};
-use crate::service::{Build, Builds};
+use crate::service::Build;
 use crate::trace::{EventKind, Transition};
 pub(crate) use crate::world::address;
 use crate::world::network::Links;
@@ -39,6 +40,7 @@ use crate::world::sync_latency::SyncEvent;
 use crate::world::{Crash, Machine, World};
 pub use crate::world::{network, sync_latency};
 use node_state::NodeState;
+pub(crate) use software::{Releases, Software};
 
 /// The nodes and the network between them. The run's main task owns the cluster.
 pub(crate) struct Cluster {
@@ -57,7 +59,7 @@ struct Environment {
     /// The seed for random differences between the runs of a node.
     seed: u64,
     world: World,
-    builds: Builds,
+    software: Software,
     /// The initial members.
     members: BTreeMap<u64, String>,
     /// The ids of all nodes that exist at any time during the run. These ids are used only if the plan changes the members. A node that
@@ -73,7 +75,7 @@ struct Environment {
 impl Environment {
     /// The newest version that the older build supports.
     fn older_version(&self) -> u32 {
-        (self.builds.newest)(Build::Older)
+        self.software.older_version()
     }
 }
 
@@ -116,7 +118,12 @@ fn removes_a_member(fault: &Fault) -> bool {
 
 impl Cluster {
     /// Starts all nodes of a plan. Must be called in the run's main task.
-    pub(crate) fn start(plan: &Plan, builds: Builds, checker: Checker, feeds: Option<Setup>) -> Arc<Cluster> {
+    pub(crate) fn start(
+        plan: &Plan,
+        software: impl Into<Software>,
+        checker: Checker,
+        feeds: Option<Setup>,
+    ) -> Arc<Cluster> {
         let (seed, nodes) = (plan.seed, plan.nodes);
         let members = (1..=nodes).map(|id| (id, address(id))).collect();
         let links = if plan.has_small_windows() { Links::with_small_windows() } else { Links::new() };
@@ -127,7 +134,7 @@ impl Cluster {
         let env = Arc::new(Environment {
             seed,
             world,
-            builds,
+            software: software.into(),
             members,
             contacts,
             removes_members: plan.steps.iter().any(|step| removes_a_member(&step.fault)),

@@ -13,7 +13,7 @@ use lovebird_storage::log::Prepare;
 use lovebird_storage::{Log, LogOptions};
 
 use super::groups::NAME;
-use super::{Environment, NodeState, address};
+use super::{Environment, NodeState, Software, address};
 use crate::lock;
 use crate::plan::{FIRST_NAMED_GROUP, Groups, Rng};
 use crate::service::{Build, Builds, Replica};
@@ -29,6 +29,10 @@ pub(super) fn config(env: &Environment, state: &NodeState, run: u64) -> Config {
         rebalances: env.groups.is_some_and(|groups| groups.rebalances),
         ..state.machine.config()
     };
+    if matches!(env.software, Software::Shipped(_)) {
+        // Such a run lets hours and days pass by setting all wall clocks ahead.
+        config.clock_jump_max = Duration::MAX;
+    }
     let if_empty = *lock(&state.if_empty);
     // A member that has lost its disk needs this setting while its log is empty. Later, the operator may remove it.
     let mut rng = Rng::new(env.seed, 2_000_000 * state.id + run);
@@ -79,7 +83,7 @@ fn options(env: &Environment, node: u64, run: u64) -> Options {
             bytes: rng.between(8 << 10, 256 << 10),
             records: rng.between(20, 400) / divisor,
         }),
-        audit_states_every: env.builds.has_equal_snapshots.then_some(100 / divisor),
+        audit_states_every: env.software.has_equal_snapshots().then_some(100 / divisor),
         ..Options::default()
     }
 }
@@ -97,13 +101,17 @@ fn prepare(seed: u64, node: u64, run: u64) -> Prepare {
 
 /// The services and the feeds of one run of a node.
 pub(super) fn program(env: &Environment, node: u64, run: u64, build: Build) -> Program {
-    let Builds { model, newest, make, make_for_replay, .. } = env.builds;
+    let builds = match &env.software {
+        Software::Wrapped(builds) => *builds,
+        Software::Shipped(releases) => return releases.program(node, run, build),
+    };
+    let Builds { model, newest, make, make_for_replay, .. } = builds;
     let replica = Replica { node, run, model, newest: newest(build) };
     let checker = env.checker.clone();
     let mut program = Program::new(model, Arc::new(move || make(checker.clone(), replica, build)));
     let checker = env.checker.clone();
     program.make_for_replay = Arc::new(move || make_for_replay(checker.clone(), replica, build));
-    program.groups.extend(env.groups.map(|groups| definition(env, groups, replica, build)));
+    program.groups.extend(env.groups.map(|groups| definition(env, builds, groups, replica, build)));
     if let Some(feeds) = &env.feeds {
         program.groups.extend(feeds.targets.iter().map(|(definition, _)| definition.clone()));
         program.feeds = feeds.plan(node);
@@ -112,8 +120,14 @@ pub(super) fn program(env: &Environment, node: u64, run: u64, build: Build) -> P
 }
 
 /// The further groups of the workload's service. Each of them reports to a checker of its own.
-fn definition(env: &Environment, groups: Groups, replica: Replica, build: Build) -> GroupDefinition {
-    let Builds { model, make, make_for_replay, .. } = env.builds;
+fn definition(
+    env: &Environment,
+    builds: Builds,
+    groups: Groups,
+    replica: Replica,
+    build: Build,
+) -> GroupDefinition {
+    let Builds { model, make, make_for_replay, .. } = builds;
     let checker = env.checker.clone();
     let next_run = AtomicU64::new(replica.run * REPLICAS_PER_RUN);
     let of_replica = Arc::new(move |group: &Group| {

@@ -139,20 +139,7 @@ async fn simulate(plan: Plan, subject: &'static dyn AnySubject, checker: Checker
     let (clients, subscribers) = subject.start_clients(&plan, &network, &checker);
     let observer = runtime::spawn(observe(cluster.clone(), checker.clone()));
     let feeds = feeds.map(|feeds| FeedProbe::start(&plan, cluster.clone(), checker.clone(), feeds));
-    let (start, length) = (Instant::now(), Duration::from_millis(plan.length_ms));
-    for step in &plan.steps {
-        sleep_until(start, Duration::from_millis(step.at_ms).min(length)).await;
-        cluster.inject(&step.fault);
-        match step.fault {
-            Fault::OlderCopy { node } => cluster.restore_older_copy(node).await,
-            Fault::RestartedVoters { times } => cluster.restart_voters(times).await,
-            Fault::FounderFails { group, after_ms, loses_disk } => {
-                cluster.fail_founder(group, Duration::from_millis(after_ms), loses_disk).await
-            }
-            _ => {}
-        }
-    }
-    sleep_until(start, length).await;
+    inject_faults(&plan, &cluster).await;
     let mut probe = Probe::new(&plan, subject, cluster.clone(), checker.clone());
     let mut groups = GroupProbe::new(&plan, subject, cluster.clone(), checker.clone());
     cluster.replace_damaged_disks();
@@ -183,6 +170,24 @@ async fn simulate(plan: Plan, subject: &'static dyn AnySubject, checker: Checker
     subscribers.end();
     observer.abort();
     cluster.end();
+}
+
+/// Injects each fault of a plan at its time. Returns at the end of the plan.
+pub(crate) async fn inject_faults(plan: &Plan, cluster: &Cluster) {
+    let (start, length) = (Instant::now(), Duration::from_millis(plan.length_ms));
+    for step in &plan.steps {
+        sleep_until(start, Duration::from_millis(step.at_ms).min(length)).await;
+        cluster.inject(&step.fault);
+        match step.fault {
+            Fault::OlderCopy { node } => cluster.restore_older_copy(node).await,
+            Fault::RestartedVoters { times } => cluster.restart_voters(times).await,
+            Fault::FounderFails { group, after_ms, loses_disk } => {
+                cluster.fail_founder(group, Duration::from_millis(after_ms), loses_disk).await
+            }
+            _ => {}
+        }
+    }
+    sleep_until(start, length).await;
 }
 
 /// Waits for a violation that ends the run.
