@@ -27,10 +27,11 @@ impl Point {
         Point { what, file, reached: AtomicU64::new(0) }
     }
 
-    /// Counts one visit.
+    /// Counts one visit, and tells the observer of this thread.
     #[doc(hidden)]
     pub fn reach(&self) {
         self.reached.fetch_add(1, Ordering::Relaxed);
+        crate::observer::notify(self);
     }
 
     /// Sentence that describes the point.

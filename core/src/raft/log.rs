@@ -307,7 +307,9 @@ impl RaftLogStorage<Types> for LogAdapter {
     }
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<Types>>) -> Result<(), io::Error> {
-        self.log.truncate_after(last.map(from_log_id))
+        self.log.truncate_after(last.map(from_log_id))?;
+        crate::sometimes!("a follower has truncated its log");
+        Ok(())
     }
 
     async fn purge(&mut self, upto: LogIdOf<Types>) -> Result<(), io::Error> {

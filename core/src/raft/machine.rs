@@ -124,6 +124,7 @@ impl MachineAdapter {
         let reached = move || replica.upgrade().map_or(0, |replica| replica.reached());
         writer.submit(move || drop(done.send(captured.write(&*snapshots, &reached))));
         let file = written.await.map_err(io::Error::other)??;
+        crate::sometimes!("a new snapshot is durable, but consensus does not know it yet");
         let index = file.meta().numbering.last_index;
         self.replica.snapshot_taken(index, applied);
         self.replica.telemetry().snapshot_written(

@@ -274,6 +274,7 @@ impl LeaderState {
                 continue;
             }
             self.sessions.open(&opening, self.time, self.when_full());
+            crate::sometimes!("a leader opens a session");
             match decisions.last_mut() {
                 Some(Decision::Enter(count)) => *count += 1,
                 _ => decisions.push(Decision::Enter(1)),

@@ -41,6 +41,7 @@ impl Consensus {
             request.leadership_transfer.then(|| self.raft().server_metrics().borrow_watched().vote);
         let reply = self.raft().vote(converted).await.map(to_reply).map_err(stopped)?;
         crate::sometimes!(!reply.granted, "a vote is refused");
+        crate::sometimes!(reply.granted, "a vote is granted");
         Ok(reply)
     }
 

@@ -96,6 +96,7 @@ impl SnapshotInstaller {
             // The note comes first, because a visible file is used at the next start.
             self.provenance.note_received(index).await.map_err(storage)?;
             let file = runtime::blocking(move || receiver.finish()).await.map_err(storage)?;
+            crate::sometimes!("a received snapshot is durable, but not installed yet");
             consensus.install(offer.vote, file).await.map_err(TransportError::Refused)
         };
         let mut finishing = std::pin::pin!(finishing);

@@ -22,6 +22,7 @@ impl Proposer {
             entry.header.group = self.group;
             entry.header.fence = Fence { token, position: 0 };
             let proposed = self.consensus.propose(term, entry).await.ok()?;
+            crate::sometimes!("a leader proposes its barrier");
             let Some(outcome) = self.while_leading(term, watch, proposed.outcome()).await else {
                 crate::sometimes!("a leadership ends before its barrier is applied");
                 return None;
@@ -42,6 +43,7 @@ impl Proposer {
                     let (clock, membership) = (self.consensus.clock(), || self.consensus.membership());
                     let known = clock.lead(term, start.numbering.time, &self.peers, membership);
                     self.while_leading(term, watch, known).await?;
+                    crate::sometimes!("a leader is ready for its first command");
                     return Some(
                         LeaderState::new(
                             self.origin,

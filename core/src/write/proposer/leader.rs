@@ -234,6 +234,7 @@ impl Leader<'_> {
                 return Err(Ended);
             };
             proposed = Some(handle);
+            crate::sometimes!("a leader proposes an entry");
         }
         self.in_flight.push_back(Box::pin(async move {
             match proposed {

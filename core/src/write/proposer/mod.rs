@@ -227,7 +227,10 @@ fn outcome_of_duplicate(number: Number, replica: &Replica, room: &mut usize) -> 
 fn finish(plan: Plan, outcome: Option<Result<AppliedEntry, ProposeFailure>>, replica: &Replica) -> bool {
     let applied = match outcome {
         None => None,
-        Some(Ok(applied)) if applied.first_index.is_some() => Some(applied),
+        Some(Ok(applied)) if applied.first_index.is_some() => {
+            crate::sometimes!("a leader has applied an entry, and has not answered yet");
+            Some(applied)
+        }
         Some(Ok(_)) => {
             crate::sometimes!("a leader's entry is committed but invalid");
             let reason = "the leader changed, and the command had no effect";
