@@ -66,7 +66,7 @@ macro_rules! __mark {
 #[macro_export]
 macro_rules! __mark {
     ($what:literal) => {{
-        static POINT: $crate::Point = $crate::Point::new($what, ::std::file!());
+        static POINT: $crate::Point = $crate::Point::new($what, ::std::file!(), ::std::module_path!());
         #[$crate::linkme::distributed_slice($crate::POINTS)]
         #[linkme(crate = $crate::linkme)]
         static LISTED: &'static $crate::Point = &POINT;

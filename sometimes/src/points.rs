@@ -17,14 +17,15 @@ pub static POINTS: [&'static Point];
 pub struct Point {
     what: &'static str,
     file: &'static str,
+    module: &'static str,
     reached: AtomicU64,
 }
 
 impl Point {
     /// Creates a point that has not been reached. `what` is a sentence without its full stop.
     #[doc(hidden)]
-    pub const fn new(what: &'static str, file: &'static str) -> Self {
-        Point { what, file, reached: AtomicU64::new(0) }
+    pub const fn new(what: &'static str, file: &'static str, module: &'static str) -> Self {
+        Point { what, file, module, reached: AtomicU64::new(0) }
     }
 
     /// Counts one visit, and tells the observer of this thread.
@@ -42,6 +43,12 @@ impl Point {
     /// Source file of the point.
     pub fn file(&self) -> &'static str {
         self.file
+    }
+
+    /// Name of the crate that contains the point.
+    #[doc(hidden)]
+    pub fn crate_name(&self) -> &'static str {
+        self.module.split_once("::").map_or(self.module, |(name, _)| name)
     }
 
     /// Number of times that this process has reached the point.
