@@ -60,6 +60,10 @@ impl Context {
         }
     }
 
+    pub(super) fn origin(&self) -> ClusterId {
+        self.origin
+    }
+
     /// The version of the library's rules that is in force at this record.
     #[doc(hidden)]
     pub fn library_version(&self) -> u32 {

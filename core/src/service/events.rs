@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 
+use super::outline::record_event;
 use super::text::describe;
 use crate::format::codec::{Bincode, Codec, CodecError, Data, Encoding, cbor};
 use crate::format::output::{EVENT_BYTES_MAX, RECORD_EVENT_BYTES_MAX};
@@ -89,6 +90,9 @@ impl Events {
             self.needs_twin.store(true, Ordering::Relaxed);
         }
         let encoded = encoded.map_err(|error| format!("an event cannot be encoded: {error}"));
+        if let Ok(bytes) = &encoded {
+            record_event(bytes, event);
+        }
         let described = lock(&self.texts).as_ref().map(Vec::len);
         if let Some(count @ ..=TEXTS_MAX) = described {
             let text =

@@ -125,6 +125,11 @@ pub(crate) trait Machine: Send {
     /// Clones the state for a primary. Returns `None` in the state machine model.
     fn working_copy(&self) -> Option<Box<dyn WorkingCopy>>;
 
+    /// The user's state machine, if the state is in memory.
+    fn state(&self) -> Option<&dyn Any> {
+        None
+    }
+
     /// See [`StateMachine::IS_TOPIC`].
     fn is_topic(&self) -> bool {
         false
@@ -247,6 +252,10 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
 
     fn validator(&self) -> Validator {
         self.validator
+    }
+
+    fn state(&self) -> Option<&dyn Any> {
+        Some(&*self.machine)
     }
 
     fn is_topic(&self) -> bool {

@@ -22,6 +22,14 @@ pub mod context;
 pub mod text;
 #[doc(hidden)]
 pub mod encoding;
+#[doc(hidden)]
+pub mod detached;
+#[doc(hidden)]
+pub mod outline;
+#[cfg(madsim)]
+#[doc(hidden)]
+pub mod observed;
+
 mod nothing;
 pub(crate) mod events;
 pub(crate) mod machine;
@@ -73,6 +81,24 @@ pub trait Service: Send + 'static {
     /// Hides the service's types.
     #[doc(hidden)]
     fn erase(self) -> Erased;
+}
+
+/// A [`Service`] whose state a test can look at. Do not implement it yourself.
+pub trait HasState: Service {
+    /// The state machine itself, or for a state on disk, the view that its queries get.
+    type State: 'static;
+}
+
+impl<S: StateMachine> HasState for S {
+    type State = S;
+}
+
+impl<S: PrimaryBackup> HasState for Primary<S> {
+    type State = S;
+}
+
+impl<S: on_disk::DiskStateMachine> HasState for on_disk::OnDisk<S> {
+    type State = <S::Store as on_disk::Store>::View;
 }
 
 /// Makes a service behave like an older build that supports only versions up to `newest`. Used to simulate upgrades.

@@ -54,6 +54,7 @@ use std::time::SystemTime;
 
 use crate::format::codec::{self, Data, Encoding, cbor};
 use crate::service::context::Context;
+use crate::service::outline::record_part;
 use crate::service::text;
 
 /// A deterministic state machine. Each replica has one.
@@ -108,7 +109,7 @@ use crate::service::text;
 ///
 /// If only one node stops, look for the cause on that node, for example damaged memory, or code in `apply` that is not deterministic.
 #[diagnostic::on_unimplemented(
-    note = "a `DiskStateMachine` starts as `OnDisk::new(service)`, and has neither primary-backup nor a workload in the simulator: test it with `testing::Cluster`"
+    note = "a `DiskStateMachine` starts as `OnDisk::new(service)`, and has no primary-backup model: test it with `lovebird::check::Workload`"
 )]
 pub trait StateMachine: Send + 'static {
     /// A command. Clients propose commands, and the log holds them. A command may take up to 16 MiB when encoded, and have up to 128 levels
@@ -407,7 +408,7 @@ pub trait Snapshot: Sized + Send + 'static {
 
 impl<T: Data> Snapshot for T {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        codec::write_to(self, out)
+        if record_part(self) { Ok(()) } else { codec::write_to(self, out) }
     }
 
     fn read(_version: u32, input: &mut dyn Read) -> io::Result<Self> {
@@ -415,7 +416,7 @@ impl<T: Data> Snapshot for T {
     }
 
     fn write_described(&self, out: &mut dyn Write) -> io::Result<()> {
-        cbor::write(1, self, out)
+        if record_part(self) { Ok(()) } else { cbor::write(1, self, out) }
     }
 
     fn read_described(_version: u32, input: &mut dyn Read) -> io::Result<Self> {

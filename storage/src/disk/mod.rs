@@ -31,7 +31,8 @@ use std::sync::Arc;
 pub use memory::{Call, Fault, LostSector, MemoryDisk, Space};
 pub use read_only::ReadOnlyDisk;
 pub use real::RealDisk;
-pub(crate) use scratch::ScratchFolder;
+#[doc(hidden)]
+pub use scratch::ScratchFolder;
 
 /// Size of a sector. A disk writes a sector completely or not at all.
 pub const SECTOR_BYTES: usize = 512;

@@ -7,15 +7,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::{env, io, process};
 
 /// Dropping this value removes the folder. Its name is not random, because a simulation's random numbers repeat.
-pub(crate) struct ScratchFolder(PathBuf);
+#[doc(hidden)]
+pub struct ScratchFolder(PathBuf);
 
 impl ScratchFolder {
     /// Creates a folder for a node whose disk is simulated.
-    pub(crate) fn create() -> io::Result<Self> {
+    pub fn create() -> io::Result<Self> {
         Self::create_in(&env::temp_dir())
     }
 
-    pub(crate) fn create_in(parent: &Path) -> io::Result<Self> {
+    /// Creates a folder within `parent`.
+    pub fn create_in(parent: &Path) -> io::Result<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         loop {
             let path = parent.join(format!(

@@ -54,9 +54,5 @@ impl LiveStore {
 }
 
 fn as_text(work: impl FnOnce() -> Result<(), Failure>) -> Result<(), String> {
-    contain(work)?.map_err(|failure| match failure {
-        Failure::Undecodable(error) => error.to_string(),
-        Failure::Store(error) => error.to_string(),
-        Failure::Service(text) => text,
-    })
+    contain(work)?.map_err(Failure::into_text)
 }

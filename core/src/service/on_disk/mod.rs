@@ -42,6 +42,8 @@ pub(crate) mod healing;
 mod machine;
 mod dry_run;
 
+pub(super) mod detached;
+
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::time::SystemTime;

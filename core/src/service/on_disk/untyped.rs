@@ -1,5 +1,6 @@
 //! Hides the types of a service on disk and of its store. So the user's crate compiles only this file.
 
+use std::any::Any;
 use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -23,6 +24,16 @@ pub(super) enum Failure {
     Store(io::Error),
     /// An error or a panic of the service.
     Service(String),
+}
+
+impl Failure {
+    pub(super) fn into_text(self) -> String {
+        match self {
+            Failure::Undecodable(error) => error.to_string(),
+            Failure::Store(error) => error.to_string(),
+            Failure::Service(text) => text,
+        }
+    }
 }
 
 impl From<io::Error> for Failure {
@@ -75,6 +86,10 @@ pub(super) trait AnyTransaction: Send {
 }
 
 pub(super) trait AnyView: Send {
+    /// The [`Store::View`]. Read it between the next two methods.
+    fn typed(&self) -> &dyn Any;
+    fn begin_query(&mut self, context: &Context) -> io::Result<()>;
+    fn end_query(&mut self) -> io::Result<()>;
     fn query(&mut self, context: &Context, query: &[u8], answers: &mut BytesMut) -> Result<(), Failure>;
     fn note_from(&self, key: u64) -> io::Result<Option<(u64, Vec<u8>)>>;
     fn describe(&self, out: &mut dyn Write) -> io::Result<()>;
@@ -204,6 +219,18 @@ impl<S: DiskStateMachine> AnyTransaction for Handle<S, <S::Store as Store>::Tran
 }
 
 impl<S: DiskStateMachine> AnyView for Handle<S, <S::Store as Store>::View> {
+    fn typed(&self) -> &dyn Any {
+        &self.0
+    }
+
+    fn begin_query(&mut self, context: &Context) -> io::Result<()> {
+        S::Store::begin_query(&mut self.0, context)
+    }
+
+    fn end_query(&mut self) -> io::Result<()> {
+        S::Store::end_query(&mut self.0)
+    }
+
     fn query(&mut self, context: &Context, query: &[u8], answers: &mut BytesMut) -> Result<(), Failure> {
         match Values::<OnDisk<S>>::decode_new(query) {
             Ok(query) => {

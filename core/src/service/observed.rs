@@ -1,0 +1,1 @@
+//! Shows the simulator what each replica applies.
