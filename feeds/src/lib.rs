@@ -26,6 +26,7 @@
 //! | `runner` | starts and stops the pumps of one process, and tells its node what to hold |
 //! | `operators` | status and changes |
 //! | `topic`, `table`, `jobs` | ready-made state machines. `scan` is a place among the rows of a table |
+//! | `offline` | links and jobs without a cluster, for `lovebird::check` |
 //! | `backup` | the records that a backup carries, so that feeds continue after a restore |
 #![forbid(unsafe_code)]
 
@@ -37,6 +38,8 @@ mod feed;
 mod in_memory;
 mod isolation;
 pub mod jobs;
+#[doc(hidden)]
+pub mod offline;
 mod on_one_node;
 mod operators;
 mod outlets;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use lovebird_core::format::codec::{self, CodecError, Data, Encoding};
 use lovebird_core::service::context::Context;
+use lovebird_core::service::detached::is_under_test;
 use lovebird_core::service::encoding::Values;
 use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
@@ -17,6 +18,9 @@ use super::progress::{LaneId, Order, Positions, Progress, Receipt, Span};
 
 /// Maximum number of wakes after one record. Only a `wake` that never removes its timer should reach it.
 const WAKES_MAX: usize = 1 << 20;
+
+/// In a test, a timer that is still set after this many wakes counts as a mistake.
+const FUTILE_WAKES_MAX: usize = 10_000;
 
 /// The service in the groups of a job whose state machine is `S`. A [`JobVersion`](super::JobVersion) creates them.
 ///
@@ -29,8 +33,8 @@ const WAKES_MAX: usize = 1 << 20;
 /// - Its encoding is always [`Encoding::SelfDescribing`].
 #[derive(Debug)]
 pub struct Job<S> {
-    machine: S,
-    progress: Progress,
+    pub(super) machine: S,
+    pub(super) progress: Progress,
 }
 
 /// A record in the log of a job.
@@ -145,12 +149,19 @@ impl<S: StateMachine> Job<S> {
     fn run_timers(&mut self, context: &Context) {
         self.progress.advance_watermark();
         let mut context = self.gated(context);
+        let mut last_due = None;
+        let mut futile_wakes = 0;
         for _ in 0..WAKES_MAX {
-            if self.progress.turn == 0
-                || self.next_timer(&context).is_none_or(|due| due > self.progress.watermark)
-            {
+            let due = if self.progress.turn == 0 { None } else { self.next_timer(&context) };
+            if due.is_none_or(|due| due > self.progress.watermark) {
                 break;
             }
+            futile_wakes = if due == last_due { futile_wakes + 1 } else { 0 };
+            last_due = due;
+            assert!(
+                futile_wakes < FUTILE_WAKES_MAX || !is_under_test(),
+                "a timer of the job spins: `wake` must remove or move each timer that is due at `Context::time`"
+            );
             self.begin_call(&mut context, 0);
             self.machine.wake(&context);
         }

@@ -36,6 +36,7 @@ pub(crate) mod host;
 mod input;
 mod join;
 mod machine;
+pub(crate) mod offline;
 pub(crate) mod operator;
 mod pace;
 mod pipe;

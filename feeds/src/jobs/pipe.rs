@@ -23,6 +23,7 @@ use super::host::{clients_of, ends_of, lanes_of};
 use super::input::{Route, Routed};
 use super::machine::{Answer, AnyJob, Command, Query, Stamped};
 use super::nanos;
+use super::offline::JobLane;
 use super::pace::Pace;
 use super::progress::{Clock, LaneId, Positions, Receipt, Span};
 use super::version::Settings;
@@ -77,6 +78,10 @@ struct Quiet {
 }
 
 impl Outlet for JobOutlet {
+    fn job_lane(self: Arc<Self>) -> Option<JobLane> {
+        Some(JobLane::new(self))
+    }
+
     fn open(self: Arc<Self>, lane: Surroundings) -> Box<dyn Pipe> {
         let (id, now) = ((self.source.clone(), lane.source.group()), Instant::now());
         let quiet = Quiet { since: now, watermark: 0, end: None };

@@ -11,6 +11,7 @@ use lovebird_core::ports::runtime::Instant;
 
 use super::items::Decoder;
 use super::{Failure, Input, Outlet, Pipe, Rest, Surroundings};
+use crate::offline::Proposals;
 use crate::registry::Checkpoint;
 use crate::{ItemId, SinkError, SourceId, lock};
 
@@ -74,6 +75,10 @@ impl<T: 'static> AtLeastOnce<T> {
 }
 
 impl<T: Send + 'static> Outlet for AtLeastOnce<T> {
+    fn rehearse(&self, source: &SourceId, input: Input, _: u32) -> Result<Proposals, Failure> {
+        self.decoder.items(source, input).map(|_| Proposals::new())
+    }
+
     fn open(self: Arc<Self>, lane: Surroundings) -> Box<dyn Pipe> {
         Box::new(FunctionPipe { outlet: self, lane, last: Arc::default() })
     }

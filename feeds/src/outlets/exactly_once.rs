@@ -8,9 +8,10 @@ use lovebird_core::format::position::Position;
 
 use super::items::Decoder;
 use super::{Failure, Input, Outlet, Pipe, Rest, Surroundings};
+use crate::offline::Proposals;
 use crate::registry::Checkpoint;
 use crate::scan::Scan;
-use crate::{Batch, Cursor, Sink, Start};
+use crate::{Batch, Cursor, Sink, SourceId, Start};
 
 pub(crate) struct ExactlyOnce<T, K> {
     decoder: Decoder<T>,
@@ -31,6 +32,10 @@ impl<T, K> ExactlyOnce<T, K> {
 }
 
 impl<T: Send + 'static, K: Sink<T>> Outlet for ExactlyOnce<T, K> {
+    fn rehearse(&self, source: &SourceId, input: Input, _: u32) -> Result<Proposals, Failure> {
+        self.decoder.items(source, input).map(|_| Proposals::new())
+    }
+
     fn open(self: Arc<Self>, lane: Surroundings) -> Box<dyn Pipe> {
         Box::new(SinkPipe { outlet: self, lane, stored: None })
     }

@@ -21,6 +21,7 @@ use lovebird_core::service::encoding::Values;
 use super::items::Decoder;
 use super::{Failure, Input, Outlet, Pipe, Rest, Surroundings};
 use crate::SourceId;
+use crate::offline::Proposals;
 use crate::place::{AnyClient, Groups};
 use crate::registry::Checkpoint;
 
@@ -101,6 +102,14 @@ async fn adapt<G: Service>(target: &AnyClient, commands: &mut Commands) -> Resul
 }
 
 impl Outlet for Link {
+    fn rehearse(&self, source: &SourceId, input: Input, groups: u32) -> Result<Proposals, Failure> {
+        let mut proposals = Proposals::new();
+        for (number, commands) in (self.route)(source, input, groups)? {
+            proposals.extend(commands.into_iter().map(|(_, command)| (number, command)));
+        }
+        Ok(proposals)
+    }
+
     fn open(self: Arc<Self>, lane: Surroundings) -> Box<dyn Pipe> {
         let salt = [u64::from(lane.source.group()), lane.epoch].map(u64::to_le_bytes);
         let id = LinkId::from_hash(lane.source.digest(salt.as_flattened()));

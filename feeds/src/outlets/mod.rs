@@ -16,6 +16,8 @@ use lovebird_core::format::position::Position;
 use tokio::sync::watch;
 
 use crate::isolation::Isolation;
+use crate::jobs::offline::JobLane;
+use crate::offline::Proposals;
 use crate::place::Place;
 use crate::registry::Checkpoint;
 use crate::{CursorMoved, SinkError, SourceId, Start};
@@ -26,6 +28,16 @@ pub(crate) use link::Link;
 /// The destination of a feed.
 pub(crate) trait Outlet: Send + Sync {
     fn open(self: Arc<Self>, lane: Surroundings) -> Box<dyn Pipe>;
+
+    /// Decodes a batch, but delivers nothing. A link returns what it would propose to so many groups.
+    fn rehearse(&self, _source: &SourceId, _input: Input, _groups: u32) -> Result<Proposals, Failure> {
+        Ok(Proposals::new())
+    }
+
+    /// Replaces [`Outlet::rehearse`] for the input of a job, whose proposals depend on the earlier batches.
+    fn job_lane(self: Arc<Self>) -> Option<JobLane> {
+        None
+    }
 }
 
 /// What a pipe needs to know.

@@ -41,7 +41,7 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// What a program has declared.
 #[derive(Clone, Default)]
 pub struct Plan {
-    feeds: Vec<Arc<Feed>>,
+    pub(crate) feeds: Vec<Arc<Feed>>,
     works: Vec<Work>,
     jobs: Vec<Arc<Declared>>,
     allows_others: bool,
