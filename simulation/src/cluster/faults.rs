@@ -335,7 +335,7 @@ fn latency(sync_ms: u64) -> Latency {
 }
 
 /// The returned function says for each unsynced sector whether the disk keeps it.
-fn sector_filter(unsynced: UnsyncedData) -> impl FnMut() -> bool + Send + 'static {
+pub(super) fn sector_filter(unsynced: UnsyncedData) -> impl FnMut() -> bool + Send + 'static {
     let mut rng = match unsynced {
         UnsyncedData::Nothing => None,
         UnsyncedData::Subset(number) => Some(Rng::new(number, 0)),

@@ -5,6 +5,7 @@ mod node_state;
 mod node_settings;
 mod node_process;
 mod faults;
+pub(crate) mod marks;
 mod members;
 mod older_copy;
 mod forged_vote;

@@ -9,6 +9,7 @@ use lovebird_core::history::Keep;
 use lovebird_core::node::Options;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::{Group, GroupDefinition};
+use lovebird_core::sometimes::unobserved;
 use lovebird_storage::log::Prepare;
 use lovebird_storage::{Log, LogOptions};
 
@@ -36,7 +37,8 @@ pub(super) fn config(env: &Environment, state: &NodeState, run: u64) -> Config {
     let if_empty = *lock(&state.if_empty);
     // A member that has lost its disk needs this setting while its log is empty. Later, the operator may remove it.
     let mut rng = Rng::new(env.seed, 2_000_000 * state.id + run);
-    config.replaces = if_empty == IfEmpty::Replace && !(rng.coin_flip() && has_entries(env, state, run));
+    config.replaces =
+        if_empty == IfEmpty::Replace && !(rng.coin_flip() && unobserved(|| has_entries(env, state, run)));
     // If the plan removes members, all initial members may be gone. A node with a new disk then needs other contacts.
     let needs_contacts = if_empty == IfEmpty::Wait || (config.replaces && env.removes_members);
     if needs_contacts || !env.members.contains_key(&state.id) {

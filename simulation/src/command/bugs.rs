@@ -10,7 +10,7 @@ use lovebird_core::planted::Bug;
 
 use super::shrink::{minimize, size};
 use super::subprocess::{RunOptions, Until, cores, in_parallel, run_in_subprocess, run_story_in_subprocess};
-use super::{Failure, Verdict, generate_plan};
+use super::{Failure, PlanKind, Verdict, generate_plan};
 use crate::check::{Invariant, Violation};
 use crate::disasters::Kind;
 use crate::plan::Plan;
@@ -19,25 +19,9 @@ use crate::run::{Scenario, scenario_of_seed};
 /// The command may search for the same bug several times. Each search uses the seeds of the previous search plus this number.
 const SEED_STRIDE: u64 = 10_000;
 
-/// Bugs that no run has found yet. Each entry says under which conditions a run would find the bug.
-const UNDETECTED: &[(Bug, &str)] = &[
-    (
-        Bug::KeepContradiction,
-        "a crash after an installed snapshot is named, and before the log's contradicting tail is cut",
-    ),
-    (
-        Bug::RefuseDiscarded,
-        "a caller that waits at a leader which was cut off for so long that it is sent a snapshot",
-    ),
-    (
-        Bug::UnconfirmedVerdict,
-        "a session opened elsewhere while a leader that is cut off still believes that it leads, and then used there",
-    ),
-    (
-        Bug::SimpleMajority,
-        "a partition between the removed and the added node at the moment of the replacement",
-    ),
-];
+/// Bugs that show only if a fault comes at the right moment.
+const AT_MARKS: &[Bug] =
+    &[Bug::KeepContradiction, Bug::RefuseDiscarded, Bug::UnconfirmedVerdict, Bug::SimpleMajority];
 
 /// Bugs that need several rare events. `docs/planted-bugs.md` shows how many seeds were needed to find each bug.
 const RARE: &[Bug] = &[
@@ -139,13 +123,13 @@ fn search(scenarios: &[Scenario], bug: Bug, sample: u64, seeds: u64) -> Result<S
                 found: Some((tried, None, Violation { invariant, message, at_nanos: 0 })),
             });
         }
-        let plan = generate_plan(
-            seed,
-            scenario_of_seed(scenarios, seed),
-            false,
-            IN_GROUPS.contains(&bug),
-            WITH_FEEDS.contains(&bug),
-        );
+        let kind = PlanKind {
+            beyond: false,
+            groups: IN_GROUPS.contains(&bug),
+            feeds: WITH_FEEDS.contains(&bug),
+            marks: AT_MARKS.contains(&bug),
+        };
+        let plan = generate_plan(seed, scenario_of_seed(scenarios, seed), kind);
         let report = run_in_subprocess(&plan, &run_options(bug))?;
         if let Some(violation) = report.outcome.stats.violations.into_iter().next() {
             return Ok(Search { bug, found: Some((tried, Some(plan), violation)) });
@@ -186,7 +170,7 @@ pub(super) fn bugs(scenarios: &[Scenario], options: &Options) -> Result<Verdict,
     let chosen = options.only.iter().map(|name| by_name(name)).collect::<Result<Vec<Bug>, _>>()?;
     let mut bugs = if chosen.is_empty() { Bug::ALL.to_vec() } else { chosen };
     if options.quick {
-        bugs.retain(|bug| !RARE.contains(bug) && UNDETECTED.iter().all(|(other, _)| other != bug));
+        bugs.retain(|bug| !RARE.contains(bug) && !AT_MARKS.contains(bug));
     }
     let searches = search_all(scenarios, &bugs, options)?;
     let mut table = format!(
@@ -197,11 +181,10 @@ pub(super) fn bugs(scenarios: &[Scenario], options: &Options) -> Result<Verdict,
     let mut missed = Vec::new();
     for bug in bugs {
         let of_bug: Vec<&Search> = searches.iter().filter(|search| search.bug == bug).collect();
-        let needs = UNDETECTED.iter().find(|(other, _)| *other == bug).map(|(_, needs)| *needs);
-        if needs.is_none() && of_bug.iter().any(|search| search.found.is_none()) {
+        if of_bug.iter().any(|search| search.found.is_none()) {
             missed.push(bug.name());
         }
-        writeln!(table, "{}", row(bug, &of_bug, needs, options)?)?;
+        writeln!(table, "{}", row(bug, &of_bug, options)?)?;
     }
     say!("\n{table}");
     if let Some(path) = &options.markdown {
@@ -213,14 +196,13 @@ pub(super) fn bugs(scenarios: &[Scenario], options: &Options) -> Result<Verdict,
     Ok(Verdict::of(missed.is_empty()))
 }
 
-fn row(bug: Bug, searches: &[&Search], needs: Option<&str>, options: &Options) -> Result<String, Failure> {
+fn row(bug: Bug, searches: &[&Search], options: &Options) -> Result<String, Failure> {
     let mut tried: Vec<u64> =
         searches.iter().filter_map(|search| search.found.as_ref()).map(|(tried, ..)| *tried).collect();
     tried.sort_unstable();
     let found = searches.iter().filter_map(|search| search.found.as_ref()).min_by_key(|(tried, ..)| *tried);
     let Some((_, plan, violation)) = found else {
-        let why = needs.map_or("—".to_owned(), |needs| format!("needs {needs}"));
-        return Ok(format!("| {} | 0 of {} | — | — | {why} | — |", bug.name(), searches.len()));
+        return Ok(format!("| {} | 0 of {} | — | — | — | — |", bug.name(), searches.len()));
     };
     let cut = if let Some(plan) = plan
         && options.shrink

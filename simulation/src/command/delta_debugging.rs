@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use crate::plan::{Fault, Plan};
+use crate::plan::{Fault, MarkFault, Plan};
 
 /// Parts of a plan that can be removed, such as all clients. `without` removes a range of these parts.
 struct Part {
@@ -12,7 +12,7 @@ struct Part {
 }
 
 /// All kinds of parts of a plan, in the order in which they are removed. Parts that make runs slow come first.
-const PARTS: [Part; 5] = [
+const PARTS: [Part; 6] = [
     Part {
         count: |plan| plan.clients.len(),
         without: |plan, range| Plan { clients: without(&plan.clients, range), ..plan.clone() },
@@ -21,6 +21,7 @@ const PARTS: [Part; 5] = [
         count: |plan| plan.subscribers.len(),
         without: |plan, range| Plan { subscribers: without(&plan.subscribers, range), ..plan.clone() },
     },
+    Part { count: |plan| plan.faults_at_marks().len(), without: without_faults_at_marks },
     Part { count: callers, without: without_callers },
     Part {
         count: |plan| plan.steps.len(),
@@ -31,6 +32,16 @@ const PARTS: [Part; 5] = [
 
 fn without<T: Clone>(items: &[T], range: Range<usize>) -> Vec<T> {
     [&items[..range.start], &items[range.end..]].concat()
+}
+
+fn without_faults_at_marks(plan: &Plan, range: Range<usize>) -> Plan {
+    let mut plan = plan.clone();
+    plan.set_faults_at_marks(without(&plan.faults_at_marks(), range));
+    plan
+}
+
+fn retain_faults_at_marks(plan: &mut Plan, keep: impl Fn(&MarkFault) -> bool) {
+    plan.set_faults_at_marks(plan.faults_at_marks().into_iter().filter(keep).collect());
 }
 
 fn callers(plan: &Plan) -> usize {
@@ -72,6 +83,7 @@ fn without_operations(plan: &Plan, range: Range<usize>) -> Plan {
 fn until(plan: &Plan, length_ms: u64) -> Plan {
     let mut plan = Plan { length_ms, ..plan.clone() };
     plan.steps.retain(|step| step.at_ms < length_ms);
+    retain_faults_at_marks(&mut plan, |fault| fault.from_ms < length_ms);
     plan
 }
 
@@ -88,6 +100,8 @@ fn smaller(plan: &Plan) -> Plan {
         }
         fault => fault.node().is_none_or(|node| node <= 3),
     });
+    retain_faults_at_marks(&mut plan, |fault| fault.addresses().all(|address| !matches!(address, 4 | 5)));
+    plan.clients.retain(|client| client.only_node.is_none_or(|node| node <= 3));
     for subscriber in &mut plan.subscribers {
         subscriber.only_node = subscriber.only_node.map(|node| node.min(3));
     }

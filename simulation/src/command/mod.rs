@@ -5,7 +5,9 @@
 #[macro_use]
 mod output;
 mod subprocess;
+mod selector;
 mod sweep;
+mod rare_marks;
 mod coverage;
 mod replay;
 mod saved_plan;
@@ -18,13 +20,12 @@ mod disasters;
 
 pub use saved_plan::SavedPlan;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 
-use crate::plan::Plan;
 use crate::run::{Scenario, scenario_of_seed};
+use selector::{PlanKind, PlanSelector, generate_plan};
 
 /// The reason why a command failed, as a text for the user.
 type Failure = Box<dyn std::error::Error>;
@@ -68,65 +69,6 @@ enum Command {
     /// use this command.
     #[command(name = "apart", hide = true)]
     Subprocess,
-}
-
-/// Selects a run.
-#[derive(Args, Clone, Debug)]
-struct PlanSelector {
-    /// The seed.
-    #[arg(required_unless_present = "plan")]
-    seed: Option<u64>,
-    /// The scenario. By default, the seed selects the scenario.
-    #[arg(long)]
-    scenario: Option<String>,
-    /// Damages a majority of the disks. The cluster may then refuse all requests, but must not give a wrong answer.
-    #[arg(long)]
-    beyond: bool,
-    /// Runs several shards (Raft groups) of the service on the same nodes and disks.
-    #[arg(long, conflicts_with = "beyond")]
-    groups: bool,
-    /// Runs feeds, links and views, with sinks that fail.
-    #[arg(long, conflicts_with = "beyond")]
-    feeds: bool,
-    /// A file with a saved plan, which is used instead of a seed.
-    #[arg(long, conflicts_with_all = ["seed", "scenario", "beyond", "groups", "feeds"])]
-    plan: Option<PathBuf>,
-}
-
-impl PlanSelector {
-    fn plan(&self, scenarios: &[Scenario]) -> Result<Plan, Failure> {
-        match (&self.plan, self.seed) {
-            (Some(path), _) => Ok(saved_plan::SavedPlan::read(path)?.plan),
-            (None, Some(seed)) => Ok(generate_plan(
-                seed,
-                by_name(scenarios, self.scenario.as_deref(), seed)?,
-                self.beyond,
-                self.groups,
-                self.feeds,
-            )),
-            (None, None) => Err("missing run: give a seed, or a plan with --plan".into()),
-        }
-    }
-}
-
-/// Creates the random plan that belongs to a seed.
-fn generate_plan(seed: u64, scenario: &Scenario, beyond: bool, groups: bool, feeds: bool) -> Plan {
-    let generate = match (groups, feeds) {
-        (false, false) => Plan::of,
-        (true, false) => Plan::with_groups,
-        (false, true) => Plan::with_feeds,
-        (true, true) => Plan::with_groups_and_feeds,
-    };
-    let plan = generate(seed, scenario.name());
-    if beyond { plan.beyond() } else { plan }
-}
-
-/// The arguments that select a generated plan.
-fn arguments_of(plan: &Plan) -> String {
-    let has_groups = plan.groups.is_some_and(|groups| groups.count > 0);
-    let flags = [(plan.beyond, " --beyond"), (has_groups, " --groups"), (plan.has_feeds(), " --feeds")];
-    let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| *flag).collect();
-    format!("{} --scenario {}{flags}", plan.seed, plan.scenario_name())
 }
 
 /// Returns the scenario with this name. If no name is given, the seed selects the scenario.

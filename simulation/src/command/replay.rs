@@ -1,17 +1,18 @@
 //! `replay` and `explain`: show one run.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 
 use super::shrink::size;
 use super::subprocess::{RunOptions, run_in_subprocess};
-use super::{Failure, PlanSelector, Verdict};
-use crate::check::Stats;
+use super::{Failure, PlanSelector, SavedPlan, Verdict};
+use crate::check::{Invariant, Stats};
 use crate::plan::Plan;
 use crate::run::{Outcome, Scenario};
-use crate::trace::Event;
 use crate::trace::explain::{Heading, page};
+use crate::trace::{Event, EventKind};
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct Options {
@@ -25,6 +26,9 @@ pub(super) struct Options {
     /// Prints the plan with its faults and operations, as JSON.
     #[arg(long)]
     show_plan: bool,
+    /// Saves the plan in this file. You can edit it, and run it with `--plan`.
+    #[arg(long, value_name = "FILE")]
+    save: Option<PathBuf>,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -47,6 +51,13 @@ pub(super) fn replay(scenarios: &[Scenario], options: &Options) -> Result<Verdic
     let (first, second) =
         (run_in_subprocess(&plan, &run_options)?.outcome, run_in_subprocess(&plan, &run_options)?.outcome);
     say!("{first}");
+    print_faults_at_marks(&plan, &first.events);
+    if let Some(path) = &options.save {
+        let description = format!("The plan of `replay {}`.", options.selector);
+        SavedPlan { description, invariant: first.broken().unwrap_or(Invariant::Workload), plan }
+            .write(path)?;
+        say!("the plan is in {}", path.display());
+    }
     if let Some(path) = &options.trace {
         let lines: String = first.events.iter().map(|event| format!("{event}\n")).collect();
         std::fs::write(path, lines)?;
@@ -59,6 +70,20 @@ pub(super) fn replay(scenarios: &[Scenario], options: &Options) -> Result<Verdic
         say!("{}", difference(&first.events, &second.events));
     }
     Ok(Verdict::of(same && first.broken().is_none()))
+}
+
+/// Prints the faults at marks in the order in which they happened, and then those that did not happen.
+fn print_faults_at_marks(plan: &Plan, events: &[Event]) {
+    let mut missed = plan.faults_at_marks();
+    for event in events.iter().filter(|event| matches!(event.kind, EventKind::Fault { .. })) {
+        if let Some(position) = missed.iter().position(|fault| event.detail.ends_with(&fault.to_string())) {
+            missed.remove(position);
+            say!("at {:.3} s, {}", Duration::from_nanos(event.at_nanos).as_secs_f64(), event.detail);
+        }
+    }
+    for fault in missed {
+        say!("no fault at {:?}: not reached after {} ms of the plan", fault.mark, fault.from_ms);
+    }
 }
 
 /// Describes the first difference between two runs.
@@ -100,6 +125,7 @@ pub(super) fn explain(scenarios: &[Scenario], options: &ExplainOptions) -> Resul
     let outcome =
         run_in_subprocess(&plan, &RunOptions { keep_events: true, ..options.run_options.clone() })?.outcome;
     say!("{outcome}");
+    print_faults_at_marks(&plan, &outcome.events);
     let path = options.out.clone().unwrap_or_else(|| format!("seed-{}.html", plan.seed).into());
     std::fs::write(&path, page(&heading(&plan, &outcome), &outcome.events))?;
     say!("open {} in a browser", path.display());
@@ -109,7 +135,6 @@ pub(super) fn explain(scenarios: &[Scenario], options: &ExplainOptions) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::trace::EventKind;
 
     fn event(at_nanos: u64) -> Event {
         let kind = EventKind::Sync { node: 1, duration_nanos: at_nanos };

@@ -10,8 +10,9 @@ use indicatif::ProgressBar;
 use super::delta_debugging::reduce;
 use super::saved_plan::SavedPlan;
 use super::subprocess::{Report, RunOptions, Until, cores, in_parallel, run_in_subprocess};
-use super::{Failure, PlanSelector, Verdict, arguments_of, program};
+use super::{Failure, PlanSelector, Verdict, program};
 use crate::check::{Invariant, Violation};
+use crate::cluster::marks::check_faults;
 use crate::lock;
 use crate::plan::Plan;
 use crate::run::Scenario;
@@ -54,7 +55,9 @@ impl ViolationSearch {
             return Ok(None);
         }
         let tries = self.tries;
-        let mut candidates = plans.into_iter().enumerate().flat_map(|(position, plan)| {
+        // A smaller plan may lack a node or a client that one of its faults names.
+        let valid = plans.into_iter().enumerate().filter(|(_, plan)| check_faults(plan).is_ok());
+        let mut candidates = valid.flat_map(|(position, plan)| {
             (0..tries)
                 .map(move |salt| (position, Plan { seed: plan.seed.wrapping_add(salt), ..plan.clone() }))
         });
@@ -104,7 +107,7 @@ pub(crate) fn size(plan: &Plan) -> String {
     format!(
         "{} nodes, {} faults, {} operations of {} clients, {} subscribers, {:.1} s",
         plan.nodes,
-        plan.steps.len(),
+        plan.steps.len() + plan.faults_at_marks().len(),
         plan.operations(),
         plan.clients.len(),
         plan.subscribers.len(),
@@ -131,11 +134,14 @@ pub(super) fn shrink(scenarios: &[Scenario], options: &Options) -> Result<Verdic
              `{} replay {}`",
             broken.invariant,
             program(),
-            arguments_of(&plan)
+            options.selector
         )
     })?;
     say!("{left}\nwith {}, after {runs} runs", size(&reduced));
-    let name = options.name.clone().unwrap_or_else(|| format!("{}-{}", plan.scenario, plan.seed));
+    for fault in reduced.faults_at_marks() {
+        say!("after {} ms of the plan, a node {fault}", fault.from_ms);
+    }
+    let name = options.name.clone().unwrap_or_else(|| format!("{}-{}", plan.label(), plan.seed));
     let path = options.keep_in.join(format!("{name}.json"));
     let description = left.message.clone();
     SavedPlan { description, invariant: broken.invariant, plan: reduced }.write(&path)?;

@@ -13,8 +13,10 @@ use lovebird_core::sometimes;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
+use super::rare_marks::Visits;
 use super::{Failure, Verdict};
 use crate::check::{Invariant, Retention, Stats, Violation};
+use crate::cluster::marks::{check_faults, visits};
 use crate::disasters::{self, Journal, Kind, Summary};
 use crate::lock;
 use crate::plan::Plan;
@@ -69,6 +71,8 @@ pub(crate) struct Report {
     pub(crate) took: Duration,
     /// File, text and count of each `sometimes!` mark.
     pub(crate) points: Vec<(String, String, u64)>,
+    /// The marks at which a fault was possible. Empty if the plan has no faults at marks.
+    pub(super) visits: Visits,
 }
 
 /// Executes the run that the standard input describes.
@@ -105,7 +109,7 @@ fn run_plan(run: Run) -> Report {
     let took = processor_time();
     let points = sometimes::points().into_iter();
     let points = points.map(|point| (point.file().to_owned(), point.what().to_owned(), point.reached()));
-    Report { outcome, took, points: points.collect() }
+    Report { outcome, took, points: points.collect(), visits: visits::samples() }
 }
 
 fn run_story(kind: Kind, seed: u64, bug: Option<Bug>) -> Summary {
@@ -143,7 +147,7 @@ pub(super) fn bug_by_name(name: Option<&str>) -> Result<Option<Bug>, Failure> {
 fn failure_outcome(plan: &Plan, invariant: Invariant, message: String) -> Outcome {
     let violations = vec![Violation { invariant, message, at_nanos: 0 }];
     Outcome {
-        scenario: plan.scenario.clone(),
+        scenario: plan.label().to_owned(),
         seed: plan.seed,
         simulated: Duration::ZERO,
         stats: Stats { violations, ..Stats::default() },
@@ -154,8 +158,9 @@ fn failure_outcome(plan: &Plan, invariant: Invariant, message: String) -> Outcom
 /// Starts this program a second time to execute one run.
 ///
 /// # Errors
-/// Fails if the process cannot be started, or if its report cannot be read.
+/// Fails if the plan names an unknown mark, if the process cannot be started, or if its report cannot be read.
 pub(crate) fn run_in_subprocess(plan: &Plan, run_options: &RunOptions) -> Result<Report, Failure> {
+    check_faults(plan)?;
     let RunOptions { keep_events, until, bug } = run_options.clone();
     let output =
         execute(&Job { work: Work::Plan { plan: Box::new(plan.clone()), keep_events, until }, bug })?;
@@ -165,7 +170,7 @@ pub(crate) fn run_in_subprocess(plan: &Plan, run_options: &RunOptions) -> Result
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     let message = format!("the process ended with {}.\n{text}", output.status);
     let outcome = failure_outcome(plan, Invariant::NoPanic, message);
-    Ok(Report { outcome, took: Duration::ZERO, points: Vec::new() })
+    Ok(Report { outcome, took: Duration::ZERO, points: Vec::new(), visits: Visits::new() })
 }
 
 /// Like [`run_in_subprocess`], for one seed of [`disasters`]. Also returns the processor time of the run.

@@ -2,18 +2,25 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
+use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 
+use super::rare_marks::{RareMarks, Visits};
 use super::saved_plan::SavedPlan;
-use super::subprocess::{Report, RunOptions, cores, run_parallel};
-use super::{Failure, Verdict, arguments_of, by_name, generate_plan, program};
+use super::subprocess::{Report, RunOptions, cores, in_parallel, run_in_subprocess};
+use super::{Failure, PlanKind, PlanSelector, Verdict, by_name, program};
 use crate::check::Stats;
-use crate::plan::Plan;
-use crate::run::{Outcome, Scenario};
+use crate::cluster::marks::{check_faults, check_mark};
+use crate::run::{Outcome, Scenario, scenario_of_seed};
+
+/// With `--marks`, this many seeds run before the sweep chooses marks for them. The number does not follow the
+/// number of parallel runs, because the choices must be the same on each machine.
+const ROUND_SEEDS: usize = 32;
 
 /// Selects the seeds, and the options of their runs.
 #[derive(Args, Clone, Debug)]
@@ -27,15 +34,11 @@ pub(super) struct Options {
     /// The scenario. By default, each seed selects a scenario.
     #[arg(long)]
     pub(super) scenario: Option<String>,
-    /// Damages a majority of the disks. The cluster may then refuse all requests, but must not give a wrong answer.
-    #[arg(long)]
-    pub(super) beyond: bool,
-    /// Runs several shards (Raft groups) of the service on the same nodes and disks.
-    #[arg(long, conflicts_with = "beyond")]
-    pub(super) groups: bool,
-    /// Runs feeds, links and views, with sinks that fail.
-    #[arg(long, conflicts_with = "beyond")]
-    pub(super) feeds: bool,
+    #[command(flatten)]
+    pub(super) kind: PlanKind,
+    /// Like `--marks`, but the fault of each second run is at the mark with this text.
+    #[arg(long, value_name = "TEXT", conflicts_with = "beyond")]
+    pub(super) at_mark: Option<String>,
     /// Number of parallel runs. By default, this is one run for each core.
     #[arg(long)]
     pub(super) jobs: Option<usize>,
@@ -61,15 +64,18 @@ pub(super) struct Totals {
     pub(super) cpu_time: Duration,
     pub(super) stats: Stats,
     /// The runs that broke a promise. Each entry has the command-line arguments that select the plan of the run.
-    pub(super) broken: Vec<(String, Outcome)>,
+    /// The key is the position of the run in the sweep.
+    pub(super) broken: BTreeMap<u64, (String, Outcome)>,
     /// The marks that were reached. Each key has the file and the text of a mark. The two values count how often the mark was reached, and
     /// in how many runs.
     pub(super) points: BTreeMap<(String, String), (u64, u64)>,
+    /// The number of second runs with a fault at each mark.
+    pub(super) aimed: BTreeMap<String, u64>,
 }
 
 impl Totals {
-    fn add(&mut self, selector: String, report: Report) {
-        let Report { outcome, took, points } = report;
+    fn add(&mut self, position: u64, selector: String, report: Report) {
+        let Report { outcome, took, points, .. } = report;
         self.runs += 1;
         self.simulated += outcome.simulated;
         self.cpu_time += took;
@@ -80,7 +86,7 @@ impl Totals {
             *runs += u64::from(reached > 0);
         }
         if outcome.broken().is_some() {
-            self.broken.push((selector, outcome));
+            self.broken.insert(position, (selector, outcome));
         }
     }
 }
@@ -102,46 +108,117 @@ pub(super) fn sweep(scenarios: &[Scenario], options: &Options) -> Result<Totals,
     let from = options.from.unwrap_or_else(random_seed);
     by_name(scenarios, options.scenario.as_deref(), from)?;
     let kept = options.kept.as_ref().map_or(Ok(Vec::new()), |folder| SavedPlan::all(folder))?;
-    let bar = bar(kept.len() as u64 + options.seeds);
-    let mut plans = kept.iter().map(|(_, kept)| kept.plan.clone()).chain(
-        (from..from + options.seeds).filter_map(|seed| {
-            Some(generate_plan(
-                seed,
-                by_name(scenarios, options.scenario.as_deref(), seed).ok()?,
-                options.beyond,
-                options.groups,
-                options.feeds,
-            ))
-        }),
-    );
-    let stop = std::sync::atomic::AtomicBool::new(false);
-    let (mut totals, start) = (Totals::default(), Instant::now());
-    let next = || if stop.load(std::sync::atomic::Ordering::Relaxed) { None } else { plans.next() };
-    let selector = |plan: &Plan| {
-        let path = kept.iter().find(|(_, kept)| kept.plan == *plan).map(|(path, _)| path);
-        let selector = match path {
-            Some(path) => format!("--plan {}", path.display()),
-            None => arguments_of(plan),
-        };
-        selector + &options.run_options.bug.as_ref().map_or(String::new(), |bug| format!(" --bug {bug}"))
+    for (path, saved) in &kept {
+        check_faults(&saved.plan).map_err(|error| format!("{}: {error}", path.display()))?;
+    }
+    options.at_mark.as_deref().map(check_mark).transpose()?;
+    let kind = PlanKind { marks: options.kind.marks || options.at_mark.is_some(), ..options.kind };
+    let of_seed = |seed| {
+        let name = options.scenario.as_deref().unwrap_or(scenario_of_seed(scenarios, seed).name());
+        PlanSelector { seed: Some(seed), scenario: Some(name.to_owned()), kind, ..PlanSelector::default() }
     };
-    let on_report = |plan: Plan, report: Report| {
-        if report.outcome.broken().is_some() {
-            bar.suspend(|| say!("{}", report.outcome));
-            stop.store(!options.keep_going, std::sync::atomic::Ordering::Relaxed);
+    let bar = bar(kept.len() as u64 + options.seeds);
+    let mut sweep = Sweep { scenarios, options, totals: Totals::default(), bar };
+    let kept = kept.into_iter().map(|(path, _)| PlanSelector { plan: Some(path), ..PlanSelector::default() });
+    let seeds = from..from + options.seeds;
+    if kind.marks {
+        sweep.run_all(kept)?;
+        sweep.run_twice(seeds, &of_seed)?;
+    } else {
+        sweep.run_all(kept.chain(seeds.map(of_seed)))?;
+    }
+    sweep.bar.finish_and_clear();
+    let totals = sweep.totals;
+    match &options.at_mark {
+        Some(mark) if totals.aimed.is_empty() && totals.broken.is_empty() => {
+            Err(format!("no node has reached the mark {mark:?} in {} runs: try more seeds", totals.runs)
+                .into())
         }
-        totals.add(selector(&plan), report);
+        _ => Ok(totals),
+    }
+}
+
+/// A sweep in progress.
+struct Sweep<'a> {
+    scenarios: &'a [Scenario],
+    options: &'a Options,
+    totals: Totals,
+    bar: ProgressBar,
+}
+
+impl Sweep<'_> {
+    /// Runs each seed once to see which marks it reaches, and again with a fault at one of them. Both runs are the
+    /// same up to that fault, so even the rarest mark is reached again.
+    fn run_twice(
+        &mut self,
+        seeds: Range<u64>,
+        of_seed: &(dyn Fn(u64) -> PlanSelector + Sync),
+    ) -> Result<(), Failure> {
+        let mut marks = RareMarks::of_program();
+        for first in seeds.clone().step_by(ROUND_SEEDS) {
+            let passed = self.run_all((first..seeds.end).take(ROUND_SEEDS).map(of_seed))?;
+            if self.has_ended() {
+                break;
+            }
+            passed.values().for_each(|visits| marks.count(visits));
+            let mut second_runs = Vec::new();
+            for (seed, visits) in passed {
+                let mark = self.options.at_mark.as_ref().or_else(|| marks.choose(seed, &visits));
+                if let Some((mark, &from_ms)) = mark.and_then(|mark| visits.get_key_value(mark)) {
+                    second_runs.push(PlanSelector { at_mark: Some(mark.clone()), from_ms, ..of_seed(seed) });
+                }
+            }
+            self.bar.inc_length(second_runs.len() as u64);
+            self.run_all(second_runs.into_iter())?;
+        }
+        Ok(())
+    }
+
+    /// Executes runs in parallel. Returns the marks that each seed has reached, if it has kept all promises.
+    fn run_all(
+        &mut self,
+        runs: impl Iterator<Item = PlanSelector> + Send,
+    ) -> Result<BTreeMap<u64, Visits>, Failure> {
+        let Sweep { scenarios, options, .. } = *self;
+        let has_ended = AtomicBool::new(self.has_ended());
+        let mut runs = (self.totals.runs..).zip(runs).take_while(|_| !has_ended.load(Ordering::Relaxed));
+        let mut passed = BTreeMap::new();
+        let work =
+            |(_, run): &(u64, PlanSelector)| run_in_subprocess(&run.plan(scenarios)?, &options.run_options);
+        let on_report = |(position, run), report: Report| {
+            if report.outcome.broken().is_none() && !report.visits.is_empty() {
+                passed.insert(report.outcome.seed, report.visits.clone());
+            }
+            self.record(position, run, report);
+            has_ended.store(self.has_ended(), Ordering::Relaxed);
+        };
+        in_parallel(options.jobs.unwrap_or_else(cores), || runs.next(), work, on_report)?;
+        Ok(passed)
+    }
+
+    fn has_ended(&self) -> bool {
+        !self.options.keep_going && !self.totals.broken.is_empty()
+    }
+
+    fn record(&mut self, position: u64, run: PlanSelector, report: Report) {
+        let Sweep { options, totals, bar, .. } = self;
+        let bug = options.run_options.bug.as_ref().map_or(String::new(), |bug| format!(" --bug {bug}"));
+        let arguments = format!("{run}{bug}");
+        if report.outcome.broken().is_some() {
+            bar.suspend(|| say!("{}\n  To repeat it: {} replay {arguments}", report.outcome, program()));
+        }
+        if let Some(mark) = run.at_mark {
+            *totals.aimed.entry(mark).or_default() += 1;
+        }
+        totals.add(position, arguments, report);
         bar.inc(1);
-        let hourly = totals.runs as f64 / start.elapsed().as_secs_f64() * 3600.0;
+        let hourly = totals.runs as f64 / bar.elapsed().as_secs_f64() * 3600.0;
         let simulated = totals.simulated.as_secs_f64() / 3600.0;
         bar.set_message(format!(
             "{hourly:.0} seeds an hour, {simulated:.1} h simulated, {} broken",
             totals.broken.len()
         ));
-    };
-    run_parallel(options.jobs.unwrap_or_else(cores), &options.run_options, next, on_report)?;
-    bar.finish_and_clear();
-    Ok(totals)
+    }
 }
 
 /// A random seed that probably nobody has tried. The seed has at most eight digits, so that you can easily share it with a colleague.
@@ -183,7 +260,11 @@ fn print(totals: &Totals, took: Duration) {
     say!("faults: {}", faults.join(", "));
     let changes: Vec<String> = changes.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
     say!("changes of the members: {}", changes.join(", "));
-    match totals.broken.first() {
+    if !totals.aimed.is_empty() {
+        let runs: u64 = totals.aimed.values().sum();
+        say!("{runs} seeds ran a second time, with faults at {} different marks", totals.aimed.len());
+    }
+    match totals.broken.values().next() {
         None => say!("every promise was kept"),
         Some((selector, first)) => {
             let (count, seed, program) = (totals.broken.len(), first.seed, program());
@@ -200,7 +281,9 @@ fn summary(totals: &Totals, took: Duration) -> serde_json::Value {
         "took_s": took.as_secs_f64(),
         "simulated_s": totals.simulated.as_secs_f64(),
         "simulated_s_per_core_s": totals.simulated.as_secs_f64() / totals.cpu_time.as_secs_f64().max(0.001),
-        "broken": totals.broken.iter().map(|(_, outcome)| outcome.seed).collect::<Vec<_>>(),
+        "broken": totals.broken.values().map(|(_, outcome)| outcome.seed).collect::<Vec<_>>(),
+        "repeat": totals.broken.values().map(|(arguments, _)| arguments).collect::<Vec<_>>(),
+        "aimed": totals.aimed,
         "tally": totals.stats,
         "marks": reached.map(|((_, what), _)| what).collect::<Vec<_>>(),
     })

@@ -14,11 +14,16 @@ mod rare_faults;
 mod operations;
 mod groups;
 mod feeds;
+mod mark_fault;
+mod marks;
+mod load;
+mod scenario_field;
 
 use serde::{Deserialize, Serialize};
 
 pub use faults::{Direction, Fault, Target, UnsyncedData};
 pub use groups::{FIRST_NAMED_GROUP, Groups};
+pub use mark_fault::{Effect, MarkFault};
 pub use members::Request;
 pub use operations::{BadRequest, Client, Op, OpKind, ReadKind, Subscriber};
 pub use rng::Rng;
@@ -29,6 +34,9 @@ pub struct Plan {
     /// The seed for all random choices that are made during the run.
     pub seed: u64,
     /// The name of the scenario, which selects the service. With the suffix `+feeds` and with `groups`, the nodes also run feeds.
+    ///
+    /// The [faults at marks](Plan::faults_at_marks) are stored here, too. [`Plan::scenario_name`] returns only the name.
+    #[serde(flatten, with = "scenario_field")]
     pub scenario: String,
     /// The number of nodes at the start. Their ids are 1, 2, 3 and so on.
     pub nodes: u64,
@@ -99,6 +107,6 @@ impl Plan {
 
     /// The total number of faults, operations and subscribers in the plan. Shrinking reduces this number.
     pub fn size(&self) -> usize {
-        self.steps.len() + self.operations() + self.subscribers.len()
+        self.steps.len() + self.faults_at_marks().len() + self.operations() + self.subscribers.len()
     }
 }

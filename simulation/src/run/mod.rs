@@ -9,6 +9,7 @@ mod feed_probe;
 mod outcome;
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select;
@@ -18,6 +19,7 @@ use lovebird_core::ports::runtime::{self, Instant};
 
 use crate::check::{Checker, Invariant, Retention};
 use crate::cluster::Cluster;
+use crate::cluster::marks::MarkInjector;
 use crate::plan::{Fault, Groups, Plan, UnsyncedData};
 use crate::world::drive;
 use feed_probe::FeedProbe;
@@ -172,15 +174,21 @@ async fn simulate(plan: Plan, subject: &'static dyn AnySubject, checker: Checker
     cluster.end();
 }
 
-/// Injects each fault of a plan at its time. Returns at the end of the plan.
-pub(crate) async fn inject_faults(plan: &Plan, cluster: &Cluster) {
+/// Injects each fault of a plan at its time, or at its mark. Returns at the end of the plan.
+pub(crate) async fn inject_faults(plan: &Plan, cluster: &Arc<Cluster>) {
+    let (marks, recovery) = MarkInjector::start(plan, cluster);
+    // The recovery is polled first, so that no step meets a node whose crash is only half done.
+    select(pin!(recovery), pin!(inject_steps(plan, cluster, &marks))).await;
+}
+
+async fn inject_steps(plan: &Plan, cluster: &Cluster, marks: &MarkInjector) {
     let (start, length) = (Instant::now(), Duration::from_millis(plan.length_ms));
     for step in &plan.steps {
         sleep_until(start, Duration::from_millis(step.at_ms).min(length)).await;
         cluster.inject(&step.fault);
         match step.fault {
-            Fault::OlderCopy { node } => cluster.restore_older_copy(node).await,
-            Fault::RestartedVoters { times } => cluster.restart_voters(times).await,
+            Fault::OlderCopy { node } => marks.suspend_during(cluster.restore_older_copy(node)).await,
+            Fault::RestartedVoters { times } => marks.suspend_during(cluster.restart_voters(times)).await,
             Fault::FounderFails { group, after_ms, loses_disk } => {
                 cluster.fail_founder(group, Duration::from_millis(after_ms), loses_disk).await
             }

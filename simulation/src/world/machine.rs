@@ -95,14 +95,25 @@ impl Machine {
     /// Ends the process at once.
     pub(crate) fn crash(&self, crash: Crash<'_>) {
         // Tasks may write when they are dropped. So they lose the disk first.
-        match crash {
-            Crash::Process => self.disk.kill(),
-            Crash::Machine(keep) => self.disk.crash_keeping(keep),
-        }
+        self.unmount(crash);
         // The tasks of a paused process would never end.
         Handle::current().resume(self.simulated);
         Handle::current().kill(self.simulated);
         self.close_port();
+    }
+
+    /// Takes the disk from the process, and lets none of its tasks run again. This drops nothing, so the process
+    /// itself may call it. [`Machine::crash`] must follow.
+    pub(crate) fn halt(&self, crash: Crash<'_>) {
+        self.unmount(crash);
+        Handle::current().pause(self.simulated);
+    }
+
+    fn unmount(&self, crash: Crash<'_>) {
+        match crash {
+            Crash::Process => self.disk.kill(),
+            Crash::Machine(keep) => self.disk.crash_keeping(keep),
+        }
     }
 
     /// Refuses all further calls, until a node listens again.

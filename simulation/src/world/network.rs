@@ -8,7 +8,7 @@
 //! A message takes 0.3 to 3 ms. One message in 64 takes up to 30 ms, and one in 2,048 takes up to a quarter of a second. A node's messages
 //! to itself take no time and always arrive.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -68,6 +68,8 @@ pub struct Links(Arc<Inner>);
 struct Inner {
     /// The links whose condition is not the default.
     conditions: Mutex<BTreeMap<(u64, u64), Condition>>,
+    /// The nodes that have crashed while one of their tasks still runs.
+    muted: Mutex<BTreeSet<u64>>,
     observer: OnceLock<Observer>,
     has_small_windows: bool,
     /// The narrow links: their bytes a second, and the time until which they are busy.
@@ -135,6 +137,20 @@ impl Links {
         lock(&self.0.narrow).insert((from, to), (bytes_per_second, Duration::ZERO));
     }
 
+    /// Loses all messages from `node`, or ends this. The conditions of its links stay as they are.
+    pub(crate) fn set_muted(&self, node: u64, is_muted: bool) {
+        let mut muted = lock(&self.0.muted);
+        if is_muted {
+            muted.insert(node);
+        } else {
+            muted.remove(&node);
+        }
+    }
+
+    pub(crate) fn is_muted(&self, node: u64) -> bool {
+        lock(&self.0.muted).contains(&node)
+    }
+
     /// Ends all faults on all links.
     pub fn heal_all(&self) {
         lock(&self.0.conditions).clear();
@@ -154,7 +170,7 @@ impl Links {
             return Delivery::Arrives { at: now, again: None };
         }
         let condition = self.condition(from, to);
-        if condition.cut {
+        if condition.cut || self.is_muted(from) {
             return Delivery::Lost;
         }
         let left = lock(&self.0.narrow).get_mut(&(from, to)).map_or(now, |(rate, busy)| {

@@ -1,0 +1,74 @@
+//! Keeps the faults at marks within a [`Plan`].
+//!
+//! Programs construct plans, steps and saved plans field by field, and match all faults. So none of these types can
+//! grow. A list beside the plan would get lost in a program that reads a saved plan and runs it. So the list is
+//! encoded in [`Plan::scenario`], behind the name. Only this file knows that: in JSON, it is the field `at_marks`.
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::{MarkFault, Plan};
+
+/// Ends the name. No command line can contain this character, so no name of a scenario does.
+const SEPARATOR: char = '\0';
+
+#[derive(Serialize, Deserialize)]
+struct Fields {
+    scenario: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    at_marks: Vec<MarkFault>,
+}
+
+impl Fields {
+    fn decode(text: &str) -> serde_json::Result<Fields> {
+        let (scenario, faults) = text.split_once(SEPARATOR).unwrap_or((text, "[]"));
+        Ok(Fields { scenario: scenario.to_owned(), at_marks: serde_json::from_str(faults)? })
+    }
+
+    fn encode(self) -> String {
+        if self.at_marks.is_empty() {
+            return self.scenario;
+        }
+        let faults = serde_json::to_string(&self.at_marks).expect("faults are plain data");
+        format!("{}{SEPARATOR}{faults}", self.scenario)
+    }
+}
+
+pub(super) fn serialize<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
+    Fields::decode(text).map_err(serde::ser::Error::custom)?.serialize(serializer)
+}
+
+pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    let fields = Fields::deserialize(deserializer)?;
+    if fields.scenario.contains(SEPARATOR) {
+        return Err(serde::de::Error::custom("the name of the scenario contains a null character"));
+    }
+    Ok(fields.encode())
+}
+
+impl Plan {
+    /// The faults that happen when a node reaches a `sometimes!` mark.
+    ///
+    /// # Panics
+    /// If the part of [`Plan::scenario`] that holds these faults was edited.
+    pub fn faults_at_marks(&self) -> Vec<MarkFault> {
+        Fields::decode(&self.scenario).expect("only `Plan::set_faults_at_marks` may change them").at_marks
+    }
+
+    /// Replaces the faults at marks. If several of them wait for the same mark, each visit triggers the next one.
+    pub fn set_faults_at_marks(&mut self, faults: Vec<MarkFault>) {
+        self.scenario = Fields { scenario: self.label().to_owned(), at_marks: faults }.encode();
+    }
+
+    /// Adds a fault at a mark.
+    pub fn with_fault_at_mark(mut self, fault: MarkFault) -> Plan {
+        let mut faults = self.faults_at_marks();
+        faults.push(fault);
+        self.set_faults_at_marks(faults);
+        self
+    }
+
+    /// The name of the scenario, with the suffix of a plan with feeds.
+    pub(crate) fn label(&self) -> &str {
+        self.scenario.split_once(SEPARATOR).map_or(&self.scenario, |(label, _)| label)
+    }
+}
