@@ -12,8 +12,20 @@ pub struct ScratchFolder(PathBuf);
 
 impl ScratchFolder {
     /// Creates a folder for a node whose disk is simulated.
+    #[cfg(not(madsim))]
     pub fn create() -> io::Result<Self> {
         Self::create_in(&env::temp_dir())
+    }
+
+    /// Creates a folder for a simulated node. A run that is cut short does not drop its nodes. So their folders lie
+    /// within one that ends with the run's thread.
+    #[cfg(madsim)]
+    pub fn create() -> io::Result<Self> {
+        thread_local!(static OF_RUN: io::Result<ScratchFolder> = ScratchFolder::create_in(&env::temp_dir()));
+        OF_RUN.with(|of_run| match of_run {
+            Ok(parent) => Self::create_in(&parent.0),
+            Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
+        })
     }
 
     /// Creates a folder within `parent`.

@@ -55,6 +55,9 @@ pub(crate) struct LiveStore {
     pub(super) output_bytes: AtomicU64,
     /// Notified after each commit.
     pub(crate) committed: Notify,
+    /// Is told of each query.
+    #[cfg(madsim)]
+    pub(crate) observer: OnceLock<Arc<dyn crate::service::observed::Observer>>,
 }
 
 impl LiveStore {
@@ -69,6 +72,8 @@ impl LiveStore {
             healer: OnceLock::new(),
             output_bytes: AtomicU64::new(0),
             committed: Notify::new(),
+            #[cfg(madsim)]
+            observer: OnceLock::new(),
         }
     }
 
@@ -345,6 +350,10 @@ impl View {
         let is_interrupted = || context.allowance().is_some_and(|allowance| allowance.is_interrupted());
         if is_interrupted() {
             return Err(Unanswered::Interrupted);
+        }
+        #[cfg(madsim)]
+        if let Some(observer) = self.live.observer.get() {
+            observer.on_query(context, query);
         }
         let start = answers.len();
         let reason = match contain(|| self.inner.query(context, query, answers)) {

@@ -201,7 +201,8 @@ impl Wal {
                 self.evicted_in_vain = self.frames;
                 next_eviction += EVICTION_INTERVAL;
             }
-            if start.elapsed() >= patience {
+            // In the simulator, the views share this thread, and no time passes while it waits.
+            if cfg!(madsim) || start.elapsed() >= patience {
                 return Ok(());
             }
             std::thread::sleep(Duration::from_micros(500));
