@@ -25,13 +25,13 @@ const TICK: Duration = Duration::from_millis(20);
 /// Maximum number of batches in flight on a stream. When the maximum is reached, new proposals are collected into larger batches.
 const IN_FLIGHT_MAX: usize = 4;
 
-/// If all proposals in flight have timed out, and the leader has sent no reply for this time, the forwarder closes the stream.
+/// If a batch in flight has timed out, and the leader has sent no reply for this time, the forwarder leaves the stream.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
 
 /// The reason why a forwarder stopped.
 #[derive(Debug)]
 pub(crate) enum End {
-    /// The future `until` has completed, or the stream was idle. A background task still waits for the batches in flight.
+    /// The future `until` has completed, or the stream was idle or silent. A background task still waits for the batches in flight.
     Interrupted,
     /// The stream could not be opened, the stream broke, or the leader gave no answer in time.
     Broken(TransportError),
@@ -122,6 +122,12 @@ impl Forwarder {
                         crate::sometimes!("a leader does not answer forwarded commands before their deadlines");
                         return End::Broken(no_answer());
                     }
+                    // The stream may be dead, or the leader slow. So new proposals take a new stream, while those
+                    // with time left keep waiting on this one.
+                    if is_silent && self.stream.in_flight.values().any(Batch::has_expired) {
+                        crate::sometimes!("a follower leaves a silent stream on which commands still wait");
+                        return End::Interrupted;
+                    }
                 }
                 () = runtime::sleep(IDLE_STREAM_TIMEOUT), if self.closes_when_idle && self.stream.in_flight.is_empty() => return End::Interrupted,
             }
@@ -175,7 +181,7 @@ impl Forwarder {
                 }
             }
             for batch in in_flight.into_values() {
-                batch.finish(unknown("the leader changed while the command was in flight"));
+                batch.finish(unknown("the leader changed or fell silent while the command was in flight"));
             }
         });
     }
