@@ -1,6 +1,7 @@
 //! The shapes of the clients' load. Each shape leaves a deposed leader in another state.
 
 use super::generate::FIRST_CLIENT;
+use super::marks::FAILOVER_MS;
 use super::{Client, Op, OpKind, Plan, ReadKind, Rng};
 
 /// With this timeout, a caller still waits when a partition heals.
@@ -15,6 +16,9 @@ const SINGLE_COMMANDS: u64 = 4;
 
 /// All commands of a wave are sent within this time.
 const WAVE_MS: u64 = 30;
+
+/// A visitor sends fewer commands than this.
+const VISITOR_COMMANDS_MAX: u64 = 30;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Load {
@@ -33,12 +37,12 @@ impl Load {
 }
 
 impl Plan {
-    /// Replaces the clients. A wave begins at each of the times in `rounds`.
+    /// Replaces the clients. They are active at each of the times in `rounds`.
     pub(super) fn set_load(&mut self, load: Load, rounds: &[u64], rng: &mut Rng) {
         match load {
             Load::Steady => {}
             Load::Waves => self.clients = (1..=self.nodes).map(|node| waves(node, rounds, rng)).collect(),
-            Load::Visitors => self.clients = vec![visitors(self.length_ms, rng)],
+            Load::Visitors => self.clients = vec![visitors(rounds, rng)],
         }
     }
 }
@@ -56,24 +60,24 @@ fn waves(node: u64, rounds: &[u64], rng: &mut Rng) -> Client {
             ops.push(Op { pause_ms: from_ms + rng.below(WAVE_MS), seed: rng.any(), kind });
         }
     }
-    // Each operation has a caller of its own, so that it does not wait for an earlier one.
-    let callers = ops.into_iter().map(|op| vec![op]).collect();
-    Client { only_node: Some(node), ..patient_client(FIRST_CLIENT + node - 1, callers) }
+    Client { only_node: Some(node), ..patient_client(FIRST_CLIENT + node - 1, ops) }
 }
 
-fn visitors(length_ms: u64, rng: &mut Rng) -> Client {
+/// In each round, one visitor meets the old leader, and one the new leader.
+fn visitors(rounds: &[u64], rng: &mut Rng) -> Client {
     let mut ops = Vec::new();
-    let mut at_ms = 0;
-    while at_ms < length_ms {
-        let pause_ms = rng.between(100, 1000);
-        at_ms += pause_ms;
-        ops.push(Op { pause_ms, seed: rng.any(), kind: OpKind::NewSession { commands: rng.between(1, 4) } });
-        ops.push(Op { pause_ms: 0, seed: rng.any(), kind: OpKind::Read(ReadKind::Stale) });
+    for at_ms in rounds.iter().flat_map(|from_ms| [*from_ms, from_ms + FAILOVER_MS]) {
+        let commands = rng.between(1, VISITOR_COMMANDS_MAX);
+        for kind in [OpKind::NewSession { commands }, OpKind::Read(ReadKind::Linearizable)] {
+            ops.push(Op { pause_ms: at_ms, seed: rng.any(), kind });
+        }
     }
-    patient_client(FIRST_CLIENT, vec![ops])
+    patient_client(FIRST_CLIENT, ops)
 }
 
-fn patient_client(address: u64, callers: Vec<Vec<Op>>) -> Client {
+/// Each operation gets a caller of its own, so that it does not wait for an earlier one.
+fn patient_client(address: u64, ops: Vec<Op>) -> Client {
+    let callers = ops.into_iter().map(|op| vec![op]).collect();
     Client {
         address,
         group: 0,

@@ -1,7 +1,7 @@
 //! Generates faults at marks.
 //!
 //! Most rare bugs of a replicated system need two faults: one that begins a failover, and one that interrupts the
-//! recovery from it. So a plan has several rounds, each with such a pair.
+//! recovery from it. So a plan has several rounds, each with faults of both kinds.
 
 use super::generate::{fault_duration, unsynced};
 use super::load::Load;
@@ -11,16 +11,16 @@ const PROPOSED: &str = "a leader proposes an entry";
 const UNANSWERED: &str = "a leader has applied an entry, and has not answered yet";
 const JOINT_CONSENSUS: &str = "voters change by joint consensus";
 
-/// The steps by which a cluster gets a new leader, and the old one catches up.
-const RECOVERY: &[&str] = &[
-    "a vote is granted",
-    "a leader proposes its barrier",
-    "a leader is ready for its first command",
-    "a leader opens a session",
-    PROPOSED,
-    UNANSWERED,
+/// The steps by which a cluster gets a new leader.
+const ELECTION: &[&str] =
+    &["a vote is granted", "a leader proposes its barrier", "a leader is ready for its first command"];
+
+/// The steps by which that leader serves its first clients.
+const SERVICE: &[&str] = &["a leader opens a session", PROPOSED, UNANSWERED];
+
+/// The steps by which the old leader catches up.
+const CATCH_UP: &[&str] = &[
     "a follower has truncated its log",
-    "a new snapshot is durable, but consensus does not know it yet",
     "a received snapshot is durable, but not installed yet",
     "a snapshot is installed from a leader",
 ];
@@ -28,8 +28,14 @@ const RECOVERY: &[&str] = &[
 /// The time from one round to the next.
 const ROUND_MS: u64 = 3000;
 
-/// After its leader is gone, a cluster needs about this long to begin an election.
-const FAILOVER_MS: u64 = 400;
+/// This long after the start of a round, a new leader usually serves.
+pub(super) const FAILOVER_MS: u64 = 800;
+
+/// About the time that ten commands take, one after the other.
+const SERVICE_MS: u64 = 100;
+
+/// The end of each round is left for catching up.
+const CATCH_UP_MS: u64 = 400;
 
 impl Plan {
     /// Adds faults at the library's own marks to a generated plan, as the option `--marks` does.
@@ -48,11 +54,7 @@ impl Plan {
         }
         let mut faults = self.faults_at_marks();
         faults.extend(self.steps.iter().filter_map(|step| self.split_during_change(step, &mut rng)));
-        for from_ms in rounds {
-            faults.push(failover(from_ms, &mut rng));
-            let mark = *rng.one_of(RECOVERY);
-            faults.push(self.random_fault_at(mark, from_ms + FAILOVER_MS, &mut rng));
-        }
+        faults.extend(rounds.into_iter().flat_map(|from_ms| self.round(from_ms, &mut rng)));
         faults.sort_by_key(|fault| fault.from_ms);
         self.set_faults_at_marks(faults);
         self
@@ -63,6 +65,22 @@ impl Plan {
     pub(crate) fn aimed_at(self, mark: &str, from_ms: u64) -> Plan {
         let fault = self.random_fault_at(mark, from_ms, &mut Rng::new(self.seed, 41));
         self.with_fault_at_mark(fault)
+    }
+
+    /// Begins a failover, and interrupts one or two of its phases.
+    fn round(&self, from_ms: u64, rng: &mut Rng) -> Vec<MarkFault> {
+        let mut phases = vec![(CATCH_UP, from_ms)];
+        match rng.below(4) {
+            0 => {}
+            1 => phases.push((ELECTION, from_ms)),
+            _ => phases.push((SERVICE, from_ms + FAILOVER_MS + rng.below(SERVICE_MS))),
+        }
+        let mut faults = vec![failover(from_ms, rng)];
+        for (marks, from_ms) in phases {
+            let mark = *rng.one_of(marks);
+            faults.push(self.random_fault_at(mark, from_ms, rng));
+        }
+        faults
     }
 
     fn random_fault_at(&self, mark: &str, from_ms: u64, rng: &mut Rng) -> MarkFault {
@@ -89,7 +107,7 @@ impl Plan {
             MarkFault::new(JOINT_CONSENSUS, Effect::Partition(old_voters.chain([node]).collect()));
         fault.from_ms = step.at_ms;
         fault.for_ms = partition_duration(rng);
-        (!rng.once_in(4)).then_some(fault)
+        (self.all_nodes().contains(&node) && !rng.once_in(4)).then_some(fault)
     }
 }
 
@@ -102,7 +120,7 @@ fn failover(from_ms: u64, rng: &mut Rng) -> MarkFault {
 
 /// The majority gets time to elect a leader and to commit commands, and the rest gets time to catch up.
 fn partition_duration(rng: &mut Rng) -> u64 {
-    rng.between(2 * FAILOVER_MS, ROUND_MS - FAILOVER_MS)
+    rng.between(FAILOVER_MS, ROUND_MS - CATCH_UP_MS)
 }
 
 /// Whether this is the work of an operator.
