@@ -79,7 +79,7 @@
 //! | process streams | [`guide::topics`], [`guide::tables`], [`guide::jobs`], [`guide::kafka`] |
 //! | look at a past state; find out why replicas differ | [`guide::history`], [`Read::AsOf`], [`history`] |
 //! | split a service into many logs | [`guide::groups`], [`NodeBuilder::groups`], [`GroupClient`] |
-//! | test | [`testing`] |
+//! | test | [`check`], [`testing`] |
 //! | change the members | [`Operator`], [`operate`], and the tool `lovebird` |
 //! | keep strangers out | [`security`], [`NodeBuilder::tls`], [`connect_tls`] |
 //! | see what a node does | [`guide::monitoring`], [`Node::watch`], [`Node::health`] |
@@ -109,6 +109,7 @@ pub mod testing;
 
 #[doc(hidden)]
 pub mod host;
+pub mod check;
 pub mod feeds;
 pub mod jobs;
 pub mod limits;
@@ -158,6 +159,7 @@ pub use lovebird_core::service::primary_backup::{Primary, PrimaryBackup};
 pub use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 pub use lovebird_core::service::{Model, NoService, Service};
 pub use lovebird_core::session::{KeyBudgets, KeyUsage, NAME_BYTES_MAX};
+pub use lovebird_core::sometimes::sometimes;
 pub use lovebird_storage::Compression;
 #[cfg(not(madsim))]
 pub use security::{Action, Caller, CallerRole, Denied, Tls, TlsError};

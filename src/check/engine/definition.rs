@@ -1,0 +1,179 @@
+//! A whole workload without its types.
+
+use std::sync::Arc;
+
+use lovebird_core::format::directory::check_name;
+use lovebird_core::groups::GroupDefinition;
+use lovebird_feeds::runner::Plan;
+
+use super::panics::catch;
+use super::{Family, Finding, Judge, Kind, Look};
+use crate::feeds::FIRST;
+
+type IdleInvariant = Arc<dyn Fn(&[Look<'_>]) + Send + Sync>;
+
+/// A feed, or a version of a job with all its feeds.
+#[derive(Clone)]
+pub struct Declared {
+    /// Its name.
+    pub name: String,
+    /// Adds it to a node.
+    pub add: Arc<dyn Fn(&mut Plan) + Send + Sync>,
+}
+
+/// What the nodes of one release run.
+#[derive(Clone, Default)]
+pub struct Release {
+    /// The services. The one with the name [`FIRST`], if there is one, is the node's first.
+    pub families: Vec<Family>,
+    /// The feeds and the jobs.
+    pub feeds: Vec<Declared>,
+}
+
+/// See the module.
+#[derive(Clone, Default)]
+pub struct Definition {
+    /// The release under test.
+    pub current: Release,
+    /// Only those parts that were different in the release before.
+    pub previous: Release,
+    pub(in crate::check) idle: Vec<IdleInvariant>,
+}
+
+impl Release {
+    /// The groups of a name.
+    pub fn family(&self, name: &str) -> Option<&Family> {
+        self.families.iter().find(|family| family.name == name)
+    }
+
+    /// The feeds and the jobs, for a node.
+    pub fn plan(&self) -> Plan {
+        let mut plan = Plan::default();
+        self.feeds.iter().for_each(|feed| (feed.add)(&mut plan));
+        plan
+    }
+
+    pub(in crate::check) fn extend(&mut self, other: Release) {
+        self.families.extend(other.families);
+        self.feeds.extend(other.feeds);
+    }
+
+    fn validate(&self) -> Result<(), String> {
+        let mut groups = Vec::new();
+        for (position, family) in self.families.iter().enumerate() {
+            let Family { name, count, make, types, .. } = family;
+            if self.families[..position].iter().any(|other| other.name == *name) {
+                return Err(match name.as_str() {
+                    FIRST => {
+                        "it has two first services: declare one of them with `Workload::groups`".to_owned()
+                    }
+                    _ => format!("it has the groups {name:?} twice"),
+                });
+            }
+            if *count == 0 {
+                return Err(format!("{name:?} needs at least one group"));
+            }
+            if family.is_job() && family.commands.is_some() {
+                return Err(format!(
+                    "the job {name} has `commands`: give them to the workload of its source"
+                ));
+            }
+            if name != FIRST || *count > 1 {
+                check_name(name, *count, None)?;
+                groups.push(GroupDefinition::erased(
+                    name.clone(),
+                    *count,
+                    types.model,
+                    make.clone(),
+                    make.clone(),
+                ));
+            }
+        }
+
+        let plan = self.plan();
+        let hint = "A workload gets further groups, such as a topic, with `and`";
+        plan.check_on_node(&groups).map_err(|error| format!("{error}. {hint}"))?;
+        let lanes = lovebird_feeds::offline::lanes(&plan, &|_| 1);
+        match lanes.iter().find(|lane| lane.source().0 == FIRST || lane.target() == Some(FIRST)) {
+            Some(lane) if self.family(FIRST).is_none() => {
+                Err(format!("the feed {} uses the first service: add that with `Workload::of`", lane.name()))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Definition {
+    pub(in crate::check) fn extend(&mut self, other: Definition) {
+        self.current.extend(other.current);
+        self.previous.extend(other.previous);
+        self.idle.extend(other.idle);
+    }
+
+    /// All that the nodes of the previous release run, if the workload names one.
+    pub fn whole_previous(&self) -> Option<Release> {
+        let Definition { current, previous, .. } = self;
+        let families = current.families.iter().map(|family| previous.family(&family.name).unwrap_or(family));
+        let shared =
+            current.feeds.iter().filter(|feed| previous.feeds.iter().all(|old| old.name != feed.name));
+        (!previous.families.is_empty()).then(|| Release {
+            families: families.cloned().collect(),
+            feeds: previous.feeds.iter().chain(shared).cloned().collect(),
+        })
+    }
+
+    /// Checks what needs no log.
+    pub fn validate(&self) -> Result<(), Finding> {
+        self.validate_shape()
+            .map_err(|reason| Finding::new(Kind::Workload, format!("The workload cannot run: {reason}.")))?;
+        for family in &self.current.families {
+            catch(family.types.check)
+                .map_err(|reason| Finding::new(Kind::Encoding, "A type cannot be encoded.").with(reason))?;
+        }
+        Ok(())
+    }
+
+    fn validate_shape(&self) -> Result<(), String> {
+        self.current.validate()?;
+        if self.current.families.iter().all(|family| family.commands.is_none()) {
+            return Err("it has no commands: call `commands`".to_owned());
+        }
+        for (position, old) in self.previous.families.iter().enumerate() {
+            let service = old.types.name;
+            if self.previous.families[..position].iter().any(|other| other.name == old.name) {
+                return Err(format!("it names two previous releases of the groups of `{service}`"));
+            }
+            let shape = |family: &Family| {
+                (family.count, family.types.model, family.types.is_on_disk, family.is_job())
+            };
+            let Some(new) = self.current.family(&old.name).filter(|new| shape(new) == shape(old)) else {
+                return Err(format!(
+                    "the previous release's `{service}` has no successor with the same name, number of groups, model and kind of state"
+                ));
+            };
+            if old.newest_version()? > new.newest_version()? {
+                return Err(format!(
+                    "the previous release's `{service}` has a higher `VERSION` than its successor"
+                ));
+            }
+        }
+        self.whole_previous().map_or(Ok(()), |previous| previous.validate())
+    }
+
+    /// Calls the invariants over all groups. The links must have delivered all that the judges have seen.
+    pub fn check_idle<'a>(&self, judges: impl IntoIterator<Item = &'a Judge>) -> Result<(), Finding> {
+        let looks: Vec<Look<'_>> = judges.into_iter().map(Judge::look).collect();
+        for invariant in &self.idle {
+            let called = catch(|| {
+                invariant(&looks);
+                Ok(())
+            });
+            called.map_err(|reason| {
+                Finding::new(Kind::Invariant, "An invariant over all groups fails while the links are idle.")
+                    .with(reason)
+                    .with_all(looks.iter().find_map(Look::note_on_version))
+            })?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,38 @@
+//! What the plain check and the simulator share. Each of them makes logs in its own way, and gives them to [`Judge`]s.
+//!
+//! | module | job |
+//! |---|---|
+//! | `definition`, `family` | a workload without its types |
+//! | `judge` | applies one group's log to several replicas, and calls the invariants |
+//! | `replica` | calls the user's code, and words its failures |
+//! | `leader`, `queries`, `disturbances`, `timers` | the judge's checks of proposals, queries, snapshots and timers |
+//! | `states`, `diff` | whether two states differ, and where |
+//! | `diagnosis` | finds the cause of a difference, by experiments |
+//! | `finding`, `panics` | a mistake in words, and the line of a panic |
+
+mod definition;
+mod diagnosis;
+pub mod diff;
+mod disturbances;
+mod family;
+mod finding;
+mod judge;
+mod leader;
+pub mod panics;
+mod queries;
+mod replica;
+mod states;
+mod timers;
+
+use std::time::{Duration, SystemTime};
+
+pub use definition::{Declared, Definition, Release};
+pub use disturbances::Disturbance;
+pub use family::{Exchange, Family, Knowledge, Logged, Look, Proposal, Types, label};
+pub use finding::{Finding, Kind};
+pub use judge::{Action, Judge};
+pub use leader::Build;
+
+pub(super) fn time_of(nanos: u64) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos)
+}

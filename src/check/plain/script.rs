@@ -1,0 +1,94 @@
+//! The steps of one run. Each step has a seed of its own, so that it does the same when other steps are left out.
+
+use crate::check::Rng;
+use crate::check::engine::Disturbance;
+
+/// The number of commands in a run. Short runs restore young states often, and long ones reach large states.
+const LENGTHS: [u64; 6] = [30, 30, 100, 100, 300, 1_000];
+
+const SECOND_NS: u64 = 1_000_000_000;
+
+/// The longest pause between two commands in a run, from a tenth of a second to three days.
+const PAUSES_NS: [u64; 6] = [
+    SECOND_NS / 10,
+    3 * SECOND_NS,
+    60 * SECOND_NS,
+    1_200 * SECOND_NS,
+    14_400 * SECOND_NS,
+    259_200 * SECOND_NS,
+];
+
+/// A run has about so many steps of each kind that reads whole states or logs.
+const DISTURBANCES: u64 = 10;
+const SETTLEMENTS: u64 = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Move {
+    Command,
+    /// Takes the log index of a command that a failure does not need, because later ones may depend on their indexes.
+    Skip,
+    Query,
+    /// Up to so many nanoseconds pass.
+    Pass(u64),
+    /// Some links deliver some records.
+    Deliver,
+    /// All links deliver until they are idle.
+    Settle,
+    Disturb(Disturbance),
+    /// The previous release is retired, and some groups switch to the newest version.
+    SwitchSome,
+    SwitchAll,
+    /// A second of real time passes, and new replicas apply all logs.
+    Replay,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Script {
+    pub(super) seed: u64,
+    /// Whether the run begins with the previous release, or else with an earlier version.
+    pub(super) begins_old: bool,
+    pub(super) steps: Vec<(Move, u64)>,
+}
+
+impl Script {
+    pub(super) fn draw(seed: u64) -> Script {
+        let rng = &mut Rng::new(seed, 0);
+        let length = *rng.one_of(&LENGTHS);
+        let pause_ns = *rng.one_of(&PAUSES_NS);
+        let delivery_interval = *rng.one_of(&[2, 5, 20]);
+        let first_switch = rng.below(length);
+        let last_switch = (first_switch + rng.below(length / 4)).min(length - 1);
+
+        let mut moves = Vec::new();
+        for number in 0..length {
+            let disturbances: &[Disturbance] = if number <= first_switch {
+                &[Disturbance::Restart, Disturbance::CatchUp, Disturbance::Upgrade, Disturbance::Rollback]
+            } else {
+                &[Disturbance::Restart, Disturbance::CatchUp]
+            };
+            moves.push(Move::Command);
+            moves.extend(rng.once_in(4).then_some(Move::Query));
+            moves.extend(rng.once_in(3).then(|| Move::Pass(1 + (rng.below(pause_ns) >> rng.below(8)))));
+            moves.extend(rng.once_in(delivery_interval).then_some(Move::Deliver));
+            moves.extend(rng.once_in(length / SETTLEMENTS).then_some(Move::Settle));
+            moves
+                .extend(rng.once_in(length / DISTURBANCES).then(|| Move::Disturb(*rng.one_of(disturbances))));
+            moves.extend((number == first_switch).then_some(Move::SwitchSome));
+            moves.extend((number == last_switch).then_some(Move::SwitchAll));
+        }
+        moves.extend([Move::Settle, Move::Pass(10 * pause_ns), Move::Settle]);
+        Script {
+            seed,
+            begins_old: rng.coin_flip(),
+            steps: moves.into_iter().map(|it| (it, rng.any())).collect(),
+        }
+    }
+
+    pub(super) fn commands(&self) -> usize {
+        self.steps.iter().filter(|(it, _)| *it == Move::Command).count()
+    }
+
+    pub(super) fn end_with_replay(&mut self) {
+        self.steps.push((Move::Replay, 0));
+    }
+}

@@ -1,0 +1,243 @@
+//! Carries out a script: it is the clients, the leaders and the operator of all groups.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use lovebird_core::format::identity::ClusterId;
+use lovebird_core::format::versions::SURVIVAL_VERSION;
+use lovebird_core::service::detached::{Content, Place};
+
+use super::Summary;
+use super::links::Links;
+use super::script::{Move, Script};
+use super::story::Line;
+use super::time;
+use crate::Versions;
+use crate::check::Rng;
+use crate::check::engine::{
+    Action, Build, Definition, Disturbance, Exchange, Family, Finding, Judge, Knowledge,
+};
+
+pub(super) struct World<'a> {
+    pub(super) definition: &'a Definition,
+    /// One for each group, family by family. Other fields name a group by its position here.
+    pub(super) judges: Vec<Judge>,
+    /// The one that has acted last.
+    pub(super) last_judge: usize,
+    pub(super) links: Links,
+    pub(super) now_ns: u64,
+    pub(super) story: Vec<Line>,
+    pub(super) done: Summary,
+    /// By the name of the family.
+    exchanges: BTreeMap<&'a str, Vec<Exchange>>,
+}
+
+/// A run that has ended with a finding.
+pub(super) struct Failed<'a> {
+    pub(super) world: World<'a>,
+    pub(super) finding: Finding,
+    /// The number of steps that were begun.
+    pub(super) steps: usize,
+}
+
+impl<'a> World<'a> {
+    pub(super) fn run(definition: &'a Definition, script: &Script) -> Result<Summary, Box<Failed<'a>>> {
+        let rng = &mut Rng::new(script.seed, 1);
+        let mut world = World {
+            definition,
+            judges: Vec::new(),
+            last_judge: 0,
+            links: Links::default(),
+            now_ns: time::beginning(rng),
+            story: Vec::new(),
+            done: Summary::default(),
+            exchanges: BTreeMap::new(),
+        };
+        let mut steps = 0;
+        let mut play = || {
+            world.begin(script.begins_old, rng)?;
+            for (step, seed) in &script.steps {
+                steps += 1;
+                world.step(*step, *seed)?;
+            }
+            world.act_on_all(&Action::Compare)
+        };
+        match play() {
+            Ok(()) => Ok(world.done),
+            Err(finding) => Err(Box::new(Failed { world, finding, steps })),
+        }
+    }
+
+    fn begin(&mut self, begins_old: bool, rng: &mut Rng) -> Result<(), Finding> {
+        for family in &self.definition.current.families {
+            let previous = self.definition.previous.family(&family.name).filter(|_| begins_old);
+            let choice = rng.any() as u32;
+            for number in 0..family.count {
+                let judge = Judge::new(family, previous, number, ClusterId(rng.any()))?;
+                let version = match judge.common_version() {
+                    newest @ 2.. if begins_old && previous.is_none() => 1 + choice % (newest - 1),
+                    common => common,
+                };
+                let group = self.judges.len();
+                if number == 0 && (previous.is_some() || version < judge.common_version()) {
+                    self.story.push(Line::Begin { group, version, has_previous: previous.is_some() });
+                }
+                self.judges.push(judge);
+                self.act(group, switch_to(version))?;
+            }
+        }
+        self.connect()?;
+        self.wake_due()
+    }
+
+    fn step(&mut self, step: Move, seed: u64) -> Result<(), Finding> {
+        let rng = &mut Rng::new(seed, 0);
+        match step {
+            Move::Command => self.send_command(rng, false)?,
+            Move::Skip => self.send_command(rng, true)?,
+            Move::Query => self.send_query(rng)?,
+            Move::Pass(nanos) => self.pass(nanos, rng)?,
+            Move::Deliver => self.deliver_some(rng)?,
+            Move::Settle => self.settle()?,
+            Move::Disturb(disturbance) => self.disturb(disturbance, rng)?,
+            Move::SwitchSome => self.switch(&mut || rng.coin_flip())?,
+            Move::SwitchAll => self.switch(&mut || true)?,
+            Move::Replay => {
+                time::await_next_second();
+                self.story.push(Line::Replay);
+                self.act_on_all(&Action::Replay)?;
+            }
+        }
+        self.wake_due()
+    }
+
+    pub(super) fn groups_of(&self, name: &str) -> Range<usize> {
+        let first = self.judges.iter().position(|judge| judge.group().name == name);
+        first.map_or(0..0, |first| first..first + self.judges[first].group().count as usize)
+    }
+
+    fn act(&mut self, group: usize, action: Action) -> Result<(), Finding> {
+        self.last_judge = group;
+        self.judges[group].act(action)
+    }
+
+    fn act_on_all(&mut self, action: &Action) -> Result<(), Finding> {
+        (0..self.judges.len()).try_for_each(|group| self.act(group, action.clone()))
+    }
+
+    /// Each restore comes with a new leader.
+    fn next_place(&self, group: usize) -> Place {
+        let last = self.judges[group].place();
+        Place { index: last.index + 1, term: 1 + self.done.restores, time_ns: self.now_ns, ..last }
+    }
+
+    /// Returns the command for the group's next record, or `None` if its leader refuses the proposal.
+    pub(super) fn admit(
+        &mut self,
+        group: usize,
+        proposal: &[u8],
+        build: Build,
+    ) -> Result<Option<Bytes>, Finding> {
+        let place = self.next_place(group);
+        self.judges[group].admit(place, proposal, build)
+    }
+
+    /// `feed` is the name of the link that has brought the command.
+    pub(super) fn append(
+        &mut self,
+        group: usize,
+        content: Content,
+        feed: Option<String>,
+    ) -> Result<(), Finding> {
+        self.story.push(Line::Record { group, position: self.judges[group].log().len(), feed });
+        self.act(group, Action::Apply(self.next_place(group), content))
+    }
+
+    fn choose_family(&self, rng: &mut Rng, fits: fn(&Family) -> bool) -> Option<&'a Family> {
+        let families: Vec<&Family> =
+            self.definition.current.families.iter().filter(|family| fits(family)).collect();
+        (!families.is_empty()).then(|| *rng.one_of(&families))
+    }
+
+    fn knowledge(&self, family: &Family) -> Knowledge<'_> {
+        let versions =
+            self.judges[self.groups_of(&family.name)].iter().map(|judge| judge.place().versions.service);
+        Knowledge {
+            time_ns: self.now_ns,
+            version: versions.min().unwrap_or(1),
+            earlier: self.exchanges.get(&*family.name).map_or(&[], Vec::as_slice),
+        }
+    }
+
+    fn send_command(&mut self, rng: &mut Rng, is_skipped: bool) -> Result<(), Finding> {
+        let id = rng.any();
+        let prefers_old = rng.coin_flip();
+        let Some(family) = self.choose_family(rng, |family| family.commands.is_some()) else { return Ok(()) };
+        let first = self.groups_of(&family.name).start;
+        let (sender, build) = match self.judges[first].old_family() {
+            Some(old) if prefers_old && old.commands.is_some() => (old, Build::Previous),
+            _ => (family, Build::Current),
+        };
+        let Some(proposal) = sender.draw_command(self.knowledge(family), rng)? else { return Ok(()) };
+        let group = first + proposal.group as usize;
+        if is_skipped {
+            return self.append(group, Content::Skipped, None);
+        }
+
+        let Some(command) = self.admit(group, &proposal.bytes, build)? else { return Ok(()) };
+        self.done.commands += 1;
+        self.append(group, Content::Command(command), None)?;
+        if let Some(reply) = self.judges[group].log().last().and_then(|logged| logged.reply()) {
+            self.exchanges.entry(&family.name).or_default().push(Exchange {
+                id,
+                proposal: proposal.bytes,
+                reply,
+            });
+        }
+        Ok(())
+    }
+
+    fn send_query(&mut self, rng: &mut Rng) -> Result<(), Finding> {
+        let Some(family) = self.choose_family(rng, |family| family.queries.is_some()) else { return Ok(()) };
+        let group = self.groups_of(&family.name).start + rng.below(family.count.into()) as usize;
+        let ask = if rng.coin_flip() { Action::Query } else { Action::QueryAll };
+        let Some(query) = family.draw_query(self.knowledge(family), rng)?.map(Bytes::from) else {
+            return Ok(());
+        };
+        self.story.push(Line::Query { group, query: query.clone() });
+        self.act(group, ask(query))
+    }
+
+    /// Disturbs one group of each family.
+    fn disturb(&mut self, disturbance: Disturbance, rng: &mut Rng) -> Result<(), Finding> {
+        for family in &self.definition.current.families {
+            let group = self.groups_of(&family.name).start + rng.below(family.count.into()) as usize;
+            let disturbance = match disturbance {
+                _ if self.judges[group].old_family().is_some() => disturbance,
+                Disturbance::Restart | Disturbance::Upgrade => Disturbance::Restart,
+                Disturbance::CatchUp | Disturbance::Rollback => Disturbance::CatchUp,
+            };
+            self.done.restores += 1;
+            self.story.push(Line::Disturb { group, disturbance });
+            self.act(group, Action::Disturb(disturbance))?;
+        }
+        Ok(())
+    }
+
+    fn switch(&mut self, is_chosen: &mut dyn FnMut() -> bool) -> Result<(), Finding> {
+        self.act_on_all(&Action::Retire)?;
+        for group in 0..self.judges.len() {
+            let version = self.judges[group].common_version();
+            if is_chosen() && self.judges[group].place().versions.service < version {
+                self.story.push(Line::Switch { group, version });
+                self.act(group, switch_to(version))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn switch_to(service: u32) -> Action {
+    Action::Switch(Versions { library: SURVIVAL_VERSION, service })
+}

@@ -1,0 +1,239 @@
+//! What a user declares of a test. This file hides the service's types, so that a user's crate compiles little else.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use lovebird_core::client::group_of_command;
+use lovebird_core::service::encoding::Values;
+use lovebird_feeds::offline::name_of;
+
+use super::engine::{Declared, Definition, Family, Proposal, Release, Types};
+use super::plain::{self, Settings};
+use super::values::{encode_query, types_of, types_of_job};
+use super::{Failure, Groups, HasState, Rng, Sender, Step, Summary};
+use crate::feeds::{FIRST, Feed};
+use crate::jobs::JobVersion;
+use crate::{Group, Keyed, Service, StateMachine};
+
+/// Finds a proposal's group among so many. `None` if a client would refuse the proposal.
+type Route<P> = fn(&P, u32, &mut Rng) -> Option<u32>;
+
+/// A service with its commands and its invariants, for [`Workload::check`] and for the simulator.
+///
+/// Declare what the node's builder gets: [`Workload::of`] stands for `NodeBuilder::new`, and [`Workload::groups`],
+/// [`Workload::job`] and [`Workload::feed`] for the methods of the same names. [`Workload::and`] combines services.
+#[must_use = "a workload does nothing until `check` or the simulator runs it"]
+pub struct Workload<S: Service> {
+    /// Its first family is that of `S`.
+    definition: Definition,
+    settings: Settings,
+    route: Route<S::Proposal>,
+    service: PhantomData<fn() -> S>,
+}
+
+impl<S: HasState> Workload<S> {
+    /// Tests a node's first service: a state machine, or one in `Primary` or `OnDisk`.
+    pub fn of(make: impl Fn() -> S + Send + Sync + 'static) -> Self {
+        Self::new(FIRST.to_owned(), 1, types_of::<S>(), move |_| make())
+    }
+
+    /// Tests `count` groups. Each command goes to the group of its key.
+    pub fn groups(
+        name: impl Into<String>,
+        count: u32,
+        make: impl Fn(&Group) -> S + Send + Sync + 'static,
+    ) -> Self
+    where
+        S::Proposal: Keyed,
+    {
+        let route: Route<S::Proposal> = |proposal, count, _| group_of_command(proposal, count).ok();
+        Workload { route, ..Self::groups_without_keys(name, count, make) }
+    }
+
+    /// Tests `count` groups whose commands have no key. Each command goes to a random group.
+    pub fn groups_without_keys(
+        name: impl Into<String>,
+        count: u32,
+        make: impl Fn(&Group) -> S + Send + Sync + 'static,
+    ) -> Self {
+        Self::new(name.into(), count, types_of::<S>(), make)
+    }
+
+    fn new<G: Service>(
+        name: String,
+        count: u32,
+        types: Types,
+        make: impl Fn(&Group) -> G + Send + Sync + 'static,
+    ) -> Self {
+        let family = Family::new(name, count, types, Arc::new(move |group| make(group).erase()));
+        let current = Release { families: vec![family], feeds: Vec::new() };
+        Workload {
+            definition: Definition { current, ..Definition::default() },
+            settings: Settings::default(),
+            route: |_, count, rng| Some(rng.below(count.into()) as u32),
+            service: PhantomData,
+        }
+    }
+
+    fn family(&mut self) -> &mut Family {
+        &mut self.definition.current.families[0]
+    }
+
+    /// Sets the function that draws a command, or a request in the primary-backup model.
+    ///
+    /// Use few keys and small numbers, so that commands meet each other. Take all randomness from the argument.
+    pub fn commands(self, draw: impl Fn(&mut Rng) -> S::Proposal + Send + Sync + 'static) -> Self {
+        self.commands_with(move |_, rng| draw(rng))
+    }
+
+    /// Like [`Workload::commands`], for commands that need the log time, or an id from an earlier reply.
+    pub fn commands_with(
+        mut self,
+        draw: impl Fn(&Sender<'_, S>, &mut Rng) -> S::Proposal + Send + Sync + 'static,
+    ) -> Self {
+        let route = self.route;
+        let count = self.family().count;
+        self.family().commands = Some(Arc::new(move |knowledge, rng| {
+            let proposal = draw(&Sender::new(knowledge, rng.any()), rng);
+            let mut bytes = Vec::new();
+            Values::<S>::write_proposal(Values::<S>::at(knowledge.version), &proposal, &mut bytes)?;
+            Ok(route(&proposal, count, rng).map(|group| Proposal { group, bytes }))
+        }));
+        self
+    }
+
+    /// Sets the function that draws a query. Each query goes to a random group.
+    pub fn queries(self, draw: impl Fn(&mut Rng) -> S::Query + Send + Sync + 'static) -> Self {
+        self.queries_with(move |_, rng| draw(rng))
+    }
+
+    /// Like [`Workload::queries`], for queries that need the log time, or an id from an earlier reply.
+    pub fn queries_with(
+        mut self,
+        draw: impl Fn(&Sender<'_, S>, &mut Rng) -> S::Query + Send + Sync + 'static,
+    ) -> Self {
+        let is_job = self.family().is_job();
+        self.family().queries = Some(Arc::new(move |knowledge, rng| {
+            let query = draw(&Sender::new(knowledge, rng.any()), rng);
+            encode_query::<S>(&query, knowledge.version, is_job)
+        }));
+        self
+    }
+
+    /// Adds a function that is called after each command and each wake. It fails by a panic, such as that of `assert!`.
+    ///
+    /// Each group of each run gets a clone of the function. So a `move` closure can keep a model of its own, such as
+    /// the sum of all deposits so far.
+    pub fn invariant(mut self, invariant: impl FnMut(&Step<'_, S>) + Clone + Send + Sync + 'static) -> Self {
+        self.family().invariants.push(Arc::new(move || {
+            let mut invariant = invariant.clone();
+            Box::new(move |look| invariant(&Step::new(look)))
+        }));
+        self
+    }
+
+    /// Adds an invariant over all groups. It is called when the links and the jobs have delivered everything.
+    pub fn when_idle(mut self, invariant: impl Fn(&Groups<'_, S>) + Send + Sync + 'static) -> Self {
+        let name = self.family().name.clone();
+        self.definition.idle.push(Arc::new(move |looks| invariant(&Groups::new(&name, looks))));
+        self
+    }
+
+    /// Lets a report show the states with `Debug`. It then also names a field that the snapshot lacks.
+    pub fn debug_states(mut self) -> Self
+    where
+        S::State: fmt::Debug,
+    {
+        self.family().debug = Some(|state| format!("{:#?}", super::values::downcast::<S::State>(state)));
+        self
+    }
+
+    /// Adds a link, or another feed. The plain check only decodes the items for a sink. The simulator delivers them.
+    pub fn feed(mut self, feed: Feed) -> Self {
+        let name = name_of(&feed).to_owned();
+        self.definition
+            .current
+            .feeds
+            .push(Declared { name, add: Arc::new(move |plan| plan.add(feed.clone())) });
+        self
+    }
+
+    /// Adds the groups, feeds and jobs of another workload, with its commands and invariants.
+    pub fn and<T: Service>(mut self, other: Workload<T>) -> Self {
+        self.definition.extend(other.definition);
+        self
+    }
+
+    /// Names the previous release, whose replicas then run beside those of this one until the versions switch.
+    ///
+    /// Its groups and feeds replace those of the same names, and it shares all others. If it has commands, they stand
+    /// for old clients and old logs. Its invariants are not used.
+    pub fn previous<T: Service>(mut self, release: Workload<T>) -> Self {
+        self.definition.previous.extend(release.definition.current);
+        self
+    }
+
+    /// Sets the seed of the plain check's first run. By default, it is random. `LOVEBIRD_CHECK_SEED` overrides it.
+    pub fn seed(mut self, seed: u64) -> Self {
+        self.settings.seed = Some(seed);
+        self
+    }
+
+    /// Sets how many commands the plain check applies at least. The default is 10,000. `LOVEBIRD_CHECK_COMMANDS`
+    /// overrides it.
+    pub fn command_count(mut self, count: u64) -> Self {
+        self.settings.commands = Some(count);
+        self
+    }
+
+    /// Runs the plain check.
+    ///
+    /// # Panics
+    /// Panics with a report if the check finds a mistake, or if the workload cannot run.
+    #[track_caller]
+    pub fn check(&self) {
+        match self.try_check() {
+            Ok(summary) => println!("{summary}"),
+            Err(failure) => panic!("{failure}"),
+        }
+    }
+
+    /// Like [`Workload::check`], without the panic.
+    ///
+    /// # Errors
+    /// Fails if the check finds a mistake, or if the workload cannot run.
+    pub fn try_check(&self) -> Result<Summary, Failure> {
+        plain::check(&self.definition, self.settings)
+    }
+}
+
+impl<S: StateMachine> Workload<S> {
+    /// Tests a version of a job, with its inputs and outputs. Add it to the workload of its sources, with
+    /// [`Workload::and`]. Its queries and invariants see the job's own state machine.
+    pub fn job(version: JobVersion<S>) -> Self {
+        let (name, count, make) = version.groups();
+        let mut workload = Self::new(name.clone(), count, types_of_job::<S>(), make);
+        workload
+            .definition
+            .current
+            .feeds
+            .push(Declared { name, add: Arc::new(move |plan| plan.add_job(&version)) });
+        workload
+    }
+}
+
+impl<S: Service> Workload<S> {
+    /// The workload without its types, for the simulator.
+    #[doc(hidden)]
+    pub fn into_definition(self) -> Definition {
+        self.definition
+    }
+}
+
+impl<S: Service> fmt::Debug for Workload<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<&str> = self.definition.current.families.iter().map(|family| &*family.name).collect();
+        f.debug_struct("Workload").field("groups", &names).finish_non_exhaustive()
+    }
+}
