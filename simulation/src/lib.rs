@@ -213,9 +213,20 @@ pub mod trace;
 #[cfg(madsim)]
 pub mod run;
 #[cfg(madsim)]
+mod shipped;
+#[cfg(madsim)]
 mod disasters;
 #[cfg(madsim)]
 pub mod command;
+
+/// The whole `main` of a simulator for one workload of the plain check. Its scenario has the name `main`. For several
+/// workloads, pass each to [`run::Scenario::of`], and use [`command::main`].
+#[cfg(madsim)]
+pub fn main<S: lovebird::Service>(
+    workload: impl Fn() -> lovebird::check::Workload<S> + Send + Sync + 'static,
+) -> std::process::ExitCode {
+    command::main(&[run::Scenario::of("main", workload)])
+}
 
 /// The whole `main` of a simulator for one workload in the state machine model. Its scenario has the name `main`. For several scenarios, or
 /// for the primary-backup model, use [`command::main`].

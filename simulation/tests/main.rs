@@ -12,4 +12,5 @@ mod encodings;
 mod faults;
 mod feeds;
 mod mistakes;
+mod shipped;
 mod table;

@@ -16,12 +16,13 @@ mod versions;
 mod final_state;
 pub(crate) mod logs;
 mod replay;
-mod diagnosis;
+pub(crate) mod diagnosis;
 pub(crate) mod layout;
 mod log_time;
 mod groups;
 mod history;
 mod feeds;
+mod shipped;
 #[cfg(test)]
 mod tests;
 

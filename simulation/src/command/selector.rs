@@ -84,6 +84,7 @@ impl fmt::Display for PlanSelector {
 /// Creates the random plan that belongs to a seed.
 pub(super) fn generate_plan(seed: u64, scenario: &Scenario, kind: PlanKind) -> Plan {
     let generate = match (kind.groups, kind.feeds) {
+        _ if scenario.is_shipped() => Plan::of,
         (false, false) => Plan::of,
         (true, false) => Plan::with_groups,
         (false, true) => Plan::with_feeds,
@@ -91,5 +92,5 @@ pub(super) fn generate_plan(seed: u64, scenario: &Scenario, kind: PlanKind) -> P
     };
     let plan = generate(seed, scenario.name());
     let plan = if kind.marks { plan.with_marks() } else { plan };
-    if kind.beyond { plan.beyond() } else { plan }
+    scenario.fit(if kind.beyond { plan.beyond() } else { plan })
 }

@@ -23,7 +23,7 @@ impl Plan {
     }
 
     /// With feeds, each command causes several rounds of consensus. More seeds find more than more commands do.
-    fn with_fewer_callers(mut self) -> Plan {
+    pub(super) fn with_fewer_callers(mut self) -> Plan {
         self.clients.iter_mut().for_each(|client| client.callers.truncate(1));
         self
     }

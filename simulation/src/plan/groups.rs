@@ -87,7 +87,7 @@ impl Plan {
     }
 
     /// Directs most faults of "the leader" at the leader of a further group or of the directory.
-    fn spread_leader_faults(&mut self, groups: Groups, rng: &mut Rng) {
+    pub(super) fn spread_leader_faults(&mut self, groups: Groups, rng: &mut Rng) {
         for step in &mut self.steps {
             if let Fault::Kill { target }
             | Fault::CrashInDisk { target, .. }

@@ -14,6 +14,8 @@ mod rare_faults;
 mod operations;
 mod groups;
 mod feeds;
+#[cfg(madsim)]
+mod shipped;
 mod mark_fault;
 mod marks;
 mod load;

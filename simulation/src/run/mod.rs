@@ -2,7 +2,7 @@
 
 mod scenario;
 mod subject;
-mod observer;
+pub(crate) mod observer;
 mod liveness_probe;
 mod group_probe;
 mod feed_probe;
@@ -26,6 +26,7 @@ use feed_probe::FeedProbe;
 use group_probe::GroupProbe;
 use liveness_probe::Probe;
 use observer::{observe, observe_links};
+use scenario::Tested;
 use subject::AnySubject;
 
 pub use outcome::Outcome;
@@ -83,19 +84,15 @@ impl Run {
     /// If the system cannot start a thread.
     pub fn run(self) -> Outcome {
         let Run { plan, scenario, keep, until, bug } = self;
-        let subject = scenario.subject;
         let seed = plan.seed;
-        let checker = subject.new_checker(keep);
-        let run_checker = checker.clone();
-        let story = async move || {
-            let broken = wait_for_violation(run_checker.clone(), until);
-            select(pin!(simulate(plan, subject, run_checker)), pin!(broken)).await;
+        let checker = match &scenario.tested {
+            Tested::Wrapped(subject) => subject.new_checker(keep),
+            Tested::Shipped(_) => Checker::without_values(keep),
         };
-        let simulated = drive(seed, bug, Box::new(|| Box::pin(story()))).unwrap_or_else(|panic| {
-            checker.on_panic(panic);
-            Duration::ZERO
-        });
-        subject.diagnose(&checker, seed);
+        let simulated = match &scenario.tested {
+            Tested::Wrapped(subject) => run_wrapped(plan, *subject, until, bug, &checker),
+            Tested::Shipped(shipped) => shipped.run(plan, bug, &checker),
+        };
         Outcome {
             scenario: scenario.name().to_owned(),
             seed,
@@ -104,6 +101,28 @@ impl Run {
             events: checker.take_events(),
         }
     }
+}
+
+/// Runs a service within the simulator's wrapper. Returns the simulated time that has passed.
+fn run_wrapped(
+    plan: Plan,
+    subject: &'static dyn AnySubject,
+    until: Until,
+    bug: Option<Bug>,
+    checker: &Checker,
+) -> Duration {
+    let seed = plan.seed;
+    let run_checker = checker.clone();
+    let story = async move || {
+        let broken = wait_for_violation(run_checker.clone(), until);
+        select(pin!(simulate(plan, subject, run_checker)), pin!(broken)).await;
+    };
+    let simulated = drive(seed, bug, Box::new(|| Box::pin(story()))).unwrap_or_else(|panic| {
+        checker.on_panic(panic);
+        Duration::ZERO
+    });
+    subject.diagnose(checker, seed);
+    simulated
 }
 
 /// A plan begins this long after the nodes have started. The founder listens for a former cluster until then, so the first faults meet a

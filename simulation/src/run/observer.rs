@@ -9,12 +9,12 @@ use madsim::time::TimeHandle;
 
 use super::POLL_INTERVAL;
 use crate::check::{Checker, Invariant};
-use crate::cluster::Cluster;
 use crate::cluster::network::Links;
+use crate::cluster::{Cluster, Replica};
 use crate::trace::EventKind;
 
 /// Reports every message to the checker.
-pub(super) fn observe_links(links: &Links, checker: &Checker) {
+pub(crate) fn observe_links(links: &Links, checker: &Checker) {
     let checker = checker.clone();
     let start = TimeHandle::current().elapsed();
     links.observe(move |message| {
@@ -48,6 +48,18 @@ fn check_status(checker: &Checker, status: &Status) {
 
 /// Reads the status of all nodes at intervals, and reports it to the checker.
 pub(super) async fn observe(cluster: Arc<Cluster>, checker: Checker) {
+    observe_nodes(cluster, checker, |checker, replica| {
+        replica.node.divergences().iter().for_each(|(_, found)| checker.on_divergence(found));
+    })
+    .await;
+}
+
+/// Like [`observe`], but leaves the results of each node's audit to `check_audit`.
+pub(crate) async fn observe_nodes(
+    cluster: Arc<Cluster>,
+    checker: Checker,
+    check_audit: fn(&Checker, &Replica),
+) {
     let mut known = std::collections::BTreeMap::new();
     loop {
         for further in checker.further() {
@@ -58,7 +70,7 @@ pub(super) async fn observe(cluster: Arc<Cluster>, checker: Checker) {
             let status = replica.node.status();
             cluster.record_term(node, status.term);
             check_status(&checker, &status);
-            replica.node.divergences().iter().for_each(|(_, found)| checker.on_divergence(found));
+            check_audit(&checker, &replica);
             let now = (status.role, status.term, status.committed, status.applied);
             if known.insert(node, now) != Some(now) {
                 checker.trace_event(|| EventKind::Status {

@@ -1,26 +1,49 @@
-//! A scenario is a workload with a name, in one of the two models: state machine or primary-backup.
+//! A scenario is a workload with a name.
 
 use std::fmt;
+use std::sync::Arc;
 
+use lovebird_core::service::Service;
 use lovebird_core::service::primary_backup::PrimaryBackup;
 
 use crate::plan::{Plan, Rng};
 use crate::run::Run;
 use crate::run::subject::{AnySubject, erase};
 use crate::service::{PrimaryBackupSubject, StateMachineSubject};
+use crate::shipped::Shipped;
 use crate::workload::{CommandOf, Workload};
 
-/// A workload with a name, in one of the two models. The command line and the saved plans use this name.
+/// A workload with a name. The command line and the saved plans use this name.
 #[derive(Clone)]
 pub struct Scenario {
     name: String,
-    pub(super) subject: &'static dyn AnySubject,
+    pub(super) tested: Tested,
+}
+
+#[derive(Clone)]
+pub(super) enum Tested {
+    /// A state machine within the simulator's wrapper.
+    Wrapped(&'static dyn AnySubject),
+    /// A whole program as it is shipped.
+    Shipped(Shipped),
 }
 
 impl Scenario {
+    /// Creates a scenario for a workload of the plain check, with any kind of service. `workload` is called several
+    /// times, and must create new sinks each time.
+    ///
+    /// The workload decides which groups and feeds the nodes run, so `--groups` and `--feeds` have no effect.
+    pub fn of<S: Service>(
+        name: &str,
+        workload: impl Fn() -> lovebird::check::Workload<S> + Send + Sync + 'static,
+    ) -> Scenario {
+        let shipped = Shipped(Arc::new(move || workload().into_definition()));
+        Scenario { name: name.to_owned(), tested: Tested::Shipped(shipped) }
+    }
+
     /// Creates a scenario for a service in the state machine model.
     pub fn replicated<W: Workload<Proposal = CommandOf<W>>>(name: &str) -> Scenario {
-        Scenario { name: name.to_owned(), subject: erase::<StateMachineSubject<W>>() }
+        Scenario { name: name.to_owned(), tested: Tested::Wrapped(erase::<StateMachineSubject<W>>()) }
     }
 
     /// Creates a scenario for a service in the primary-backup model.
@@ -28,7 +51,7 @@ impl Scenario {
     where
         W: Workload<Machine: PrimaryBackup<Request = <W as Workload>::Proposal>>,
     {
-        Scenario { name: name.to_owned(), subject: erase::<PrimaryBackupSubject<W>>() }
+        Scenario { name: name.to_owned(), tested: Tested::Wrapped(erase::<PrimaryBackupSubject<W>>()) }
     }
 
     /// The name.
@@ -38,7 +61,20 @@ impl Scenario {
 
     /// Creates a run with the plan of this seed.
     pub fn seed(&self, seed: u64) -> Run {
-        self.plan(Plan::of(seed, &self.name))
+        self.plan(self.fit(Plan::of(seed, &self.name)))
+    }
+
+    /// Whether the workload brings its own groups and feeds, and takes none from a plan.
+    pub(crate) fn is_shipped(&self) -> bool {
+        matches!(self.tested, Tested::Shipped(_))
+    }
+
+    /// Fits a generated plan to the workload.
+    pub(crate) fn fit(&self, plan: Plan) -> Plan {
+        match &self.tested {
+            Tested::Wrapped(_) => plan,
+            Tested::Shipped(shipped) => shipped.fit(plan),
+        }
     }
 
     /// Creates a run with this plan.

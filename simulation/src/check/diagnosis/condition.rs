@@ -2,7 +2,7 @@
 
 /// The way in which a trial differs from the usual replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Condition {
+pub(crate) enum Condition {
     /// No difference. The clocks stand still at the start of the run.
     Usual,
     /// The clocks are decades ahead, and jump before each record.
@@ -24,7 +24,7 @@ impl Condition {
         [Self::Usual, Self::Clock, Self::Randomness, Self::HashOrder, Self::RealWorld, Self::Restored];
 
     /// The first sentence of the report. `code` names the part of the service in which the effect shows.
-    pub(super) fn finding(self, code: &str) -> String {
+    pub(crate) fn finding(self, code: &str) -> String {
         match self {
             Self::Usual => {
                 format!("{code} depends on something outside the state, the command and the context.")
@@ -44,7 +44,7 @@ impl Condition {
     }
 
     /// Names the trial, after the words "a replay and".
-    pub(super) fn trial(self) -> &'static str {
+    pub(crate) fn trial(self) -> &'static str {
         match self {
             Self::Usual => "a second one",
             Self::Clock => "one with another clock",
@@ -55,7 +55,7 @@ impl Condition {
         }
     }
 
-    pub(super) fn remedy(self) -> &'static str {
+    pub(crate) fn remedy(self) -> &'static str {
         match self {
             Self::Usual => {
                 "Look for a static variable, a file, or rand 0.8. Put such data into the command, or use `context.random()`."

@@ -4,9 +4,9 @@
 //! on new state machines, and changes one [`Condition`] in each such trial. If the results change, too, the service depends on that
 //! condition. The trials run outside the simulated cluster, so they do not change the run of a seed.
 
-mod condition;
+pub(crate) mod condition;
 mod diff;
-mod trial;
+pub(crate) mod trial;
 
 use super::layout::abridge;
 use super::{Checker, Invariant};

@@ -19,10 +19,10 @@ use crate::service::{ApplyResult, restored_copy};
 use crate::workload::Workload;
 
 /// The wrong clock begins about 30 years ahead.
-const CLOCK_AHEAD: Duration = Duration::from_secs(11_000 * 86_400);
+pub(crate) const CLOCK_AHEAD: Duration = Duration::from_secs(11_000 * 86_400);
 
 /// The jump of the wrong clock before each record. It changes each unit from the day to the nanosecond.
-const CLOCK_JUMP: Duration = Duration::new(86_400 + 3600 + 60 + 1, 1_001_001);
+pub(crate) const CLOCK_JUMP: Duration = Duration::new(86_400 + 3600 + 60 + 1, 1_001_001);
 
 /// All results of a record on which replicas must agree.
 #[derive(Default, PartialEq, Eq)]

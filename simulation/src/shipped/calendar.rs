@@ -1,0 +1,105 @@
+//! Lets hours and days pass within a run of seconds.
+//!
+//! All wall clocks leap ahead together, and the nodes move the log time after them, as they do in production with
+//! `clock_jump_max`. The leaps grow step by step. They end if the timers cause much work, or a timer that repeats each
+//! second would have to catch up with a month.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use lovebird_core::ports::runtime;
+
+use super::recording::Recording;
+use crate::cluster::Cluster;
+use crate::plan::{Fault, Rng};
+
+/// The shortest length of each leap. It is up to half as long again.
+const LEAPS: [Duration; 8] = [
+    Duration::from_secs(10),
+    Duration::from_mins(1),
+    Duration::from_mins(10),
+    Duration::from_hours(1),
+    Duration::from_hours(5),
+    Duration::from_hours(24),
+    Duration::from_hours(7 * 24),
+    Duration::from_hours(31 * 24),
+];
+
+/// Within this time, healthy nodes follow a leap, and their leaders look at the timers again.
+const LEAP_INTERVAL: Duration = Duration::from_millis(3200);
+
+/// Log time counts as having followed a leap if it is at most this far behind.
+const TOLERANCE: Duration = Duration::from_secs(3);
+
+/// No leap follows one that has caused more wakes and events than this.
+const TIMER_WORK_MAX: u64 = 1000;
+
+pub(super) struct Calendar<'a> {
+    cluster: &'a Cluster,
+    recording: &'a Recording,
+    rng: Rng,
+    remaining: &'static [Duration],
+    /// The sum of all leaps so far.
+    ahead: Duration,
+    /// [`Recording::timer_work`] at the last leap.
+    work_before: u64,
+}
+
+impl<'a> Calendar<'a> {
+    pub(super) fn new(seed: u64, cluster: &'a Cluster, recording: &'a Recording) -> Self {
+        Calendar {
+            cluster,
+            recording,
+            rng: Rng::new(seed, 41),
+            remaining: &LEAPS,
+            ahead: Duration::ZERO,
+            work_before: 0,
+        }
+    }
+
+    /// Leaps whenever the logs show the last leap, until it is dropped.
+    pub(super) async fn accompany_faults(&mut self) {
+        loop {
+            runtime::sleep(LEAP_INTERVAL).await;
+            let reached = Duration::from_nanos(self.recording.time_ahead_ns.load(Ordering::Relaxed));
+            // The last leap is kept for the timers of the last commands.
+            if reached + TOLERANCE >= self.ahead && self.remaining.len() > 1 {
+                self.leap();
+            }
+            self.set_clocks();
+        }
+    }
+
+    /// Makes the remaining leaps in a healthy cluster.
+    pub(super) async fn finish(&mut self) {
+        while !self.remaining.is_empty() {
+            self.leap();
+            self.set_clocks();
+            runtime::sleep(LEAP_INTERVAL).await;
+        }
+    }
+
+    /// Sets all wall clocks to the calendar's time. [`Cluster::heal`] sets them back.
+    pub(super) fn set_clocks(&self) {
+        for node in self.cluster.ids() {
+            self.cluster.inject(&Fault::ClockJump { node, ahead_ms: self.ahead.as_millis() as i64 });
+        }
+    }
+
+    /// No log has a later time than this.
+    pub(super) fn latest_time_ns(&self) -> u64 {
+        let wall_ns = runtime::unix_time() + self.ahead.as_nanos() as u64;
+        wall_ns.max(self.recording.log_time_ns()) + TOLERANCE.as_nanos() as u64
+    }
+
+    fn leap(&mut self) {
+        let work = self.recording.timer_work.load(Ordering::Relaxed);
+        if work - self.work_before > TIMER_WORK_MAX {
+            self.remaining = &[];
+        }
+        self.work_before = work;
+        if let Some(leap) = self.remaining.split_off_first() {
+            self.ahead += *leap + Duration::from_millis(self.rng.below(leap.as_millis() as u64 / 2));
+        }
+    }
+}

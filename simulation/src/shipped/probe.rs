@@ -1,0 +1,246 @@
+//! Waits for a healthy cluster: until it has its groups, serves commands, switches its versions, and falls idle.
+//!
+//! Each error is a sentence that says what was still missing at the time limit.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lovebird::check::Rng;
+use lovebird_core::client::operator::Operator;
+use lovebird_core::error::{Cause, ProposeError};
+use lovebird_core::format::identity::GroupId;
+use lovebird_core::ports::runtime::{self, Instant};
+use lovebird_core::service::detached::Content;
+use lovebird_feeds::jobs::{JobOperator, Stage};
+use lovebird_feeds::{FIRST, FeedOperator, FeedStatus};
+
+use super::clients::Clients;
+use super::programs::{lanes, newest_version};
+use super::recording::Recording;
+use super::witness::endless_links;
+use crate::cluster::{Cluster, OPERATOR, address};
+use crate::lock;
+use crate::plan::{self, OpKind, Plan};
+
+/// Time limit for each wait. A node may need a new disk, and a feed may first pause for 10 s.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(40);
+
+/// In this time, a commit reaches all replicas of a healthy cluster.
+const LOOK_INTERVAL: Duration = Duration::from_millis(300);
+
+const CALL_TIMEOUT_MS: u64 = 2000;
+
+/// The probe's address on the network.
+const ADDRESS: u64 = 100;
+
+pub(super) struct Probe<'a> {
+    pub(super) plan: &'a Plan,
+    pub(super) cluster: &'a Cluster,
+    pub(super) recording: &'a Recording,
+}
+
+async fn wait<T>(limit: Duration, mut look: impl AsyncFnMut() -> Result<T, String>) -> Result<T, String> {
+    let deadline = Instant::now() + limit;
+    loop {
+        match look().await {
+            Err(_) if Instant::now() < deadline => runtime::sleep(LOOK_INTERVAL).await,
+            result => return result,
+        }
+    }
+}
+
+impl Probe<'_> {
+    /// Waits until a new cluster has its groups, and all feeds and all versions of jobs have begun. Returns the id of
+    /// each group of the recording.
+    pub(super) async fn wait_for_start(&self) -> Result<Vec<GroupId>, String> {
+        wait(TIMEOUT, async || {
+            let members = self.members()?;
+            let ids = self.group_ids()?;
+            if !ids.iter().all(|id| self.cluster.leader_of(*id).is_some_and(|it| it.versions.allow_wakes())) {
+                return Err("A group has no leader, or has not agreed on its versions.".to_owned());
+            }
+            self.begin_jobs(members[0]).await?;
+            let has_begun = |feed: &FeedStatus| feed.groups.iter().all(|group| group.node.is_some());
+            match self.feeds(members[0]).await?.iter().find(|feed| !has_begun(feed)) {
+                Some(feed) => Err(is_behind(feed)),
+                None => Ok(ids),
+            }
+        })
+        .await
+    }
+
+    /// Waits until each member has served a command, or has refused it for good.
+    pub(super) async fn wait_for_service(&self, clients: &Arc<Clients>, rng: &mut Rng) -> Result<(), String> {
+        wait(TIMEOUT, async || {
+            for node in self.members()? {
+                let plan = plan::Client {
+                    address: ADDRESS,
+                    group: 0,
+                    from_ms: 0,
+                    timeout_ms: CALL_TIMEOUT_MS,
+                    may_expire: false,
+                    only_node: Some(node),
+                    callers: Vec::new(),
+                };
+                let caller = clients.connect(self.cluster, &self.group_ids()?, &plan);
+                match caller.propose(OpKind::NoSession, Rng::new(rng.any(), 0)).await {
+                    None | Some(ProposeError::NotCommitted { cause: Cause::Refused, .. }) => {}
+                    Some(error) => return Err(format!("Node {node} serves no command: {error}")),
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Waits until each group has switched to the newest version.
+    pub(super) async fn wait_for_versions(&self) -> Result<(), String> {
+        // A member that has lost its data never says which versions it supports.
+        if self.cluster.undamaged() != self.cluster.ids() {
+            return Ok(());
+        }
+        wait(TIMEOUT, async || {
+            if self.cluster.leader_status().is_some_and(|status| status.hold.is_some()) {
+                self.cluster.release_hold().await;
+            }
+            match self.recording.groups.iter().find(|it| it.history().version < newest_version(&it.family)) {
+                Some(group) => Err(format!(
+                    "All nodes run the new release, but {} does not switch to its version.",
+                    group.label()
+                )),
+                None => Ok(()),
+            }
+        })
+        .await
+    }
+
+    /// Waits until all replicas and feeds have reached the ends of the logs, and records that moment.
+    pub(super) async fn wait_until_idle(&self, limit: Duration) -> Result<(), String> {
+        let mut earlier = self.recording.last_indexes();
+        // One look is not enough: a link may just have written to the source of another feed.
+        let mut was_idle = false;
+        wait(limit, async || {
+            let delivered = self.have_reached_ends().await;
+            let before = std::mem::replace(&mut earlier, self.recording.last_indexes());
+            let looked = self.have_not_grown(&before).and(delivered);
+            let is_confirmed = std::mem::replace(&mut was_idle, looked.is_ok());
+            looked?;
+            if is_confirmed { Ok(()) } else { Err("The feeds still move.".to_owned()) }
+        })
+        .await?;
+        lock(&self.recording.idle_moments).push(earlier);
+        Ok(())
+    }
+
+    fn have_not_grown(&self, last_indexes: &[u64]) -> Result<(), String> {
+        for (group, before) in self.recording.groups.iter().zip(last_indexes) {
+            if let Some(last) = group.history().records.last().filter(|last| last.place.index > *before) {
+                return Err(match last.content {
+                    Content::Wake => format!("The wakes of {} do not end.", group.label()),
+                    _ => endless_links(group, &last.content).to_string(),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    async fn have_reached_ends(&self) -> Result<(), String> {
+        let members = self.members()?;
+        for (group, id) in self.recording.groups.iter().zip(self.group_ids()?) {
+            let last = group.history().last_index();
+            let statuses = self.cluster.statuses_of(id);
+            if let Some(behind) = statuses.iter().find(|it| members.contains(&it.id) && it.applied != last) {
+                return Err(format!(
+                    "Node {} has applied {} of the {last} records of {}.",
+                    behind.id,
+                    behind.applied,
+                    group.label()
+                ));
+            }
+        }
+        let is_done =
+            |feed: &FeedStatus| feed.groups.iter().all(|it| it.lag_records == Some(0) && !it.is_lost);
+        for node in members {
+            if let Some(feed) = self.feeds(node).await?.iter().find(|feed| !is_done(feed)) {
+                return Err(is_behind(feed));
+            }
+        }
+        Ok(())
+    }
+
+    /// The nodes that must serve, if all of them follow their leaders.
+    fn members(&self) -> Result<Vec<u64>, String> {
+        if self.plan.groups.is_none() && !self.plan.has_changes() {
+            let running: Vec<u64> = self.cluster.replicas().iter().map(|(id, _)| *id).collect();
+            return match self.cluster.undamaged().iter().find(|id| !running.contains(id)) {
+                Some(id) => Err(format!("Node {id} does not run.")),
+                None => Ok(self.cluster.undamaged()),
+            };
+        }
+        self.cluster.start_missing_members();
+        if self.plan.groups.is_some() {
+            self.cluster
+                .settled_directory()
+                .map_err(|(group, missing)| format!("In group {group}, {missing}"))?;
+        }
+        self.cluster.stable_members()
+    }
+
+    fn group_ids(&self) -> Result<Vec<GroupId>, String> {
+        let names = self.cluster.directory().map(|directory| directory.names).unwrap_or_default();
+        let ids = self.recording.groups.iter().map(|recorded| match names.get(&recorded.group.name) {
+            _ if recorded.group.name == FIRST => Ok(0),
+            Some(name) => Ok(name.first + recorded.group.number),
+            None => Err(format!("The cluster has not created {}.", recorded.label())),
+        });
+        ids.collect()
+    }
+
+    fn operator(&self, node: u64) -> Operator {
+        Operator::over(&self.cluster.network().transport(&address(OPERATOR)), [address(node)])
+            .with_timeout(Duration::from_millis(CALL_TIMEOUT_MS))
+    }
+
+    /// What a node says about each feed of the present release.
+    async fn feeds(&self, node: u64) -> Result<Vec<FeedStatus>, String> {
+        let lanes = lanes(&self.recording.definition.current);
+        let names: BTreeSet<&str> = lanes.iter().map(|lane| lane.name()).collect();
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let feeds = FeedOperator::new(&self.operator(node)).status().await;
+        let feeds = feeds.map_err(|error| format!("Node {node} shows no feeds: {error}"))?;
+        let status_of = |name| {
+            let feed = feeds.iter().find(|feed| feed.name == name && !feed.groups.is_empty());
+            feed.cloned().ok_or_else(|| format!("The feed {name} has not begun."))
+        };
+        names.into_iter().map(status_of).collect()
+    }
+
+    /// A job's first version begins by itself. An operator lets the others run beside it.
+    async fn begin_jobs(&self, node: u64) -> Result<(), String> {
+        if !self.recording.groups.iter().any(|group| group.family.is_job()) {
+            return Ok(());
+        }
+        let operator = self.operator(node);
+        let failed = |error| format!("A job does not begin: {error}");
+        let versions = JobOperator::new(&operator).status().await.map_err(failed)?;
+        for waiting in versions.iter().filter(|version| version.stage == Stage::Waiting) {
+            if !versions.iter().any(|version| version.job == waiting.job && version.stage == Stage::Live) {
+                return Err(format!("The job {} has no live version.", waiting.job));
+            }
+            JobOperator::new(&operator).reprocess(&waiting.job, waiting.version).await.map_err(failed)?;
+        }
+        Ok(())
+    }
+}
+
+fn is_behind(feed: &FeedStatus) -> String {
+    let behind = feed.groups.iter().filter(|group| group.is_lost || group.lag_records != Some(0));
+    let lines = behind.map(|group| {
+        let error = group.last_error.as_deref().unwrap_or("it shows no error");
+        format!("\n  in group {}, it stands at record {}: {error}", group.group, group.cursor)
+    });
+    format!("The feed {} does not reach the end of its source.{}", feed.name, lines.collect::<String>())
+}

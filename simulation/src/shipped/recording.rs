@@ -1,0 +1,217 @@
+//! What the replicas and the clients have seen in a run, with the values still encoded.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard};
+
+use bytes::Bytes;
+use lovebird::check::engine::{Definition, Disturbance, Family, Finding, label};
+use lovebird_core::node::groups::Group;
+use lovebird_core::ports::runtime;
+use lovebird_core::service::detached::{Content, Outputs, Place, StateOutline};
+
+use super::invariant_of;
+use crate::check::Checker;
+use crate::lock;
+
+/// Clients stop sending when the logs have this many commands. Only links can add so many.
+pub(super) const COMMANDS_ENOUGH: u64 = 10_000;
+
+/// Links that go on up to this many commands will never end.
+pub(super) const COMMANDS_MAX: u64 = 10 * COMMANDS_ENOUGH;
+
+pub(super) struct Recording {
+    pub(super) definition: Definition,
+    pub(super) checker: Checker,
+    /// All groups of the workload, family by family.
+    pub(super) groups: Vec<RecordedGroup>,
+    /// The lengths of all logs, at each moment when the feeds were idle.
+    pub(super) idle_moments: Mutex<Vec<Vec<u64>>>,
+    /// The number of commands in all logs.
+    pub(super) commands: AtomicU64,
+    /// The number of wakes, and of the events of wakes and jobs.
+    pub(super) timer_work: AtomicU64,
+    /// How far the log time is ahead of the true time.
+    pub(super) time_ahead_ns: AtomicU64,
+}
+
+pub(super) struct RecordedGroup {
+    pub(super) group: Group,
+    /// The group's service in the present release.
+    pub(super) family: Family,
+    history: Mutex<History>,
+}
+
+/// What the replicas and the clients of one group have seen.
+#[derive(Default)]
+pub(super) struct History {
+    /// The log, from index 1.
+    pub(super) records: Vec<Record>,
+    /// The highest version that was in force on any replica.
+    pub(super) version: u32,
+    /// The highest log index that any client has seen.
+    pub(super) seen: u64,
+    /// The requests that primaries have executed, by the term and the log index that their commands would get.
+    pub(super) requests: BTreeMap<(u64, u64), Bytes>,
+    /// The proposals of clients, in the order in which they were sent.
+    pub(super) sent: Vec<Sent>,
+    /// The queries that clients have sent.
+    pub(super) queries: BTreeSet<Bytes>,
+    /// Those that replicas have got, by log index.
+    pub(super) reads: BTreeMap<u64, BTreeMap<Bytes, Read>>,
+    pub(super) timers: Timers,
+}
+
+pub(super) struct Record {
+    pub(super) place: Place,
+    pub(super) content: Content,
+    /// When the first replica got it, since the start of the run.
+    pub(super) at_nanos: u64,
+    /// Each different result, with the first node that had it. Equal values may differ in their bytes.
+    pub(super) outputs: Vec<(u64, Outputs)>,
+    /// The same for the state after it. Only some records have any.
+    pub(super) states: Vec<(u64, StateOutline)>,
+    /// Set if a replica has restored a snapshot just before it.
+    pub(super) disturbance: Option<Disturbance>,
+}
+
+pub(super) struct Sent {
+    pub(super) proposal: Bytes,
+    /// The client whose session it belongs to.
+    pub(super) session: Option<u64>,
+    /// [`History::seen`] when it was sent.
+    pub(super) seen_before: u64,
+    /// Whether the previous release has written it.
+    pub(super) is_previous: bool,
+    pub(super) fate: Fate,
+}
+
+/// What a client knows about its proposal.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Fate {
+    Unknown,
+    NotCommitted,
+    Acknowledged { index: u64, reply: Bytes },
+}
+
+/// One query at one log index.
+#[derive(Default)]
+pub(super) struct Read {
+    /// The contexts in which replicas have got it. Their times and versions may be later than the record's.
+    pub(super) places: Vec<Place>,
+    /// Whether the previous release has got it. That may answer differently.
+    pub(super) has_met_previous: bool,
+    /// The answers that have reached clients.
+    pub(super) answers: BTreeSet<Bytes>,
+}
+
+/// The timers of a group, as log times.
+pub(super) enum Timers {
+    /// All that the service has asked for.
+    Running(BTreeSet<u64>),
+    /// The replicas learn of no later one.
+    EndedAt(u64),
+}
+
+impl Default for Timers {
+    fn default() -> Timers {
+        Timers::Running(BTreeSet::new())
+    }
+}
+
+impl Timers {
+    pub(super) fn allow(&mut self, due: u64) -> bool {
+        match self {
+            Timers::Running(known) => {
+                known.insert(due);
+                true
+            }
+            Timers::EndedAt(last) => due <= *last,
+        }
+    }
+
+    /// Keeps the timers for which a log may have a wake at the log time `now_ns`. No node may run meanwhile.
+    pub(super) fn end(&mut self, now_ns: u64) {
+        if let Timers::Running(known) = self {
+            *self = Timers::EndedAt(known.range(..=now_ns).next_back().copied().unwrap_or(0));
+        }
+    }
+}
+
+impl History {
+    pub(super) fn last_index(&self) -> u64 {
+        self.records.len() as u64
+    }
+
+    pub(super) fn record(&self, index: u64) -> Option<&Record> {
+        self.records.get(index.checked_sub(1)? as usize)
+    }
+
+    pub(super) fn record_mut(&mut self, index: u64) -> Option<&mut Record> {
+        self.records.get_mut(index.checked_sub(1)? as usize)
+    }
+
+    /// What was proposed for a record: its command, or the request of which a primary has made that.
+    pub(super) fn proposal_of<'a>(&'a self, record: &'a Record) -> Option<&'a Bytes> {
+        let Content::Command(command) = &record.content else { return None };
+        Some(self.requests.get(&(record.place.term, record.place.index)).unwrap_or(command))
+    }
+
+    /// The place before the first record.
+    pub(super) fn beginning(&self) -> Place {
+        let of_reads = self.reads.values().flat_map(BTreeMap::values).flat_map(|read| &read.places);
+        let any = self.records.iter().map(|record| &record.place).chain(of_reads).next();
+        Place { origin: any.map(|place| place.origin).unwrap_or_default(), ..Place::default() }
+    }
+}
+
+impl RecordedGroup {
+    pub(super) fn history(&self) -> MutexGuard<'_, History> {
+        lock(&self.history)
+    }
+
+    pub(super) fn label(&self) -> String {
+        label(&self.group)
+    }
+}
+
+impl Recording {
+    pub(super) fn new(definition: Definition, checker: Checker) -> Recording {
+        let groups = definition.current.families.iter().flat_map(|family| {
+            (0..family.count).map(|number| RecordedGroup {
+                group: family.group(number),
+                family: family.clone(),
+                history: Mutex::default(),
+            })
+        });
+        Recording {
+            groups: groups.collect(),
+            definition,
+            checker,
+            idle_moments: Mutex::default(),
+            commands: AtomicU64::new(0),
+            timer_work: AtomicU64::new(0),
+            time_ahead_ns: AtomicU64::new(0),
+        }
+    }
+
+    /// The position of a group in [`Recording::groups`].
+    pub(super) fn position(&self, name: &str, number: u32) -> usize {
+        let first = self.groups.iter().position(|recorded| recorded.group.name == name);
+        first.expect("a valid workload has all groups that it uses") + number as usize
+    }
+
+    pub(super) fn last_indexes(&self) -> Vec<u64> {
+        self.groups.iter().map(|group| group.history().last_index()).collect()
+    }
+
+    /// The present log time. The caller's own clock must be right.
+    pub(super) fn log_time_ns(&self) -> u64 {
+        runtime::unix_time() + self.time_ahead_ns.load(Ordering::Relaxed)
+    }
+
+    /// Reports a finding during the run.
+    pub(super) fn report(&self, finding: &Finding) {
+        self.checker.violation(invariant_of(finding), finding.to_string());
+    }
+}

@@ -1,0 +1,113 @@
+//! Gives each recorded log to a judge of the plain check.
+
+use lovebird::check::Rng;
+use lovebird::check::engine::{Action, Build, Disturbance, Finding, Judge};
+use lovebird_core::format::versions::Versions;
+use lovebird_core::service::detached::Place;
+
+use super::Breach;
+use crate::lock;
+use crate::plan::Plan;
+use crate::shipped::programs::newest_version;
+use crate::shipped::recording::{Fate, History, RecordedGroup, Recording};
+
+/// A judge's replicas restore snapshots where the nodes did, and at about this many further records.
+const FURTHER_DISTURBANCES: u64 = 8;
+
+const DISTURBANCES: [Disturbance; 4] =
+    [Disturbance::Restart, Disturbance::CatchUp, Disturbance::Upgrade, Disturbance::Rollback];
+
+/// One judge on its way through one log.
+struct Hearing<'a> {
+    group: &'a RecordedGroup,
+    judge: Judge,
+    rng: Rng,
+}
+
+/// The invariants over all groups are called only if `links_work`.
+pub(super) fn hear(plan: &Plan, recording: &Recording, links_work: bool) -> Result<(), Breach> {
+    let mut hearings = Vec::new();
+    for (number, group) in (0..).zip(&recording.groups) {
+        let previous = recording.definition.previous.family(&group.family.name).filter(|_| plan.has_builds());
+        let judge =
+            Judge::new(&group.family, previous, group.group.number, group.history().beginning().origin)?;
+        hearings.push(Hearing { group, judge, rng: Rng::new(plan.seed, 4300 + number) });
+    }
+
+    // A mistake within one group is the likelier cause, so it is reported first.
+    let mut over_all_groups = Ok(());
+    for moment in lock(&recording.idle_moments).iter().filter(|_| links_work) {
+        for (hearing, index) in hearings.iter_mut().zip(moment) {
+            hearing.explained(|hearing, history| hearing.advance_to(history, *index))?;
+        }
+        let judges = hearings.iter().map(|hearing| &hearing.judge);
+        over_all_groups = over_all_groups.and_then(|()| recording.definition.check_idle(judges));
+    }
+    hearings.iter_mut().try_for_each(|hearing| hearing.explained(Hearing::finish))?;
+    Ok(over_all_groups?)
+}
+
+impl Hearing<'_> {
+    fn explained(
+        &mut self,
+        work: impl FnOnce(&mut Self, &History) -> Result<(), Finding>,
+    ) -> Result<(), Breach> {
+        let history = self.group.history();
+        work(self, &history).map_err(|finding| {
+            Breach::from(self.judge.explain(finding)).at(&history, self.judge.log().len() as u64)
+        })
+    }
+
+    fn advance_to(&mut self, history: &History, index: u64) -> Result<(), Finding> {
+        for record in &history.records[self.judge.log().len()..index as usize] {
+            self.ask_queries(history)?;
+            if let Some(disturbance) = record.disturbance {
+                self.judge.act(Action::Disturb(disturbance))?;
+            }
+            if self.rng.below(history.last_index()) < FURTHER_DISTURBANCES {
+                self.judge.act(Action::Disturb(*self.rng.one_of(&DISTURBANCES)))?;
+            }
+            self.switch_to(record.place.versions.service, record.place.versions.library)?;
+            self.judge.act(Action::Apply(record.place, record.content.clone()))?;
+        }
+        Ok(())
+    }
+
+    /// Asks what the nodes were asked after the judge's last record.
+    fn ask_queries(&mut self, history: &History) -> Result<(), Finding> {
+        for (query, read) in history.reads.get(&self.judge.place().index).into_iter().flatten() {
+            read.places
+                .iter()
+                .try_for_each(|place| self.switch_to(place.versions.service, place.versions.library))?;
+            let ask = if self.rng.coin_flip() { Action::Query } else { Action::QueryAll };
+            self.judge.act(ask(query.clone()))?;
+        }
+        Ok(())
+    }
+
+    /// Until the switch, either release may get the other's snapshot.
+    fn switch_to(&mut self, service: u32, library: u32) -> Result<(), Finding> {
+        if service <= self.judge.place().versions.service {
+            return Ok(());
+        }
+        if service > self.judge.common_version() {
+            self.judge.act(Action::Disturb(Disturbance::Upgrade))?;
+            self.judge.act(Action::Disturb(Disturbance::Rollback))?;
+        }
+        self.judge.act(Action::Switch(Versions { library, service }))
+    }
+
+    /// Also tries what leaves no trace in a log if it fails: a snapshot, a migration and a proposal.
+    fn finish(&mut self, history: &History) -> Result<(), Finding> {
+        self.advance_to(history, history.last_index())?;
+        self.ask_queries(history)?;
+        DISTURBANCES.into_iter().try_for_each(|disturbance| self.judge.act(Action::Disturb(disturbance)))?;
+        self.switch_to(newest_version(&self.group.family), self.judge.place().versions.library)?;
+        self.judge.act(Action::Compare)?;
+
+        let next = Place { index: history.last_index() + 1, ..self.judge.place() };
+        let mut refused =
+            history.sent.iter().filter(|sent| sent.fate == Fate::NotCommitted && !sent.is_previous);
+        refused.try_for_each(|sent| self.judge.admit(next, &sent.proposal, Build::Current).map(drop))
+    }
+}

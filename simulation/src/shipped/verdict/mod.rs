@@ -1,0 +1,84 @@
+//! Checks the recording of a run. Causes come before their symptoms, so the first breach is the one to report.
+//!
+//! | module | checks |
+//! |---|---|
+//! | `trials`, `replay` | that the results of a log depend on no clock, random numbers or order of a hash table |
+//! | `judges` | all that the plain check does: invariants, panics, snapshots, timers and both releases |
+//! | `replicas` | that the nodes have had the replies, events, states and answers of a replay |
+//! | `links` | that the feeds' functions work, and are deterministic |
+//! | `proposals` | that each log holds what clients and links have sent: once, in order, and nothing else |
+//! | `compare` | whether two values differ, and where |
+
+mod compare;
+mod judges;
+mod links;
+mod proposals;
+mod replay;
+mod replicas;
+mod trials;
+
+use lovebird::check::engine::Finding;
+
+use super::recording::{COMMANDS_ENOUGH, History, Recording};
+use super::{in_simulation, invariant_of};
+use crate::check::Invariant;
+use crate::lock;
+use crate::plan::Plan;
+use trials::Trials;
+
+/// A broken invariant.
+#[derive(Debug)]
+pub(super) struct Breach {
+    pub(super) invariant: Invariant,
+    pub(super) message: String,
+    /// When the record was applied that shows it.
+    pub(super) at_nanos: Option<u64>,
+}
+
+impl Breach {
+    fn new(invariant: Invariant, message: String) -> Breach {
+        Breach { invariant, message, at_nanos: None }
+    }
+
+    fn at(self, history: &History, index: u64) -> Breach {
+        Breach { at_nanos: history.record(index).map(|record| record.at_nanos), ..self }
+    }
+}
+
+impl From<Finding> for Breach {
+    fn from(finding: Finding) -> Breach {
+        Breach::new(invariant_of(&finding), finding.to_string())
+    }
+}
+
+pub(super) fn examine(plan: &Plan, recording: &Recording) -> Result<(), Breach> {
+    let has_failed = !recording.checker.stats().violations.is_empty();
+    if has_failed {
+        // If links have flooded the logs, their beginnings show the cause.
+        recording.groups.iter().for_each(|group| group.history().records.truncate(COMMANDS_ENOUGH as usize));
+        let last_indexes = recording.last_indexes();
+        lock(&recording.idle_moments)
+            .retain(|moment| moment.iter().zip(&last_indexes).all(|(at, last)| at <= last));
+    }
+
+    let trials: Vec<Trials<'_>> =
+        recording.groups.iter().map(|group| Trials::begin(plan.seed, group)).collect();
+    trials.iter().try_for_each(Trials::screen)?;
+    // A link that is not deterministic breaks the invariants over all groups, too.
+    let deliveries = in_simulation(plan.seed, || links::route(plan, recording));
+    let judged = in_simulation(plan.seed, || judges::hear(plan, recording, deliveries.is_ok()))
+        .and_then(|()| trials.iter().try_for_each(replicas::compare));
+    if judged.as_ref().is_err_and(|breach| breach.invariant == Invariant::EqualStates) {
+        trials.iter().try_for_each(Trials::find_cause)?;
+    }
+    judged?;
+    let deliveries = deliveries?;
+    if has_failed {
+        return Ok(());
+    }
+    recording
+        .groups
+        .iter()
+        .zip(deliveries)
+        .try_for_each(|(group, deliveries)| proposals::check(group, deliveries))
+}
