@@ -1,0 +1,33 @@
+//! Runs the cards: through the plain check in the ordinary build, and through the simulator with `--cfg madsim`.
+
+#[cfg(not(madsim))]
+mod plain;
+#[cfg(madsim)]
+mod simulated;
+
+use std::process::ExitCode;
+
+use lovebird_scorecard::{Card, correct, everyday_types, mistakes};
+
+#[cfg(not(madsim))]
+use plain::main;
+#[cfg(madsim)]
+use simulated::main;
+
+fn all_cards() -> Vec<Card> {
+    [mistakes(), correct(), everyday_types()].into_iter().flatten().collect()
+}
+
+/// Runs the cards of these names, or all cards.
+fn score(names: &[String], passes: impl Fn(&Card) -> bool) -> ExitCode {
+    let mut cards = all_cards();
+    let known: Vec<&str> = cards.iter().map(|card| card.name).collect();
+    if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
+        eprintln!("error: there is no card {name:?}. The cards are: {}", known.join(", "));
+        return ExitCode::from(2);
+    }
+    cards.retain(|card| names.is_empty() || names.iter().any(|name| name == card.name));
+    let passed = cards.iter().filter(|card| passes(card)).count();
+    println!("{passed} of {} cards are as expected", cards.len());
+    if passed == cards.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
