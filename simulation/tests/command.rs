@@ -4,11 +4,11 @@
 use std::process::{Command, Output, Stdio};
 use std::sync::LazyLock;
 
-fn sim(arguments: &[&str]) -> Output {
+pub(crate) fn sim(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_sim")).args(arguments).output().unwrap()
 }
 
-fn printed(output: &Output) -> String {
+pub(crate) fn printed(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
 

@@ -20,7 +20,7 @@ pub(crate) enum Promise {
 /// The log index of a record, and the number of an item in it.
 type Place = (u64, u32);
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 struct Item {
     place: Place,
     term: u64,
@@ -52,7 +52,8 @@ impl Destination {
         let from = if self.promise == Promise::EachCommand { item.place.min(*next) } else { *next };
         let expected = self.first_item(&state, from);
         state.stats.subscriber_records += 1;
-        state.require(expected.as_ref() == Some(&item), Invariant::Subscription, || {
+        let is_right = expected.as_ref().is_some_and(|expected| self.is_same(&state, expected, &item));
+        state.require(is_right, Invariant::Subscription, || {
             format!("{} got a wrong item.\ngot: {item:?}\nexpected: {expected:?}", self.name)
         });
         *next = (id.index(), id.number() + 1).max(*next);
@@ -79,6 +80,14 @@ impl Destination {
                 )
             });
         }
+    }
+
+    fn is_same(&self, state: &State, one: &Item, other: &Item) -> bool {
+        let has_same_content = match self.promise {
+            Promise::EachEventOnce => one.content == other.content,
+            Promise::EachCommand => (state.formatters.same_command)(&one.content, &other.content),
+        };
+        has_same_content && (one.place, one.term, one.time) == (other.place, other.term, other.time)
     }
 
     fn first_item(&self, state: &State, from: Place) -> Option<Item> {

@@ -125,9 +125,9 @@ impl Checker {
     /// Compares a command in a node's log with the command that the replicas applied at the same log index.
     pub(crate) fn check_log_record(&self, node: u64, index: u64, command: Option<Bytes>) {
         let mut state = self.state();
-        let command = command.map(state.formatters.from_log);
         let applied = state.records.get(&index).map(|applied| applied.command.clone());
-        if command.is_none() || command != applied {
+        let both = command.as_ref().zip(applied.as_ref());
+        if !both.is_some_and(|(held, applied)| (state.formatters.same_command)(held, applied)) {
             let text = |bytes: Option<Bytes>| bytes.map(|bytes| (state.formatters.command)(&bytes));
             let message = format!(
                 "the log of node {node} holds a wrong record at log index {index}.\nheld: {:?}\napplied: {:?}",

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use lovebird_core::ports::transport::Divergence;
 
 use super::{Checker, Invariant};
-use crate::service::ApplyResult;
+use crate::service::{ApplyResult, Formatters};
 
 /// A record with its reply and its events, as a subscriber received it. Command and reply are encoded, and empty for a wake.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) struct ReceivedOutput {
     pub(crate) index: u64,
     pub(crate) term: u64,
@@ -17,12 +17,23 @@ pub(crate) struct ReceivedOutput {
     pub(crate) events: Vec<u64>,
 }
 
+impl ReceivedOutput {
+    fn is_same(&self, other: &ReceivedOutput, formatters: &Formatters) -> bool {
+        (self.index, self.term, self.time) == (other.index, other.term, other.time)
+            && (formatters.same_command)(&self.command, &other.command)
+            && self.reply == other.reply
+            && self.events == other.events
+    }
+}
+
 impl Checker {
     /// Records that a replay has applied a record. The replicas must have applied it before, with the same result.
     pub(crate) fn on_replay(&self, node: u64, applied: &ApplyResult) {
         let mut state = self.state();
         let first = state.records.get(&applied.stamp.index);
-        if !first.is_some_and(|first| first.is_same(applied)) && state.diverged.insert(node) {
+        if !first.is_some_and(|first| first.is_same(applied, &state.formatters))
+            && state.diverged.insert(node)
+        {
             let first = state.records.get(&applied.stamp.index).map(|first| state.describe(first));
             let message = format!(
                 "a replay on node {node} differs from the replicas at log index {}.\nthe replay applied {}\nthe replicas applied {}",
@@ -64,7 +75,9 @@ impl Checker {
                 reply: reply.clone(),
                 events: stamp.events().collect(),
             });
-        state.require(expected.as_ref() == Some(received), Invariant::History, || {
+        let is_right =
+            expected.as_ref().is_some_and(|expected| expected.is_same(received, &state.formatters));
+        state.require(is_right, Invariant::History, || {
             format!("subscriber {subscriber} got a wrong output for log index {next}.\ngot: {received:?}\nexpected: {expected:?}")
         });
     }

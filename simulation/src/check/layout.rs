@@ -1,21 +1,10 @@
 //! Keeps the lines of reports short, however large the values in them are.
 
-/// Most characters of a value.
-const VALUE_CHARS_MAX: usize = 200;
-
 /// Most characters of a printed row, without its indentation.
 const ROW_CHARS_MAX: usize = 160;
 
 /// Most rows into which one line is broken.
 const ROWS_MAX: usize = 10;
-
-/// Cuts a long value.
-pub(super) fn abridge(value: &str) -> String {
-    value
-        .char_indices()
-        .nth(VALUE_CHARS_MAX)
-        .map_or_else(|| value.to_owned(), |(end, _)| format!("{}…", &value[..end]))
-}
 
 /// Indents all lines but the first. Breaks long lines, at spaces if possible, and cuts very long ones.
 pub(crate) fn wrap(text: &str) -> String {
@@ -35,6 +24,8 @@ fn rows(mut line: &str) -> Vec<&str> {
 
 #[cfg(test)]
 mod tests {
+    use lovebird::check::engine::diff::abridge;
+
     use super::*;
 
     #[test]

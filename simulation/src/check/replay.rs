@@ -8,8 +8,8 @@ use lovebird_core::service::state_machine::StateMachine;
 
 use super::reads::ReadResult;
 use super::{Checker, Invariant};
-use crate::service::{ApplyResult, decode_command, encode};
-use crate::workload::{QueryOf, Workload};
+use crate::service::{ApplyResult, decode_command, encode, is_same};
+use crate::workload::{AnswerOf, QueryOf, Workload};
 
 /// Maximum number of reported differences. After the first difference, most later states also differ.
 const REPORTED_MAX: usize = 3;
@@ -99,7 +99,7 @@ impl<W: Workload> Replay<'_, W> {
     fn answers(&mut self, index: u64, answers: &mut std::iter::Peekable<std::vec::IntoIter<ReadResult>>) {
         while let Some(read) = answers.next_if(|read| read.index <= index) {
             let Some(answer) = ask_again::<W>(&self.machine, &read) else { continue };
-            if answer != read.answer {
+            if !is_same::<W::Machine, AnswerOf<W>>(&answer, &read.answer) {
                 self.checker.state().wrong_read.get_or_insert_with(|| read.clone());
                 let text = (self.checker.state().formatters.query)(&read.request.query);
                 let (received, expected) =

@@ -1,7 +1,8 @@
 //! Checks the commands that replicas apply, the requests that primaries execute, the snapshots that replicas restore, and the leader of
 //! each term.
 
-use super::layout::abridge;
+use lovebird::check::engine::diff::abridge;
+
 use super::{Checker, Invariant, State};
 use crate::service::{ApplyResult, PreState, ProposalId, Replica};
 use crate::trace::EventKind;
@@ -17,7 +18,7 @@ impl State {
         };
         // After the first difference, the states usually differ at every later log index. So only the first difference of each replica is
         // reported.
-        if !first.is_same(&applied) && !self.diverged.contains(&node) {
+        if !first.is_same(&applied, &self.formatters) && !self.diverged.contains(&node) {
             let message = format!(
                 "the replicas diverge at log index {index}.\nnode {node} applied {}\nearlier, node {} applied {}",
                 self.describe(&applied),

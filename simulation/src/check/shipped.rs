@@ -10,7 +10,7 @@ impl Checker {
     pub(crate) fn without_values(keep: Retention) -> Checker {
         let size = |bytes: &[u8]| format!("{} bytes", bytes.len());
         let formatters =
-            Formatters { command: size, from_log: |bytes| bytes, reply: size, query: size, answer: size };
+            Formatters { command: size, same_command: <[u8]>::eq, reply: size, query: size, answer: size };
         Checker::new(formatters, 0, keep)
     }
 

@@ -29,7 +29,9 @@ impl Checker {
             format!("subscriber {subscriber} got log index {index} after {before}")
         });
         let same = state.records.get(&index).is_some_and(|applied| {
-            applied.stamp.term == *term && applied.stamp.time == *time && applied.command == *command
+            applied.stamp.term == *term
+                && applied.stamp.time == *time
+                && (state.formatters.same_command)(&applied.command, command)
         });
         if !same {
             let applied = state.records.get(&index).map(|applied| state.describe(applied));

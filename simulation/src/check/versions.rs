@@ -4,7 +4,7 @@ use lovebird_core::format::versions::Versions;
 use lovebird_core::ports::transport::Change;
 
 use super::{Checker, Invariant, State};
-use crate::service::{Replica, Stamp};
+use crate::service::{Replica, Stamp, Version};
 
 /// The checker's knowledge about versions.
 #[derive(Default)]
@@ -30,7 +30,7 @@ impl State {
         let highest = self.versions.highest;
         if let Some(hold) = self.versions.hold.take_if(|hold| highest > *hold) {
             let message =
-                format!("version {highest} is in force {place}, but an operator holds version {hold}");
+                format!("{} is in force {place}, but an operator holds {}", Version(highest), Version(hold));
             self.report(Invariant::Versions, Vec::new(), message);
         }
     }
@@ -81,7 +81,9 @@ impl Checker {
     pub(crate) fn check_build(&self, Replica { node, newest, .. }: Replica, version: u32) {
         self.state().require(version <= newest, Invariant::Versions, || {
             format!(
-                "node {node} called its service under version {version}, but its build supports only {newest}"
+                "node {node} called its service under {}, but its build supports only {}",
+                Version(version),
+                Version(newest)
             )
         });
     }
@@ -89,14 +91,14 @@ impl Checker {
     /// Checks that the version that a command needs is in force.
     pub(crate) fn check_command_version(&self, node: u64, stamp: Stamp, needed: u32) {
         self.state().require(needed <= stamp.version, Invariant::Versions, || {
-            format!("node {node} applies a command that needs version {needed} at {stamp}")
+            format!("node {node} applies a command that needs {} at {stamp}", Version(needed))
         });
     }
 
     /// Checks that the reader of a snapshot was told the version under which the state was `captured`.
     pub(crate) fn check_snapshot_version(&self, reader: &str, captured: u32, told: u32) {
         self.state().require(captured == told, Invariant::Versions, || {
-            format!("{reader} got a snapshot of version {captured}, labelled as version {told}")
+            format!("{reader} got a snapshot of {}, labelled as {}", Version(captured), Version(told))
         });
     }
 }

@@ -217,6 +217,19 @@ mod tests {
     }
 
     #[test]
+    fn only_the_needed_fault_at_a_mark_remains() {
+        let plan = Plan::of(1, "arithmetic").with_marks();
+        let needed = plan.faults_at_marks().remove(3);
+        let reduced = reduce(plan, 20_000, 4, &mut |plans: Vec<Plan>| {
+            Ok::<_, ()>(
+                plans.into_iter().enumerate().find(|(_, plan)| plan.faults_at_marks().contains(&needed)),
+            )
+        })
+        .unwrap();
+        assert_eq!((reduced.size(), reduced.faults_at_marks()), (1, vec![needed]));
+    }
+
+    #[test]
     fn remaining_operations_keep_their_times() {
         let plan = Plan::of(3, "arithmetic");
         let at = |plan: &Plan| plan.clients[0].callers[0].iter().take(6).map(|op| op.pause_ms).sum::<u64>();

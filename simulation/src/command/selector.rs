@@ -94,3 +94,31 @@ pub(super) fn generate_plan(seed: u64, scenario: &Scenario, kind: PlanKind) -> P
     let plan = if kind.marks { plan.with_marks() } else { plan };
     scenario.fit(if kind.beyond { plan.beyond() } else { plan })
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use clap::FromArgMatches;
+
+    use super::*;
+
+    #[test]
+    fn printed_arguments_select_the_same_run_after_a_shell_has_read_them() {
+        let selector = PlanSelector {
+            seed: Some(17),
+            scenario: Some("bank".to_owned()),
+            kind: PlanKind { marks: true, feeds: true, ..PlanKind::default() },
+            at_mark: Some("-1 is a client's \"balance\" in $".to_owned()),
+            from_ms: 1234,
+            plan: None,
+        };
+        let script = format!(r"printf '%s\n' replay {selector}");
+        let words = std::process::Command::new("sh").args(["-c", &script]).output().unwrap().stdout;
+        let parser = PlanSelector::augment_args(clap::Command::new("replay"));
+        let matches = parser.try_get_matches_from(String::from_utf8(words).unwrap().lines()).unwrap();
+        assert_eq!(
+            format!("{:?}", PlanSelector::from_arg_matches(&matches).unwrap()),
+            format!("{selector:?}")
+        );
+    }
+}

@@ -6,7 +6,6 @@
 //!
 //! Saved plans must stay readable. So some fields and variants have another name in JSON (`serde(rename)`).
 
-mod rng;
 mod generate;
 mod faults;
 mod members;
@@ -25,10 +24,10 @@ use serde::{Deserialize, Serialize};
 
 pub use faults::{Direction, Fault, Target, UnsyncedData};
 pub use groups::{FIRST_NAMED_GROUP, Groups};
+pub use lovebird::check::Rng;
 pub use mark_fault::{Effect, MarkFault};
 pub use members::Request;
 pub use operations::{BadRequest, Client, Op, OpKind, ReadKind, Subscriber};
-pub use rng::Rng;
 
 /// The faults, clients and subscribers of one run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

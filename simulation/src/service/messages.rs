@@ -59,6 +59,7 @@ impl Stamp {
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Stamp { index, term, time, random, version } = self;
+        let version = super::version::of_user(*version);
         let (seconds, nanos) = (time / 1_000_000_000, time % 1_000_000_000);
         write!(
             f,

@@ -5,6 +5,8 @@ mod wrapper;
 mod snapshot;
 mod encoding;
 mod builds;
+mod panics;
+mod version;
 pub(crate) mod faults;
 
 use std::marker::PhantomData;
@@ -15,12 +17,13 @@ use lovebird_core::service::{OfBuild, Service};
 use crate::workload::{AnswerOf, CommandOf, QueryOf, ReplyOf, Workload};
 
 pub(crate) use builds::Builds;
-pub(crate) use encoding::{Formatters, decode_command, encode};
+pub(crate) use encoding::{Formatters, decode_command, encode, is_same, outline};
 pub use faults::Build;
 pub(crate) use messages::nanos;
 pub use messages::{Answer, PreState, ProposalId, ProposalKind, Query, Stamp, TaggedCommand};
 pub use snapshot::IndexedSnapshot;
 pub(crate) use snapshot::restored_copy;
+pub(crate) use version::Version;
 pub use wrapper::{ApplyResult, Replica, Wrapper};
 
 /// A workload in one of the two models.

@@ -5,22 +5,27 @@
 //! then also contains this context and the digest of this state. Before a replica applies the command, the wrapper compares this data with
 //! the replica's own context and digest.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use bytes::Bytes;
+use lovebird::check::engine::diff::abridge;
 use lovebird_core::format::codec::Encoding;
 use lovebird_core::service::Model;
 use lovebird_core::service::context::Context;
+use lovebird_core::service::outline::{Outline, recording_events};
 use lovebird_core::service::primary_backup::PrimaryBackup;
 use lovebird_core::service::state_machine::StateMachine;
+use lovebird_core::sometimes::unobserved;
 
+use super::encoding::command_text;
+use super::panics::explaining;
 use super::snapshot::{IndexedSnapshot, check_readable};
 use super::{
-    Answer, PreState, ProposalId, ProposalKind, Query, Stamp, TaggedCommand, encode, faults, nanos,
-    panic_silently,
+    Answer, Formatters, PreState, ProposalId, ProposalKind, Query, Stamp, TaggedCommand, decode_command,
+    encode, faults, nanos, panic_silently, version,
 };
 use crate::check::{Checker, Invariant};
-use crate::workload::{AnswerOf, CheckInput, CommandOf, QueryOf, ReplyOf, WakeInput, Workload};
+use crate::workload::{AnswerOf, CheckInput, CommandOf, QueryOf, RecordInput, ReplyOf, WakeInput, Workload};
 
 /// A command or a wake that a replica has applied, with the results on this replica.
 #[derive(Clone, Debug)]
@@ -45,9 +50,9 @@ pub struct ApplyResult {
 
 impl ApplyResult {
     /// Whether two replicas applied the same record with the same result.
-    pub(crate) fn is_same(&self, other: &ApplyResult) -> bool {
+    pub(crate) fn is_same(&self, other: &ApplyResult, formatters: &Formatters) -> bool {
         self.stamp == other.stamp
-            && self.command == other.command
+            && (formatters.same_command)(&self.command, &other.command)
             && self.reply == other.reply
             && self.digest == other.digest
             && (self.timer_before, self.timer_after) == (other.timer_before, other.timer_after)
@@ -91,7 +96,8 @@ impl<W: Workload> Wrapper<W> {
     /// Creates a new state machine and wraps it.
     pub fn new(checker: Checker, replica: Replica) -> Self {
         let machine = W::machine();
-        let digest = W::digest(&machine);
+        let digest = unobserved(|| W::digest(&machine));
+        version::set_newest(W::Machine::VERSION);
         Wrapper { machine, index: 0, digest, checker, replica, purpose: Purpose::Live }
     }
 
@@ -102,7 +108,7 @@ impl<W: Workload> Wrapper<W> {
 
     /// The log time of the next wake while `version` is in force.
     fn timer(&self, version: u32) -> Option<u64> {
-        if version < Self::TIMERS_SINCE { None } else { self.next_wake().map(nanos) }
+        if version < Self::TIMERS_SINCE { None } else { unobserved(|| self.next_wake()).map(nanos) }
     }
 
     /// Describes the next record before it is applied. The result has no command yet, like a wake.
@@ -136,14 +142,34 @@ impl<W: Workload> Wrapper<W> {
         is_first
     }
 
-    /// Runs one of the workload's own checks.
-    fn check_workload(
-        &self,
-        context: &Context,
-        name: Option<ProposalId>,
-        check: impl FnOnce(&mut W::Notes, Duration, Duration) -> Result<(), String>,
-    ) {
-        if let Err(message) = self.checker.with_notes(name, check) {
+    /// Shows an applied record to the checker and to the workload's own checks. A wake has no reply. The checks call
+    /// the user's code, but they are no part of the node. So their marks trigger no fault.
+    fn report(&mut self, applied: &ApplyResult, reply: Option<&ReplyOf<W>>, events: &[Emitted]) {
+        let call = || format!("a check after {}", abridge(&command_text::<W>(&applied.command)));
+        let checks = || {
+            let encoded = reply.map(encode::<W::Machine>).unwrap_or_default();
+            if self.finish(ApplyResult { reply: encoded, ..applied.clone() }) {
+                self.check_workload(applied, reply, events);
+            }
+        };
+        unobserved(|| explaining(call, checks));
+    }
+
+    /// Runs the workload's own checks.
+    fn check_workload(&self, applied: &ApplyResult, reply: Option<&ReplyOf<W>>, events: &[Emitted]) {
+        let machine = &self.machine;
+        let context = &applied.context;
+        let tagged = applied.name.and_then(|_| decode_command::<W::Machine>(&applied.command));
+        let command = tagged.as_ref().map(|tagged| &tagged.content);
+        let checked = self.checker.with_notes(applied.name, |notes, sent, now| {
+            let of_kind = match reply {
+                Some(reply) => W::check(&CheckInput { machine, context, reply, sent, now }, notes),
+                None => W::check_wake(&WakeInput { machine, context, now }, notes),
+            };
+            of_kind.and(W::check_record(&RecordInput { machine, context, command, reply, events }, notes))
+        });
+        if let Err(message) = checked {
+            let message = format!("{message}\nafter {}", abridge(&command_text::<W>(&applied.command)));
             self.checker.workload_violation(self.replica.node, context.index(), &message);
         }
     }
@@ -152,7 +178,7 @@ impl<W: Workload> Wrapper<W> {
     /// that the state and context are the same as when the primary executed the request.
     fn check(&self, stamp: Stamp, command: &TaggedCommand<CommandOf<W>>) {
         let Replica { node, model, .. } = self.replica;
-        self.checker.check_command_version(node, stamp, Self::version_needed(command));
+        self.checker.check_command_version(node, stamp, unobserved(|| Self::version_needed(command)));
         let found = PreState { stamp, digest: self.digest };
         let Some(pre_state) = command.pre_state else {
             return self.checker.check_model(node, model == Model::StateMachine, command.name);
@@ -201,15 +227,12 @@ impl<W: Workload> StateMachine for Wrapper<W> {
     fn apply(&mut self, context: &Context, command: Self::Command) -> Self::Reply {
         let mut applied = self.begin(context);
         self.check(applied.stamp, &command);
-        (applied.name, applied.command) = (Some(command.name), encode::<W::Machine>(&command));
-        let reply = self.machine.apply(&emitting_context::<W>(context), command.content);
-        let context = &applied.context.clone();
-        applied.reply = encode::<W::Machine>(&reply);
-        if self.finish(applied) {
-            self.check_workload(context, Some(command.name), |notes, sent, now| {
-                W::check(&CheckInput { machine: &self.machine, context, reply: &reply, sent, now }, notes)
-            });
-        }
+        applied.name = Some(command.name);
+        applied.command = unobserved(|| encode::<W::Machine>(&command));
+        let call = || format!("`apply` of {}", abridge(&command_text::<W>(&applied.command)));
+        let apply = |context: &Context| self.machine.apply(context, command.content);
+        let (reply, events) = explaining(call, || with_events::<W, _>(context, apply));
+        self.report(&applied, Some(&reply), &events);
         reply
     }
 
@@ -219,13 +242,9 @@ impl<W: Workload> StateMachine for Wrapper<W> {
 
     fn wake(&mut self, context: &Context) {
         let applied = self.begin(context);
-        self.machine.wake(&emitting_context::<W>(context));
-        let context = &applied.context.clone();
-        if self.finish(applied) {
-            self.check_workload(context, None, |notes, _, now| {
-                W::check_wake(&WakeInput { machine: &self.machine, context, now }, notes)
-            });
-        }
+        let wake = |context: &Context| self.machine.wake(context);
+        let ((), events) = explaining(|| "`wake`".to_owned(), || with_events::<W, _>(context, wake));
+        self.report(&applied, None, &events);
     }
 
     fn query(&self, context: &Context, query: Self::Query) -> Self::Answer {
@@ -242,7 +261,7 @@ impl<W: Workload> StateMachine for Wrapper<W> {
 
     fn snapshot(&self, version: u32) -> Self::Snapshot {
         let user_version = version.min(W::Machine::VERSION);
-        if let Err(error) = check_readable::<W>(&self.machine, user_version) {
+        if let Err(error) = unobserved(|| check_readable::<W>(&self.machine, user_version)) {
             let message = format!(
                 "the build of version {user_version} cannot read a snapshot that node {} took under this version: {error}",
                 self.replica.node
@@ -260,11 +279,14 @@ impl<W: Workload> StateMachine for Wrapper<W> {
             snapshot.version,
             version,
         );
-        self.machine.restore(version.min(W::Machine::VERSION), snapshot.inner);
-        (self.index, self.digest) = (snapshot.index, W::digest(&self.machine));
+        let user_version = version.min(W::Machine::VERSION);
+        let call = || format!("`restore` of a snapshot of version {user_version}");
+        explaining(call, || self.machine.restore(user_version, snapshot.inner));
+        self.index = snapshot.index;
+        self.digest = unobserved(|| W::digest(&self.machine));
         if self.purpose == Purpose::Live {
             self.checker.on_restore(self.replica, snapshot.index, snapshot.digest, self.digest);
-            self.checker.offer_state(|| W::describe(&self.machine));
+            self.checker.offer_state(|| unobserved(|| W::describe(&self.machine)));
         }
     }
 }
@@ -282,15 +304,25 @@ where
         if mark == ProposalKind::Panics {
             panic_silently("injected panic in a request");
         }
-        let content = self.machine.execute(&user_context::<W>(context), content);
+        let call = format!("`execute` of {}", abridge(&format!("{content:?}")));
+        let content = explaining(|| call, || self.machine.execute(&user_context::<W>(context), content));
         TaggedCommand { mark, name, content, pre_state: Some(PreState { stamp, digest: self.digest }) }
     }
 }
 
-/// Like [`user_context`], but keeps the events if the workload's feeds read them.
-fn emitting_context<W: Workload>(context: &Context) -> Context {
-    let silent = user_context::<W>(context);
-    if faults::emits_user_events() { context.clone().with_version(silent.version()) } else { silent }
+/// The bytes and the outline of an event.
+type Emitted = (Vec<u8>, Outline);
+
+/// Calls the user's `apply` or `wake`, and also returns its events. The node keeps them only if the workload's feeds
+/// read them.
+fn with_events<W: Workload, T>(context: &Context, call: impl FnOnce(&Context) -> T) -> (T, Vec<Emitted>) {
+    let context = context.clone().with_version(context.version().min(W::Machine::VERSION));
+    let before = context.mark_events();
+    let result = recording_events(|| call(&context));
+    if !faults::emits_user_events() {
+        context.undo_events_since(before);
+    }
+    result
 }
 
 /// Creates the context for the workload's own state machine. The simulator adds one version that this state machine does not know. So the

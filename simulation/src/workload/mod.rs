@@ -2,13 +2,14 @@
 //!
 //! This folder also has the simulator's own workloads. Each is small, and tests a different kind of service.
 
+mod record;
 mod arithmetic;
 mod bank;
 mod leases;
 mod register;
 
 use std::fmt::Debug;
-use std::hash::Hasher;
+use std::hash::{Hash, Hasher};
 use std::io::{self, Read};
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use fnv::FnvHasher;
 use lovebird_core::format::codec::Data;
 use lovebird_core::service::context::Context;
 use lovebird_core::service::encoding::Values;
+use lovebird_core::service::outline::recording_parts;
 use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 
 use crate::feeds::Feeds;
@@ -25,6 +27,7 @@ pub use crate::plan::Rng;
 pub use arithmetic::Arithmetic;
 pub use bank::Bank;
 pub use leases::Leases;
+pub use record::RecordInput;
 pub use register::{Access, Register};
 
 /// The command of a workload's state machine.
@@ -50,7 +53,7 @@ pub trait Workload: Send + Sync + 'static {
     /// The state machine under test. Reports print its commands, replies, queries and answers, so these need `Debug`.
     ///
     /// Its state must be in memory, because the checks copy it and replay its past. `OnDisk` is no [`StateMachine`], so it does not
-    /// compile here. Test a service on disk with `lovebird::testing::Cluster`.
+    /// compile here. Test a service on disk with a [`lovebird::check::Workload`].
     type Machine: StateMachine<Command: Debug, Reply: Debug, Query: Debug, Answer: Debug>;
 
     /// The type of the clients' proposals. In the state machine model, this is the machine's command. In the primary-backup model, this is
@@ -104,13 +107,17 @@ pub trait Workload: Send + Sync + 'static {
     /// Returns a digest of the state. Equal states must have equal digests. The simulator compares the digests of all replicas after every
     /// command. So it finds the first command after which two replicas differ.
     ///
-    /// By default, the digest is a hash of the snapshot's bytes. The bytes of a `HashMap` depend on its order, which differs even between
-    /// equal replicas. So use a `BTreeMap`, or implement this function with a hash that does not depend on the order. If snapshots are
-    /// large, store a digest in the state and return it here.
+    /// By default, the digest is a hash of the snapshot, in which the order of maps and hash sets does not count. If
+    /// `snapshot` copies a hash table into a list, sort that list. If snapshots are large, store a digest in the
+    /// state and return it here.
     fn digest(machine: &Self::Machine) -> u64 {
         let mut hash = HashWriter::default();
         let version = Self::Machine::VERSION;
-        match Values::<Self::Machine>::write_state(version, &machine.snapshot(version), &mut hash) {
+        let snapshot = machine.snapshot(version);
+        let (written, parts) =
+            recording_parts(|| Values::<Self::Machine>::write_state(version, &snapshot, &mut hash));
+        parts.hash(&mut hash.0);
+        match written {
             Ok(()) => hash.0.finish(),
             Err(error) => panic!("a snapshot could not be written to memory: {error}"),
         }
@@ -132,6 +139,16 @@ pub trait Workload: Send + Sync + 'static {
     /// # Errors
     /// A sentence that says which invariant does not hold.
     fn check_wake(input: &WakeInput<'_, Self>, notes: &mut Self::Notes) -> Result<(), String> {
+        let _ = (input, notes);
+        Ok(())
+    }
+
+    /// Checks your own invariants with the command and the events of a record. This function is called after each
+    /// [`Workload::check`] and [`Workload::check_wake`], with the same notes.
+    ///
+    /// # Errors
+    /// A sentence that says which invariant does not hold.
+    fn check_record(input: &RecordInput<'_, Self>, notes: &mut Self::Notes) -> Result<(), String> {
         let _ = (input, notes);
         Ok(())
     }

@@ -67,7 +67,8 @@ impl Condition {
                 "Use `context.random()` in place of `rand`, `getrandom` or `Uuid::new_v4()`, or put the value into the command."
             }
             Self::HashOrder => {
-                "Use a `BTreeMap` or a `BTreeSet`. If only the order within the snapshot differs, implement `Workload::digest`."
+                "Use a `BTreeMap` or a `BTreeSet`, also in replies and events, whose bytes the replicas compare. \
+                 If only the order of a list within the snapshot differs, implement `Workload::digest`."
             }
             Self::RealWorld => {
                 "Keep `Instant::elapsed()` out of the state, replies and events. Limit work by a count, not by time."

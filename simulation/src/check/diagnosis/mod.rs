@@ -5,15 +5,14 @@
 //! condition. The trials run outside the simulated cluster, so they do not change the run of a seed.
 
 pub(crate) mod condition;
-mod diff;
 pub(crate) mod trial;
 
-use super::layout::abridge;
+use lovebird::check::engine::diff::{abridge, diff};
+
 use super::{Checker, Invariant};
 use crate::service::{ApplyResult, Formatters};
 use crate::workload::Workload;
 use condition::Condition;
-use diff::diff;
 use trial::{Step, Trials};
 
 /// Follows a report whose states look equal, although they behave differently.
@@ -104,7 +103,7 @@ fn outputs(step: &Step, formatters: Formatters) -> Vec<(&'static str, String)> {
         Ok(effects) => vec![
             ("panic", "none".to_owned()),
             ("reply", (formatters.reply)(&effects.reply)),
-            ("answer", effects.answer.as_deref().map(formatters.answer).unwrap_or_default()),
+            ("answer", effects.answer.as_ref().map(|answer| format!("{answer:?}")).unwrap_or_default()),
             ("events", effects.events.join(", ")),
             ("next wake", format!("{:?}", effects.next_wake)),
         ],

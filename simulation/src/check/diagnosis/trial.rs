@@ -4,19 +4,19 @@
 //! answers the calls of `clock_gettime`, `gettimeofday`, `getrandom` and `getentropy`.
 
 use std::hash::RandomState;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use lovebird::check::engine::panics::catch;
 use lovebird_core::ports::runtime::Simulation;
+use lovebird_core::service::outline::Outline;
 use lovebird_core::service::state_machine::StateMachine;
 
 use super::condition::Condition;
 use crate::check::reads::ReadResult;
 use crate::check::replay::{apply_again, ask_again};
-use crate::panic_text;
-use crate::service::{ApplyResult, restored_copy};
-use crate::workload::Workload;
+use crate::service::{ApplyResult, outline, restored_copy};
+use crate::workload::{AnswerOf, Workload};
 
 /// The wrong clock begins about 30 years ahead.
 pub(crate) const CLOCK_AHEAD: Duration = Duration::from_secs(11_000 * 86_400);
@@ -32,7 +32,7 @@ pub(super) struct Effects {
     pub(super) events: Vec<String>,
     pub(super) next_wake: Option<SystemTime>,
     /// The answer to `Trials::wrong_read`, if it was read at this record.
-    pub(super) answer: Option<Bytes>,
+    pub(super) answer: Option<Outline>,
 }
 
 /// The results of a record, or the text of its panic.
@@ -66,10 +66,11 @@ impl Trials {
     fn run(&self, records: &[ApplyResult], condition: Condition, state: Option<&mut String>) -> Vec<Step> {
         let mut steps = Vec::new();
         let replay = || {
-            let replay = AssertUnwindSafe(|| (self.replay)(self, records, condition, &mut steps, state));
-            if let Err(panic) = catch_unwind(replay) {
-                steps.push(Err(panic_text(&*panic)));
-            }
+            let replayed = catch(|| {
+                (self.replay)(self, records, condition, &mut steps, state);
+                Ok(())
+            });
+            steps.extend(replayed.err().map(Err));
         };
         std::thread::scope(|scope| {
             scope.spawn(|| match condition {
@@ -111,6 +112,7 @@ fn replay<W: Workload>(
         }
         let read = trials.wrong_read.as_ref().filter(|read| read.index == record.stamp.index);
         let answer = read.and_then(|read| ask_again::<W>(&machine, read));
+        let answer = answer.and_then(|answer| outline::<W::Machine, AnswerOf<W>>(&answer));
         let next_wake = if version < W::Machine::TIMERS_SINCE { None } else { machine.next_wake() };
         steps.push(Ok(Effects {
             digest: W::digest(&machine),
