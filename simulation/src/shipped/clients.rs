@@ -16,7 +16,7 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Read;
 
 use super::programs::newest_version;
-use super::recording::{COMMANDS_ENOUGH, Fate, Recording, Sent};
+use super::recording::{Fate, Recording, Sent};
 use super::untyped::{Encoded, Untyped};
 use crate::check::Invariant;
 use crate::cluster::Cluster;
@@ -133,7 +133,7 @@ impl Caller {
         runtime::sleep(from).await;
         for Op { pause_ms, seed, kind } in ops {
             runtime::sleep(Duration::from_millis(pause_ms)).await;
-            let has_enough = self.all.recording.commands.load(Ordering::Relaxed) >= COMMANDS_ENOUGH;
+            let has_enough = lock(&self.all.recording.growth).is_enough();
             if has_enough || self.all.is_stopped.load(Ordering::Relaxed) {
                 return;
             }

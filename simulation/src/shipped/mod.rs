@@ -10,11 +10,13 @@
 //! | `witness`, `recording` | watch each replica, and keep what has happened in each group |
 //! | `clients`, `untyped` | send the workload's commands and queries |
 //! | `calendar` | lets hours and days pass |
+//! | `flood` | notices links that never end |
 //! | `probe` | waits until the cluster serves, and until its feeds are idle |
 //! | `verdict` | checks the recording |
 
 mod calendar;
 mod clients;
+mod flood;
 mod probe;
 mod programs;
 mod recording;

@@ -16,9 +16,9 @@ use lovebird_feeds::jobs::{JobOperator, Stage};
 use lovebird_feeds::{FIRST, FeedOperator, FeedStatus};
 
 use super::clients::Clients;
+use super::flood::endless_links;
 use super::programs::{lanes, newest_version};
 use super::recording::Recording;
-use super::witness::endless_links;
 use crate::cluster::{Cluster, OPERATOR, address};
 use crate::lock;
 use crate::plan::{self, OpKind, Plan};
@@ -138,7 +138,7 @@ impl Probe<'_> {
             if let Some(last) = group.history().records.last().filter(|last| last.place.index > *before) {
                 return Err(match last.content {
                     Content::Wake => format!("The wakes of {} do not end.", group.label()),
-                    _ => endless_links(group, &last.content).to_string(),
+                    _ => endless_links(self.recording, group, &last.content).to_string(),
                 });
             }
         }

@@ -10,15 +10,10 @@ use lovebird_core::node::groups::Group;
 use lovebird_core::ports::runtime;
 use lovebird_core::service::detached::{Content, Outputs, Place, StateOutline};
 
+use super::flood::Growth;
 use super::invariant_of;
 use crate::check::Checker;
 use crate::lock;
-
-/// Clients stop sending when the logs have this many commands. Only links can add so many.
-pub(super) const COMMANDS_ENOUGH: u64 = 10_000;
-
-/// Links that go on up to this many commands will never end.
-pub(super) const COMMANDS_MAX: u64 = 10 * COMMANDS_ENOUGH;
 
 pub(super) struct Recording {
     pub(super) definition: Definition,
@@ -27,8 +22,7 @@ pub(super) struct Recording {
     pub(super) groups: Vec<RecordedGroup>,
     /// The lengths of all logs, at each moment when the feeds were idle.
     pub(super) idle_moments: Mutex<Vec<Vec<u64>>>,
-    /// The number of commands in all logs.
-    pub(super) commands: AtomicU64,
+    pub(super) growth: Mutex<Growth>,
     /// The number of wakes, and of the events of wakes and jobs.
     pub(super) timer_work: AtomicU64,
     /// How far the log time is ahead of the true time.
@@ -189,7 +183,7 @@ impl Recording {
             definition,
             checker,
             idle_moments: Mutex::default(),
-            commands: AtomicU64::new(0),
+            growth: Mutex::default(),
             timer_work: AtomicU64::new(0),
             time_ahead_ns: AtomicU64::new(0),
         }

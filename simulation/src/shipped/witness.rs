@@ -15,7 +15,8 @@ use lovebird_core::service::observed::{Executed, Observer};
 use lovebird_core::sometimes::unobserved;
 use madsim::time::TimeHandle;
 
-use super::recording::{COMMANDS_MAX, Record, RecordedGroup, Recording};
+use super::flood::endless_links;
+use super::recording::{Record, RecordedGroup, Recording};
 use crate::check::Invariant;
 use crate::lock;
 use crate::service::nanos;
@@ -71,7 +72,7 @@ impl Witness {
 
     /// Adds a record that no replica has got before.
     fn append(&self, place: Place, content: Content) {
-        let Recording { checker, commands, timer_work, time_ahead_ns, .. } = &*self.recording;
+        let Recording { checker, growth, timer_work, time_ahead_ns, .. } = &*self.recording;
         let is_wake = content == Content::Wake;
         checker.count(|stats| {
             stats.wakes += u64::from(is_wake);
@@ -82,23 +83,14 @@ impl Witness {
         time_ahead_ns.fetch_max(place.time_ns.saturating_sub(true_time_ns), Ordering::Relaxed);
         if is_wake {
             timer_work.fetch_add(1, Ordering::Relaxed);
-        } else if commands.fetch_add(1, Ordering::Relaxed) == COMMANDS_MAX {
-            let evidence =
-                format!("the logs have grown to {COMMANDS_MAX} commands, long after the clients stopped");
-            self.recording.report(&endless_links(self.group(), &content).with(evidence));
+        } else if !self.group().family.is_job() && lock(growth).add(place.time_ns) {
+            self.recording.report(&endless_links(&self.recording, self.group(), &content));
         }
         let at_nanos = checker.now_nanos();
         let record =
             Record { place, content, at_nanos, outputs: Vec::new(), states: Vec::new(), disturbance: None };
         self.group().history().records.push(record);
     }
-}
-
-/// `last` is the last record of a group whose log does not stop growing.
-pub(super) fn endless_links(group: &RecordedGroup, last: &Content) -> Finding {
-    Finding::new(Kind::Feed, format!("A link into {} never becomes idle.", group.label()))
-        .with(format!("last record: {}", unobserved(|| group.family.types.show_content(last))))
-        .advise("Each circle of links needs a command that causes no further one.")
 }
 
 impl Observer for Witness {

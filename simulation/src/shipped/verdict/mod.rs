@@ -19,7 +19,8 @@ mod trials;
 
 use lovebird::check::engine::Finding;
 
-use super::recording::{COMMANDS_ENOUGH, History, Recording};
+use super::flood::COMMANDS_ENOUGH;
+use super::recording::{History, Recording};
 use super::{in_simulation, invariant_of};
 use crate::check::Invariant;
 use crate::lock;
@@ -53,12 +54,10 @@ impl From<Finding> for Breach {
 
 pub(super) fn examine(plan: &Plan, recording: &Recording) -> Result<(), Breach> {
     let has_failed = !recording.checker.stats().violations.is_empty();
-    if has_failed {
-        // If links have flooded the logs, their beginnings show the cause.
+    if lock(&recording.growth).is_flood() {
+        // The beginnings of the logs are enough to show another cause.
         recording.groups.iter().for_each(|group| group.history().records.truncate(COMMANDS_ENOUGH as usize));
-        let last_indexes = recording.last_indexes();
-        lock(&recording.idle_moments)
-            .retain(|moment| moment.iter().zip(&last_indexes).all(|(at, last)| at <= last));
+        lock(&recording.idle_moments).clear();
     }
 
     let trials: Vec<Trials<'_>> =

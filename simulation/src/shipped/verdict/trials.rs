@@ -145,12 +145,6 @@ impl<'a> Trials<'a> {
             Some(Content::Wake) => "`wake`",
             Some(_) => "`apply`",
         };
-        let remedy = match condition {
-            Condition::HashOrder => {
-                "Use a `BTreeMap` or a `BTreeSet` in place of a `HashMap` or a `HashSet`, or sort first."
-            }
-            _ => condition.remedy(),
-        };
         let finding = Finding::new(
             Kind::Difference,
             format!("The service is not deterministic: {}", condition.finding(code)),
@@ -165,8 +159,24 @@ impl<'a> Trials<'a> {
             content
                 .map(|content| format!("record {index}: {}", self.group.family.types.show_content(content))),
         )
-        .advise(remedy);
+        .advise(remedy(condition));
         Breach::from(finding).at(&history, index as u64)
+    }
+}
+
+/// In the words of the plain check.
+fn remedy(condition: Condition) -> &'static str {
+    match condition {
+        Condition::Clock => {
+            "Use `Context::time` in place of `SystemTime::now`, `Instant::now` or `Utc::now`."
+        }
+        Condition::Randomness => {
+            "Use `Context::random` in place of `rand` or `Uuid::new_v4`, or put the value into the command."
+        }
+        Condition::HashOrder => {
+            "Use a `BTreeMap` in place of a `HashMap`, or sort first. For random numbers, use `Context::random` in place of a `RandomState`."
+        }
+        Condition::Usual | Condition::RealWorld | Condition::Restored => condition.remedy(),
     }
 }
 
