@@ -8,6 +8,15 @@
 //! `docs/guide/simulator.md` explains how to test your own service, and `docs/simulator.md` lists the commands.
 //! This text explains how the simulator works.
 //!
+//! # Two kinds of workloads
+//!
+//! | workload | entry point | the nodes run |
+//! |---|---|---|
+//! | `lovebird::check::Workload` | `main`, `Scenario::of` | any services, feeds and jobs, [as they are shipped](#programs-as-they-are-shipped) |
+//! | the trait `workload::Workload` | `simulate`, `Scenario::replicated`, `Scenario::primary_backup` | one state machine in memory, within a wrapper that gives each command an id |
+//!
+//! The first kind tests your program. The second checks more promises of the library, and the next sections describe it.
+//!
 //! # How a run goes
 //!
 //! 1. The simulator creates a [`plan`] from a seed and the name of a scenario. The plan is data: the number of nodes, the faults with
@@ -106,8 +115,7 @@
 //!
 //! *Versions*: all replicas apply a record under the same version. No build meets a version that it does not support, and no command comes
 //! before its version. A snapshot keeps its version, and the build of this version can read it. No version above an acknowledged hold comes
-//! into force. Under a hold at the older version, a node with the older build does not stop. The newer build also has one command of the
-//! simulator, so reports may show `VERSION + 1`.
+//! into force. Under a hold at the older version, a node with the older build does not stop.
 //!
 //! *At the end*, no log has gaps. If two logs have an entry at the same raft index, both entries have the same bytes. The logs contain the
 //! commands that the replicas applied. Each node serves a command within a time limit.
@@ -131,6 +139,8 @@
 //! before or after their commit, panic, hang, and commit or answer late. The simulator's own feeds must get each item in order, with a
 //! stable id, and once where promised. A cursor of another log must stop its feed.
 //!
+//! With the option `--marks`, nodes crash and links are cut exactly at `sometimes!` marks (`plan::MarkFault`).
+//!
 //! The module `disasters` has runs of another kind, with repairs, rescues, restores, slow worlds, states on disk and jobs. It lists its own
 //! rules and gaps.
 //!
@@ -150,6 +160,26 @@
 //!
 //! A read that changes no result passes, such as the time of a log line. So does a read whose effect no replay reaches, such as a time
 //! limit that is never exceeded, and a value that the process reads once and keeps in a static variable. `execute` may read anything.
+//!
+//! # Programs as they are shipped
+//!
+//! The module `shipped` runs a `lovebird::check::Workload` with the same plans, nodes and faults:
+//!
+//! 1. The cluster forms, and its feeds and jobs begin. If the workload names a previous release, most runs begin on
+//!    that. Without one, the older build is the present code, limited to the version before its newest.
+//! 2. Clients send commands and queries during the faults. Nodes are upgraded and rolled back. The log time leaps
+//!    ahead, first by seconds, and at last by a month.
+//! 3. After the faults, the cluster must serve, switch to the newest versions, survive a power loss, and fall idle.
+//! 4. Each group's log goes through the replays above, and through all checks of `Workload::check`. The nodes must
+//!    have had the replies, events, states and answers of a replay. Each acknowledged command and each command of a
+//!    link must be in its log once.
+//!
+//! A run ends at its first violation, and reports the cause before it. Values are compared, and not their bytes. A
+//! real store runs in a temporary folder. A crash takes it back to an earlier commit, but tears none of its pages.
+//!
+//! These runs have no subscribers, no commands with keys, no faults in sinks, and no switch between the versions of a
+//! job. Each group is on all nodes. `--groups` and `--feeds` have no effect, and `--beyond` has one only without
+//! further groups.
 //!
 //! # Repeatable runs
 //!
@@ -177,14 +207,12 @@
 //! - **Feeds** never reach their cap. Operators pause and resume them, but do not skip or reset. No cluster is restored from a backup.
 //! - **An older copy** of a disk is used only while all links work. The node must reach another node with newer data. Otherwise, the node
 //!   cannot detect that its own data is old.
-//! - **The older build** is the newest code, limited to the previous version of the service. All builds have the same version of the
-//!   library.
+//! - **The older build** of a wrapped service is the newest code, limited to its previous version. All builds have the same version of
+//!   the library.
 //! - **A hold** is checked only until any request allows a higher version. No plan sets a hold again after a release.
 //! - **Many groups** run without limits, under one name, and with at most one damaged node, which gets a new disk at the end. Holds and
 //!   forged votes affect only group 0, and only there is the vote on disk compared with the reported term. Log time is checked only in
 //!   groups that are on all nodes.
-//! - **Your own state on disk** cannot be a workload. Only `stores` has such a state, with a service of its own.
-//! - **Your own job** cannot be a workload. Only `jobs` has inputs, watermarks and switches, with a job of its own.
 //! - **Two processes** of one node never run at the same time.
 //! - **Panics in `apply`** are not simulated. Such a panic stops every replica, which is the intended behaviour.
 //!
