@@ -23,6 +23,7 @@ impl Rng {
     ///
     /// # Panics
     /// Panics if `bound` is 0.
+    #[track_caller]
     pub fn below(&mut self, bound: u64) -> u64 {
         assert!(bound > 0, "empty range: the bound must be above 0");
         self.any() % bound
@@ -32,12 +33,14 @@ impl Rng {
     ///
     /// # Panics
     /// Panics if `start >= end`.
+    #[track_caller]
     pub fn between(&mut self, start: u64, end: u64) -> u64 {
         assert!(start < end, "empty range {start}..{end}");
         start + self.below(end - start)
     }
 
     /// Returns `true` with a probability of 1 in `times`.
+    #[track_caller]
     pub fn once_in(&mut self, times: u64) -> bool {
         self.below(times) == 0
     }
@@ -51,6 +54,7 @@ impl Rng {
     ///
     /// # Panics
     /// Panics if `choices` is empty.
+    #[track_caller]
     pub fn one_of<'a, T>(&mut self, choices: &'a [T]) -> &'a T {
         &choices[self.below(choices.len() as u64) as usize]
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use lovebird_core::ports::runtime;
 use lovebird_core::service::detached::Content;
 
-use super::{Action, Disturbance, Finding, Judge, Kind, Types};
+use super::{Action, Disturbance, Finding, Judge, Kind, Types, states};
 
 /// The log alone runs this often, because two hash tables may have the same order by chance.
 const REPEATS: usize = 24;
@@ -65,28 +65,37 @@ impl Judge {
 
     /// Repeats the history with the suspects up to `last`. Returns the first difference.
     fn experiment(&self, last: Suspect) -> Option<Finding> {
-        let previous = self.previous.as_deref().filter(|_| last >= Suspect::Release);
-        let mut judge = Judge::new(self.family(), previous, self.group().number, self.place().origin).ok()?;
+        let mut judge = self.anew(last >= Suspect::Release).ok()?;
         // Invariants ask queries.
         if last < Suspect::Query {
             judge.invariants.clear();
         }
         let is_thorough = self.history.len() <= THOROUGH_ACTIONS_MAX;
-        let mut actions = self.history.iter().chain([&Action::Compare]);
-        let repeated = actions.try_for_each(|action| match action {
-            Action::Apply(..) if is_thorough => {
-                judge.act(action.clone()).and_then(|()| judge.compare_after_record())
+        let mut hidden_fields = Vec::new();
+        for action in self.history.iter().chain([&Action::Compare]) {
+            let result = match action {
+                Action::Apply(..) if is_thorough => {
+                    judge.act(action.clone()).and_then(|()| judge.compare_after_record())
+                }
+                _ if suspect_of(action) <= last => judge.act(action.clone()),
+                // A snapshot that lacks something does so however it is restored.
+                Action::Disturb(_) if last >= Suspect::Restart => {
+                    judge.act(Action::Disturb(Disturbance::Restart))
+                }
+                _ => continue,
+            };
+            if let Err(finding) = result {
+                let is_difference = matches!(finding.kind, Kind::Difference | Kind::Upgrade);
+                let heading =
+                    (!hidden_fields.is_empty()).then(|| "These fields have differed first:".to_owned());
+                let finding = finding.with_all(judge.old_reading_of_last_command());
+                return is_difference.then(|| finding.with_all(heading).with_all(hidden_fields));
             }
-            _ if suspect_of(action) <= last => judge.act(action.clone()),
-            // A snapshot that lacks something does so however it is restored.
-            Action::Disturb(_) if last >= Suspect::Restart => {
-                judge.act(Action::Disturb(Disturbance::Restart))
+            if self.family().debug.is_some() && suspect_of(action) >= last && last > Suspect::Chance {
+                hidden_fields = states::show(&judge.reference, &judge.twin);
             }
-            _ => Ok(()),
-        });
-        let finding =
-            repeated.err().filter(|finding| matches!(finding.kind, Kind::Difference | Kind::Upgrade))?;
-        Some(finding.with_all(judge.old_reading_of_last_command()))
+        }
+        None
     }
 
     fn compare_after_record(&mut self) -> Result<(), Finding> {

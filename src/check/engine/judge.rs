@@ -93,6 +93,12 @@ impl Judge {
         })
     }
 
+    /// A judge of the same group, with an empty log.
+    pub(super) fn anew(&self, has_previous: bool) -> Result<Judge, Finding> {
+        let previous = self.previous.as_deref().filter(|_| has_previous);
+        Judge::new(self.family(), previous, self.group().number, self.place().origin)
+    }
+
     /// The group.
     pub fn group(&self) -> &Group {
         &self.reference.group

@@ -3,10 +3,10 @@
 use lovebird_core::service::outline::Outline;
 
 use super::judge::{compare_values, only_on_one};
-use super::{Finding, Judge, Kind, Types, states};
+use super::{Action, Finding, Judge, Kind, Types, states};
 
-/// An answer counts as deterministic if so many new replicas give it.
-const REPLAYS: usize = 32;
+/// Two different answers must come back so many times. Chance repeats such a pair at most once in four times.
+const REPEATS: usize = 14;
 
 impl Judge {
     pub(super) fn query(&mut self, query: &[u8], asks_all: bool) -> Result<(), Finding> {
@@ -46,19 +46,24 @@ impl Judge {
             .map_err(|finding| finding.with_all(states::show(&self.reference, &self.twin)))
     }
 
-    /// Whether new replicas always give the same one of these answers, and the other replica keeps to its own.
+    /// Whether the same history always leads the reference and the twin to these answers.
     fn is_deterministic(&self, query: &[u8], answers: [&Outline; 2]) -> Result<bool, Finding> {
-        let ask = || Ok::<_, Finding>(self.replayed()?.answer(query)?.unordered());
-        let first = ask()?;
-        if answers.iter().all(|answer| answer.unordered() != first) {
-            return Ok(false);
-        }
-        for _ in 1..REPLAYS {
-            if ask()? != first {
+        for _ in 0..REPEATS {
+            let mut judge = self.anew(true)?;
+            for action in &self.history[..self.history.len() - 1] {
+                match action {
+                    Action::QueryAll(earlier) => drop(judge.both_answers(earlier)),
+                    _ => judge.act(action.clone())?,
+                }
+            }
+            if judge.both_answers(query)? != answers.map(Outline::unordered) {
                 return Ok(false);
             }
         }
-        // A clock may have ticked between the two answers.
-        Ok(self.reference.answer(query)?.unordered() != self.twin.answer(query)?.unordered())
+        Ok(true)
+    }
+
+    fn both_answers(&self, query: &[u8]) -> Result<[Outline; 2], Finding> {
+        Ok([self.reference.answer(query)?.unordered(), self.twin.answer(query)?.unordered()])
     }
 }

@@ -7,7 +7,7 @@ use crate::check::engine::diff::abridge;
 use crate::check::engine::{Disturbance, Judge, Logged, Types, label};
 
 /// A long story shows so many lines at its beginning, and as many at its end.
-const END_LINES_MAX: usize = 15;
+const END_LINES_MAX: usize = 12;
 
 /// A group is the position of its judge.
 pub(super) enum Line {
