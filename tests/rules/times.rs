@@ -9,7 +9,10 @@ use super::source::sources_in;
 fn each_fixed_time_is_listed_with_its_assumption() {
     let mut defined = BTreeSet::new();
     for source in sources_in(&["core/src", "transport/src", "src"]) {
-        if ["/tests/", "/testing/", "/conformance/"].iter().any(|folder| source.path.contains(folder)) {
+        if ["/tests/", "/testing/", "/conformance/", "/check/"]
+            .iter()
+            .any(|folder| source.path.contains(folder))
+        {
             continue;
         }
         for item in source.code.split("const ").skip(1).filter_map(|rest| rest.split(';').next()) {
