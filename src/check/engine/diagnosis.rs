@@ -11,6 +11,9 @@ use super::{Action, Disturbance, Finding, Judge, Kind, Types, states};
 /// The log alone runs this often, because two hash tables may have the same order by chance.
 const REPEATS: usize = 24;
 
+/// A suspect must cause a difference so many times in a row.
+const CONFIRMATIONS: usize = 3;
+
 /// So many differences are enough to tell a few possible results from countless ones.
 const SAMPLES: usize = 8;
 
@@ -58,7 +61,10 @@ impl Judge {
         }
         let suspects =
             [Suspect::Query, Suspect::Primary, Suspect::Restart, Suspect::CatchUp, Suspect::Release];
-        let guilty = suspects.into_iter().find_map(|suspect| Some((suspect, self.experiment(suspect)?)));
+        // A clock that ticks now and then must not blame a suspect.
+        let confirmed =
+            |suspect| (0..CONFIRMATIONS).map(|_| self.experiment(suspect)).collect::<Option<Vec<_>>>()?.pop();
+        let guilty = suspects.into_iter().find_map(|suspect| Some((suspect, confirmed(suspect)?)));
         let (suspect, finding) = guilty.unwrap_or((Suspect::Clock, finding));
         self.blame(suspect, finding)
     }
@@ -172,7 +178,7 @@ impl Judge {
             ),
             Suspect::Chance | Suspect::Clock => (
                 "The service is not deterministic: the same log gives another result at a later time.",
-                "It probably reads the system's clock: use `Context::time`. Rare random choices and a `static` can do this, too.".to_owned(),
+                "It probably reads the system's clock: use `Context::time`. The order of a `HashMap`, also in `restore`, random numbers and a `static` can do this, too.".to_owned(),
             ),
         };
         reword(finding, headline, &advice)

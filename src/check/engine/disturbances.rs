@@ -70,10 +70,16 @@ impl Judge {
     }
 
     fn upgraded(&self, old: &Replica) -> Result<Replica, Finding> {
+        let remedy = match old.uses_bincode() {
+            true => {
+                "Bincode cannot add a field, even with `#[serde(default)]`: choose the layout by the version in `Snapshot::read`."
+            }
+            false => "Keep the old fields, and give a new field `#[serde(default)]`.",
+        };
         self.reference.restarted_with(&old.save()?).map_err(|finding| {
             Finding::new(Kind::Upgrade, "The new release cannot open a snapshot of the previous release.")
                 .with_all(finding.details)
-                .advise("An upgraded node would not start. Give a new field `#[serde(default)]`, or with bincode, choose the layout by the version in `Snapshot::read`.")
+                .advise(format!("An upgraded node would not start. {remedy}"))
         })
     }
 

@@ -37,6 +37,8 @@ pub struct Types {
     pub model: Model,
     /// Whether the state is in a store.
     pub is_on_disk: bool,
+    /// The first version that is self-describing.
+    pub(in crate::check) described_since: Option<u32>,
     pub(in crate::check) check: fn() -> Result<(), String>,
     /// Decodes what a client proposes.
     pub proposal: Decode,

@@ -18,7 +18,7 @@ use super::diff::show_values;
 use super::family::Invariant;
 use super::panics::catch;
 use super::replica::Replica;
-use super::timers::DueWakes;
+use super::timers::{DueWakes, different_timers};
 use super::{Disturbance, Family, Finding, Kind, Logged, Look, states};
 use crate::{Group, Versions};
 
@@ -63,6 +63,8 @@ pub struct Judge {
     /// The variants of the queries whose answers are not deterministic.
     pub(super) varying_queries: BTreeSet<&'static str>,
     log: Vec<Logged>,
+    /// The next wake before each record of the log.
+    timers: Vec<Option<u64>>,
 }
 
 impl Judge {
@@ -90,6 +92,7 @@ impl Judge {
             due_wakes: DueWakes::default(),
             varying_queries: BTreeSet::new(),
             log: Vec::new(),
+            timers: Vec::new(),
         })
     }
 
@@ -177,6 +180,7 @@ impl Judge {
             _ => Vec::new(),
         };
         let position = self.log.len();
+        self.timers.push(self.next_wake);
         self.log.push(Logged { place, content: content.clone(), outputs: Default::default(), inputs });
         match content {
             Content::Command(command) => self.check_both_releases_read(command)?,
@@ -242,11 +246,16 @@ impl Judge {
     /// A new replica that has applied the whole log, and has met nothing else.
     pub(super) fn replayed(&self) -> Result<Replica, Finding> {
         let mut replica = Replica::begin(&self.reference.family, self.group(), self.place().origin)?;
-        let mut log = self.log.iter();
+        let mut log = self.log.iter().zip(&self.timers);
         for action in &self.history {
             match action {
                 Action::Apply(..) => {
-                    follow(&self.reference, &mut replica, log.next().expect("each record is logged"))?
+                    let (logged, expected) = log.next().expect("each record is logged");
+                    let timer = replica.next_wake()?;
+                    if timer != *expected {
+                        return Err(different_timers(&replica, *expected, timer));
+                    }
+                    follow(&self.reference, &mut replica, logged)?;
                 }
                 Action::Switch(versions) => replica.switch(*versions)?,
                 _ => {}

@@ -62,11 +62,20 @@ impl Judge {
     pub(super) fn check_both_releases_read(&self, command: &[u8]) -> Result<(), Finding> {
         let Some(old) = &self.old else { return Ok(()) };
         let group = label(self.group());
+        let rule = match old.uses_bincode() {
+            true => {
+                "Keep the old variants and their fields exactly as they were. Bincode allows only new variants, at the end."
+            }
+            false => "Keep the old variants and their fields, and give a new field `#[serde(default)]`.",
+        };
         if let Err(reason) = decoded(self.family().types.command, command) {
-            return Err(Finding::new(Kind::Upgrade, format!("The new release cannot decode an old command of {group}."))
-                .with(reason)
-                .with(format!("the previous release wrote: {}", Types::show(old.family.types.command, command)))
-                .advise("Old logs must stay readable. Keep the old variants as they were. Give a new field `#[serde(default)]`, or with bincode, add a new variant at the end."));
+            return Err(Finding::new(
+                Kind::Upgrade,
+                format!("The new release cannot decode an old command of {group}."),
+            )
+            .with(reason)
+            .with(format!("the previous release wrote: {}", Types::show(old.family.types.command, command)))
+            .advise(format!("Old logs must stay readable. {rule}")));
         }
         decoded(old.family.types.command, command).map(drop).map_err(|reason| {
             Finding::new(
@@ -74,7 +83,9 @@ impl Judge {
                 format!("The previous release cannot decode a command in the log of {group}."),
             )
             .with(reason)
-            .advise(self.advise_on_releases("Let `version_needed` return the new version for this command."))
+            .advise(self.advise_on_releases(&format!(
+                "If the command is new, let `version_needed` return the new version for it. {rule}"
+            )))
         })
     }
 
@@ -92,7 +103,9 @@ impl Judge {
     /// Adds advice to a failure of `apply`, `wake` or `next_wake`.
     pub(super) fn advise_on_failure(&self, finding: Finding) -> Finding {
         let is_before_switch = self.reference.version() < self.reference.detached.newest_version();
-        let mut advice = "A panic or an error stops each replica at this record.".to_owned();
+        let mut advice =
+            "A panic or an error stops each replica at this record. To refuse a command, return a reply."
+                .to_owned();
         if is_before_switch || self.old.is_some() {
             advice += " If the code that fails is new in this release: ";
             advice += &self

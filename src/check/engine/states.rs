@@ -33,6 +33,11 @@ pub(super) fn compare(one: &Replica, other: &Replica) -> Result<(), Finding> {
     let mut finding = Finding::new(Kind::Difference, format!("The states differ after {}:", one.at()));
     if one.family.types.is_on_disk {
         let rows = different_rows(&outline, &other_outline);
+        if rows.first().is_some_and(|row| row[2..].starts_with(SCHEMA)) {
+            finding = finding.advise(
+                "Never change what `migrate` does for a released version. Change the tables in a new one.",
+            );
+        }
         return if rows.is_empty() { Ok(()) } else { Err(finding.with_all(rows)) };
     }
 

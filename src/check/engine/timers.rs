@@ -1,8 +1,11 @@
 //! Checks that replicas agree on their next wake, and that wakes come to an end.
 
+use std::time::Duration;
+
 use lovebird_core::service::detached::StateOutline;
 
 use super::judge::only_on_one;
+use super::replica::Replica;
 use super::{Finding, Judge, Kind, states};
 
 /// A timer spins if its wakes change nothing for this much log time. A service may round its times to milliseconds.
@@ -11,6 +14,9 @@ const FUTILE_NANOS_MAX: u64 = 3_000_000;
 /// It also spins if so many wakes in a row do not gain on the log time, or if ten times as many do not reach it.
 const STALLED_WAKES_MAX: u32 = 2_000;
 const DUE_WAKES_MAX: u32 = 10 * STALLED_WAKES_MAX;
+
+/// A report gives a timer's distance from its record, if that is at most a year.
+const NEAR_NANOS_MAX: u64 = 366 * 86_400 * 1_000_000_000;
 
 /// The wakes in a row after which a timer was still due.
 #[derive(Default)]
@@ -58,18 +64,13 @@ impl Judge {
 
     pub(super) fn compare_timers(&mut self) -> Result<(), Finding> {
         let now = self.place().time_ns;
-        let differ = |other: Option<u64>| {
-            Finding::new(Kind::Difference, format!("The timers differ after {}:", self.reference.at()))
-                .with(format!("- next_wake: {}", show(self.next_wake, now)))
-                .with(format!("+ next_wake: {}", show(other, now)))
-        };
-        // All times in the past mean "at once".
-        let agrees =
-            |other: Option<u64>| other.map(|due| due.max(now)) == self.next_wake.map(|due| due.max(now));
+        let differ = |other: Option<u64>| different_timers(&self.reference, self.next_wake, other);
         let twin = self.twin.next_wake().map_err(only_on_one)?;
-        if !agrees(twin) {
+        if twin != self.next_wake {
             return Err(differ(twin).with_all(states::show(&self.reference, &self.twin)));
         }
+        // Two releases may say "at once" with different times in the past.
+        let agrees = |old: Option<u64>| old.map(|due| due.max(now)) == self.next_wake.map(|due| due.max(now));
         match self.old.as_mut().map(|old| old.next_wake().map_err(only_on_one)).transpose()? {
             Some(old) if !agrees(old) => Err(differ(old).advise(
                 "Set `TIMERS_SINCE` to the new version, or set the new timers only from its `Context::version` on.",
@@ -79,10 +80,20 @@ impl Judge {
     }
 }
 
+pub(super) fn different_timers(replica: &Replica, one: Option<u64>, other: Option<u64>) -> Finding {
+    let now = replica.detached.place().time_ns;
+    Finding::new(Kind::Difference, format!("The timers differ after {}:", replica.at()))
+        .with(format!("- next_wake: {}", show(one, now)))
+        .with(format!("+ next_wake: {}", show(other, now)))
+}
+
 fn show(wake: Option<u64>, now: u64) -> String {
-    let distance = |due: u64| std::time::Duration::from_nanos(due.abs_diff(now));
+    let distance = |due: u64| Duration::from_nanos(due.abs_diff(now));
     match wake {
         None => "None".to_owned(),
+        Some(due) if due.abs_diff(now) > NEAR_NANOS_MAX => {
+            format!("the Unix time {:?}", Duration::from_nanos(due))
+        }
         Some(due) if due > now => format!("a time {:?} after the record", distance(due)),
         Some(due) => format!("a time {:?} before the record", distance(due)),
     }

@@ -22,6 +22,9 @@ const PAUSES_NS: [u64; 6] = [
 const DISTURBANCES: u64 = 10;
 const SETTLEMENTS: u64 = 3;
 
+/// These meet an empty state, and one that has just been migrated.
+const FIRST_QUERIES: [Move; 3] = [Move::Query; 3];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Move {
     Command,
@@ -54,12 +57,22 @@ impl Script {
     pub(super) fn draw(seed: u64) -> Script {
         let rng = &mut Rng::new(seed, 0);
         let length = *rng.one_of(&LENGTHS);
+        Script::of_length(seed, length, rng)
+    }
+
+    /// Another script for the same seed, of the shortest length.
+    pub(super) fn short_variant(&self, number: u64) -> Script {
+        let script = Script::of_length(self.seed, LENGTHS[0], &mut Rng::new(!self.seed, number));
+        Script { begins_old: self.begins_old, ..script }
+    }
+
+    fn of_length(seed: u64, length: u64, rng: &mut Rng) -> Script {
         let pause_ns = *rng.one_of(&PAUSES_NS);
         let delivery_interval = *rng.one_of(&[2, 5, 20]);
         let first_switch = rng.below(length);
         let last_switch = (first_switch + rng.below(length / 4)).min(length - 1);
 
-        let mut moves = Vec::new();
+        let mut moves = FIRST_QUERIES.to_vec();
         for number in 0..length {
             let disturbances: &[Disturbance] = if number <= first_switch {
                 &[Disturbance::Restart, Disturbance::CatchUp, Disturbance::Upgrade, Disturbance::Rollback]
@@ -74,7 +87,10 @@ impl Script {
             moves
                 .extend(rng.once_in(length / DISTURBANCES).then(|| Move::Disturb(*rng.one_of(disturbances))));
             moves.extend((number == first_switch).then_some(Move::SwitchSome));
-            moves.extend((number == last_switch).then_some(Move::SwitchAll));
+            if number == last_switch {
+                moves.push(Move::SwitchAll);
+                moves.extend(FIRST_QUERIES);
+            }
         }
         moves.extend([Move::Settle, Move::Pass(10 * pause_ns), Move::Settle]);
         Script {
@@ -86,6 +102,10 @@ impl Script {
 
     pub(super) fn commands(&self) -> usize {
         self.steps.iter().filter(|(it, _)| *it == Move::Command).count()
+    }
+
+    pub(super) fn ends_with_replay(&self) -> bool {
+        matches!(self.steps.last(), Some((Move::Replay, _)))
     }
 
     pub(super) fn end_with_replay(&mut self) {

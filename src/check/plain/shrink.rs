@@ -8,8 +8,13 @@ use super::script::{Move, Script};
 use super::world::{Failed, World};
 use crate::check::engine::{Definition, Kind};
 
-/// After this time, the shortest script so far is reported.
-const TIME_MAX: Duration = Duration::from_secs(20);
+/// After so many steps in all attempts, or after this time, the shortest script so far is reported.
+const STEPS_MAX: usize = 100_000;
+const TIME_MAX: Duration = Duration::from_secs(120);
+
+/// A script with more commands than this is first replaced by one of so many short ones, if that fails, too.
+const LONG_COMMANDS: usize = 50;
+const SHORT_VARIANTS: u64 = 8;
 
 /// A difference may depend on the order of a hash table. So a script this short gets several attempts.
 const SHORT_STEPS_MAX: usize = 30;
@@ -19,6 +24,9 @@ struct Search<'a> {
     definition: &'a Definition,
     script: Script,
     failed: Box<Failed<'a>>,
+    /// The scripts that have not failed in the same way.
+    refuted: Vec<Script>,
+    steps: usize,
     deadline: Instant,
 }
 
@@ -28,7 +36,16 @@ pub(super) fn shrink<'a>(
     failed: Box<Failed<'a>>,
 ) -> Box<Failed<'a>> {
     script.steps.truncate(failed.steps);
-    let mut search = Search { definition, script, failed, deadline: Instant::now() + TIME_MAX };
+    let mut search = Search {
+        definition,
+        script,
+        failed,
+        refuted: Vec::new(),
+        steps: 0,
+        deadline: Instant::now() + TIME_MAX,
+    };
+    search.try_short_variants();
+    search.leave_out_other_groups();
     loop {
         let before = search.script.clone();
         search.attempt(Script { begins_old: false, ..before.clone() });
@@ -45,19 +62,40 @@ pub(super) fn shrink<'a>(
 impl Search<'_> {
     /// Keeps the script if it fails in the same way.
     fn attempt(&mut self, mut script: Script) -> bool {
-        if script == self.script || Instant::now() >= self.deadline {
+        let is_spent = self.steps > STEPS_MAX || Instant::now() >= self.deadline;
+        if is_spent || script == self.script || self.refuted.contains(&script) {
             return false;
         }
         let kind = self.failed.finding.kind;
-        let is_quick =
-            script.steps.len() <= SHORT_STEPS_MAX && !matches!(script.steps.last(), Some((Move::Replay, _)));
+        let is_quick = script.steps.len() <= SHORT_STEPS_MAX && !script.ends_with_replay();
         let attempts = if is_quick && matches!(kind, Kind::Difference | Kind::Feed) { ATTEMPTS } else { 1 };
+        self.steps += script.steps.len();
         let mut failures = (0..attempts).filter_map(|_| World::run(self.definition, &script).err());
-        let Some(failed) = failures.find(|failed| failed.finding.kind == kind) else { return false };
+        let Some(failed) = failures.find(|failed| failed.finding.kind == kind) else {
+            self.refuted.push(script);
+            return false;
+        };
         script.steps.truncate(failed.steps);
         self.script = script;
         self.failed = failed;
         true
+    }
+
+    fn try_short_variants(&mut self) {
+        for number in 0..SHORT_VARIANTS {
+            if self.script.commands() > LONG_COMMANDS {
+                self.attempt(self.script.short_variant(number));
+            }
+        }
+    }
+
+    fn leave_out_other_groups(&mut self) {
+        let world = &self.failed.world;
+        let mut script = self.script.clone();
+        script.steps.retain(|(_, seed)| {
+            world.groups_of_commands.get(seed).is_none_or(|group| *group == world.last_judge)
+        });
+        self.attempt(script);
     }
 
     fn leave_out_kinds(&mut self) {

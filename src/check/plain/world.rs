@@ -19,6 +19,9 @@ use crate::check::engine::{
     Action, Build, Definition, Disturbance, Exchange, Family, Finding, Judge, Knowledge,
 };
 
+/// A store's image takes long to copy, and only a state outside the store can get lost in it.
+const DISTURBANCES_PER_IMAGE: u64 = 4;
+
 pub(super) struct World<'a> {
     pub(super) definition: &'a Definition,
     /// One for each group, family by family. Other fields name a group by its position here.
@@ -29,6 +32,8 @@ pub(super) struct World<'a> {
     pub(super) now_ns: u64,
     pub(super) story: Vec<Line>,
     pub(super) done: Summary,
+    /// The group of each command, by the seed of its step.
+    pub(super) groups_of_commands: BTreeMap<u64, usize>,
     /// By the name of the family.
     exchanges: BTreeMap<&'a str, Vec<Exchange>>,
 }
@@ -52,6 +57,7 @@ impl<'a> World<'a> {
             now_ns: time::beginning(rng),
             story: Vec::new(),
             done: Summary::default(),
+            groups_of_commands: BTreeMap::new(),
             exchanges: BTreeMap::new(),
         };
         let mut steps = 0;
@@ -94,8 +100,8 @@ impl<'a> World<'a> {
     fn step(&mut self, step: Move, seed: u64) -> Result<(), Finding> {
         let rng = &mut Rng::new(seed, 0);
         match step {
-            Move::Command => self.send_command(rng, false)?,
-            Move::Skip => self.send_command(rng, true)?,
+            Move::Command => self.send_command(seed, rng, false)?,
+            Move::Skip => self.send_command(seed, rng, true)?,
             Move::Query => self.send_query(rng)?,
             Move::Pass(nanos) => self.pass(nanos, rng)?,
             Move::Deliver => self.deliver_some(rng)?,
@@ -170,8 +176,7 @@ impl<'a> World<'a> {
         }
     }
 
-    fn send_command(&mut self, rng: &mut Rng, is_skipped: bool) -> Result<(), Finding> {
-        let id = rng.any();
+    fn send_command(&mut self, id: u64, rng: &mut Rng, is_skipped: bool) -> Result<(), Finding> {
         let prefers_old = rng.coin_flip();
         let Some(family) = self.choose_family(rng, |family| family.commands.is_some()) else { return Ok(()) };
         let first = self.groups_of(&family.name).start;
@@ -181,6 +186,7 @@ impl<'a> World<'a> {
         };
         let Some(proposal) = sender.draw_command(self.knowledge(family), rng)? else { return Ok(()) };
         let group = first + proposal.group as usize;
+        self.groups_of_commands.insert(id, group);
         if is_skipped {
             return self.append(group, Content::Skipped, None);
         }
@@ -213,6 +219,9 @@ impl<'a> World<'a> {
     fn disturb(&mut self, disturbance: Disturbance, rng: &mut Rng) -> Result<(), Finding> {
         for family in &self.definition.current.families {
             let group = self.groups_of(&family.name).start + rng.below(family.count.into()) as usize;
+            if family.types.is_on_disk && !rng.once_in(DISTURBANCES_PER_IMAGE) {
+                continue;
+            }
             let disturbance = match disturbance {
                 _ if self.judges[group].old_family().is_some() => disturbance,
                 Disturbance::Restart | Disturbance::Upgrade => Disturbance::Restart,
