@@ -2,12 +2,13 @@
 #![cfg(madsim)]
 
 use lovebird_simulation::plan::{Direction, Effect, MarkFault, Plan, UnsyncedData};
-use lovebird_simulation::run::Outcome;
+use lovebird_simulation::run::{Outcome, Scenario};
 use lovebird_simulation::trace::{Event, EventKind, Transition};
+use lovebird_simulation::workload::Workload as _;
 use serde_json::{Value, json};
 
 use crate::command::{printed, sim};
-use crate::till::{HONEST, plan_with, run};
+use crate::till::{HONEST, Till, plan_with, run};
 
 const TENTH_SALE: &str = "the till books its tenth sale";
 const FOR_MS: u64 = 300;
@@ -46,6 +47,14 @@ fn a_node_crashes_at_a_mark_in_the_users_code_and_starts_again() {
         let started = after.iter().find(|event| event.kind == started).unwrap();
         assert_eq!((started.at_nanos - during[0].at_nanos) / 1_000_000, FOR_MS);
     }
+}
+
+#[test]
+fn a_program_as_it_is_shipped_gets_faults_at_its_marks() {
+    let workload = || lovebird::check::Workload::of(Till::default).commands(|rng| Till::next(HONEST, rng));
+    let plan = plan_with(HONEST).with_fault_at_mark(MarkFault::new(TENTH_SALE, Effect::Kill));
+    let outcome = Scenario::of("till", workload).plan(plan).run();
+    assert!(outcome.broken().is_none() && outcome.stats.faults["kill at a mark"] == 1, "{outcome}");
 }
 
 #[test]
@@ -133,4 +142,16 @@ fn a_sweep_chooses_the_same_marks_with_any_number_of_jobs() {
     assert_eq!(one["runs"], 4);
     assert_eq!(one["aimed"], two["aimed"]);
     assert_eq!(one["tally"], two["tally"]);
+}
+
+#[cfg(feature = "planted")]
+#[test]
+fn kept_plans_expose_the_bugs_that_need_a_fault_at_a_mark() {
+    for bug in ["keep-contradiction", "refuse-discarded", "simple-majority", "unconfirmed-verdict"] {
+        let path = format!("{}/tests/kept/{bug}.json", env!("CARGO_MANIFEST_DIR"));
+        let saved = lovebird_simulation::command::SavedPlan::read(path.as_ref()).unwrap();
+        let text = printed(&sim(&["replay", "--plan", &path, "--bug", bug]));
+        let violation = format!("VIOLATION [{}]", saved.invariant);
+        assert!(text.contains(&violation), "{bug} does not show: try other seeds in the plan\n{text}");
+    }
 }

@@ -95,8 +95,8 @@ fn plan_is_the_same_when_it_was_written_and_read() {
     assert_eq!(plan, read);
 }
 
-/// With each of these plans, the library once broke a promise. After a change in the order of tasks, a plan could pass
-/// without meeting that situation. So `kept/marks.txt` names the marks that each plan must reach.
+/// With each of these plans, the library or a planted bug once broke a promise. After a change in the order of tasks,
+/// a plan could pass without meeting that situation. So `kept/marks.txt` names the marks that each plan must reach.
 #[test]
 fn saved_plans_pass_and_reach_their_marks() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kept");
