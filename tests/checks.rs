@@ -11,6 +11,10 @@ mod rules;
 mod parse;
 #[path = "../examples/arithmetic/service.rs"]
 mod service;
+#[path = "../examples/arithmetic/primary.rs"]
+mod primary;
+#[path = "../examples/arithmetic/workload.rs"]
+mod workload;
 
 #[path = "../benchmark/src/latencies.rs"]
 mod latencies;

@@ -24,6 +24,8 @@ mod log;
 mod parse;
 mod primary;
 mod service;
+#[cfg(test)]
+mod workload;
 
 use std::process::ExitCode;
 

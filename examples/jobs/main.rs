@@ -24,3 +24,5 @@ mod worker;
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod workload;

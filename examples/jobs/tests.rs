@@ -108,3 +108,8 @@ async fn a_numbered_key_gives_the_same_reply_through_any_node() -> Result<(), Pr
     assert_eq!(first, again);
     Ok(())
 }
+
+#[test]
+fn two_workers_never_have_the_same_task() {
+    workload::workload().check();
+}

@@ -11,32 +11,31 @@ fn guide_and_examples_have_the_same_settings() {
     }
 }
 
-#[test]
-fn feed_of_the_guide_is_that_of_the_template() {
-    let guide = include_str!("../../docs/guide/simulator.md");
-    let block = guide[guide.find("fn feeds(").unwrap()..].split("```").next().unwrap();
-    for line in block.lines() {
-        assert!(include_str!("../examples/template/workload.rs").contains(line), "the template lacks {line}");
-    }
-}
-
 #[cfg(madsim)]
 #[allow(unreachable_pub, dead_code)]
 #[path = "../../examples/jobs"]
 mod jobs {
     include!("../../examples/jobs/service.rs");
-    mod simulation;
+    mod workload;
 
     #[test]
     fn workload_of_the_guide_runs() {
-        let scenario = lovebird_simulation::run::Scenario::replicated::<simulation::Workers>("jobs");
+        let scenario = lovebird_simulation::run::Scenario::of("jobs", workload::workload);
         let outcome = scenario.seed(1).run();
         assert!(outcome.stats.violations.is_empty(), "{outcome:#?}");
     }
 }
 
-// Only type-checked, because each scenario that runs compiles another copy of the cluster.
 #[cfg(madsim)]
-#[allow(unreachable_pub, dead_code)]
-#[path = "guide/dice.rs"]
-mod dice;
+#[path = "../examples/template"]
+mod template {
+    use crate::mistakes::stock;
+
+    mod workload;
+
+    #[test]
+    fn workload_of_the_template_runs() {
+        let outcome = lovebird_simulation::run::Scenario::of("stock", workload::workload).seed(1).run();
+        assert!(outcome.stats.violations.is_empty(), "{outcome:#?}");
+    }
+}

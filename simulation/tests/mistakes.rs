@@ -1,13 +1,13 @@
-//! The simulator must find the template's mistakes. For the correct service, it must report no violation.
+//! With the trait `Workload`, the simulator must find typical mistakes. For the correct service, it must report no violation.
 #![cfg(madsim)]
 
 #[allow(clippy::module_inception)]
-#[path = "../examples/template/mistakes.rs"]
+#[path = "released/mistakes.rs"]
 mod mistakes;
 #[path = "../examples/template/stock.rs"]
 pub(crate) mod stock;
 
-#[path = "../examples/template/workload.rs"]
+#[path = "released/workload.rs"]
 pub(crate) mod workload;
 
 use std::io;

@@ -47,17 +47,17 @@ pub enum Input {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Report {
     /// By the start of the hour, in Unix seconds.
-    hours: BTreeMap<u32, ByIndustry>,
+    pub hours: BTreeMap<u32, ByIndustry>,
     /// The views that came after their hour had closed.
-    late: u64,
+    pub late: u64,
 }
 
 /// The output: one closed hour of one posting.
 #[derive(Serialize, Deserialize)]
 pub struct Hour {
-    start: u32,
-    posting: u32,
-    views: ByIndustry,
+    pub start: u32,
+    pub posting: u32,
+    pub views: ByIndustry,
     /// The version of the job that has counted it.
     version: u32,
 }

@@ -4,3 +4,5 @@
 
 pub mod service;
 pub mod client;
+#[cfg(any(test, madsim))]
+pub mod workload;

@@ -2,10 +2,11 @@
 
 #[cfg(not(madsim))]
 mod console;
-#[cfg(madsim)]
-mod simulation;
 
 #[cfg(not(madsim))]
 use console::main;
+
 #[cfg(madsim)]
-use simulation::main;
+fn main() -> std::process::ExitCode {
+    lovebird_simulation::main(order_book::workload::workload)
+}

@@ -11,3 +11,4 @@ mod events;
 mod foreign_keys;
 mod allowances;
 mod checksums;
+mod workload;

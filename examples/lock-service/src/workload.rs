@@ -1,0 +1,85 @@
+//! The workload for the plain check and the simulator: five owners compete for two locks. The invariants compare
+//! the queues before and after each record.
+
+use std::time::Duration;
+
+use lovebird::StateMachine;
+use lovebird::check::{Rng, Step, Workload};
+
+use crate::service::{Command, Locks, Request};
+
+const LOCKS: [&str; 2] = ["printer", "scanner"];
+
+pub fn workload() -> Workload<Locks> {
+    let mut watchers = LOCKS.map(|lock| Watcher { lock, queue: Vec::new(), highest_token: 0 });
+    Workload::of(Locks::default).commands(command).queries(|rng| rng.one_of(&LOCKS).to_string()).invariant(
+        move |step| {
+            watchers.iter_mut().for_each(|watcher| watcher.follow(step));
+            check_timer(step, &watchers);
+        },
+    )
+}
+
+#[test]
+#[cfg(not(madsim))]
+fn locks_are_exclusive_and_fair() {
+    workload().check();
+}
+
+fn command(rng: &mut Rng) -> Command {
+    let lock = rng.one_of(&LOCKS).to_string();
+    let owner = format!("owner-{}", rng.below(5));
+    let lease = Duration::from_millis(rng.between(1, 1000));
+    let wait = Duration::from_millis(rng.below(2000));
+    match rng.below(10) {
+        0 => Command::Acquire { lock, owner, lease: Duration::MAX, wait },
+        1..=5 => Command::Acquire { lock, owner, lease, wait },
+        6..=7 => Command::Renew { lock, owner },
+        _ => Command::Release { lock, owner },
+    }
+}
+
+/// Remembers the queue of one lock, and the highest token that was granted.
+#[derive(Clone)]
+struct Watcher {
+    lock: &'static str,
+    queue: Vec<Request>,
+    highest_token: u64,
+}
+
+impl Watcher {
+    fn follow(&mut self, step: &Step<'_, Locks>) {
+        let lock = self.lock;
+        let queue = step.query(lock.into());
+        let holders: Vec<_> = queue.iter().filter(|request| request.is_holder).collect();
+        assert_eq!(holders, Vec::from_iter(queue.first()), "only the first owner must hold {lock}");
+        assert!(
+            queue.is_sorted_by_key(|request| request.token),
+            "an owner has jumped the queue of {lock}: {queue:?}"
+        );
+        for gone in self.queue.iter().filter(|old| queue.iter().all(|new| new.token != old.token)) {
+            assert!(may_leave(step, gone), "{} has lost its place for {lock} too early", gone.owner);
+        }
+        if let Some(holder) = queue.first() {
+            assert!(holder.token >= self.highest_token, "the token of {lock} went back to {}", holder.token);
+            self.highest_token = holder.token;
+        }
+        self.queue = queue;
+    }
+}
+
+/// A request leaves its queue by its owner's command, or by a wake after its deadline.
+fn may_leave(step: &Step<'_, Locks>, request: &Request) -> bool {
+    match step.reply() {
+        Some(reply) => reply.is_ok_and(|own| own.token == request.token),
+        None => request.until <= step.time(),
+    }
+}
+
+fn check_timer(step: &Step<'_, Locks>, watchers: &[Watcher]) {
+    let first = watchers.iter().flat_map(|watcher| &watcher.queue).map(|request| request.until).min();
+    assert_eq!(step.state().next_wake(), first, "the timer is not set to the first deadline");
+    if step.is_wake() {
+        assert!(first.is_none_or(|until| until > step.time()), "a request is still there after its deadline");
+    }
+}
