@@ -18,6 +18,8 @@ macro_rules! page {
             "[first-service]: crate::guide::first_service\n",
             "[server]: crate::guide::server\n",
             "[testing]: crate::guide::testing\n",
+            "[check]: crate::guide::check\n",
+            "[workloads]: crate::guide::workloads\n",
             "[simulator]: crate::guide::simulator\n",
             "[concepts]: crate::guide::concepts\n",
             "[choosing]: crate::guide::choosing\n",
@@ -58,6 +60,7 @@ macro_rules! page {
             "[recovery]: crate::guide#other-pages\n",
             "[reference]: crate::guide#other-pages\n",
             "[rolling-upgrades]: crate::guide#other-pages\n",
+            "[scorecard]: crate::guide#other-pages\n",
             "[security]: crate::guide#other-pages\n",
             "[simulation]: crate::guide#other-pages\n",
             "[sizing]: crate::guide#other-pages\n",
@@ -75,6 +78,8 @@ pub mod first_service {}
 pub mod server {}
 #[doc = page!("testing.md")]
 pub mod testing {}
+#[doc = page!("check.md")]
+pub mod check {}
 #[doc = page!("simulator.md")]
 pub mod simulator {}
 #[doc = page!("concepts.md")]
@@ -113,6 +118,8 @@ pub mod tables {}
 pub mod jobs {}
 #[doc = page!("reprocessing.md")]
 pub mod reprocessing {}
+#[doc = page!("workloads.md")]
+pub mod workloads {}
 #[doc = page!("kafka.md")]
 pub mod kafka {}
 #[doc = page!("members.md")]

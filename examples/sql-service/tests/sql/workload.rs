@@ -29,6 +29,7 @@ fn replicas_agree_and_transfers_are_atomic() {
             [Outcome::Error(error)] => assert!(error.contains("no such table"), "{error}"),
             other => panic!("expected one result, not {other:?}"),
         })
+        .command_count(2_000)
         .check();
 }
 
