@@ -168,7 +168,7 @@
 //! 1. The cluster forms, and its feeds and jobs begin. If the workload names a previous release, most runs begin on
 //!    that. Without one, the older build is the present code, limited to the version before its newest.
 //! 2. Clients send commands and queries during the faults. Nodes are upgraded and rolled back. The log time leaps
-//!    ahead, first by seconds, and at last by a month.
+//!    ahead, first by seconds, and at last by a month. Every fourth seed has a full plan, and the others a third of it.
 //! 3. After the faults, the cluster must serve, switch to the newest versions, survive a power loss, and fall idle.
 //! 4. Each group's log goes through the replays above, and through all checks of `Workload::check`. The nodes must
 //!    have had the replies, events, states and answers of a replay. Each acknowledged command and each command of a

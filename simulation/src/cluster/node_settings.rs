@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use lovebird::host::{Config, Program};
 use lovebird_core::history::Keep;
-use lovebird_core::node::Options;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::{Group, GroupDefinition};
+use lovebird_core::node::{Audit, Options};
 use lovebird_core::sometimes::unobserved;
 use lovebird_storage::log::Prepare;
 use lovebird_storage::{Log, LogOptions};
@@ -33,6 +33,8 @@ pub(super) fn config(env: &Environment, state: &NodeState, run: u64) -> Config {
     if matches!(env.software, Software::Shipped(_)) {
         // Such a run lets hours and days pass by setting all wall clocks ahead.
         config.clock_jump_max = Duration::MAX;
+        // The audit compares bytes. The run compares values itself, and names the cause of a difference.
+        config.options.audit = Audit::Warn;
     }
     let if_empty = *lock(&state.if_empty);
     // A member that has lost its disk needs this setting while its log is empty. Later, the operator may remove it.
@@ -91,8 +93,9 @@ fn options(env: &Environment, node: u64, run: u64) -> Options {
 }
 
 /// Many groups share the commands of a run. So they need smaller limits to take snapshots, and to make the log write entries forward.
+/// The runs of a shipped program have few commands, too.
 fn limit_divisor(env: &Environment) -> u64 {
-    if env.groups.is_some() { 4 } else { 1 }
+    if env.groups.is_some() || matches!(env.software, Software::Shipped(_)) { 4 } else { 1 }
 }
 
 /// Most starts reuse segments, as in production. The other starts have no spare, so a full disk stops them sooner.

@@ -14,14 +14,12 @@ use crate::cluster::Cluster;
 use crate::plan::{Fault, Rng};
 
 /// The shortest length of each leap. It is up to half as long again.
-const LEAPS: [Duration; 8] = [
+const LEAPS: [Duration; 6] = [
     Duration::from_secs(10),
-    Duration::from_mins(1),
-    Duration::from_mins(10),
-    Duration::from_hours(1),
-    Duration::from_hours(5),
-    Duration::from_hours(24),
-    Duration::from_hours(7 * 24),
+    Duration::from_mins(2),
+    Duration::from_mins(15),
+    Duration::from_hours(2),
+    Duration::from_hours(36),
     Duration::from_hours(31 * 24),
 ];
 
@@ -32,7 +30,7 @@ const LEAP_INTERVAL: Duration = Duration::from_millis(3200);
 const TOLERANCE: Duration = Duration::from_secs(3);
 
 /// No leap follows one that has caused more wakes and events than this.
-const TIMER_WORK_MAX: u64 = 1000;
+const TIMER_WORK_MAX: u64 = 500;
 
 pub(super) struct Calendar<'a> {
     cluster: &'a Cluster,
@@ -62,21 +60,25 @@ impl<'a> Calendar<'a> {
         loop {
             runtime::sleep(LEAP_INTERVAL).await;
             let reached = Duration::from_nanos(self.recording.time_ahead_ns.load(Ordering::Relaxed));
-            // The last leap is kept for the timers of the last commands.
-            if reached + TOLERANCE >= self.ahead && self.remaining.len() > 1 {
+            if reached + TOLERANCE >= self.ahead && self.has_leap_before_last() {
                 self.leap();
             }
             self.set_clocks();
         }
     }
 
-    /// Makes the remaining leaps in a healthy cluster.
-    pub(super) async fn finish(&mut self) {
-        while !self.remaining.is_empty() {
-            self.leap();
-            self.set_clocks();
-            runtime::sleep(LEAP_INTERVAL).await;
-        }
+    /// The last leap is kept for the timers of the last commands.
+    pub(super) fn has_leap_before_last(&self) -> bool {
+        self.remaining.len() > 1
+    }
+
+    /// Makes the next leap in a healthy cluster, and waits for the timers.
+    pub(super) async fn leap_and_wait(&mut self) {
+        self.leap();
+        self.set_clocks();
+        runtime::sleep(LEAP_INTERVAL).await;
+        // Perhaps no record shows the new time yet, but the next commands may be drawn from it.
+        self.recording.time_ahead_ns.fetch_max(self.ahead.as_nanos() as u64, Ordering::Relaxed);
     }
 
     /// Sets all wall clocks to the calendar's time. [`Cluster::heal`] sets them back.

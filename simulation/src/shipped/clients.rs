@@ -205,7 +205,8 @@ impl Caller {
         }
     }
 
-    async fn read(&self, kind: ReadKind, mut rng: Rng) {
+    /// Draws a query, and asks it.
+    pub(super) async fn read(&self, kind: ReadKind, mut rng: Rng) {
         let Some(family) = self.all.choose_family(&mut rng, |family| family.queries.is_some()) else {
             return;
         };

@@ -10,18 +10,21 @@ use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::ports::runtime;
 
 use super::calendar::Calendar;
-use super::clients::Clients;
+use super::clients::{Caller, Clients};
 use super::probe::{Probe, TIMEOUT};
 use super::programs::{Programs, lanes};
 use super::recording::Recording;
 use crate::check::Invariant;
 use crate::cluster::{Cluster, Software};
-use crate::plan::{Fault, Plan, UnsyncedData};
+use crate::plan::{Fault, OpKind, Plan, ReadKind, UnsyncedData};
 use crate::run::inject_faults;
 use crate::run::observer::{observe_links, observe_nodes};
 
 /// If the logs still grow after this time, the service probably has timers that repeat.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The number of commands that each client sends between two leaps, after the faults.
+const BURST_COMMANDS: u64 = 8;
 
 /// Plays a plan up to its first violation.
 pub(super) async fn play(plan: Plan, recording: Arc<Recording>) {
@@ -63,8 +66,9 @@ async fn run_phases(plan: &Plan, cluster: &Arc<Cluster>, recording: &Arc<Recordi
     let groups = probe.wait_for_start().await?;
     let clients = Clients::new(plan, recording.clone());
     let mut callers = Vec::new();
-    for client in &plan.clients {
-        let caller = Arc::new(clients.connect(cluster, &groups, client));
+    let connected: Vec<_> =
+        plan.clients.iter().map(|client| Arc::new(clients.connect(cluster, &groups, client))).collect();
+    for (client, caller) in plan.clients.iter().zip(&connected) {
         let from = Duration::from_millis(client.from_ms.min(plan.length_ms));
         callers.extend(
             client.callers.iter().map(|ops| madsim::task::spawn(caller.clone().run(from, ops.clone()))),
@@ -88,18 +92,35 @@ async fn run_phases(plan: &Plan, cluster: &Arc<Cluster>, recording: &Arc<Recordi
     restart_after_power_loss(cluster, &calendar);
     probe.wait_for_service(&clients, rng).await?;
 
+    // Commands also meet the newest versions, and the days that have not passed yet.
+    send_bursts(&connected, rng).await;
+    while calendar.has_leap_before_last() {
+        calendar.leap_and_wait().await;
+        send_bursts(&connected, rng).await;
+    }
+
     // The invariants over all groups see the open timers once, if these leave a pause, and once their results.
     // They are called after the run, and may read a sink. That matches only the ends of the logs.
     if lanes(&recording.definition.current).iter().all(|lane| lane.target().is_some()) {
         drop(probe.wait_until_idle(QUIET_TIMEOUT).await);
     }
-    calendar.finish().await;
+    calendar.leap_and_wait().await;
     if probe.wait_until_idle(QUIET_TIMEOUT).await.is_ok() {
         return Ok(());
     }
     recording.groups.iter().for_each(|group| group.history().timers.end(calendar.latest_time_ns()));
     restart_after_power_loss(cluster, &calendar);
     probe.wait_until_idle(TIMEOUT).await
+}
+
+/// The sessions may have expired in the last leap, so these commands have none.
+async fn send_bursts(clients: &[Arc<Caller>], rng: &mut Rng) {
+    for client in clients {
+        let seed = rng.any();
+        join_all((0..BURST_COMMANDS).map(|number| client.propose(OpKind::NoSession, Rng::new(seed, number))))
+            .await;
+        client.read(ReadKind::Linearizable, Rng::new(rng.any(), 0)).await;
+    }
 }
 
 fn restart_after_power_loss(cluster: &Cluster, calendar: &Calendar<'_>) {

@@ -68,6 +68,9 @@ impl Hearing<'_> {
                 self.judge.act(Action::Disturb(*self.rng.one_of(&DISTURBANCES)))?;
             }
             self.switch_to(record.place.versions.service, record.place.versions.library)?;
+            if let Some(request) = history.requests.get(&(record.place.term, record.place.index)) {
+                self.judge.act(Action::Execute(record.place, request.clone()))?;
+            }
             self.judge.act(Action::Apply(record.place, record.content.clone()))?;
         }
         Ok(())

@@ -65,12 +65,11 @@ pub(super) fn examine(plan: &Plan, recording: &Recording) -> Result<(), Breach> 
     trials.iter().try_for_each(Trials::screen)?;
     // A link that is not deterministic breaks the invariants over all groups, too.
     let deliveries = in_simulation(plan.seed, || links::route(plan, recording));
-    let judged = in_simulation(plan.seed, || judges::hear(plan, recording, deliveries.is_ok()))
-        .and_then(|()| trials.iter().try_for_each(replicas::compare));
-    if judged.as_ref().is_err_and(|breach| breach.invariant == Invariant::EqualStates) {
-        trials.iter().try_for_each(Trials::find_cause)?;
+    in_simulation(plan.seed, || judges::hear(plan, recording, deliveries.is_ok()))?;
+    for trials in &trials {
+        // A rare choice by chance may have passed the few trials so far.
+        replicas::compare(trials).or_else(|symptom| trials.find_cause().and(Err(symptom)))?;
     }
-    judged?;
     let deliveries = deliveries?;
     if has_failed {
         return Ok(());

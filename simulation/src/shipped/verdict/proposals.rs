@@ -111,3 +111,74 @@ fn count_others(
     );
     Err(Breach::new(Invariant::Once, message).at(history, index))
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use lovebird::check::Workload;
+    use lovebird::topics::Topic;
+    use lovebird_core::format::reply::push_reply;
+    use lovebird_core::service::detached::{Content, Outputs, Place};
+
+    use super::*;
+    use crate::check::{Checker, Retention};
+    use crate::shipped::recording::{Record, Recording, Sent};
+
+    const REPLY: Bytes = Bytes::from_static(b"done");
+
+    fn sent(command: u8, fate: Fate) -> Sent {
+        Sent { proposal: vec![command].into(), session: Some(101), seen_before: 0, is_previous: false, fate }
+    }
+
+    fn acknowledged(command: u8, index: u64) -> Sent {
+        sent(command, Fate::Acknowledged { index, reply: REPLY })
+    }
+
+    /// Each command is one byte.
+    fn broken(log: &[u8], sent: Vec<Sent>, linked: &[u8]) -> Option<Invariant> {
+        let definition = Workload::of(Topic::<u8>::default).into_definition();
+        let group = &Recording::new(definition, Checker::without_values(Retention::Stats)).groups[0];
+        let mut reply = BytesMut::new();
+        push_reply(&mut reply, Ok(&REPLY));
+        let outputs = Outputs { reply: reply.freeze(), ..Outputs::default() };
+        group.history().sent = sent;
+        group.history().records.extend((1..).zip(log).map(|(index, command)| Record {
+            place: Place { index, ..Place::default() },
+            content: Content::Command(vec![*command].into()),
+            at_nanos: 0,
+            outputs: vec![(1, outputs.clone())],
+            states: Vec::new(),
+            disturbance: None,
+        }));
+        let deliveries = linked.iter().map(|command| Delivery {
+            proposal: value_of(group.family.types.proposal, &[*command]),
+            origin: "a link".to_owned(),
+            is_certain: true,
+        });
+        check(group, deliveries.collect()).err().map(|breach| breach.invariant)
+    }
+
+    #[test]
+    fn equal_commands_of_clients_and_links_are_counted() {
+        let with_copies =
+            |count| broken(&vec![7; count], vec![acknowledged(7, 1), sent(7, Fate::Unknown)], &[7]);
+        assert_eq!(with_copies(0), Some(Invariant::AcknowledgedIsKept));
+        assert_eq!(with_copies(1), Some(Invariant::Subscription));
+        assert_eq!(with_copies(2), None);
+        assert_eq!(with_copies(3), None);
+        assert_eq!(with_copies(4), Some(Invariant::Once));
+        assert_eq!(broken(&[7], vec![sent(7, Fate::NotCommitted)], &[]), Some(Invariant::Once));
+    }
+
+    #[test]
+    fn an_acknowledgement_has_its_own_record_with_its_reply_and_in_order() {
+        let with = |first, second| broken(&[7, 7], vec![first, second], &[]);
+        assert_eq!(with(acknowledged(7, 1), acknowledged(7, 2)), None);
+        assert_eq!(with(acknowledged(7, 1), acknowledged(7, 1)), Some(Invariant::AcknowledgedIsKept));
+        assert_eq!(with(acknowledged(7, 2), acknowledged(7, 1)), Some(Invariant::SessionOrder));
+        let late = Sent { seen_before: 2, ..acknowledged(7, 2) };
+        assert_eq!(with(acknowledged(7, 1), late), Some(Invariant::Linearizable));
+        let other_reply = sent(7, Fate::Acknowledged { index: 2, reply: Bytes::new() });
+        assert_eq!(with(acknowledged(7, 1), other_reply), Some(Invariant::AcknowledgedIsKept));
+    }
+}
