@@ -174,7 +174,7 @@ impl<S: HasState> Workload<S> {
         self
     }
 
-    /// Sets the seed of the plain check's first run. By default, it is random. `LOVEBIRD_CHECK_SEED` overrides it.
+    /// Sets the seed of the plain check's first run. The default is `LOVEBIRD_CHECK_SEED`, or else a random one.
     pub fn seed(mut self, seed: u64) -> Self {
         self.settings.seed = Some(seed);
         self

@@ -11,7 +11,10 @@ use super::{Finding, Judge, Kind, states};
 /// A timer spins if its wakes change nothing for this much log time. A service may round its times to milliseconds.
 const FUTILE_NANOS_MAX: u64 = 3_000_000;
 
-/// It also spins if so many wakes in a row do not gain on the log time, or if ten times as many do not reach it.
+/// Only so many wakes in a row are checked for that, because each check reads the whole state.
+const WATCHED_WAKES_MAX: u32 = 64;
+
+/// A timer also spins if so many wakes in a row do not gain on the log time, or if ten times as many do not reach it.
 const STALLED_WAKES_MAX: u32 = 2_000;
 const DUE_WAKES_MAX: u32 = 10 * STALLED_WAKES_MAX;
 
@@ -47,7 +50,8 @@ impl Judge {
         wakes.count += 1;
         wakes.stalled = if lag_ns >= wakes.lag_ns { wakes.stalled + 1 } else { 0 };
         wakes.lag_ns = lag_ns;
-        let state = (self.next_wake == before).then(|| self.reference.outline()).transpose()?;
+        let is_watched = self.next_wake == before && wakes.count <= WATCHED_WAKES_MAX;
+        let state = is_watched.then(|| self.reference.outline()).transpose()?;
         let state = state.as_ref().map(states::unordered);
         if wakes.unchanged.as_ref().map(|(state, _)| state) != state.as_ref() {
             wakes.unchanged = state.map(|state| (state, now));

@@ -72,7 +72,7 @@ pub(super) fn check(definition: &Definition, settings: Settings) -> Result<Summa
         ));
     }
     definition.validate().map_err(Failure::without_run)?;
-    let seed = variable(SEED_VARIABLE)?.or(settings.seed).unwrap_or_else(|| runtime::random_u64() >> 32);
+    let seed = settings.seed.or(variable(SEED_VARIABLE)?).unwrap_or_else(|| runtime::random_u64() >> 32);
     let commands = variable(COMMANDS_VARIABLE)?.or(settings.commands).unwrap_or(COMMANDS);
 
     let mut summary = Summary { seed, ..Summary::default() };

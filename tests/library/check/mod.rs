@@ -11,7 +11,7 @@ use lovebird::check::{Failure, HasState, Workload};
 /// Returns the failure, whose report must have all these words.
 #[track_caller]
 fn fails<S: HasState>(workload: Workload<S>, words: &[&str]) -> Failure {
-    let failure = workload.try_check().unwrap_err();
+    let failure = workload.seed(1).try_check().unwrap_err();
     let report = failure.to_string();
     println!("{report}\n");
     for word in words {

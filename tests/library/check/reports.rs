@@ -17,7 +17,7 @@ fn a_panic_is_shrunk_to_its_commands_and_has_its_line() {
     let workload = || Rules { apply, ..COUNTING }.workload();
     let failure = fails(workload(), &[&line, "seven after three", "record 1: 3 -> 1", "record 2: 7"]);
     assert_eq!(failure.commands(), 2);
-    assert_eq!(fails(workload().seed(failure.seed().unwrap()), &[]), failure);
+    assert_eq!(workload().seed(failure.seed().unwrap()).try_check().unwrap_err(), failure);
 }
 
 #[test]
