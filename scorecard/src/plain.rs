@@ -36,7 +36,7 @@ fn passes(card: &Card, arguments: &Arguments) -> bool {
         (None, Ok(_)) if !card.is_correct() => "missed: only the simulator finds it".to_owned(),
         (None, Ok(summary)) => summary.to_string(),
         (None, Err(failure)) => {
-            let runs = failure.seed().map_or(0, |seed| seed.wrapping_sub(arguments.from) + 1);
+            let runs = failure.seed().map_or(1, |seed| seed.wrapping_sub(arguments.from) + 1);
             format!("found in run {runs}, shrunk to {} commands", failure.commands())
         }
     };

@@ -7,7 +7,6 @@ use lovebird_scorecard::{Card, correct, everyday_types, mistakes};
 
 fn assert_as_expected(cards: &[Card], flags: &[&str]) {
     let output = Command::new(env!("CARGO_BIN_EXE_scorecard"))
-        .env_remove("LOVEBIRD_CHECK_SEED")
         .env_remove("LOVEBIRD_CHECK_COMMANDS")
         .args(flags)
         .args(cards.iter().map(|card| card.name))
