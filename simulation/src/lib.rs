@@ -178,7 +178,8 @@
 //! real store runs in a temporary folder. A crash takes it back to an earlier commit, but tears none of its pages.
 //!
 //! These runs have no subscribers, no commands with keys, no faults in sinks, and no switch between the versions of a
-//! job. Each group is on all nodes. `--groups` and `--feeds` have no effect, and `--beyond` has one only without
+//! job. A command that passes more than 256 links in a row counts as endless.
+//! Each group is on all nodes. `--groups` and `--feeds` have no effect, and `--beyond` has one only without
 //! further groups.
 //!
 //! # Repeatable runs

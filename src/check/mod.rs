@@ -32,9 +32,6 @@ pub mod engine;
 mod plain;
 mod rng;
 mod sender;
-#[cfg(madsim)]
-#[doc(hidden)]
-pub mod simulated;
 mod values;
 mod views;
 mod workload;

@@ -1,41 +1,72 @@
 //! Notices links that send commands round a circle for ever, before their logs fill the memory.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use lovebird::check::engine::{Finding, Kind};
+use lovebird::check::engine::{Finding, Kind, Release};
 use lovebird_core::service::detached::Content;
-use lovebird_core::sometimes::unobserved;
+use lovebird_core::service::outline::Outline;
+use lovebird_feeds::offline::Lane;
 
 use super::programs::lanes;
 use super::recording::{RecordedGroup, Recording};
+use super::verdict::{route_once, value_of};
 
 /// Clients stop sending when the logs have this many commands.
 pub(super) const COMMANDS_ENOUGH: u64 = 5000;
 
-/// A link may make many commands of each record. But it then delivers its backlog in few batches. So from this many
-/// commands on, the batches are counted.
-const COMMANDS_SUSPECT: u64 = 4 * COMMANDS_ENOUGH;
-const BATCHES_MAX: u64 = 200;
+/// The most links that one command may pass, one after the other. Each of them costs a round of consensus.
+const HOPS_MAX: u32 = 256;
 
 /// The limit for a circle in which the commands multiply.
-const COMMANDS_MAX: u64 = 300_000;
+const COMMANDS_MAX: u64 = 100_000;
 
-/// Counts the commands in all logs, except those of jobs.
-#[derive(Default)]
+/// Follows the commands through the links. The inputs of jobs do not count.
 pub(super) struct Growth {
+    links: Vec<Lane>,
+    /// The hops of the proposals on their way, by the position of their target and their value.
+    pending: BTreeMap<(usize, Outline), VecDeque<u32>>,
+    most_hops: u32,
     commands: u64,
-    batches: u64,
-    last_time_ns: u64,
 }
 
 impl Growth {
-    /// Returns whether a flood begins with this command. The commands of a batch have the same log time.
-    pub(super) fn add(&mut self, time_ns: u64) -> bool {
-        let was_flood = self.is_flood();
-        self.commands += 1;
-        self.batches += u64::from(self.commands > COMMANDS_SUSPECT && time_ns != self.last_time_ns);
-        self.last_time_ns = time_ns;
-        self.is_flood() && !was_flood
+    pub(super) fn new(release: &Release) -> Growth {
+        let mut links = lanes(release);
+        links.retain(|lane| {
+            lane.target().and_then(|name| release.family(name)).is_some_and(|it| !it.is_job())
+        });
+        Growth { links, pending: BTreeMap::new(), most_hops: 0, commands: 0 }
+    }
+
+    /// Counts a record that has got its first outputs, and reports a flood that begins with it.
+    pub(super) fn add(&mut self, recording: &Recording, position: usize, index: u64) {
+        let group = &recording.groups[position];
+        let history = group.history();
+        let Some(record) = history.record(index).filter(|_| !self.is_flood() && !group.family.is_job())
+        else {
+            return;
+        };
+        let proposal = history.proposal_of(record);
+        let hops = proposal.and_then(|proposal| {
+            self.pending.get_mut(&(position, value_of(group.family.types.proposal, proposal)))?.pop_front()
+        });
+        let hops = hops.unwrap_or(0);
+        self.commands += u64::from(proposal.is_some());
+        self.most_hops = self.most_hops.max(hops);
+
+        // If a link fails, the verdict says so.
+        let outgoing =
+            self.links.iter_mut().filter(|lane| lane.source() == (&*group.group.name, group.group.number));
+        for routed in outgoing.flat_map(|lane| route_once(recording, lane, record).unwrap_or_default()) {
+            self.pending.entry(routed).or_default().push_back(hops + 1);
+        }
+        if self.is_flood() {
+            let evidence = format!(
+                "one command has passed {} links in a row, and the logs have {} commands",
+                self.most_hops, self.commands
+            );
+            recording.report(&endless_links(recording, group, &record.content).with(evidence));
+        }
     }
 
     pub(super) fn is_enough(&self) -> bool {
@@ -43,7 +74,7 @@ impl Growth {
     }
 
     pub(super) fn is_flood(&self) -> bool {
-        self.batches > BATCHES_MAX || self.commands > COMMANDS_MAX
+        self.most_hops > HOPS_MAX || self.commands > COMMANDS_MAX
     }
 }
 
@@ -53,22 +84,6 @@ pub(super) fn endless_links(recording: &Recording, group: &RecordedGroup, last: 
     let incoming = lanes.iter().filter(|lane| lane.target() == Some(&group.group.name));
     let names = Vec::from_iter(incoming.map(|lane| lane.name()).collect::<BTreeSet<_>>());
     Finding::new(Kind::Feed, format!("The link {} never becomes idle.", names.join(" or ")))
-        .with(format!("the log of {} still grows, long after the clients have stopped", group.label()))
-        .with(format!("last record: {}", unobserved(|| group.family.types.show_content(last))))
+        .with(format!("last record of {}: {}", group.label(), group.family.types.show_content(last)))
         .advise("Each circle needs a command that causes no further one.")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_large_backlog_is_no_flood_but_endless_rounds_are() {
-        let floods = |batch_commands: u64| {
-            let mut growth = Growth::default();
-            (0..100_000).filter(|number| growth.add(number / batch_commands)).count()
-        };
-        assert_eq!(floods(2000), 0);
-        assert_eq!(floods(20), 1);
-    }
 }

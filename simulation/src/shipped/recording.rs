@@ -180,10 +180,10 @@ impl Recording {
         });
         Recording {
             groups: groups.collect(),
+            growth: Mutex::new(Growth::new(&definition.current)),
             definition,
             checker,
             idle_moments: Mutex::default(),
-            growth: Mutex::default(),
             timer_work: AtomicU64::new(0),
             time_ahead_ns: AtomicU64::new(0),
         }

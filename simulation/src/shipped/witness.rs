@@ -15,7 +15,6 @@ use lovebird_core::service::observed::{Executed, Observer};
 use lovebird_core::sometimes::unobserved;
 use madsim::time::TimeHandle;
 
-use super::flood::endless_links;
 use super::recording::{Record, RecordedGroup, Recording};
 use crate::check::Invariant;
 use crate::lock;
@@ -24,6 +23,9 @@ use crate::trace::EventKind;
 
 /// A replica's state is kept after its first record, after each restore, and then at this distance.
 const STATE_INTERVAL: u64 = 64;
+
+/// A timer spins if so many wakes in a row leave the state as it was.
+const FUTILE_WAKES_MAX: u64 = 16;
 
 pub(super) struct Witness {
     recording: Arc<Recording>,
@@ -70,9 +72,27 @@ impl Witness {
             .violation(invariant, format!("In {}, node {} {text}", self.group().label(), self.node));
     }
 
+    fn ends_series_of_wakes(&self, index: u64) -> bool {
+        let history = self.group().history();
+        let is_wake =
+            |back| history.record(index - back).is_some_and(|record| record.content == Content::Wake);
+        index.is_multiple_of(FUTILE_WAKES_MAX) && (0..FUTILE_WAKES_MAX).all(is_wake)
+    }
+
+    /// The verdict would find a spinning timer, too, but only after minutes of wakes.
+    fn check_progress_of_wakes(&self, index: u64, state: &StateOutline) {
+        let history = self.group().history();
+        let before = history.record(index - FUTILE_WAKES_MAX);
+        if before.is_some_and(|before| before.states.iter().any(|(_, known)| known == state)) {
+            let text =
+                format!("applied {FUTILE_WAKES_MAX} wakes that have changed nothing, up to record {index}.");
+            self.report(Invariant::Timers, &text);
+        }
+    }
+
     /// Adds a record that no replica has got before.
     fn append(&self, place: Place, content: Content) {
-        let Recording { checker, growth, timer_work, time_ahead_ns, .. } = &*self.recording;
+        let Recording { checker, timer_work, time_ahead_ns, .. } = &*self.recording;
         let is_wake = content == Content::Wake;
         checker.count(|stats| {
             stats.wakes += u64::from(is_wake);
@@ -81,11 +101,7 @@ impl Witness {
         });
         let true_time_ns = nanos(TimeHandle::current().now_time());
         time_ahead_ns.fetch_max(place.time_ns.saturating_sub(true_time_ns), Ordering::Relaxed);
-        if is_wake {
-            timer_work.fetch_add(1, Ordering::Relaxed);
-        } else if !self.group().family.is_job() && lock(growth).add(place.time_ns) {
-            self.recording.report(&endless_links(&self.recording, self.group(), &content));
-        }
+        timer_work.fetch_add(is_wake.into(), Ordering::Relaxed);
         let at_nanos = checker.now_nanos();
         let record =
             Record { place, content, at_nanos, outputs: Vec::new(), states: Vec::new(), disturbance: None };
@@ -136,7 +152,8 @@ impl Observer for Witness {
     fn on_output(&self, context: &Context, outputs: Outputs) {
         let mut history = self.group().history();
         let Some(record) = history.record_mut(context.index()) else { return };
-        if record.outputs.is_empty() && (record.content == Content::Wake || self.group().family.is_job()) {
+        let is_first = record.outputs.is_empty();
+        if is_first && (record.content == Content::Wake || self.group().family.is_job()) {
             self.recording.timer_work.fetch_add(outputs.outlines.len() as u64, Ordering::Relaxed);
         }
         if record
@@ -146,14 +163,22 @@ impl Observer for Witness {
         {
             record.outputs.push((self.node, outputs));
         }
+        drop(history);
+        if is_first {
+            unobserved(|| lock(&self.recording.growth).add(&self.recording, self.position, context.index()));
+        }
     }
 
     fn on_state(&self, context: &Context, read: &dyn Fn() -> Option<StateOutline>) {
         let index = context.index();
-        if self.is_previous || index < lock(&self.progress).next_state_index {
+        let may_spin = self.ends_series_of_wakes(index);
+        if self.is_previous || (index < lock(&self.progress).next_state_index && !may_spin) {
             return;
         }
         let Some(state) = unobserved(read) else { return };
+        if may_spin {
+            self.check_progress_of_wakes(index, &state);
+        }
         // A state may grow with its log. So the distance grows, too.
         let interval = STATE_INTERVAL.max(index.next_power_of_two() / 16);
         lock(&self.progress).next_state_index = (index + 1).next_multiple_of(interval);

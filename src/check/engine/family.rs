@@ -4,7 +4,9 @@ use std::any::{Any, TypeId};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lovebird_core::client::subscription::reader::RawRecord;
 use lovebird_core::format::codec::CodecError;
+use lovebird_core::format::entry::EntryKind;
 use lovebird_core::format::reply::{Reply, replies};
 use lovebird_core::service::Erased;
 use lovebird_core::service::detached::{Content, Detached, Outputs, Place};
@@ -222,6 +224,24 @@ impl<'a> Knowledge<'a> {
 }
 
 impl Logged {
+    /// The record as a feed reads it.
+    pub fn raw(&self) -> RawRecord {
+        let Logged { place, content, outputs, .. } = self;
+        let (kind, payload) = match content {
+            Content::Command(command) => (EntryKind::Commands, command.clone()),
+            Content::Wake | Content::Skipped => (EntryKind::Wake, Default::default()),
+        };
+        RawRecord {
+            index: place.index,
+            term: place.term,
+            time_ns: place.time_ns,
+            kind,
+            payload,
+            reply: outputs.reply.clone(),
+            events: outputs.events.clone(),
+        }
+    }
+
     /// The encoded reply, without the header of its batch.
     pub fn reply(&self) -> Option<Bytes> {
         match replies(self.outputs.reply.clone()).next()? {

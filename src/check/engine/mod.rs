@@ -32,6 +32,8 @@ pub use family::{Exchange, Family, Knowledge, Logged, Look, Proposal, Types, lab
 pub use finding::{Finding, Kind};
 pub use judge::{Action, Judge};
 pub use leader::Build;
+pub use replica::scratch;
+pub use states::different_rows;
 
 pub(super) fn time_of(nanos: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos)

@@ -15,25 +15,15 @@ use super::panics::catch;
 use super::{Family, Finding, Kind, label};
 use crate::{Group, Versions};
 
-/// Stores lie here, unless the user has set `TMPDIR`, or the folder has less room than this.
-const MEMORY_FOLDER: &str = "/dev/shm";
-const MEMORY_BYTES_MIN: u64 = 1 << 30;
-
 pub(super) struct Replica {
     pub(super) family: Arc<Family>,
     pub(super) group: Group,
     pub(super) detached: Detached,
 }
 
-/// A store syncs when it is created, which takes most of a short run on a real disk.
-pub(super) fn scratch() -> io::Result<Scratch> {
-    let has_room = || {
-        rustix::fs::statvfs(MEMORY_FOLDER)
-            .is_ok_and(|it| it.f_bavail.saturating_mul(it.f_frsize) >= MEMORY_BYTES_MIN)
-    };
-    let prefers_memory = std::env::var_os("TMPDIR").is_none() && has_room();
-    let in_memory = prefers_memory.then(|| ScratchFolder::create_in(MEMORY_FOLDER.as_ref()).ok()).flatten();
-    Ok(Box::new(in_memory.map_or_else(ScratchFolder::create, Ok)?))
+/// A temporary folder for the store of a replica.
+pub fn scratch() -> io::Result<Scratch> {
+    Ok(Box::new(ScratchFolder::create_fast()?))
 }
 
 impl Replica {

@@ -102,7 +102,7 @@ pub(super) fn show_parts(one: &StateOutline, other: &StateOutline) -> Vec<String
 }
 
 /// Ends with the schemas of the tables that differ, because a row does not name its columns.
-fn different_rows(one: &StateOutline, other: &StateOutline) -> Vec<String> {
+pub fn different_rows(one: &StateOutline, other: &StateOutline) -> Vec<String> {
     let text = String::from_utf8_lossy(&one.rest);
     let other_text = String::from_utf8_lossy(&other.rest);
     let mut lines = Vec::new();

@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use lovebird_core::client::subscription::reader::RawRecord;
-use lovebird_core::format::entry::EntryKind;
 use lovebird_core::service::detached::Content;
 use lovebird_feeds::offline::{self, Lane, Proposals};
 
@@ -11,7 +9,7 @@ use super::story::Line;
 use super::world::World;
 use crate::check::Rng;
 use crate::check::engine::panics::catch;
-use crate::check::engine::{Build, Finding, Kind, Logged, Types, label};
+use crate::check::engine::{Build, Finding, Kind, Types, label};
 
 /// One record may cause so many commands that have gone round a circle of links.
 const CIRCLING_COMMANDS_MAX: u32 = 1_000;
@@ -150,11 +148,11 @@ impl World<'_> {
         let source = &self.judges[queue.source];
         let logged = &source.log()[queue.read];
         queue.read += 1;
-        if logged.content == Content::Skipped || !lane.reads(&raw(logged)) {
+        if logged.content == Content::Skipped || !lane.reads(&logged.raw()) {
             return Ok(());
         }
 
-        let routed = catch(|| Ok([lane.clone().route(raw(logged))?, lane.route(raw(logged))?]));
+        let routed = catch(|| Ok([lane.clone().route(logged.raw())?, lane.route(logged.raw())?]));
         let finding = |what: &str| {
             let record = format!("record {} of {}", logged.place.index, label(source.group()));
             Finding::new(Kind::Feed, format!("The feed {} {what} {record}.", lane.name()))
@@ -232,22 +230,6 @@ impl Links {
                 "one record has sent more than {CIRCLING_COMMANDS_MAX} commands round a circle of links"
             ))
             .advise("Each circle needs a command that causes no further one."))
-    }
-}
-
-fn raw(Logged { place, content, outputs, .. }: &Logged) -> RawRecord {
-    let (kind, payload) = match content {
-        Content::Command(command) => (EntryKind::Commands, command.clone()),
-        Content::Wake | Content::Skipped => (EntryKind::Wake, Default::default()),
-    };
-    RawRecord {
-        index: place.index,
-        term: place.term,
-        time_ns: place.time_ns,
-        kind,
-        payload,
-        reply: outputs.reply.clone(),
-        events: outputs.events.clone(),
     }
 }
 

@@ -6,6 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{env, io, process};
 
+/// Stores lie here, unless the user has set `TMPDIR`, or the folder has less room than this.
+const MEMORY_FOLDER: &str = "/dev/shm";
+const MEMORY_BYTES_MIN: u64 = 1 << 30;
+
 /// Dropping this value removes the folder. Its name is not random, because a simulation's random numbers repeat.
 #[doc(hidden)]
 pub struct ScratchFolder(PathBuf);
@@ -21,11 +25,18 @@ impl ScratchFolder {
     /// within one that ends with the run's thread.
     #[cfg(madsim)]
     pub fn create() -> io::Result<Self> {
-        thread_local!(static OF_RUN: io::Result<ScratchFolder> = ScratchFolder::create_in(&env::temp_dir()));
+        thread_local!(static OF_RUN: io::Result<ScratchFolder> = ScratchFolder::create_fast());
         OF_RUN.with(|of_run| match of_run {
             Ok(parent) => Self::create_in(&parent.0),
             Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
         })
+    }
+
+    /// Creates a folder in memory, unless `TMPDIR` is set. On a real disk, the syncs of a store take most of a test.
+    pub fn create_fast() -> io::Result<Self> {
+        let prefers_memory = env::var_os("TMPDIR").is_none() && free_bytes_in_memory() >= MEMORY_BYTES_MIN;
+        let in_memory = prefers_memory.then(|| Self::create_in(MEMORY_FOLDER.as_ref()).ok()).flatten();
+        in_memory.map_or_else(|| Self::create_in(&env::temp_dir()), Ok)
     }
 
     /// Creates a folder within `parent`.
@@ -43,6 +54,16 @@ impl ScratchFolder {
             }
         }
     }
+}
+
+#[cfg(target_os = "linux")]
+fn free_bytes_in_memory() -> u64 {
+    rustix::fs::statvfs(MEMORY_FOLDER).map_or(0, |it| it.f_bavail.saturating_mul(it.f_frsize))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn free_bytes_in_memory() -> u64 {
+    0
 }
 
 impl AsRef<Path> for ScratchFolder {

@@ -2,22 +2,20 @@
 //!
 //! Each function returns lines for what only the first value has (`-`), or only the second (`+`), or no line at all.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
-use lovebird::check::engine::Types;
-use lovebird::check::engine::diff::{abridge, show_values};
+use lovebird::check::engine::diff::show_values;
 use lovebird::check::engine::panics::catch;
+use lovebird::check::engine::{Types, different_rows};
 use lovebird_core::format::codec::CodecError;
 use lovebird_core::format::reply::{Reply, replies};
 use lovebird_core::service::detached::{Outputs, StateOutline};
 use lovebird_core::service::outline::Outline;
 
-/// Most rows of a store that are shown for each side.
-const ROWS_SHOWN_MAX: usize = 4;
-
 /// A value that cannot be decoded stays as it is.
-pub(super) fn value_of(decode: fn(&[u8]) -> Result<Outline, CodecError>, bytes: &[u8]) -> Outline {
+pub(in crate::shipped) fn value_of(
+    decode: fn(&[u8]) -> Result<Outline, CodecError>,
+    bytes: &[u8],
+) -> Outline {
     catch(|| decode(bytes).map_err(|error| error.0)).unwrap_or_else(|_| Outline::Bytes(bytes.to_vec()))
 }
 
@@ -55,31 +53,11 @@ pub(super) fn states(types: &Types, one: &StateOutline, other: &StateOutline) ->
         return Vec::new();
     }
     if types.is_on_disk {
-        return rows(&String::from_utf8_lossy(&one.rest), &String::from_utf8_lossy(&other.rest));
+        return different_rows(one, other);
     }
     let [one, other] = [one, other].map(|state| match &state.parts[..] {
         [only] => only.clone(),
         parts => Outline::List(parts.to_vec()),
     });
     if one.unordered() == other.unordered() { Vec::new() } else { show_values("state", &one, &other) }
-}
-
-fn rows(one: &str, other: &str) -> Vec<String> {
-    let mut lines = Vec::new();
-    for (sign, own, theirs) in [('-', one, other), ('+', other, one)] {
-        let known: BTreeSet<Vec<u8>> = theirs.lines().map(content_of).collect();
-        let missing = own.lines().filter(|row| !known.contains(&content_of(row)));
-        lines.extend(missing.take(ROWS_SHOWN_MAX).map(|row| format!("{sign} {}", abridge(row))));
-    }
-    lines
-}
-
-/// A column may hold an encoded `HashMap`, and two releases may indent the same schema differently.
-fn content_of(row: &str) -> Vec<u8> {
-    let mut bytes = ["\\n", "\\r", "\\t", " "]
-        .iter()
-        .fold(row.to_owned(), |row, space| row.replace(space, ""))
-        .into_bytes();
-    bytes.sort_unstable();
-    bytes
 }

@@ -9,7 +9,7 @@ use super::Breach;
 use crate::lock;
 use crate::plan::Plan;
 use crate::shipped::programs::newest_version;
-use crate::shipped::recording::{Fate, History, RecordedGroup, Recording};
+use crate::shipped::recording::{Fate, History, Record, RecordedGroup, Recording};
 
 /// A judge's replicas restore snapshots where the nodes did, and at about this many further records.
 const FURTHER_DISTURBANCES: u64 = 8;
@@ -28,10 +28,7 @@ struct Hearing<'a> {
 pub(super) fn hear(plan: &Plan, recording: &Recording, links_work: bool) -> Result<(), Breach> {
     let mut hearings = Vec::new();
     for (number, group) in (0..).zip(&recording.groups) {
-        let previous = recording.definition.previous.family(&group.family.name).filter(|_| plan.has_builds());
-        let judge =
-            Judge::new(&group.family, previous, group.group.number, group.history().beginning().origin)?;
-        hearings.push(Hearing { group, judge, rng: Rng::new(plan.seed, 4300 + number) });
+        hearings.push(Hearing::begin(plan, recording, group, number)?);
     }
 
     // A mistake within one group is the likelier cause, so it is reported first.
@@ -47,7 +44,30 @@ pub(super) fn hear(plan: &Plan, recording: &Recording, links_work: bool) -> Resu
     Ok(over_all_groups?)
 }
 
-impl Hearing<'_> {
+/// If a log fails without any snapshot or query, that is the plainest sign of the mistake.
+pub(super) fn hear_log_alone(
+    plan: &Plan,
+    recording: &Recording,
+    group: &RecordedGroup,
+) -> Result<(), Breach> {
+    Hearing::begin(plan, recording, group, 0)?.explained(|hearing, history| {
+        history.records.iter().try_for_each(|record| hearing.apply(history, record))
+    })
+}
+
+impl<'a> Hearing<'a> {
+    fn begin(
+        plan: &Plan,
+        recording: &Recording,
+        group: &'a RecordedGroup,
+        number: u64,
+    ) -> Result<Self, Finding> {
+        let previous = recording.definition.previous.family(&group.family.name).filter(|_| plan.has_builds());
+        let judge =
+            Judge::new(&group.family, previous, group.group.number, group.history().beginning().origin)?;
+        Ok(Hearing { group, judge, rng: Rng::new(plan.seed, 4300 + number) })
+    }
+
     fn explained(
         &mut self,
         work: impl FnOnce(&mut Self, &History) -> Result<(), Finding>,
@@ -68,12 +88,16 @@ impl Hearing<'_> {
                 self.judge.act(Action::Disturb(*self.rng.one_of(&DISTURBANCES)))?;
             }
             self.switch_to(record.place.versions.service, record.place.versions.library)?;
-            if let Some(request) = history.requests.get(&(record.place.term, record.place.index)) {
-                self.judge.act(Action::Execute(record.place, request.clone()))?;
-            }
-            self.judge.act(Action::Apply(record.place, record.content.clone()))?;
+            self.apply(history, record)?;
         }
         Ok(())
+    }
+
+    fn apply(&mut self, history: &History, record: &Record) -> Result<(), Finding> {
+        if let Some(request) = history.requests.get(&(record.place.term, record.place.index)) {
+            self.judge.act(Action::Execute(record.place, request.clone()))?;
+        }
+        self.judge.act(Action::Apply(record.place, record.content.clone()))
     }
 
     /// Asks what the nodes were asked after the judge's last record.

@@ -2,12 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use lovebird::check::engine::panics::catch;
-use lovebird::check::engine::{Finding, Kind};
+use lovebird::check::engine::{Finding, Kind, Logged};
 use lovebird_core::client::subscription::reader::RawRecord;
-use lovebird_core::format::entry::EntryKind;
-use lovebird_core::service::detached::Content;
 use lovebird_core::service::outline::Outline;
 use lovebird_feeds::offline::Lane;
 
@@ -112,7 +109,12 @@ fn route_twice(recording: &Recording, lane: &mut Lane, record: &Record) -> Resul
     }
 }
 
-fn route_once(recording: &Recording, lane: &mut Lane, record: &Record) -> Result<Routed, String> {
+/// Runs the function of a feed on one record.
+pub(in crate::shipped) fn route_once(
+    recording: &Recording,
+    lane: &mut Lane,
+    record: &Record,
+) -> Result<Routed, String> {
     let Some(raw) = raw(record).filter(|raw| lane.reads(raw)) else { return Ok(Routed::new()) };
     let proposals = catch(|| lane.route(raw))?;
     let routed = proposals.iter().filter_map(|(number, proposal)| {
@@ -125,17 +127,8 @@ fn route_once(recording: &Recording, lane: &mut Lane, record: &Record) -> Result
 /// `None` if the record has failed on all replicas.
 fn raw(Record { place, content, outputs, .. }: &Record) -> Option<RawRecord> {
     let (_, outputs) = outputs.first()?;
-    let (kind, payload) = match content {
-        Content::Command(command) => (EntryKind::Commands, command.clone()),
-        Content::Wake | Content::Skipped => (EntryKind::Wake, Bytes::new()),
-    };
-    Some(RawRecord {
-        index: place.index,
-        term: place.term,
-        time_ns: place.time_ns,
-        kind,
-        payload,
-        reply: outputs.reply.clone(),
-        events: outputs.events.clone(),
-    })
+    Some(
+        Logged { place: *place, content: content.clone(), outputs: outputs.clone(), inputs: Vec::new() }
+            .raw(),
+    )
 }

@@ -25,6 +25,8 @@ use super::{in_simulation, invariant_of};
 use crate::check::Invariant;
 use crate::lock;
 use crate::plan::Plan;
+pub(super) use compare::value_of;
+pub(super) use links::route_once;
 use trials::Trials;
 
 /// A broken invariant.
@@ -63,6 +65,9 @@ pub(super) fn examine(plan: &Plan, recording: &Recording) -> Result<(), Breach> 
     let trials: Vec<Trials<'_>> =
         recording.groups.iter().map(|group| Trials::begin(plan.seed, group)).collect();
     trials.iter().try_for_each(Trials::screen)?;
+    for failed in trials.iter().filter(|trials| trials.usual.failure.is_some()) {
+        in_simulation(plan.seed, || judges::hear_log_alone(plan, recording, failed.group))?;
+    }
     // A link that is not deterministic breaks the invariants over all groups, too.
     let deliveries = in_simulation(plan.seed, || links::route(plan, recording));
     in_simulation(plan.seed, || judges::hear(plan, recording, deliveries.is_ok()))?;

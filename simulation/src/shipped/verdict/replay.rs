@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use lovebird::check::engine::panics::catch;
+use lovebird::check::engine::scratch;
 use lovebird_core::format::reply::Reply;
 use lovebird_core::service::detached::{Content, Detached, Outputs, Place, StateOutline};
 use lovebird_core::service::outline::Outline;
-use lovebird_storage::disk::ScratchFolder;
 
 use super::compare::value_of;
 use crate::shipped::recording::{History, RecordedGroup};
@@ -49,9 +49,7 @@ impl Replay {
         };
         let mut steps = Vec::new();
         let replayed = catch(|| {
-            let replica = &mut Detached::new((group.family.make)(&group.group), || {
-                Ok(Box::new(ScratchFolder::create()?))
-            });
+            let replica = &mut Detached::new((group.family.make)(&group.group), scratch);
             replica.begin(history.beginning().origin)?;
             for index in 0..=history.last_index() {
                 let mut outputs = Outputs::default();

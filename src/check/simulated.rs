@@ -1,1 +1,0 @@
-//! What the simulator needs of a workload.
