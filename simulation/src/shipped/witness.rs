@@ -79,14 +79,20 @@ impl Witness {
         index.is_multiple_of(FUTILE_WAKES_MAX) && (0..FUTILE_WAKES_MAX).all(is_wake)
     }
 
-    /// The verdict would find a spinning timer, too, but only after minutes of wakes.
+    /// A leader repeats a wake with the same log time for up to a second. So even a rounded time can make it spin.
     fn check_progress_of_wakes(&self, index: u64, state: &StateOutline) {
         let history = self.group().history();
         let before = history.record(index - FUTILE_WAKES_MAX);
         if before.is_some_and(|before| before.states.iter().any(|(_, known)| known == state)) {
-            let text =
-                format!("applied {FUTILE_WAKES_MAX} wakes that have changed nothing, up to record {index}.");
-            self.report(Invariant::Timers, &text);
+            let finding = Finding::new(
+                Kind::Spin,
+                format!("A timer spins at record {index} of {}.", self.group().label()),
+            )
+            .with(format!(
+                "{FUTILE_WAKES_MAX} wakes in a row have changed nothing, while commands had to wait"
+            ))
+            .advise("`wake` must remove or move each timer that is due at `Context::time`.");
+            self.recording.report(&finding);
         }
     }
 
