@@ -10,9 +10,13 @@ use std::process::ExitCode;
 use lovebird_scorecard::{Card, correct, everyday_types, mistakes};
 
 #[cfg(not(madsim))]
-use plain::main;
+use plain::main as run;
 #[cfg(madsim)]
-use simulated::main;
+use simulated::main as run;
+
+fn main() -> ExitCode {
+    run()
+}
 
 fn all_cards() -> Vec<Card> {
     [mistakes(), correct(), everyday_types()].into_iter().flatten().collect()
