@@ -148,7 +148,8 @@ impl Definition {
             };
             let Some(new) = self.current.family(&old.name).filter(|new| shape(new) == shape(old)) else {
                 return Err(format!(
-                    "the previous release's `{service}` has no successor with the same name, number of groups, model and kind of state"
+                    "the previous release's `{service}` has no successor with the name {:?}, {} groups, the same model and the same kind of state",
+                    old.name, old.count
                 ));
             };
             if old.newest_version()? > new.newest_version()? {

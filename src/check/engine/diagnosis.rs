@@ -126,8 +126,9 @@ impl Judge {
 
     fn blame_chance(&self, mut samples: Vec<Finding>) -> Finding {
         let distinct = samples.iter().map(|sample| &sample.details).collect::<BTreeSet<_>>().len();
+        let is_in_order_only = samples.iter().all(|sample| sample.is_in_order_only);
         let finding = samples.swap_remove(0);
-        let advice = if finding.is_in_order_only {
+        let advice = if is_in_order_only {
             "Only the order differs, as after a loop over a `HashMap` or a `HashSet`. Use a `BTreeMap`, or sort first."
         } else if shows_present_time(&finding) {
             "The values look like the system's clock. Use `Context::time`."

@@ -13,8 +13,8 @@ use lovebird_core::service::detached::{Content, Detached, Outputs, Place};
 use lovebird_core::service::outline::Outline;
 
 use super::diff::abridge;
+use super::folders::scratch;
 use super::panics::catch;
-use super::replica::scratch;
 use super::{Finding, Kind};
 use crate::check::Rng;
 use crate::{Group, Model};

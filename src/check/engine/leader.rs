@@ -103,9 +103,10 @@ impl Judge {
     /// Adds advice to a failure of `apply`, `wake` or `next_wake`.
     pub(super) fn advise_on_failure(&self, finding: Finding) -> Finding {
         let is_before_switch = self.reference.version() < self.reference.detached.newest_version();
-        let mut advice =
-            "A panic or an error stops each replica at this record. To refuse a command, return a reply."
-                .to_owned();
+        let mut advice = "A panic or an error stops each replica at this record.".to_owned();
+        if !self.family().is_job() {
+            advice += " To refuse a command, return a reply.";
+        }
         if is_before_switch || self.old.is_some() {
             advice += " If the code that fails is new in this release: ";
             advice += &self

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `definition`, `family` | a workload without its types |
 //! | `judge` | applies one group's log to several replicas, and calls the invariants |
-//! | `replica` | calls the user's code, and words its failures |
+//! | `replica`, `folders` | calls the user's code, and words its failures; the folders of stores |
 //! | `leader`, `queries`, `disturbances`, `timers` | the judge's checks of proposals, queries, snapshots and timers |
 //! | `states`, `diff` | whether two states differ, and where |
 //! | `diagnosis` | finds the cause of a difference, by experiments |
@@ -16,6 +16,7 @@ pub mod diff;
 mod disturbances;
 mod family;
 mod finding;
+mod folders;
 mod judge;
 mod leader;
 pub mod panics;
@@ -30,9 +31,9 @@ pub use definition::{Declared, Definition, Release};
 pub use disturbances::Disturbance;
 pub use family::{Exchange, Family, Knowledge, Logged, Look, Proposal, Types, label};
 pub use finding::{Finding, Kind};
+pub use folders::scratch;
 pub use judge::{Action, Judge};
 pub use leader::Build;
-pub use replica::scratch;
 pub use states::different_rows;
 
 pub(super) fn time_of(nanos: u64) -> SystemTime {

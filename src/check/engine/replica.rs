@@ -1,16 +1,14 @@
 //! One replica of one release. Its methods turn each failure of the user's code into a finding.
 
-use std::io;
 use std::sync::Arc;
 
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::format::reply::{Reply, replies};
-use lovebird_core::ports::store_folders::Scratch;
 use lovebird_core::service::detached::{Captured, Content, Detached, Outputs, Place, Saved, StateOutline};
 use lovebird_core::service::outline::Outline;
-use lovebird_storage::disk::ScratchFolder;
 
 use super::family::decoded;
+use super::folders::scratch;
 use super::panics::catch;
 use super::{Family, Finding, Kind, label};
 use crate::{Group, Versions};
@@ -19,11 +17,6 @@ pub(super) struct Replica {
     pub(super) family: Arc<Family>,
     pub(super) group: Group,
     pub(super) detached: Detached,
-}
-
-/// A temporary folder for the store of a replica.
-pub fn scratch() -> io::Result<Scratch> {
-    Ok(Box::new(ScratchFolder::create_fast()?))
 }
 
 impl Replica {

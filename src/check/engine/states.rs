@@ -32,6 +32,7 @@ pub(super) fn compare(one: &Replica, other: &Replica) -> Result<(), Finding> {
 
     let mut finding = Finding::new(Kind::Difference, format!("The states differ after {}:", one.at()));
     if one.family.types.is_on_disk {
+        finding.is_in_order_only = unordered(&outline) == unordered(&other_outline);
         let rows = different_rows(&outline, &other_outline);
         if rows.first().is_some_and(|row| row[2..].starts_with(SCHEMA)) {
             finding = finding.advise(
@@ -108,7 +109,7 @@ pub fn different_rows(one: &StateOutline, other: &StateOutline) -> Vec<String> {
     let mut lines = Vec::new();
     let mut tables = BTreeSet::new();
     for (sign, own, theirs) in [('-', &text, &other_text), ('+', &other_text, &text)] {
-        let known: BTreeSet<Vec<u8>> = theirs.lines().map(content_of).collect();
+        let known: BTreeSet<String> = theirs.lines().map(content_of).collect();
         for row in own.lines().filter(|row| !known.contains(&content_of(row))).take(ROWS_SHOWN_MAX) {
             lines.push(format!("{sign} {}", abridge(&without_layout(row))));
             tables.extend(row.split_once(':').map(|(table, _)| table));
@@ -134,22 +135,7 @@ fn without_layout(row: &str) -> String {
         .join(" ")
 }
 
-/// The bytes of a row, in which those of each string are sorted. A string may be an encoded `HashMap`.
-fn content_of(row: &str) -> Vec<u8> {
-    if row.starts_with(SCHEMA) {
-        return without_layout(row).replace(' ', "").into_bytes();
-    }
-    let mut bytes = row.as_bytes().to_vec();
-    let mut start = None;
-    let mut is_escaped = false;
-    for (at, byte) in row.bytes().enumerate() {
-        if matches!(byte, b'"' | b'\'') && !is_escaped {
-            match start.take() {
-                Some(start) => bytes[start..at].sort_unstable(),
-                None => start = Some(at + 1),
-            }
-        }
-        is_escaped = byte == b'\\' && !is_escaped;
-    }
-    bytes
+/// What counts of a row. Even an encoded `HashMap` must have one order, because the audit compares stores as text.
+fn content_of(row: &str) -> String {
+    if row.starts_with(SCHEMA) { without_layout(row).replace(' ', "") } else { row.to_owned() }
 }

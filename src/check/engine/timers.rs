@@ -77,7 +77,7 @@ impl Judge {
         let agrees = |old: Option<u64>| old.map(|due| due.max(now)) == self.next_wake.map(|due| due.max(now));
         match self.old.as_mut().map(|old| old.next_wake().map_err(only_on_one)).transpose()? {
             Some(old) if !agrees(old) => Err(differ(old).advise(
-                "Set `TIMERS_SINCE` to the new version, or set the new timers only from its `Context::version` on.",
+                "Change timers only from the new `Context::version` on, and store their times. If the previous release has no timers at all, set `TIMERS_SINCE`.",
             )),
             _ => Ok(()),
         }

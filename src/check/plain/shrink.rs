@@ -10,7 +10,7 @@ use crate::check::engine::{Definition, Kind};
 
 /// After so many steps in all attempts, or after this time, the shortest script so far is reported.
 const STEPS_MAX: usize = 100_000;
-const TIME_MAX: Duration = Duration::from_secs(120);
+const TIME_MAX: Duration = Duration::from_mins(5);
 
 /// A script with more commands than this is first replaced by one of so many short ones, if that fails, too.
 const LONG_COMMANDS: usize = 50;

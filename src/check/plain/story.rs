@@ -73,6 +73,8 @@ fn text_of(line: &Line, judges: &[Judge], is_last: bool) -> Option<String> {
         }
         Line::Record { group, position, feed } => {
             let judge = &judges[*group];
+            // A job's first record only begins it.
+            let is_last = is_last && *position > 0;
             let logged = judge.log().get(*position).filter(|logged| is_last || matters(judge, logged))?;
             let owner =
                 if judge.group().name.is_empty() { String::new() } else { format!(" of {}", name(group)) };

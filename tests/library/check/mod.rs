@@ -5,6 +5,7 @@ mod correct;
 mod groups;
 mod reports;
 mod rig;
+mod stores;
 
 use lovebird::check::{Failure, HasState, Workload};
 
@@ -22,7 +23,7 @@ fn fails<S: HasState>(workload: Workload<S>, words: &[&str]) -> Failure {
 
 #[track_caller]
 fn passes<S: HasState>(workload: Workload<S>) -> lovebird::check::Summary {
-    let summary = workload.command_count(2_000).try_check().unwrap();
+    let summary = workload.seed(1).command_count(2_000).try_check().unwrap();
     assert!(summary.commands >= 2_000 && summary.restores > 0, "{summary}");
     summary
 }
