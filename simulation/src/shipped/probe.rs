@@ -179,12 +179,15 @@ impl Probe<'_> {
             };
         }
         self.cluster.start_missing_members();
-        if self.plan.groups.is_some() {
-            self.cluster
-                .settled_directory()
-                .map_err(|(group, missing)| format!("In group {group}, {missing}"))?;
+        if self.plan.groups.is_none() {
+            return self.cluster.stable_members();
         }
-        self.cluster.stable_members()
+        let directory = self
+            .cluster
+            .settled_directory()
+            .map_err(|(group, missing)| format!("In group {group}, {missing}"))?;
+        // A learner and a node that is leaving hold no further groups.
+        Ok(directory.nodes.iter().filter(|(_, node)| node.should_vote()).map(|(id, _)| *id).collect())
     }
 
     fn group_ids(&self) -> Result<Vec<GroupId>, String> {
