@@ -8,9 +8,10 @@ use clap::Args;
 use indicatif::ProgressBar;
 use lovebird_core::planted::Bug;
 
+use super::selector::generate_plan;
 use super::shrink::{minimize, size};
 use super::subprocess::{RunOptions, Until, cores, in_parallel, run_in_subprocess, run_story_in_subprocess};
-use super::{Failure, PlanKind, Verdict, generate_plan};
+use super::{Failure, PlanKind, Verdict};
 use crate::check::{Invariant, Violation};
 use crate::disasters::Kind;
 use crate::plan::Plan;

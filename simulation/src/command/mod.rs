@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use crate::run::{Scenario, scenario_of_seed};
-use selector::{PlanKind, PlanSelector, generate_plan};
+use selector::{PlanKind, PlanSelector};
 
 /// The reason why a command failed, as a text for the user.
 type Failure = Box<dyn std::error::Error>;
