@@ -172,7 +172,7 @@ pub enum SubscribeError {
     /// cluster may differ from the old log. So the record at log index `next` may come from a different log than the records that the
     /// subscriber already has. Subscribe again and begin with the state: [`crate::client::subscription::Subscription::or_state`].
     #[error(
-        "the cluster was created anew, so its record {next} may not follow this subscriber's last record: begin with the state instead"
+        "the cluster was restored or created anew, so its record {next} may not follow this subscriber's last record: begin with the state instead"
     )]
     OtherCluster {
         /// The log index of the next record of the subscription.

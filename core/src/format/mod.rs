@@ -7,6 +7,8 @@ pub mod identity;
 pub mod model;
 pub mod record;
 pub mod entry;
+#[doc(hidden)]
+pub mod era;
 pub mod fence;
 pub mod versions;
 pub mod directory;
