@@ -8,12 +8,18 @@ use lovebird_kafka::Offsets;
 
 use super::NodeBuilder;
 use crate::Tls;
-use crate::host::OptionalGroup;
+use crate::host::{AutoJoin, OptionalGroup};
 
 impl<S> NodeBuilder<S> {
     /// Sets whether a node's certificate is enough to add that node to the members.
     pub(crate) fn admit_nodes(mut self, admits: bool) -> Self {
         self.settings.config.admits_nodes = admits;
+        self
+    }
+
+    /// Sets whether the node finds its cluster by itself. Its start then waits until it has found one.
+    pub(crate) fn auto_join(mut self, auto_join: Option<AutoJoin>) -> Self {
+        self.settings.config.auto_join = auto_join;
         self
     }
 

@@ -10,6 +10,8 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::{FailedRecords, Options};
 use lovebird_storage::SnapshotOptions;
 
+use super::AutoJoin;
+
 /// What the operator sets. The methods of `NodeBuilder` describe each setting in full.
 #[derive(Clone, Default)]
 pub struct Config {
@@ -25,6 +27,8 @@ pub struct Config {
     pub join: Vec<String>,
     /// Whether an empty data directory takes the place of a lost one.
     pub replaces: bool,
+    /// With this, the node finds its cluster by itself, and `replaces` has no effect.
+    pub auto_join: Option<AutoJoin>,
     /// The data directory, on the platform's disk.
     pub data_dir: PathBuf,
     /// How snapshots are written.
@@ -64,7 +68,7 @@ impl Config {
         Ok(())
     }
 
-    fn joins(&self) -> bool {
+    pub(super) fn joins(&self) -> bool {
         !self.join.is_empty()
     }
 

@@ -99,6 +99,7 @@ async fn ask_one(
     }
 }
 
-fn agree(a: &ClusterInfo, b: &ClusterInfo) -> bool {
+/// Whether two nodes belong to the same cluster, as far as they know.
+pub(super) fn agree(a: &ClusterInfo, b: &ClusterInfo) -> bool {
     a.id == b.id && (a.key == b.key || a.key == 0 || b.key == 0)
 }

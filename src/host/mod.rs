@@ -17,6 +17,7 @@ mod program;
 mod platform;
 mod start;
 mod contacts;
+mod auto_join;
 mod storage;
 mod library_groups;
 mod log_limit;
@@ -33,6 +34,7 @@ use lovebird_core::ports::runtime;
 use lovebird_core::service::NoService;
 use lovebird_storage::Disk;
 
+pub use auto_join::AutoJoin;
 pub use config::Config;
 pub use platform::{Listener, Platform, open_log_in_task};
 pub use program::{MakeService, OptionalGroup, Program};
@@ -46,6 +48,7 @@ pub type AnyNode = Node<NoService>;
 const FIRST_GROUP: GroupId = 0;
 
 /// Everything that is needed to start one node.
+#[derive(Clone)]
 pub struct Host {
     /// The operator's settings.
     pub config: Config,

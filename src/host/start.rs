@@ -15,7 +15,7 @@ use lovebird_core::repair::Repairs;
 use lovebird_storage::repair::was_emptied;
 use lovebird_storage::{DataDirectory, ExpectedIdentity, Origin};
 
-use super::{AnyNode, FIRST_GROUP, Host, Program, RepairState, contacts, library_groups, log_limit};
+use super::{AnyNode, FIRST_GROUP, Host, Program, RepairState, Storage, contacts, library_groups, log_limit};
 
 /// What a node finds out about its place in the cluster before it opens its data directory.
 struct Discovery {
@@ -29,6 +29,18 @@ struct Discovery {
     cluster: Option<ClusterInfo>,
     /// The names of that cluster's groups.
     names: BTreeSet<String>,
+}
+
+/// An open data directory, and how its node enters the cluster.
+pub(super) struct Entrance {
+    pub(super) storage: Storage,
+    pub(super) if_empty: IfEmpty,
+    /// The addresses of other nodes.
+    pub(super) contacts: Vec<String>,
+    /// The names of the cluster's groups, if the node has had to ask for them.
+    pub(super) names: BTreeSet<String>,
+    /// Whether the node's data was ever moved aside.
+    pub(super) was_emptied: bool,
 }
 
 impl Host {
@@ -46,28 +58,23 @@ impl Host {
         // Wrong settings and a busy port must fail before anything is written.
         self.config.check()?;
         self.program.feeds.check_on_node(&self.program.groups)?;
-        let listener = self.platform.listen().await?;
+        let mut listener = self.platform.listen().await?;
 
         let transport = self.platform.transport();
-        let Discovery { is_new, was_emptied, mut contacts, cluster, names } =
-            self.discover(&*transport, repair).await?;
+        let entrance = if self.config.auto_join.is_some() {
+            // While this node waits, a closed port spares the other nodes a timeout.
+            drop(listener);
+            let entrance = self.enter_automatically(&*transport).await?;
+            listener = self.platform.listen().await?;
+            entrance
+        } else {
+            self.enter_as_configured(&*transport, repair).await?
+        };
+        let Entrance { storage, if_empty, contacts, names, was_emptied } = entrance;
         let mut program = self.program.clone();
         program.adopt(names, was_emptied);
-
-        let cluster_key = cluster.as_ref().map_or(0, |cluster| cluster.key);
-        let expected = self.expected_identity(self.origin(cluster)?);
-        let storage = self.open_storage(expected, cluster_key).await?;
         let stores = self.platform.group_stores(&storage);
-        let log = storage.first_log;
-
-        // A node that a repair has emptied returns like one with a new disk, whatever its settings say.
-        let mut if_empty = self.config.if_empty();
-        if was_emptied && log.state().last.is_none() && !planted::is(Bug::ForgetEmptied) {
-            if_empty = IfEmpty::Replace;
-            if !is_new {
-                contacts.extend(self.known_addresses().await);
-            }
-        }
+        let disk = storage.directory.identity().id;
 
         let parts = Parts {
             identity: storage.directory.identity().clone(),
@@ -75,7 +82,7 @@ impl Host {
             members: self.config.known_members(),
             contacts,
             if_empty,
-            log,
+            log: storage.first_log,
             snapshots: storage.snapshots,
             metadata: Arc::new(storage.directory.metadata()),
             transport,
@@ -91,7 +98,31 @@ impl Host {
             node.access().note_repair_request();
         }
         listener(&node);
+        self.watch_membership(&node, disk, if_empty);
         Ok(node)
+    }
+
+    /// Opens the data directory of a node whose settings say whether it forms, joins or replaces.
+    async fn enter_as_configured(
+        &self,
+        transport: &dyn Transport,
+        repair: &RepairState,
+    ) -> Result<Entrance, StartError> {
+        let Discovery { is_new, was_emptied, mut contacts, cluster, names } =
+            self.discover(transport, repair).await?;
+        let cluster_key = cluster.as_ref().map_or(0, |cluster| cluster.key);
+        let expected = self.expected_identity(self.origin(cluster)?);
+        let storage = self.open_storage(expected, cluster_key).await?;
+
+        // A node that a repair has emptied returns like one with a new disk, whatever its settings say.
+        let mut if_empty = self.config.if_empty();
+        if was_emptied && storage.first_log.state().last.is_none() && !planted::is(Bug::ForgetEmptied) {
+            if_empty = IfEmpty::Replace;
+            if !is_new {
+                contacts.extend(self.known_addresses().await);
+            }
+        }
+        Ok(Entrance { storage, if_empty, contacts, names, was_emptied })
     }
 
     async fn discover(

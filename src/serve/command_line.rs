@@ -8,6 +8,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 use super::flags::{GroupFlags, NodeFlags};
+use super::init::{AutoJoinFlag, InitFlags};
 use super::kafka::KafkaFlags;
 use super::launcher::Launcher;
 
@@ -38,7 +39,7 @@ impl Mode {
 }
 
 impl CommandLine {
-    /// Reads the server's flags and your own. `name` is the default of `--cluster`. After `--help` or a mistake, this ends the process.
+    /// Reads the server's flags and your own. `name` is the default of `--cluster`. After `--help`, `init` or a mistake, this ends the process.
     ///
     /// Your flags need long names. They get variables, too, and the three local nodes inherit them. The debugger takes them only from
     /// their variables.
@@ -74,7 +75,12 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Mod
     let has_kafka = !overlap(&own(Command::new(name)), &KafkaFlags::augment_args(Command::new(name)));
     let further = |command| own(if has_kafka { KafkaFlags::augment_args(command) } else { command });
     let kafka = |matches: &ArgMatches| if has_kafka { flags(matches) } else { KafkaFlags::default() };
-    let node = further(NodeFlags::augment_args(Command::new("node")))
+    // The same goes for `--auto-join`.
+    let has_auto_join = !overlap(&own(Command::new(name)), &AutoJoinFlag::augment_args(Command::new(name)));
+    let init = InitFlags::augment_args(Command::new("init"))
+        .about("Lets nodes that run with --auto-join form a new cluster. Run it once, on the first node");
+    let node = NodeFlags::augment_args(Command::new("node"));
+    let node = further(if has_auto_join { AutoJoinFlag::augment_args(node) } else { node })
         .mut_arg("cluster", |flag| flag.default_value(name))
         .about("Runs one node")
         .after_help(VARIABLES);
@@ -84,7 +90,8 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Mod
         .after_help("`history --help` explains the debugger for past states.")
         .args_conflicts_with_subcommands(true)
         .subcommand_negates_reqs(true)
-        .subcommand(node.clone());
+        .subcommand(node.clone())
+        .subcommand(init.clone());
     let inherited = own(GroupFlags::augment_args(Command::new(name)));
 
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
@@ -93,17 +100,25 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Mod
         Some(first) if first == "history" => arguments.truncate(1),
         _ => {}
     }
-    let is_node = arguments.get(1).is_some_and(|first| first == "node");
-    let used = add_variables(if is_node { &node } else { &inherited }, &mut arguments);
+    let command = match arguments.get(1).and_then(|first| first.to_str()) {
+        Some("node") => &node,
+        Some("init") => &init,
+        _ => &inherited,
+    };
+    let used = add_variables(command, &mut arguments);
     let mut matches = whole.try_get_matches_from(arguments).unwrap_or_else(|error| {
         if error.use_stderr() && !used.is_empty() {
             eprintln!("These variables count as flags: {}", used.join(", "));
         }
         error.exit()
     });
+    if let Some(matches) = matches.subcommand_matches("init") {
+        flags::<InitFlags>(matches).run(name);
+    }
     if let Some((_, matches)) = matches.remove_subcommand() {
         let mut node: NodeFlags = flags(&matches);
         node.kafka = kafka(&matches);
+        node.joins_automatically = has_auto_join && flags::<AutoJoinFlag>(&matches).auto_join;
         return (Mode::Node(Box::new(node)), matches);
     }
     let mut launcher: Launcher = flags(&matches);

@@ -5,22 +5,27 @@
 //! | 1, 2, 3 | `seats-0.example.org`, `seats-1.example.org`, `seats-2.example.org` | form the cluster |
 //! | 4, … | `seats-3.example.org`, … | join it, as voters |
 //!
-//! The initial members follow from the flags alone. So a name server that is slow or out of date cannot cause a second cluster.
+//! The initial members follow from the flags alone. So a name server that is slow or out of date cannot change them.
 
 use std::time::Duration;
 
 use clap::{Args, value_parser};
 use lovebird_core::ports::runtime;
 
+use crate::host::AutoJoin;
 use crate::{Change, NodeBuilder, NodeId, Service, Standing, Status, Tls};
 
 pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// With `--auto-join`, a node looks for its cluster on so many hosts. A rescue may have left it on any of them.
+const CANDIDATE_HOSTS: NodeId = 9;
 
 #[derive(Args)]
 pub(super) struct DnsFlags {
     /// Derive the node's id and its peers from host names, instead of using --id and --peer. The host names
     /// must differ only in a trailing number, and each node must be reachable at HOST.DOMAIN on the port of
-    /// --raft. Additional nodes join automatically. An initial node that was removed needs --join to rejoin.
+    /// --raft. Additional nodes join automatically. An initial node that was removed needs --join or
+    /// --auto-join to rejoin.
     #[arg(long, value_name = "DOMAIN")]
     dns: Option<String>,
     /// The number of nodes that first form the cluster, if you use --dns. Never change it, even when the
@@ -42,10 +47,16 @@ pub(super) struct Place {
     pub(super) members: Vec<(NodeId, String)>,
     pub(super) contacts: Vec<String>,
     pub(super) is_discovered: bool,
+    pub(super) auto_join: Option<AutoJoin>,
 }
 
 impl DnsFlags {
-    pub(super) fn place(&self, port: u16, join: &[String]) -> Result<Option<Place>, String> {
+    pub(super) fn place(
+        &self,
+        port: u16,
+        join: &[String],
+        joins_automatically: bool,
+    ) -> Result<Option<Place>, String> {
         let Some(domain) = self.dns.as_ref().map(|domain| domain.trim_start_matches('.')) else {
             return Ok(None);
         };
@@ -71,12 +82,18 @@ impl DnsFlags {
         };
         let initial = |width| (1..=self.initial_nodes).map(move |id| member(id, width));
         let (id, width) = (u64::from(before) + 1, if digits.starts_with('0') { digits.len() } else { 1 });
+        let auto_join = joins_automatically.then(|| {
+            let others = (1..=CANDIDATE_HOSTS).filter(|other| *other != id);
+            let candidates = others.map(|other| member(other, width).1).collect();
+            AutoJoin { candidates, initial_nodes: self.initial_nodes as usize }
+        });
         if id <= self.initial_nodes && join.is_empty() {
             return Ok(Some(Place {
                 id,
                 members: initial(width).collect(),
                 contacts: Vec::new(),
                 is_discovered: true,
+                auto_join,
             }));
         }
         // The name `db10` does not tell whether the first host is `db1` or `db01`.
@@ -86,25 +103,34 @@ impl DnsFlags {
         contacts.retain(|contact| *contact != member(id, width).1);
         contacts.sort();
         contacts.dedup();
-        Ok(Some(Place { id, members: vec![member(id, width)], contacts, is_discovered: true }))
+        Ok(Some(Place { id, members: vec![member(id, width)], contacts, is_discovered: true, auto_join }))
     }
 }
 
 impl Place {
+    /// Whether new nodes become members without an operator.
+    pub(super) fn admits_nodes(&self) -> bool {
+        self.is_discovered || self.auto_join.is_some()
+    }
+
     pub(super) fn apply<S: Service>(&self, builder: NodeBuilder<S>) -> NodeBuilder<S> {
         if self.is_discovered {
             tracing::info!(members = ?self.members, contacts = ?self.contacts, "by its host name, this is node {}", self.id);
         }
         self.members.iter().fold(
-            builder.admit_nodes(self.is_discovered).id(self.id).join(&self.contacts),
+            builder
+                .admit_nodes(self.admits_nodes())
+                .auto_join(self.auto_join.clone())
+                .id(self.id)
+                .join(&self.contacts),
             |builder, (id, address)| builder.member(*id, address),
         )
     }
 
-    /// Asks the cluster to add this node, until it is a voter.
+    /// Asks the cluster to add this node, until it is a voter. With `--auto-join`, the host does that.
     pub(super) async fn add_itself(self, tls: Option<Tls>, status: Box<dyn Fn() -> Status + Send>) {
-        let Place { id: node, members, contacts, is_discovered } = self;
-        if !is_discovered || contacts.is_empty() {
+        let Place { id: node, members, contacts, is_discovered, auto_join } = self;
+        if !is_discovered || contacts.is_empty() || auto_join.is_some() {
             return;
         }
         let operator =
@@ -134,7 +160,7 @@ mod tests {
                 host_name: Some(host.to_owned()),
             };
             flags
-                .place(7, &[])
+                .place(7, &[], false)
                 .ok()
                 .flatten()
                 .map(|place| format!("{} {:?} {:?}", place.id, place.members, place.contacts))

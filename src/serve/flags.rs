@@ -11,6 +11,7 @@ use super::discovery::{DnsFlags, Place};
 use super::failed_records::FailedRecordFlags;
 use super::kafka::KafkaFlags;
 use crate::directory::GROUPS_MAX;
+use crate::host::AutoJoin;
 use crate::security::Identities;
 use crate::{ClientOptions, NodeBuilder, NodeId, Service, Tls};
 
@@ -133,6 +134,8 @@ pub(super) struct NodeFlags {
     pub(super) until_stdin_ends: bool,
     #[arg(skip)]
     pub(super) kafka: KafkaFlags,
+    #[arg(skip)]
+    pub(super) joins_automatically: bool,
 }
 
 #[derive(Args, Clone, Copy)]
@@ -166,8 +169,14 @@ impl NodeFlags {
             members: self.peers.clone(),
             contacts: self.join.clone(),
             is_discovered: false,
+            auto_join: self
+                .joins_automatically
+                .then(|| AutoJoin { candidates: Vec::new(), initial_nodes: self.peers.len() }),
         };
-        Ok(self.discovery.place(self.raft.port(), &self.join)?.unwrap_or_else(given))
+        Ok(self
+            .discovery
+            .place(self.raft.port(), &self.join, self.joins_automatically)?
+            .unwrap_or_else(given))
     }
 
     pub(super) fn tls(&self, id: NodeId) -> Outcome<Option<Tls>> {

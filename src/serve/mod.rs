@@ -21,6 +21,7 @@ mod command_line;
 mod flags;
 mod failed_records;
 mod discovery;
+mod init;
 mod launcher;
 mod node;
 mod console;

@@ -32,7 +32,7 @@ impl<S: Service> Server<S> {
             if self.routing.no_effect.is_none() {
                 builder = builder.groups(self.routing.name_of_keys(), 1, |_| NoService::default());
             }
-            if place.is_discovered {
+            if place.admits_nodes() {
                 builder = builder.rebalance_automatically();
             }
         }

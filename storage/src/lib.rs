@@ -69,6 +69,8 @@ pub use stores::sqlite_wal;
 mod group_files;
 
 mod directory;
+#[doc(hidden)]
+pub use directory::joining;
 
 pub mod rescue;
 

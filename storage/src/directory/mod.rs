@@ -9,6 +9,7 @@
 //! | `subscribers` | the registered subscribers, as text. Missing if there never were any |
 //! | `receipts` | digests of the replies since each group's newest snapshot, as text. May be missing |
 //! | `repair-requested` | an empty file: `lovebird repair` allows the next run to repair the directory |
+//! | `init-requested` | an empty file: the command `init` allows the node to form a new cluster |
 //! | `aside/` | what repairs have taken out of use; see `aside.rs`. Missing if there never was a repair |
 //! | `log/` | the log ([`crate::log`]) |
 //! | `snapshots/` | the snapshots ([`crate::snapshot`]) |
@@ -26,6 +27,7 @@ pub(crate) mod identity;
 pub(crate) mod metadata;
 pub(crate) mod aside;
 pub(crate) mod audit;
+pub mod joining;
 pub(crate) mod receipts;
 pub(crate) mod skips;
 pub(crate) mod subscribers;
@@ -52,6 +54,7 @@ use crate::log::IfMissing;
 /// Name of the identity file while the directory is being deleted.
 pub(crate) const IDENTITY_REMOVED: &str = "identity.removed";
 pub(crate) const LOCK: &str = "lock";
+const INIT_REQUESTED: &str = "init-requested";
 /// Subdirectory for the log.
 pub(crate) const LOG: &str = "log";
 /// Subdirectory for the snapshots.
@@ -60,7 +63,8 @@ pub(crate) const SNAPSHOTS: &str = "snapshots";
 pub(crate) const STORES: &str = "stores";
 
 /// Names of all files and directories that may be in a data directory.
-const KNOWN_NAMES: [&str; 17] = [
+const KNOWN_NAMES: [&str; 18] = [
+    INIT_REQUESTED,
     aside::REQUESTED,
     aside::ASIDE,
     receipts::RECEIPTS,
@@ -316,8 +320,9 @@ pub(crate) fn check_content(disk: &dyn Disk, path: &Path) -> Result<(), StartErr
     }
     let names = list_own(disk, path).map_err(StartError::Storage)?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
-    let is_harmless =
-        |name: &&String| [LOCK, IDENTITY_NEW, aside::ASIDE, aside::REQUESTED].contains(&name.as_str());
+    let is_harmless = |name: &&String| {
+        [LOCK, IDENTITY_NEW, INIT_REQUESTED, aside::ASIDE, aside::REQUESTED].contains(&name.as_str())
+    };
     match names.iter().find(|name| !is_harmless(name)) {
         _ if has(IDENTITY) => Ok(()),
         Some(_) if has(LOG) && has(LOCK) && !has(IDENTITY_REMOVED) => {
@@ -373,7 +378,7 @@ fn check_origin(path: &Path, found: &Identity, origin: &Origin) -> Result<(), St
             path,
             format!(
                 "was made for the initial members {:?}, not {:?}: give the members that the cluster began with; the log \
-                 has the current ones",
+                 has the current ones. After a restore, you can give all nodes --auto-join instead",
                 found.initial_members, members
             ),
         )),

@@ -288,7 +288,8 @@ fn done(rescued: &RescueReport, directory: &std::path::Path) -> Answer {
         text: format!(
             "Node {node} in {directory} is now a cluster of its own, with all records up to log index {last_index}{further}. The cluster id \
              is {cluster}; it was {old_cluster}.\nStart this node as before, while the others are stopped. The other directories belong to \
-             the old cluster: move them aside, start those nodes with empty directories and --join {address}, then add them.\nCheck: {check}"
+             the old cluster: move them aside, start those nodes with empty directories and --join {address}, then add them. Nodes that \
+             run with --auto-join need only the empty directories.\nCheck: {check}"
         ),
         json: json!({
             "done": "rescue",

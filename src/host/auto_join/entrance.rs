@@ -1,0 +1,156 @@
+//! Waits until a node knows its cluster, and opens its data directory for that cluster.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use lovebird_core::error::StartError;
+use lovebird_core::format::identity::{ClusterId, NodeId};
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::ports::metadata_store::MetadataStore;
+use lovebird_core::ports::runtime;
+use lovebird_core::ports::transport::Transport;
+use lovebird_storage::joining::{end_init_request, is_init_requested, is_unfinished, set_aside};
+use lovebird_storage::repair::was_emptied;
+use lovebird_storage::{DataDirectory, Origin};
+
+use super::PAUSE;
+use super::plan::{EmptyNode, Obstacle, Plan, rival_cluster};
+use super::survey::{Answer, Survey};
+use crate::host::start::Entrance;
+use crate::host::{Host, Storage, contacts};
+
+/// A node that waits repeats its reason after so many attempts.
+const ATTEMPTS_PER_WARNING: u32 = 30;
+
+/// Each of the last attempts before a warning gives slow nodes more time, up to this multiple of the usual.
+pub(super) const PATIENCE_MAX: u32 = 5;
+
+impl Host {
+    /// Waits for as long as it takes. A directory that does not exist yet stays free for `lovebird import`.
+    pub(in crate::host) async fn enter_automatically(
+        &self,
+        transport: &dyn Transport,
+    ) -> Result<Entrance, StartError> {
+        let mut reported = None;
+        let mut attempts = 0;
+        loop {
+            attempts = attempts % ATTEMPTS_PER_WARNING + 1;
+            let patience = (attempts + PATIENCE_MAX).saturating_sub(ATTEMPTS_PER_WARNING).max(1);
+            let survey = Survey::take(&self.config, transport, patience).await;
+            let obstacle = match self.try_to_enter(transport, &survey).await {
+                Ok(ControlFlow::Break(entrance)) => return Ok(entrance),
+                Ok(ControlFlow::Continue(obstacle)) => obstacle,
+                // The tool releases its lock a moment after it has finished.
+                Err(StartError::Locked { .. }) if reported.is_some() => Obstacle::Unfinished,
+                Err(error) => return Err(error),
+            };
+            if attempts == 1 || reported.as_ref() != Some(&obstacle) {
+                let contacts = self.config.contacts();
+                let silent: Vec<_> =
+                    contacts.iter().filter_map(|contact| survey.failures.get(contact)).collect();
+                tracing::warn!(?silent, "this node waits for its cluster: {obstacle}");
+            }
+            reported = Some(obstacle);
+            runtime::sleep(PAUSE).await;
+        }
+    }
+
+    async fn try_to_enter(
+        &self,
+        transport: &dyn Transport,
+        survey: &Survey,
+    ) -> Result<ControlFlow<Entrance, Obstacle>, StartError> {
+        let was_emptied = self.on_disk(|disk, path| was_emptied(&*disk, path)).await?;
+        let exists = self.on_disk(|disk, path| DataDirectory::exists(&*disk, path)).await?;
+        if self.on_disk(|disk, path| is_unfinished(&*disk, path)).await {
+            return Ok(ControlFlow::Continue(Obstacle::Unfinished));
+        }
+        let entrance = |storage, if_empty| Entrance {
+            storage,
+            if_empty,
+            contacts: self.config.contacts(),
+            names: BTreeSet::new(),
+            was_emptied,
+        };
+
+        let mut leftover = None;
+        if exists {
+            let storage = self.open_storage(self.expected_identity(Origin::FromDirectory), 0).await?;
+            if storage.first_log.state().last.is_some() {
+                check_no_rival(storage.directory.identity().cluster, survey)?;
+                return Ok(ControlFlow::Break(entrance(storage, IfEmpty::Wait)));
+            }
+            leftover = Some(storage);
+        }
+
+        let node = self.empty_node(leftover.as_ref(), survey).await?;
+        match node.plan(&survey.answers) {
+            Plan::Wait(obstacle) => Ok(ControlFlow::Continue(obstacle)),
+            Plan::Form => {
+                let cluster = ClusterId::of(&self.config.cluster, &node.initial_members);
+                close_leftover(leftover, cluster, 0).await?;
+                let expected = self.expected_identity(Origin::Initial(node.initial_members));
+                Ok(ControlFlow::Break(entrance(self.open_storage(expected, 0).await?, IfEmpty::Form)))
+            }
+            Plan::Join(Answer { cluster, address, members, .. }) => {
+                let origin = contacts::origin(cluster.clone(), &self.config.cluster, self.program.model)?;
+                let storage = match leftover {
+                    Some(storage) if members.contains_key(&storage.directory.identity().id) => storage,
+                    leftover => {
+                        close_leftover(leftover, cluster.id, cluster.key).await?;
+                        self.open_storage(self.expected_identity(origin), cluster.key).await?
+                    }
+                };
+                let mut entrance = entrance(storage, IfEmpty::Wait);
+                entrance.contacts.push(address.clone());
+                entrance.names = contacts::names(transport, std::slice::from_ref(address)).await;
+                Ok(ControlFlow::Break(entrance))
+            }
+        }
+    }
+
+    /// Describes this node. Withdraws a mistaken `init`, which must not take effect in a later disaster.
+    async fn empty_node(&self, leftover: Option<&Storage>, survey: &Survey) -> Result<EmptyNode, StartError> {
+        let initial_members: BTreeSet<NodeId> = match self.config.joins() {
+            true => BTreeSet::new(),
+            false => self.config.members.keys().copied().collect(),
+        };
+        let node = EmptyNode {
+            id: self.config.id,
+            initial_members,
+            disk: leftover.map(|storage| storage.directory.identity().id),
+            is_init_requested: self.on_disk(|disk, path| is_init_requested(&*disk, path)).await,
+        };
+        if node.is_init_requested && (!node.is_founder() || survey.answers.iter().any(Answer::has_data)) {
+            tracing::warn!(
+                "this node ignores `init`, which works only on the first node, and only if no node has data"
+            );
+            self.on_disk(|disk, path| end_init_request(&*disk, path)).await.map_err(StartError::Storage)?;
+        }
+        Ok(node)
+    }
+}
+
+/// Keeps a node from serving beside a running cluster of the same name, because clients would reach both.
+fn check_no_rival(own: ClusterId, survey: &Survey) -> Result<(), StartError> {
+    match survey.leaders().find(|leader| leader.cluster.id != own) {
+        Some(rival) => Err(StartError::Config(rival_cluster(own, rival))),
+        None => Ok(()),
+    }
+}
+
+/// Closes the directory of an attempt that has received no entry. If that attempt was meant for another cluster,
+/// this also moves its files aside.
+async fn close_leftover(leftover: Option<Storage>, cluster: ClusterId, key: u64) -> Result<(), StartError> {
+    let Some(Storage { directory, log, .. }) = leftover else { return Ok(()) };
+    let close = move || {
+        log.close();
+        let known_key = directory.metadata().load()?.cluster_key;
+        if directory.identity().cluster != cluster || ![0, key].contains(&known_key) {
+            let place = set_aside(directory)?;
+            tracing::info!("moved the files of an attempt to join another cluster to {}", place.display());
+        }
+        Ok(())
+    };
+    runtime::blocking(close).await.map_err(StartError::Storage)
+}

@@ -1,0 +1,97 @@
+//! Makes a running node a voter, and stops it if it turns out to be in the wrong cluster.
+
+use lovebird_core::format::identity::RaftId;
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::ports::runtime;
+use lovebird_core::ports::transport::{Health, Standing, Transport};
+use lovebird_storage::joining::end_init_request;
+
+use super::entrance::PATIENCE_MAX;
+use super::plan::{next_change, rival_cluster};
+use super::survey::{Answer, Survey, standings};
+use super::{AutoJoin, PAUSE};
+use crate::Operator;
+use crate::host::contacts::agree;
+use crate::host::{AnyNode, Host};
+
+struct Watcher {
+    host: Host,
+    node: AnyNode,
+    disk: RaftId,
+    if_empty: IfEmpty,
+    initial_nodes: usize,
+}
+
+impl Host {
+    /// Starts the task that watches `node`, if that node finds its cluster by itself.
+    pub(in crate::host) fn watch_membership(&self, node: &AnyNode, disk: RaftId, if_empty: IfEmpty) {
+        let Some(AutoJoin { initial_nodes, .. }) = self.config.auto_join else { return };
+        let watcher = Watcher { host: self.clone(), node: node.clone(), disk, if_empty, initial_nodes };
+        node.attach(runtime::spawn(watcher.run()));
+    }
+}
+
+impl Watcher {
+    /// Runs until the node ends.
+    async fn run(self) {
+        let transport = self.host.platform.transport();
+        let mut has_ended_init = false;
+        loop {
+            runtime::sleep(PAUSE).await;
+            if !has_ended_init && !self.is_empty() {
+                has_ended_init = self.host.on_disk(|disk, path| end_init_request(&*disk, path)).await.is_ok();
+            }
+            if !self.is_settled() {
+                self.look_around(&*transport).await;
+            }
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.node.status().members.is_empty()
+    }
+
+    /// A node that has data and is no member was removed. It must not ask to return.
+    fn wants_vote(&self) -> bool {
+        self.is_empty() || standings(&self.node.status()).get(&self.disk) == Some(&Standing::Learner)
+    }
+
+    /// A cluster that works at its full size never gives way to another, so its voters have nothing to ask.
+    fn is_settled(&self) -> bool {
+        self.node.health() != Health::NoLeader
+            && self.node.status().voters().len() >= self.initial_nodes
+            && !self.wants_vote()
+    }
+
+    async fn look_around(&self, transport: &dyn Transport) {
+        let survey = Survey::take(&self.host.config, transport, PATIENCE_MAX).await;
+        if self.is_settled() {
+            return;
+        }
+        let own = self.node.status().cluster;
+        let is_own = |answer: &Answer| agree(&answer.cluster, &own);
+        let is_deserted = !survey.answers.iter().any(|answer| answer.has_data() && is_own(answer));
+        if is_deserted && self.is_empty() && self.if_empty != IfEmpty::Form {
+            return self
+                .node
+                .fail("the cluster that it began to join no longer answers: start the node again");
+        }
+        if let Some(rival) = survey.leaders().find(|leader| !is_own(leader)) {
+            return self.node.fail(rival_cluster(own.id, rival));
+        }
+        let leader = survey.leaders().next();
+        if let Some(leader) = leader.filter(|_| self.wants_vote()) {
+            self.ask_for_vote(transport, leader).await;
+        }
+    }
+
+    async fn ask_for_vote(&self, transport: &dyn Transport, leader: &Answer) {
+        let address = self.host.config.known_members().remove(&self.disk.node).unwrap_or_default();
+        let Some(change) = next_change(self.disk, address, leader) else { return };
+        tracing::info!(?change, "this node asks for its place in the cluster");
+        let operator = Operator::over(transport, [leader.address.clone()]);
+        if let Err(error) = operator.change(change, None, drop).await {
+            tracing::warn!("this node has not joined its cluster yet, and tries again: {error}");
+        }
+    }
+}
