@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird_core::ports::runtime;
+use lovebird_core::ports::runtime::watch::{self, WatchSender};
 use thiserror::Error;
-use tokio::sync::watch;
 
 use crate::Feed;
 use crate::registry::Lane;

@@ -3,6 +3,7 @@
 //! - Only the files in [`DRIVERS`] use clocks, threads, files and random numbers directly. All other code uses traits or modules that the
 //!   simulator can replace.
 //! - Every `select!` begins with `biased`. Otherwise it polls its branches in a random order that no seed controls.
+//! - Simulated code does not use tokio's watch channel, which wakes its waiters in such an order.
 
 use super::none;
 use super::source::{bare, line_of, sources};
@@ -190,6 +191,29 @@ fn every_select_is_biased() {
     none(&faults);
 }
 
+#[test]
+fn simulated_code_does_not_use_the_watch_channel_of_tokio() {
+    const NEVER_SIMULATED: [&str; 3] = ["tool/src/", "transport/src/tls/", "/tests/"];
+    let mut faults = faults_by_line(tokio_watches, |path, line| {
+        format!(
+            "{path}:{line}: tokio's watch wakes in a random order; use lovebird_core::ports::runtime::watch"
+        )
+    });
+    faults.retain(|fault| !NEVER_SIMULATED.iter().any(|folder| fault.contains(folder)));
+    none(&faults);
+}
+
+/// Line numbers of each path or import that leads from `tokio::sync` to `watch`.
+fn tokio_watches(code: &str) -> Vec<usize> {
+    code.match_indices("tokio::sync::")
+        .filter(|(at, _)| {
+            let path = code[*at..].split([';', '(', '<']).next().unwrap_or_default();
+            path.split(|c: char| !c.is_alphanumeric() && c != '_').any(|name| name == "watch")
+        })
+        .map(|(at, _)| line_of(code, at))
+        .collect()
+}
+
 /// Numbers of the lines that use the banned name. `Instant::now` is banned only for the type `Instant` of the standard library. The imports
 /// of the file show which type it uses.
 fn banned_lines(code: &str, ban: &Ban) -> Vec<usize> {
@@ -256,6 +280,9 @@ fn the_rules_find_what_they_look_for() {
     assert_eq!(finds("// Instant::now()\nlet t = \"Instant::now()\"; /* Instant::now() */"), [0_usize; 0]);
     assert_eq!(finds("let q = '\"'; let t = Instant::now(); let r = '\\'';"), [1]);
     assert_eq!(finds("let r = r#\"a \" b\"#;\nfn f<'a>() { Instant::now() }"), [2]);
+
+    assert_eq!(tokio_watches("use tokio::sync::{RwLock, watch};\ntokio::sync::watch::channel(0);"), [1, 2]);
+    assert_eq!(tokio_watches("use tokio::sync::RwLock;\nuse runtime::watch;"), [0_usize; 0]);
 
     assert_eq!(
         unbiased_selects("select! {\n    biased;\n}\nselect_biased! {}\ntokio::select! {\n  a = b => {}\n}"),

@@ -29,7 +29,7 @@ use std::time::Duration;
 use futures_util::future::ready;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{Stream, StreamExt};
-use tokio::sync::{RwLock, watch};
+use tokio::sync::RwLock;
 
 use crate::error::StartError;
 use crate::format::entry::EntryId;
@@ -41,7 +41,7 @@ use crate::peers::cluster::Cluster;
 use crate::peers::metadata::NodeMetadata;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
-use crate::ports::runtime::lock;
+use crate::ports::runtime::{lock, watch};
 use crate::ports::transport::{Hello, HelloReply, MembershipVersion, TransportError, TransportResult};
 use crate::raft::{Consensus, STOPPED};
 use crate::replica::stop::Stop;

@@ -37,6 +37,7 @@ use crate::planted::{self, Bug};
 use crate::ports::access::CallerRole;
 use crate::ports::log_store::Vote;
 use crate::ports::runtime::lock;
+use crate::ports::runtime::watch::WatchSender;
 use crate::ports::runtime::{self, Instant, join_all};
 use crate::ports::transport::{Acknowledged, AppendRequest, Hello, HelloReply};
 use crate::raft::Consensus;

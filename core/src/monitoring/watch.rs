@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use tokio::sync::watch;
-
 use crate::format::identity::NodeId;
+use crate::ports::runtime::watch::{self, WatchReceiver};
 use crate::ports::transport::{Health, Role};
 
 /// The facts about a node that change rarely.

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use tokio::sync::watch;
 
 use super::endpoint::{Reply, delegate_calls};
 use crate::format::directory::Arrangement;
@@ -19,7 +18,7 @@ use crate::node::permissions::{Origin, Permissions};
 use crate::ports::access::{Action, Caller, CallerRole, Rejection};
 use crate::ports::budget::{Account, Budget};
 use crate::ports::limits::{Limits, OPERATOR_HELD_BYTES};
-use crate::ports::runtime::lock;
+use crate::ports::runtime::{lock, watch};
 use crate::ports::transport::{
     AppendReply, AppendRequest, ArrangeReply, Change, ChangeReply, ChangeRequest, Confirm, Endpoint,
     ExportPiece, GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Health, Hello, HelloReply,

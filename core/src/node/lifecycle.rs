@@ -318,7 +318,7 @@ async fn open(
     };
     let life = Lifecycle::open(foundation, service, storage).await?;
     // Add the monitor and the node's own clients.
-    let (publisher, states) = tokio::sync::watch::channel(NodeState::at_start());
+    let (publisher, states) = runtime::watch::channel(NodeState::at_start());
     let (first, mut handler) =
         (life.instance.clone(), Handler::new(life.servers.clone(), options.limits, states.clone()));
     handler.permissions.admits_nodes = admits_nodes;

@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::sync::watch;
-
 use crate::format::identity::{NodeId, Standing};
 use crate::format::maps::CollectMap;
 use crate::instance::Instance;
@@ -17,6 +15,7 @@ use crate::monitoring::troubles::Sample;
 use crate::monitoring::{NodeState, Summary, Telemetry, metrics};
 use crate::ports::access::Rejection;
 use crate::ports::budget::Budget;
+use crate::ports::runtime::watch::{self, WatchSender};
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::throttle::Throttle;
 use crate::ports::transport::{Health, Measurements, Member, Role, Status, Timings};

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use lovebird_core::client::subscription::reader::RawRecord;
 use lovebird_core::error::SubscribeError;
 use lovebird_core::format::position::Position;
-use tokio::sync::watch;
+use lovebird_core::ports::runtime::watch;
 
 use crate::isolation::Isolation;
 use crate::jobs::offline::JobLane;

@@ -13,8 +13,7 @@ use lovebird_core::client::subscription::reader::{Item, RawRecord, Reader};
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::format::position::Position;
 use lovebird_core::planted::{self, Bug};
-use lovebird_core::ports::runtime::{self, Instant};
-use tokio::sync::watch;
+use lovebird_core::ports::runtime::{self, Instant, watch};
 
 use crate::backup::tails::{Carried, NextCarried};
 use crate::isolation::Isolation;
@@ -175,7 +174,7 @@ impl Task {
     }
 
     async fn stopped(&mut self) {
-        drop(self.stop.wait_for(|stop| *stop).await);
+        let _ = self.stop.wait_for(|stop| *stop).await;
     }
 
     async fn unless_stopped<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::format::identity::GroupId;
-use lovebird_core::ports::runtime::{self, Instant};
-use tokio::sync::watch;
+use lovebird_core::ports::runtime::{self, Instant, watch};
 
 use super::board::Board;
 use super::{AbortOnDrop, POLL_INTERVAL};

@@ -201,7 +201,8 @@ pub(crate) async fn inject_faults(plan: &Plan, cluster: &Arc<Cluster>) {
 }
 
 async fn inject_steps(plan: &Plan, cluster: &Cluster, marks: &MarkInjector) {
-    let (start, length) = (Instant::now(), Duration::from_millis(plan.length_ms));
+    let start = Instant::now();
+    let length = Duration::from_millis(plan.length_ms);
     for step in &plan.steps {
         sleep_until(start, Duration::from_millis(step.at_ms).min(length)).await;
         cluster.inject(&step.fault);

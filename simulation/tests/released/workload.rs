@@ -28,7 +28,8 @@ impl Workload for Shop {
 
     fn check(input: &CheckInput<'_, Self>, (): &mut ()) -> Result<(), String> {
         let stock = input.machine;
-        let (available, expected) = (stock.items(), stock.delivered() - stock.sold());
+        let available = stock.items();
+        let expected = stock.delivered() - stock.sold();
         if available == expected {
             Ok(())
         } else {

@@ -9,7 +9,8 @@ mod patience;
 mod signal;
 mod sync;
 mod time_limit;
-mod watch;
+#[doc(hidden)]
+pub mod watch;
 pub mod trace;
 #[cfg(not(madsim))]
 mod ordinary;

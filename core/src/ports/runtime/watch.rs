@@ -1,16 +1,20 @@
-//! The watch channel for openraft, in both runtimes.
+//! The watch channel for openraft and for our own code, in both runtimes. It wakes its waiters in a fixed order.
 //!
 //! tokio's channel spreads its waiters at random over eight lists, and locks them all for each change. But openraft changes dozens of
-//! values in each round, which have one waiter or none. And a simulation must not depend on tokio's random numbers.
+//! values in each round, which have one waiter or none. And a simulation must not depend on tokio's random numbers:
+//! their seed includes a counter of the process, so they differ between two runs of one simulated seed.
 
+use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-use openraft_rt::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
+use openraft_rt::watch::{RecvError, SendError, Watch};
+pub use openraft_rt::watch::{WatchReceiver, WatchSender};
 use openraft_rt::{OptionalSend, OptionalSync};
 use tokio::sync::Notify;
 
 /// Creates channels.
+#[derive(Debug)]
 #[non_exhaustive]
 pub struct Channels;
 
@@ -44,6 +48,64 @@ pub struct Receiver<T> {
     seen: usize,
 }
 
+/// Creates a channel. The receiver has seen the first value.
+pub fn channel<T: Send + Sync>(value: T) -> (Sender<T>, Receiver<T>) {
+    Channels::channel(value)
+}
+
+impl<T: Send + Sync> Sender<T> {
+    /// Creates a channel that has no receiver yet.
+    pub fn new(value: T) -> Self {
+        channel(value).0
+    }
+
+    /// Returns the present value. Changes wait until the guard is dropped.
+    pub fn borrow(&self) -> RwLockReadGuard<'_, T> {
+        self.0.read()
+    }
+
+    /// Whether all receivers are gone.
+    pub fn is_closed(&self) -> bool {
+        self.0.receivers.load(SeqCst) == 0
+    }
+
+    /// Changes the value, even if there is no receiver.
+    pub fn send_modify(&self, modify: impl FnOnce(&mut T)) {
+        self.send_if_modified(|value| {
+            modify(value);
+            true
+        });
+    }
+
+    /// Replaces the value, even if there is no receiver.
+    pub fn send_replace(&self, mut value: T) {
+        self.send_modify(|present| std::mem::swap(present, &mut value));
+    }
+}
+
+impl<T: Send + Sync> Receiver<T> {
+    /// Returns the present value. Changes wait until the guard is dropped.
+    pub fn borrow(&self) -> RwLockReadGuard<'_, T> {
+        self.shared.read()
+    }
+
+    /// Makes the present value count as a change that this receiver has not seen.
+    pub fn mark_changed(&mut self) {
+        self.seen = self.seen.wrapping_sub(1);
+    }
+
+    /// Waits until the value meets a condition.
+    ///
+    /// # Errors
+    /// If all senders are gone, and their last value does not meet it.
+    pub async fn wait_for(&mut self, mut is_met: impl FnMut(&T) -> bool) -> Result<(), RecvError> {
+        while !is_met(&self.borrow_and_update()) {
+            self.changed().await?;
+        }
+        Ok(())
+    }
+}
+
 impl Watch for Channels {
     type Sender<T: OptionalSend + OptionalSync> = Sender<T>;
     type Receiver<T: OptionalSend + OptionalSync> = Receiver<T>;
@@ -59,7 +121,7 @@ impl Watch for Channels {
 
 impl<T: OptionalSend + OptionalSync> WatchSender<Channels, T> for Sender<T> {
     fn send(&self, mut value: T) -> Result<(), SendError<T>> {
-        if self.0.receivers.load(SeqCst) == 0 {
+        if self.is_closed() {
             return Err(SendError(value));
         }
         // The old value is dropped outside the lock.
@@ -115,6 +177,24 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<Channels, T> for Receiver<T> 
         let value = self.shared.read();
         self.seen = self.shared.changes.load(SeqCst);
         value
+    }
+}
+
+impl<T: Default + Send + Sync> Default for Sender<T> {
+    fn default() -> Self {
+        Sender::new(T::default())
+    }
+}
+
+impl<T: fmt::Debug> fmt::Debug for Sender<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Sender").field(&self.0.value).finish()
+    }
+}
+
+impl<T: fmt::Debug> fmt::Debug for Receiver<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Receiver").field(&self.shared.value).finish()
     }
 }
 
