@@ -237,20 +237,35 @@ impl Keeper {
         }
     }
 
-    /// The oldest state that feeds or the retention need. A new replica must get it, and the log after it.
+    /// The state with which the history should begin. A new replica must get it, and the log after it.
+    /// `None` if the node keeps no history now.
     pub(crate) fn promised(&self) -> Option<Base> {
+        let oldest = |keep| self.oldest(keep, self.settings.log_bytes, &self.stretches()).unwrap_or_default();
+        let kept = self.settings.keep.map(oldest);
         let retained = self.settings.retention.map(|retention| self.retained(retention));
-        retained.into_iter().chain(self.held()).min_by_key(Base::next_entry)
+        kept.into_iter().chain(retained).chain(self.held()).min_by_key(Base::next_entry)
     }
 
-    /// If feeds or the retention need records before this state, returns the latest log index at which a better history begins.
+    /// Whether the node's own limits ask for records before a state of this age.
+    fn would_keep_more(&self, base: Base, age: Duration) -> bool {
+        // Near a limit for bytes, the voters' histories differ only by chance. That is not worth an election.
+        let Some(keep) = self.settings.keep else { return false };
+        let log_bytes = self.applied_bytes(&base);
+        let file_bytes: u64 = self.stretches().iter().map(|stretch| stretch.base.file_bytes).sum();
+        let has_room = file_bytes + log_bytes < keep.bytes / 2 && log_bytes < self.settings.log_bytes / 2;
+        has_room && age < keep.time && self.past.last_index().saturating_sub(base.index) < keep.records
+    }
+
+    /// If the history should have records before this state, returns the latest log index at which a better history begins.
     pub(crate) fn better_than(&self, base: Base, log_time: u64) -> Option<u64> {
         let (earlier, log_bytes) = (base.index.checked_sub(1)?, self.applied_bytes(&base));
         // After a start, the measured age may be too low.
         let measured = self.stretches().into_iter().find(|stretch| stretch.base.last == base.last);
         let by_clock = Duration::from_nanos(log_time.saturating_sub(base.time));
         let age = measured.map_or(by_clock, |stretch| stretch.age.max(by_clock));
-        if self.settings.retention.is_some_and(|retention| !retention.is_filled_by(age, log_bytes)) {
+        if self.settings.retention.is_some_and(|retention| !retention.is_filled_by(age, log_bytes))
+            || self.would_keep_more(base, age)
+        {
             return Some(earlier);
         }
         let is_cut =
@@ -308,12 +323,6 @@ impl Keeper {
         stretches.get(place).map(|stretch| stretch.base)
     }
 
-    /// The state with which the history should begin. `None` if the node keeps no history now.
-    fn wanted(&self) -> Option<Base> {
-        let kept = |keep| self.oldest(keep, self.settings.log_bytes, &self.stretches()).unwrap_or_default();
-        self.settings.keep.map(kept).into_iter().chain(self.promised()).min_by_key(Base::next_entry)
-    }
-
     /// Deletes the snapshots that the limits and the feeds no longer need. Returns the last entry that the log may purge, if any.
     pub(crate) async fn trim(&self) -> Option<u64> {
         self.stamps.update(&self.past);
@@ -324,7 +333,7 @@ impl Keeper {
         } else if self.keeps_old_snapshots() {
             self.discard_early_snapshots().await;
         }
-        let wanted = self.wanted();
+        let wanted = self.promised();
         let is_holding = wanted.is_some() && !self.is_on();
         let last = wanted.map_or(Some(u64::MAX), |oldest| Some(oldest.last?.raft_index));
         let has_moved = {

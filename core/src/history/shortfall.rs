@@ -1,4 +1,4 @@
-//! A snapshot for a follower *falls short* if a retention or a feed needs records before it. The follower would never get those records.
+//! A snapshot for a follower *falls short* if the [history](super::keep) should have records before it. The follower would never get those records.
 //!
 //! This happens when damage or a repair has taken the leader's older snapshots. The transfer then waits here, while `instance::heirs`
 //! looks for a better leader.

@@ -57,7 +57,7 @@ impl MachineAdapter {
         MachineAdapter { replica, snapshots, log, reader, checking, written, history, damaged, images }
     }
 
-    /// The snapshots that feeds or a retention need, oldest first. A follower gets the first one that opens, and the log after it.
+    /// The snapshots of the history, oldest first. A follower gets the first one that opens, and the log after it.
     /// Otherwise their records would be lost once all disks had been replaced, or all replicas had moved.
     fn held(&self) -> Vec<EntryId> {
         let Some(oldest) = self.history.get().and_then(|history| history.keeper.promised()?.last) else {

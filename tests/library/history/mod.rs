@@ -8,6 +8,7 @@ mod repairs;
 pub(crate) mod unsound_programs;
 mod slow_services;
 mod keeping;
+mod new_disks;
 mod outputs;
 mod past_states;
 mod past_times;

@@ -60,7 +60,13 @@ impl StateMachine for SlowRestore {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_follower_that_needs_a_snapshot_catches_up_under_load() {
-    let options = Options { snapshot_records: 200, keep_records: 20, ..quick() };
+    catch_up_under_load(None).await;
+    // The follower gets the oldest snapshot of this history, which expires while the follower restores it.
+    catch_up_under_load(Some(lovebird::Keep { time: Duration::MAX, bytes: u64::MAX, records: 2000 })).await;
+}
+
+async fn catch_up_under_load(keep: Option<lovebird::Keep>) {
+    let options = Options { snapshot_records: 200, keep_records: 20, keep, ..quick() };
     let mut cluster = Cluster::start_with(3, options, |_| SlowRestore::default()).await;
     let leader = cluster.leader().await;
     let away = cluster.others(leader)[0];

@@ -18,7 +18,8 @@
 //! Followers take their snapshots before the leader does ([`Turn`]). A leader may also fetch its snapshots from them ([`super::fetch`]).
 //!
 //! A node that keeps [history](crate::history) purges only up to the oldest snapshot that it keeps. So a follower gets the log
-//! instead of a snapshot as long as its next entry is in that history.
+//! instead of a snapshot as long as its next entry is in that history. Any other follower gets the oldest snapshot, and
+//! so the whole history.
 //!
 //! If the manager cannot take a snapshot, the node continues and keeps its log. The manager tries again later.
 
@@ -33,6 +34,7 @@ use super::room::LogRoom;
 use super::{EXPORT_BYTES, SnapshotFetcher, export};
 use crate::format::codec::UnfitState;
 use crate::format::entry::EntryId;
+use crate::format::identity::RaftId;
 use crate::history::{History, LivePast};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
@@ -251,7 +253,9 @@ impl SnapshotManager {
         if let Some(raft_index) = outdated.filter(|_| outdated > self.purge_allowed) {
             self.purge_allowed = self.purge_allowed.max(self.keep_for_followers(raft_index));
         }
-        self.purge_wanted = self.purge_wanted.max(self.purge_allowed.min(self.history.keeper.trim().await));
+        let before_history = self.purge_allowed.min(self.history.keeper.trim().await);
+        self.purge_wanted =
+            self.purge_wanted.max(before_history.map(|last| self.keep_for_copies_of_history(last)));
         let too_old = self.room.too_old().min(self.purge_wanted);
         let is_done = self.log.state().purged.map(|last| last.raft_index) >= self.purge_asked;
         let next = if is_done { self.purge_wanted } else { too_old };
@@ -277,12 +281,7 @@ impl SnapshotManager {
     fn keep_for_followers(&self, raft_index: u64) -> Option<u64> {
         let mut purge_to = raft_index;
         for (id, snapshot) in self.peers.catching_up() {
-            let follower = self.consensus.replication(id);
-            let is_there = |follower: &Replication| {
-                follower.silent_ms.is_some_and(|silent| Duration::from_millis(silent) < SILENCE_MAX)
-            };
-            match follower.filter(is_there).map(|follower| follower.matched.max(Some(snapshot)).unwrap_or(0))
-            {
+            match self.reached(id, snapshot) {
                 Some(reached) if reached < raft_index => purge_to = purge_to.min(reached),
                 _ => self.peers.has_caught_up(id),
             }
@@ -295,6 +294,31 @@ impl SnapshotManager {
         // follower still needs them.
         let too_old = self.room.too_old().map(|too_old| too_old.min(raft_index));
         Some(purge_to).max(too_old)
+    }
+
+    /// Returns the last entry that may be purged, if the history begins after `raft_index`.
+    ///
+    /// A follower begins to copy the history at its oldest end, which is also the next to go. If the leader purged
+    /// it meanwhile, the follower might begin again and again. So the log may grow to twice its size for it.
+    fn keep_for_copies_of_history(&self, raft_index: u64) -> u64 {
+        if !self.history.keeper.is_on() {
+            return raft_index;
+        }
+        let bytes_max = self.log.bytes_from(raft_index + 1).saturating_mul(2);
+        self.peers
+            .catching_up()
+            .into_iter()
+            .filter_map(|(id, snapshot)| self.reached(id, snapshot))
+            .filter(|reached| self.log.bytes_from(reached + 1) <= bytes_max)
+            .fold(raft_index, u64::min)
+    }
+
+    /// The last entry that a follower has, or will have with the snapshot that ends at `snapshot`. `None` if the
+    /// follower has gone silent.
+    fn reached(&self, id: RaftId, snapshot: u64) -> Option<u64> {
+        let Replication { silent_ms, matched, .. } = self.consensus.replication(id)?;
+        let is_there = Duration::from_millis(silent_ms?) < SILENCE_MAX;
+        is_there.then(|| matched.unwrap_or(0).max(snapshot))
     }
 
     fn purge_point_by_records(&self, raft_index: u64) -> Option<u64> {
