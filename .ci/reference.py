@@ -158,6 +158,11 @@ def server(program: Path) -> Iterator[str]:
     yield "## Run one node"
     yield code(node.usage[0])
     yield table([with_variable(option) for option in node.options if option.flag not in FLAGS_OF_THE_EXAMPLE])
+    init = parse(help_text(program, ["PROGRAM", "init"]))
+    yield "## Form a new cluster"
+    yield "Nodes with `--auto-join` [wait for this command](../operations.md#join-automatically)."
+    yield code(init.usage[0])
+    yield table([with_variable(option) for option in init.options])
     yield "## Run three local nodes"
     yield code(launcher.usage[0])
     yield table([cells(option) for option in launcher.options if option.flag not in FLAGS_OF_THE_EXAMPLE])

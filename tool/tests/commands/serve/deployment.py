@@ -1,133 +1,201 @@
-"""Starts nodes with the variables of a file in `deploy`. Each has its own network and host name, and gets a new address at each start.
+"""Follows the recipes of docs/kubernetes.md and docs/recovery.md, with the settings of a file in `deploy`.
 
-    unshare --map-root-user --net --mount python3 deployment.py FILE PROGRAM TOOL
+unshare --map-root-user --net --mount python3 deployment.py STORY FILE PROGRAM TOOL
 """
 
-import http.client
-import itertools
 import json
 import os
 import re
-import socket
-import ssl
 import subprocess
 import sys
 import tempfile
-import threading
-import time
 import uuid
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
-FILE, PROGRAM, TOOL = sys.argv[1:]
-VARIABLES = dict(re.findall(r'(LOVEBIRD_\w+)(?:=|, value: ")([^"\s]+)', re.sub("#.*", "", Path(FILE).read_text())))
-DOMAIN = VARIABLES["LOVEBIRD_DNS"]
+from deployed_nodes import Deployment
 
-records: dict[str, str] = {}
-nodes: dict[int, subprocess.Popen[bytes]] = {}
-addresses = itertools.count(2)
-
-
-def shell(line: str) -> None:
-    subprocess.run(["sh", "-ec", line], check=True, stdout=subprocess.DEVNULL)
+GROUPS = 2
+SHOWS = range(6)
+LATER_SHOW = 99
+NO_CLUSTER = "no node with data answers"
+RIVAL = "leads another cluster"
 
 
-def serve_names(server: socket.socket) -> None:
-    while True:
-        query, client = server.recvfrom(512)
-        labels, end = [], 12
-        while query[end]:
-            labels.append(query[end + 1 : end + 1 + query[end]].decode())
-            end += 1 + query[end]
-        address, wants_ipv4 = records.get(".".join(labels)), query[end + 1 : end + 3] == b"\0\1"
-        answer = b"\xc0\x0c\0\1\0\1\0\0\0\0\0\4" + socket.inet_aton(address) if address and wants_ipv4 else b""
-        head = bytes([0x85, 0x80 if address else 0x83, 0, 1, 0, bool(answer), 0, 0, 0, 0])
-        server.sendto(query[:2] + head + query[12 : end + 5] + answer, client)
+def succeed(process: subprocess.CompletedProcess[str]) -> None:
+    assert process.returncode == 0, process
 
 
-def start(host: int) -> None:
-    last = next(addresses)
-    own = {name: Path(value).name if value.startswith("/") else value for name, value in VARIABLES.items()}
-    script = f"""hostname seats-{host}; ip link add eth0 type veth peer name v{last} netns {os.getpid()}
-        nsenter --target {os.getpid()} --net ip link set v{last} master bridge0 up
-        ip address add 10.9.0.{last}/24 dev eth0; ip link set eth0 up; ip link set lo up; exec "$0" 2>>{host}.log"""
-    command = ["setpriv", "--pdeathsig", "KILL", "unshare", "--net", "--uts", "sh", "-ec", script, PROGRAM]
-    nodes[host] = subprocess.Popen(command, env=os.environ | own | {"LOVEBIRD_DATA": f"data{host}"})
-    records[f"seats-{host}.{DOMAIN}"] = f"10.9.0.{last}"
+def init(nodes: Deployment, host: int) -> subprocess.CompletedProcess[str]:
+    flags = [] if nodes.is_stateful_set else ["--data", str(nodes.data(host))]
+    return nodes.execute(host, nodes.program, "init", *flags)
 
 
-def call(host: int, path: str, body: Any = None) -> Any:
-    """Only the probes use plain HTTP."""
-    tls, name = ssl.create_default_context(cafile="ca.pem"), f"seats-{host}.{DOMAIN}:8001"
-    tls.load_cert_chain("client-app.pem", "client-app.key")
-    plain = http.client.HTTPConnection(name, timeout=10)
-    connection = plain if path == "/ready" else http.client.HTTPSConnection(name, timeout=10, context=tls)
-    try:
-        connection.request("POST" if body else "GET", path, body and json.dumps(body))
-        reply = connection.getresponse()
-        return json.load(reply) if reply.status == 200 else {}
-    except OSError:
-        return {}
+def import_backup(nodes: Deployment, host: int, *wrapper: str) -> subprocess.CompletedProcess[str]:
+    flags = f"--data {nodes.data(host)} --cluster seats --id {host + 1} --address {nodes.name(host)}:7001"
+    (backup,) = Path("backups").glob("seats-*")
+    return nodes.execute(host, *wrapper, nodes.tool, "import", backup, *flags.split())
 
 
-def until(what: str, condition: Callable[[], Any]) -> Any:
-    deadline = time.monotonic() + 120
-    while not (found := condition()):
-        assert time.monotonic() < deadline and all(node.poll() is None for node in nodes.values()), what
-        time.sleep(0.2)
-    return found
+def write(nodes: Deployment, host: int, show: int) -> None:
+    command = {"type": "create", "show": str(uuid.UUID(int=show)), "price": "1.50"}
+    nodes.until("a write succeeds", nodes.call, host, "/commands", command)
 
 
-def settle() -> None:
-    for host in nodes:
-        until("all nodes vote", lambda: call(host, "/status").get("voters") == sorted(other + 1 for other in nodes))
-        until("each has all groups", lambda: len(call(host, "/status").get("groups", [])) == 8 and call(host, "/ready"))
+def has_show(nodes: Deployment, host: int, show: int) -> bool:
+    query = {"type": "show", "show": str(uuid.UUID(int=show))}
+    return nodes.until("a read succeeds", nodes.call, host, "/queries", query)["answer"] is not None
 
 
-def story() -> None:
-    shell("""ip link set lo up; ip link add bridge0 address 02:00:00:00:00:01 type bridge
-        ip address add 10.9.0.1/24 dev bridge0; ip link set bridge0 up
-        echo nameserver 10.9.0.1 >resolv; mount --bind resolv /etc/resolv.conf
-        echo hosts: dns >switch; mount --bind switch /etc/nsswitch.conf""")
-    shell(f"'{TOOL}' certificates --cluster seats --nodes 1,2,3,4,5 --clients app --hosts '*.{DOMAIN}' --out .")
-    server = socket.socket(type=socket.SOCK_DGRAM)
-    server.bind(("10.9.0.1", 53))
-    threading.Thread(target=serve_names, args=[server], daemon=True).start()
+def settle(nodes: Deployment) -> None:
+    def is_complete(host: int) -> bool:
+        status = nodes.call(host, "/ready") and nodes.call(host, "/status")
+        return status.get("voters") == voters and len(status.get("groups", [])) == GROUPS
 
-    start(3)
-    start(2)
-    until("a node runs before the others have names", lambda: call(2, "/status"))
-    start(0)
-    start(1)
-    settle()
-    shows = [str(uuid.UUID(int=number)) for number in range(16)]
-    for show in shows:
-        until("a write", lambda: call(3, "/commands", {"type": "create", "show": show, "price": "1.50"}))
-    start(4)
-    settle()
+    voters = sorted(host + 1 for host in nodes.processes)
+    nodes.until("all nodes vote and have all groups", lambda: all(map(is_complete, nodes.processes)))
 
-    for node in nodes.values():
-        node.kill()
-        node.wait()
-    for host in nodes:
-        start(host)
-    settle()
-    for show in shows:
-        assert until("a read", lambda: call(4, "/queries", {"type": "show", "show": show}))["answer"]["price"] == "1.50"
-    nodes[4].terminate()
-    assert nodes[4].wait(60) == 0
+
+def assert_recovered(nodes: Deployment) -> None:
+    settle(nodes)
+    assert all(has_show(nodes, host, show) for host in nodes.processes for show in SHOWS)
+    # The random numbers of a state machine depend on the initial members.
+    identities = [(nodes.data(host) / "identity").read_text() for host in nodes.processes]
+    origins = {tuple(re.findall("^(?:cluster|members) .*", it, re.MULTILINE)) for it in identities}
+    assert [len(origin) for origin in origins] == [2], identities
+
+
+def assert_waiting(nodes: Deployment, reason: str, *hosts: int) -> None:
+    for host in hosts:
+        nodes.until_logged(host, reason)
+    assert not nodes.call(hosts[0], "/ready")
+    assert not any(nodes.data(host).exists() for host in hosts)
+
+
+def deploy(nodes: Deployment, *hosts: int) -> None:
+    nodes.start(*hosts)
+    succeed(init(nodes, 0))
+    settle(nodes)
+    for show in SHOWS:
+        write(nodes, hosts[0], show)
+
+
+def stop(nodes: Deployment, host: int) -> None:
+    if nodes.is_stateful_set:
+        hook = subprocess.Popen(json.loads(re.findall(r"preStop: .*command: (\[.*\])", nodes.settings)[0]))
+        # The service may still send requests to the pod.
+        write(nodes, host, LATER_SHOW)
+        assert hook.wait() == 0
+    nodes.processes[host].terminate()
+    assert nodes.processes[host].wait(60) == 0
+    nodes.kill(host)
+
+
+def growth(nodes: Deployment) -> None:
+    # A rolling update would stop a ready pod while another one is down.
+    assert not nodes.is_stateful_set or "updateStrategy: { type: OnDelete }" in nodes.settings
+    nodes.start(3, 2)
+    assert_waiting(nodes, NO_CLUSTER, 3, 2)
+    succeed(init(nodes, 2))
+    nodes.until_logged(2, "ignores `init`")
+    deploy(nodes, 1, 0)
+    nodes.until("the request ends", lambda: "already belongs to a cluster" in init(nodes, 0).stderr)
+
+    # All pods restart, and one of them has lost its volume.
+    nodes.kill(0, 1, 2, 3)
+    nodes.lose_volumes(3)
+    nodes.start(3, 2, 1, 0)
+    assert_recovered(nodes)
+
+    # A removed node is started again until the operator scales down. It must stay out.
+    nodes.operate(0, "remove 4")
+    nodes.until("it fails twice", lambda: Path("3.log").read_text().count("\nseats: ") >= 2)
+    nodes.kill(3)
+    settle(nodes)
+    stop(nodes, 2)
+
+
+def restore(nodes: Deployment) -> None:
+    deploy(nodes, 0, 1, 2)
+    nodes.operate(0, "export --out backups")
+    write(nodes, 0, LATER_SHOW)
+
+    # The first attempt forgets two volumes, on which the old cluster lives on.
+    nodes.lose_volumes(0)
+    write(nodes, 1, LATER_SHOW)
+    succeed(import_backup(nodes, 0))
+    nodes.start(0)
+    nodes.until_logged(0, RIVAL)
+    assert has_show(nodes, 1, LATER_SHOW)
+
+    # The second attempt dies in the middle of the import, and the third one succeeds.
+    nodes.lose_volumes(0, 1, 2)
+    nodes.start(0, 1, 2)
+    assert_waiting(nodes, NO_CLUSTER, 0, 1, 2)
+    assert import_backup(nodes, 0, "prlimit", "--core=0", "--fsize=300").returncode != 0
+    nodes.until_logged(0, "has not finished")
+    succeed(import_backup(nodes, 0))
+
+    # All pods restart while the empty ones join.
+    nodes.until_logged(1, "asks for its place")
+    nodes.kill(0, 1, 2)
+    nodes.start(2, 1, 0)
+    assert_recovered(nodes)
+    assert not has_show(nodes, 2, LATER_SHOW)
+    nodes.operate(0, "rebalance")
+
+    # The restored pod loses its volume, and finds nobody. Not even `init` gives it a cluster of its own.
+    nodes.lose_volumes(0)
+    nodes.break_dns()
+    nodes.start(0)
+    assert_waiting(nodes, NO_CLUSTER, 0)
+    succeed(init(nodes, 0))
+    assert nodes.until("it tries to form a cluster", nodes.call, 0, "/status")["voters"] == []
+    nodes.mend_dns()
+    assert_recovered(nodes)
+
+
+def rescue(nodes: Deployment) -> None:
+    deploy(nodes, 0, 1, 2, 3, 4)
+    nodes.operate(0, "rebalance")
+    assert_recovered(nodes)
+
+    # All initial nodes lose their volumes, and return before the survivors.
+    nodes.kill(3, 4)
+    nodes.lose_volumes(0, 1, 2)
+    nodes.start(0, 1, 2)
+    assert_waiting(nodes, NO_CLUSTER, 0, 1, 2)
+    nodes.start(3, 4)
+    assert_waiting(nodes, "its cluster has no leader", 0, 1, 2)
+
+    nodes.kill(0, 1, 2, 3, 4)
+    succeed(nodes.execute(4, nodes.tool, "rescue", "--data", nodes.data(4), "--confirm", "seats"))
+
+    # The operator forgets the other survivor's volume, and the rescued pod starts last.
+    nodes.start(0, 1, 2, 3)
+    nodes.until("the old node runs", nodes.call, 3, "/status")
+    nodes.start(4)
+    nodes.until_logged(3, RIVAL)
+    nodes.lose_volumes(3)
+    nodes.start(3)
+    assert_recovered(nodes)
+    write(nodes, 0, LATER_SHOW)
+
+
+def main(story: str, file: str, program: str, tool: str) -> None:
+    # The program has more shards by default, which would only cost time.
+    os.environ["LOVEBIRD_GROUPS"] = str(GROUPS)
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        nodes = Deployment(file, program, tool)
+        try:
+            {"growth": growth, "restore": restore, "rescue": rescue}[story](nodes)
+        except (AssertionError, subprocess.SubprocessError):
+            print(*(f"{log}:\n{log.read_text()[-2500:]}" for log in sorted(Path().glob("*.log"))))
+            raise
+        finally:
+            nodes.kill(*nodes.processes)
     print("passed")
 
 
-with tempfile.TemporaryDirectory() as folder:
-    os.chdir(folder)
-    try:
-        story()
-    except AssertionError:
-        print(*(f"{log}:\n{log.read_text()[-2500:]}" for log in Path().glob("*.log")))
-        raise
-    finally:
-        for process in nodes.values():
-            process.kill()
-            process.wait()
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,8 +1,8 @@
-//! Runs `deployment.py` with the settings of each file in `deploy`.
+//! Runs the stories of `deployment.py` with the settings of each file in `deploy`.
 
 use super::*;
 
-fn deploy(file: &str) {
+fn deploy(story: &str, file: &str) {
     let root = env!("CARGO_MANIFEST_DIR");
     let mut test = Command::new("unshare");
     test.args([
@@ -12,6 +12,7 @@ fn deploy(file: &str) {
         "python3",
         "-B",
         &format!("{root}/tests/commands/serve/deployment.py"),
+        story,
     ]);
     let printed = output(
         test.arg(format!("{root}/../deploy/{file}"))
@@ -24,11 +25,29 @@ fn deploy(file: &str) {
 #[test]
 #[ignore = "slow"]
 fn the_nodes_of_the_stateful_set_find_each_other() {
-    deploy("statefulset.yaml");
+    deploy("growth", "statefulset.yaml");
 }
 
 #[test]
 #[ignore = "slow"]
-fn the_nodes_of_the_systemd_unit_find_each_other() {
-    deploy("seats.service");
+fn the_nodes_of_the_stateful_set_return_after_a_restore() {
+    deploy("restore", "statefulset.yaml");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_nodes_of_the_systemd_unit_return_after_a_restore() {
+    deploy("restore", "seats.service");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_nodes_of_the_stateful_set_return_after_a_rescue() {
+    deploy("rescue", "statefulset.yaml");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_nodes_of_the_systemd_unit_return_after_a_rescue() {
+    deploy("rescue", "seats.service");
 }
