@@ -258,6 +258,10 @@ bugs! {
     IgnoreRepairRequest = "ignore-repair-request",
     /// The promises of a majority are enough to skip a record. The absent member may have applied it.
     SkipByMajority = "skip-by-majority",
+    /// A backup takes the ends of the logs from one round of questions. So its groups have no common instant.
+    CutInOneRound = "cut-in-one-round",
+    /// A restored cluster applies the records of its backup with its own random numbers.
+    NewSeedForRestoredRecords = "new-seed-for-restored-records",
 }
 
 #[cfg(not(feature = "planted"))]

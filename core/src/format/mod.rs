@@ -20,5 +20,7 @@ pub mod position;
 pub mod link;
 #[doc(hidden)]
 pub mod skip;
+#[doc(hidden)]
+pub mod restored;
 pub(crate) mod once;
 pub(crate) mod maps;

@@ -92,6 +92,13 @@ pub struct Ledger {
 }
 
 impl Ledger {
+    /// The ledger of a replica that is restored up to the log index `last`. The suspects belong to the old cluster.
+    pub fn restored(mut verdicts: Verdicts, last: u64) -> Ledger {
+        verdicts.retain(|record, _| record.index <= last);
+        verdicts.values_mut().for_each(|verdict| verdict.suspects.clear());
+        Ledger { verdicts, ..Ledger::default() }
+    }
+
     /// Whether the record was skipped.
     pub fn has_skipped(&self, record: RecordId) -> bool {
         self.verdicts.contains_key(&record)

@@ -150,6 +150,10 @@ impl VersionEntry {
 
     /// Decodes the result of [`VersionEntry::encode`].
     pub fn decode(body: &[u8]) -> Result<Self, CodecError> {
+        super::restored::decode_marked(body, Self::decode_fields)
+    }
+
+    fn decode_fields(body: &[u8]) -> Result<Self, CodecError> {
         Bincode::decode(body).or_else(|_| {
             Bincode::decode(body).map(|(entry, hold)| VersionEntry { hold: Some(hold), ..entry })
         })

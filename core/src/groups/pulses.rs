@@ -193,8 +193,13 @@ impl Groups {
     }
 
     /// Whether this node knows that the cluster's directory has committed a record. The node need not have a copy of it.
-    pub(super) fn knows_directory(&self) -> bool {
+    pub(crate) fn knows_directory(&self) -> bool {
         self.parts.metadata.get().directory_index > 0
+    }
+
+    /// Whether a call to this member is worth the wait. Before there is a directory, a member's program may have no groups and no pulses.
+    pub(crate) fn may_answer(&self, disk: RaftId) -> bool {
+        disk == self.disk() || self.parts.liveness.is_node_up(disk) || self.directory().is_none()
     }
 
     /// Whether a node says that its program has no groups. A refusal of pulses does not prove this: a node that has stopped refuses, too.

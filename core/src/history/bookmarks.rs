@@ -150,6 +150,11 @@ impl Bookmarks {
         })
     }
 
+    /// The lowest log index that a subscriber of the group has said it needs.
+    pub(super) fn first_needed(&self, group: GroupId) -> Option<u64> {
+        self.of_group(group, |_, bookmark| bookmark.need.next).into_iter().min()
+    }
+
     fn of_group<T>(&self, group: GroupId, look: impl Fn(String, &mut Bookmark) -> T) -> Vec<T> {
         let mut all = lock(&self.all);
         let own = all.range_mut((group, String::new())..).take_while(|((of, _), _)| *of == group);

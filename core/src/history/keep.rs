@@ -21,6 +21,8 @@
 //! A quiet log has no late entry. So under a retention, the node also estimates each age once by the cluster's present log time. That
 //! estimate never ends a stretch sooner than after the same short time.
 
+mod for_backups;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -323,6 +325,11 @@ impl Keeper {
         stretches.get(place).map(|stretch| stretch.base)
     }
 
+    /// The state with which the history should begin. `None` if the node keeps no history now.
+    fn wanted(&self) -> Option<Base> {
+        self.promised().into_iter().chain(self.held_for_backups()).min_by_key(Base::next_entry)
+    }
+
     /// Deletes the snapshots that the limits and the feeds no longer need. Returns the last entry that the log may purge, if any.
     pub(crate) async fn trim(&self) -> Option<u64> {
         self.stamps.update(&self.past);
@@ -330,10 +337,10 @@ impl Keeper {
         if let Some(retention) = self.settings.retention {
             let needless = retention.needless(&self.stretches(), |base| self.applied_bytes(base));
             self.discard(needless.iter().filter_map(|base| base.last).collect()).await;
-        } else if self.keeps_old_snapshots() {
+        } else if self.keeps_old_snapshots() || self.held_for_backups().is_some() {
             self.discard_early_snapshots().await;
         }
-        let wanted = self.promised();
+        let wanted = self.wanted();
         let is_holding = wanted.is_some() && !self.is_on();
         let last = wanted.map_or(Some(u64::MAX), |oldest| Some(oldest.last?.raft_index));
         let has_moved = {
@@ -394,7 +401,7 @@ impl Keeper {
         let (first, next) = (stretches.first().map(|first| first.base), stretches.get(1));
         let Some(keep) = self.settings.keep else { return next.map(|_| HOLD_INTERVAL) };
         if self.oldest(keep, self.settings.log_bytes, &stretches) != first {
-            return Some(if self.held() == first { HOLD_INTERVAL } else { CHECK_INTERVAL_MIN });
+            return Some(if self.wanted() == first { HOLD_INTERVAL } else { CHECK_INTERVAL_MIN });
         }
         let left = next.map_or(Duration::MAX, |next| keep.time.saturating_sub(next.age));
         Some(left.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX))

@@ -17,7 +17,8 @@
 //! | `holds` | finds the history that feeds still need |
 //! | `stamps` | remembers the time of the last record of each snapshot |
 //! | `retention` | the limits of a name whose records are data |
-//! | `export` | reads a topic's records for a backup |
+//! | `export` | reads entries and snapshots for a backup |
+//! | `backups` | remembers the holds and the delays of backups |
 //! | `bookmarks` | stores the registered subscribers |
 //!
 //! [`Archive`] answers the same questions without a node, from a data directory or from an exported file.
@@ -42,6 +43,7 @@ mod holds;
 mod stamps;
 mod retention;
 mod export;
+pub(crate) mod backups;
 pub(crate) mod bookmarks;
 pub(crate) mod shortfall;
 
@@ -93,6 +95,7 @@ pub(crate) fn origin_of(origin: ClusterId, group: GroupId) -> ClusterId {
 pub(crate) struct NodeHistory {
     pub(crate) replays: Arc<ReplayPool>,
     pub(crate) bookmarks: Bookmarks,
+    pub(crate) backups: Arc<backups::Backups>,
     pub(crate) taps: Arc<Taps>,
     /// The threads for the queries of states on disk.
     pub(crate) readers: WorkerPool,

@@ -365,6 +365,7 @@ fn start_writes(
         peers: peers.clone(),
         queue: queue.clone(),
         pause: changer.hand_over.pause.clone(),
+        backups: instance.history.node.backups.clone(),
         tokens: Tokens::new(identity.id),
         upgrade: changer.version_upgrade.clone(),
         door,

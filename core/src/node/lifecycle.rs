@@ -296,6 +296,7 @@ async fn open(
         bookmarks,
         readers: runtime::WorkerPool::new("lovebird-query"),
         taps: Arc::default(),
+        backups: Arc::default(),
         is_log_crowded: false.into(),
         extension,
         expects_keys,

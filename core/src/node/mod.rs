@@ -12,6 +12,7 @@ mod clock_jumps;
 mod mender;
 mod scrub;
 mod skips;
+mod cut;
 mod stores;
 mod receipts;
 mod room;

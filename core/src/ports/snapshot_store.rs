@@ -17,6 +17,7 @@ use crate::format::codec::{Bincode, Codec, CodecError};
 use crate::format::entry::EntryId;
 use crate::format::fence::FenceState;
 use crate::format::identity::{ClusterId, GroupId, Membership};
+use crate::format::restored;
 use crate::format::versions::{VersionEntry, Versions};
 use crate::planted::{self, Bug};
 use crate::ports::past::Base;
@@ -81,11 +82,18 @@ impl SnapshotMeta {
         if let Some(hold) = hold {
             bytes.extend(Bincode::encode(&hold)?);
         }
+        if numbering.token.is_restored() {
+            bytes.push(restored::MARK);
+        }
         Ok(bytes)
     }
 
     /// Decodes the result of [`SnapshotMeta::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        restored::decode_marked(bytes, Self::decode_fields)
+    }
+
+    fn decode_fields(bytes: &[u8]) -> Result<Self, CodecError> {
         // Tries the longest form first. Each attempt fails if bytes are missing or left over.
         let (beginning, (sessions_bytes, version_entry, replaces)) = Bincode::decode(bytes)
             .map(|(b, (s, v, r, hold))| (b, (s, VersionEntry { hold: Some(hold), ..v }, r)))

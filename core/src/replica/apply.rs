@@ -252,6 +252,9 @@ impl Step {
         };
         let mut context = interpreter.context(applying.origin).emitting_to(&applying.events);
         let gate = &*applying.gate;
+        if interpreter.numbering.token.is_restored() {
+            gate.settle(interpreter.numbering.last_index);
+        }
         let has_store = machine.store().is_some();
         if let Some(store) = machine.store().filter(|_| gate.settings.is_some()) {
             gate.allowance.set_disk_bytes(store.setting().room.command_bytes());

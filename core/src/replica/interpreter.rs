@@ -85,10 +85,15 @@ impl Interpreter {
         Interpreter { numbering, version_entry, index: numbering.last_index, rest_bytes: 0 }
     }
 
+    /// The seed of the current entry's random numbers. `origin` is the seed of the group in this cluster.
+    pub(crate) fn seed(&self, origin: ClusterId) -> ClusterId {
+        self.numbering.token.old_seed().unwrap_or(origin)
+    }
+
     /// The context of the last applied record.
     pub(crate) fn context(&self, origin: ClusterId) -> Context {
         let FenceState { term, time, .. } = self.numbering;
-        Context::new(origin, self.index, term, Duration::from_nanos(time))
+        Context::new(self.seed(origin), self.index, term, Duration::from_nanos(time))
             .with_version(self.version_entry.versions.service)
             .with_library_version(self.version_entry.versions.library)
     }
@@ -215,6 +220,7 @@ impl Interpreter {
     /// Commits what was applied to a state on disk.
     pub(crate) fn commit(&self, machine: &mut dyn Machine) -> Result<(), Fault> {
         machine.follow_library(self.version_entry.versions.library);
+        machine.follow_seed(self.numbering.token.old_seed());
         contain(|| machine.commit(self.version_entry.versions.service))
             .map_err(|panic| Fault::Panic { index: self.index, panic })
     }

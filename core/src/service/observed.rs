@@ -16,6 +16,7 @@ use super::on_disk::live::LiveStore;
 use super::outline::{Outline, recording_events, recording_parts};
 use super::{Erased, Model};
 use crate::format::codec::CodecError;
+use crate::format::identity::ClusterId;
 use crate::format::reply::{Reply, replies};
 use crate::format::skip::FailureKind;
 
@@ -223,6 +224,10 @@ impl Machine for Observed {
 
     fn follow_library(&mut self, library: u32) {
         self.machine.follow_library(library);
+    }
+
+    fn follow_seed(&mut self, old_seed: Option<ClusterId>) {
+        self.machine.follow_seed(old_seed);
     }
 }
 

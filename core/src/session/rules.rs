@@ -192,8 +192,13 @@ impl Sessions {
     pub(crate) fn begin(&mut self, unique: &[u64]) {
         let mut hash = fnv::FnvHasher::default();
         unique.iter().for_each(|part| hash.write(&part.to_le_bytes()));
+        self.begin_after(hash.finish());
+    }
+
+    /// Like [`Sessions::begin`], with the finished hash.
+    pub(crate) fn begin_after(&mut self, hash: u64) {
         // The highest bit is 0, so later ids cannot overflow.
-        self.last_id = hash.finish() >> 1;
+        self.last_id = hash >> 1;
     }
 
     /// Applies a version entry. In version 0 of the library, all clusters used the same session ids. So when the log changes to a later

@@ -182,7 +182,7 @@ impl SessionTable {
 
     /// Applies a barrier with this token.
     pub(crate) fn lead(&mut self, token: Token) {
-        self.sessions.begin(&[token.node, token.incarnation, token.counter]);
+        self.sessions.begin_after(token.digest());
     }
 
     /// Applies a version entry.

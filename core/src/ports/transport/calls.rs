@@ -30,6 +30,7 @@
 use bytes::Bytes;
 use futures_util::StreamExt;
 
+use super::backups::{BackupHold, Cut, End, Entries, Life, NodeEnds, Round};
 use super::refusal::Code;
 use super::skips::{FailedRecord, Inquiry, Testimony};
 use super::{Endpoint, Probe, Route, TransportError, TransportResult};
@@ -204,7 +205,22 @@ macro_rules! table_of_calls {
                 /// One member's part of that. It reads the clocks itself, so no message can set a time. Returns the longest step in seconds.
                 catch_up_time(route: Route) -> Reply<Result<u64, String>>,
                     Replicate, ONCE, "catch up time";
-                /// For a backup: the first piece of the records `from` to `last` that this replica has applied, and still keeps.
+                /// The ends of all logs. With `is_exact`, they are those of one instant, unless the reply names an obstacle.
+                cut(first: GroupId, hold: Option<BackupHold>, is_exact: bool) -> Reply<Cut>,
+                    Export, ONCE, "cut";
+                /// One member's part of that.
+                replica_ends(route: Route, round: Round) -> Reply<NodeEnds>,
+                    Replicate, REPEATABLE, "replica ends";
+                /// The first piece of the applied entries with the raft indexes `from` to `last`. `None` if the first one is purged.
+                export_entries(group: GroupId, life: Life, from: u64, last: u64) -> Reply<Option<Entries>>,
+                    Export, ONCE, "export entries";
+                /// The newest snapshot from which the records after `after` can be replayed. `None` stands for the initial state.
+                history_start(group: GroupId, life: Life, after: u64) -> Reply<Option<End>>,
+                    Export, ONCE, "history start";
+                /// A piece of that snapshot's file. It is empty at the end.
+                export_base(group: GroupId, life: Life, end: End, offset: u64) -> Reply<Bytes>,
+                    Export, ONCE, "export base";
+                /// For a backup without a cut: the first piece of the records `from` to `last` that this replica has applied, and still keeps.
                 export_records(group: GroupId, from: u64, last: u64) -> Reply<Retained>,
                     Export, ONCE, "export records";
                 /// The host and the port of a member's gateway for another protocol, if any, and whether the member has a leader.

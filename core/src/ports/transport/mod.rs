@@ -17,6 +17,8 @@ pub mod calls;
 #[doc(hidden)]
 pub mod skips;
 #[doc(hidden)]
+pub mod backups;
+#[doc(hidden)]
 pub mod refusal;
 mod clients;
 mod groups;

@@ -87,7 +87,7 @@ pub fn split(reason: &str) -> (&str, &str) {
 }
 
 /// A reason as people see it: without its code.
-pub(crate) fn text(reason: &str) -> String {
+pub fn text(reason: &str) -> String {
     split(reason).0.to_owned()
 }
 

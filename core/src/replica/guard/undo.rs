@@ -94,7 +94,7 @@ impl AppliedState {
             let id = RecordId::of(&entry.header, place.index);
             self.gate.keep(&KeptRecord {
                 id,
-                origin: self.origin,
+                origin: place.seed(self.origin),
                 versions: place.version_entry.versions,
                 command,
             });

@@ -92,6 +92,13 @@ impl Gate {
         self.save_and_adopt(|ledger| _ = ledger.verdicts.insert(record, verdict)).map(Ok)
     }
 
+    /// Lets the replica run the records up to this log index without limits, because an earlier cluster has applied them.
+    pub(in crate::replica) fn settle(&self, index: u64) {
+        self.watch(index);
+        let mut state = lock(&self.state);
+        state.passed_elsewhere = state.passed_elsewhere.max(index);
+    }
+
     /// Lets the replica run a record without limits. Only the proof that a member has applied the record allows this.
     pub(crate) fn release(&self, record: RecordId) -> io::Result<()> {
         let _saving = lock(&self.saving);

@@ -40,6 +40,8 @@ pub(super) struct DiskMachine {
     version: u32,
     /// The version of the library's rules for the next migration.
     library: u32,
+    /// Set while the replica applies the entries of an earlier cluster.
+    old_seed: Option<ClusterId>,
     /// A replay only repeats stored outputs.
     is_replay: bool,
     /// The log index of the last record that was applied or repeated.
@@ -77,6 +79,7 @@ impl DiskMachine {
             live,
             version,
             library: 0,
+            old_seed: None,
             is_replay: false,
             index: 0,
             pending: None,
@@ -85,6 +88,10 @@ impl DiskMachine {
             last_failure: None,
             wants_commit: false,
         }
+    }
+
+    fn seed(&self) -> ClusterId {
+        self.old_seed.unwrap_or(self.live.setting().origin)
     }
 
     /// Whether the next record is in the store already.
@@ -162,7 +169,7 @@ impl DiskMachine {
     fn migrate_and_finish(&mut self, service: u32) -> Result<(), Failure> {
         let mut pending = self.take_pending()?;
         let versions = Versions { library: self.library, service };
-        migrate(&mut *pending.transaction, &mut pending.head, self.live.setting().origin, versions, None)?;
+        migrate(&mut *pending.transaction, &mut pending.head, self.seed(), versions, None)?;
         self.finish(pending)
     }
 
@@ -251,7 +258,7 @@ impl DiskMachine {
         Pending { mut transaction, opened, mut head, outputs, calls }: Pending,
     ) -> Result<(), Failure> {
         let (live, setting) = (&self.live, self.live.setting());
-        head.next_wake = transaction.next_wake(&head.context(setting.origin))?;
+        head.next_wake = transaction.next_wake(&head.context(self.seed()))?;
         if planted::is(Bug::PositionOutsideTransaction) {
             opened.commit(transaction)?;
             transaction = opened.store.begin()?;
@@ -364,6 +371,10 @@ impl Machine for DiskMachine {
 
     fn follow_library(&mut self, library: u32) {
         self.library = library;
+    }
+
+    fn follow_seed(&mut self, old_seed: Option<ClusterId>) {
+        self.old_seed = old_seed;
     }
 
     fn commit(&mut self, version: u32) {

@@ -152,3 +152,8 @@ pub fn contents_of(file: &dyn SnapshotFile) -> io::Result<Contents> {
         Some(Checkpoint { format, .. }) => Contents::Image(format, state),
     })
 }
+
+/// Writes the content of a snapshot that stands before the first record, for a store of this format.
+pub fn write_first_checkpoint(format: String, out: &mut dyn Write) -> io::Result<()> {
+    Checkpoint { format, index: 0, head: Head::default(), has_image: false }.write(out)
+}

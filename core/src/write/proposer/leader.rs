@@ -111,6 +111,7 @@ impl Leader<'_> {
                 () = proposer.queue.wait(), if free => self.propose_commands().await?,
                 () = proposer.wait_for_wake(self.term, wake, self.pace), if may_wake => {
                     if self.next_wake().is_some() {
+                        self.wait_for_cut().await?;
                         self.wake_until(self.now()?).await?;
                     }
                 }
@@ -132,6 +133,15 @@ impl Leader<'_> {
         Ok(if planted::is(Bug::TurnTimeBack) { now } else { now.max(self.working()?.time()) })
     }
 
+    /// Lets the log rest while a backup looks for its cut.
+    async fn wait_for_cut(&mut self) -> Result<(), Ended> {
+        let proposer = self.proposer;
+        let Some(expiry) = proposer.backups.delayed_until() else { return Ok(()) };
+        self.drain().await?;
+        let released = Box::pin(proposer.backups.until_released(expiry));
+        proposer.while_leading(self.term, self.watch, released).await.ok_or(Ended)
+    }
+
     /// Proposes the queued commands as one entry. Timers that are due come first.
     async fn propose_commands(&mut self) -> Result<(), Ended> {
         if let Some(pause) = self.proposer.door.as_ref().and_then(|door| door.pause()) {
@@ -140,6 +150,7 @@ impl Leader<'_> {
             runtime::sleep(Instant::now().until(until)).await;
         }
         self.proposer.queue.gather().await;
+        self.wait_for_cut().await?;
         let Some(batch) = Batch::take(&self.proposer.queue) else { return Ok(()) };
         match self.proposer.room_for(batch.kind, batch.batch.len()).await {
             Verdict::Propose => {}

@@ -37,6 +37,7 @@ use crate::format::fence::Token;
 use crate::format::identity::{ClusterId, GroupId, RaftId};
 use crate::format::record::{Number, records_in};
 use crate::format::reply::{MESSAGE_REPLY_BYTES_MAX, leading_replies, split_replies};
+use crate::history::backups::Backups;
 use crate::members::hand_over::ProposalPause;
 use crate::members::version_upgrade::VersionUpgrade;
 use crate::peers::Peers;
@@ -95,6 +96,7 @@ pub(crate) struct Proposer {
     pub(crate) peers: Arc<Peers>,
     pub(crate) queue: Arc<Queue<Proposal>>,
     pub(crate) pause: Arc<ProposalPause>,
+    pub(crate) backups: Arc<Backups>,
     pub(crate) tokens: Tokens,
     pub(crate) upgrade: Arc<VersionUpgrade>,
     /// `None` in a group without a name.

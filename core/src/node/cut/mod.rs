@@ -1,0 +1,234 @@
+//! Finds a *cut*: the ends of all logs at one instant. Any node can do that for a backup.
+//!
+//! The node asks all nodes about all their replicas, in rounds. A round begins after the one before it has ended.
+//!
+//! 1. For each group, one round names an entry that a replica has applied. So this entry was committed before the round ended.
+//! 2. In the next round, a majority of the voters at that entry hold no later one. So none was committed when this round began.
+//!
+//! If that is so for all groups, these entries were the ends of the logs at each instant between the two rounds. The proof needs no
+//! clock, no lease and no leader, so sleeping groups sleep on.
+//!
+//! A busy cluster has no such instant by itself. So its leaders delay new records until two rounds agree. The proof does not rely on
+//! the delay. Nothing is delayed while a group is stuck, because the cut would fail anyway. A lone group needs only one round.
+
+mod answers;
+mod sources;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::handler::Handler;
+use crate::format::directory::{DIRECTORY_GROUP, Directory};
+use crate::format::identity::{GroupId, RaftId};
+use crate::history::backups::DELAY_MAX;
+use crate::history::origin_of;
+use crate::planted::{self, Bug};
+use crate::ports::runtime::{self, Instant, join_all};
+use crate::ports::transport::backups::{BackupHold, Cut, GroupEnd, Obstacle, Round};
+use crate::ports::transport::refusal::Code;
+use crate::ports::transport::{TransportError, TransportResult, calls};
+use answers::Answers;
+
+/// Time in which a node must answer the first round, or this node must catch up.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A lone group needs nothing of the other nodes, so it does not wait long for them.
+const LONE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The delay expires after this time, plus [`LOOKS_PER_DELAY`] times the duration of the first round.
+const DELAY_MIN: Duration = Duration::from_millis(250);
+const LOOKS_PER_DELAY: u32 = 6;
+
+/// Two rounds are enough, unless an entry slips past the delay.
+const DELAYED_ROUNDS_MAX: u32 = 8;
+
+/// The groups of the cluster, as this node knew them before the rounds.
+struct Scope {
+    /// `None` for a lone group.
+    directory: Option<Arc<Directory>>,
+    /// `directory` has the effects of its group's records up to this log index, at least.
+    directory_index: u64,
+    groups: Vec<GroupId>,
+    lost: Vec<GroupId>,
+}
+
+impl Scope {
+    fn label(&self, group: GroupId) -> String {
+        self.directory.as_ref().map_or_else(|| group.to_string(), |directory| directory.label(group))
+    }
+
+    /// A replica from before a `recreate` has another log.
+    fn includes(&self, group: GroupId, replica: RaftId) -> bool {
+        let placement = self.directory.as_ref().and_then(|directory| directory.placements.get(&group));
+        group <= DIRECTORY_GROUP || placement.is_some_and(|it| it.replicas().any(|placed| placed == replica))
+    }
+}
+
+impl Handler {
+    /// Without `is_exact`, the ends are not those of one instant.
+    pub(super) async fn cut(
+        &self,
+        first: GroupId,
+        hold: Option<BackupHold>,
+        is_exact: bool,
+    ) -> TransportResult<Cut> {
+        self.serving()?;
+        if first != 0 {
+            return Err(TransportError::Refused("only group 0 makes cuts".to_owned()));
+        }
+        self.instance.catch_up(LOOK_TIMEOUT).await.map_err(TransportError::Refused)?;
+        let scope = self.scope();
+        let began = Instant::now();
+        let timeout = if scope.directory.is_some() { LOOK_TIMEOUT } else { LONE_TIMEOUT };
+        let look = self.ask_all(&scope, &self.running_nodes(), Round::Look(hold), timeout).await;
+        let delay = (DELAY_MIN + began.until(Instant::now()) * LOOKS_PER_DELAY).min(DELAY_MAX);
+
+        let obstacle = self.obstacle(&scope, &look);
+        if obstacle.is_some() || !is_exact || scope.directory.is_none() || planted::is(Bug::CutInOneRound) {
+            return Ok(Cut { obstacle, ..self.describe(&scope, &look, &look) });
+        }
+        let number = runtime::random_u64();
+        let paused = Instant::now();
+        let confirmed = self.confirm(&scope, &look, number, delay).await;
+        self.ask_all(&scope, &look.nodes, Round::Release(number), delay).await;
+        let pause = paused.until(Instant::now()).min(delay);
+        let cut = self.describe(&scope, &look, confirmed.as_ref().unwrap_or(&look));
+        Ok(Cut { obstacle: confirmed.err().map(Obstacle::Unavailable), pause, ..cut })
+    }
+
+    fn scope(&self) -> Scope {
+        let mut scope = Scope { directory: None, directory_index: 0, groups: vec![0], lost: Vec::new() };
+        let Some(groups) = self.groups.upgrade() else { return scope };
+        // The index comes first, so that the directory is not older.
+        let servers = groups.replicas.servers_of(DIRECTORY_GROUP);
+        scope.directory_index = servers.map_or(0, |it| it.instance.replica.position().numbering.last_index);
+        let directory = groups.local_directory();
+        if directory.cluster == self.instance.identity.cluster {
+            scope.groups.push(DIRECTORY_GROUP);
+            for (group, placement) in &directory.placements {
+                if placement.is_lost() { scope.lost.push(*group) } else { scope.groups.push(*group) }
+            }
+            scope.directory = Some(directory);
+        }
+        scope
+    }
+
+    fn running_nodes(&self) -> Vec<RaftId> {
+        let groups = self.groups.upgrade();
+        let members = self.instance.consensus.membership().members.into_keys();
+        members.filter(|disk| groups.as_ref().is_none_or(|groups| groups.may_answer(*disk))).collect()
+    }
+
+    /// Says why a delay would be of no use.
+    fn obstacle(&self, scope: &Scope, look: &Answers) -> Option<Obstacle> {
+        let reason = if scope.directory.is_some() {
+            let stuck = scope.groups.iter().find(|group| !look.can_settle(**group))?;
+            format!("{} has no leader, or does not apply its records", scope.label(*stuck))
+        } else if look.knows_directory {
+            "the node does not know the cluster's groups yet".to_owned()
+        } else if look.end_of(0).is_none() || (self.groups.strong_count() > 0 && !look.has_majority(0)) {
+            "too few nodes answer".to_owned()
+        } else {
+            return None;
+        };
+        Some(match look.older_node {
+            Some(node) => Obstacle::OlderNodes(format!("node {node} runs an older release")),
+            None => Obstacle::Unavailable(reason),
+        })
+    }
+
+    /// Delays new records until one round confirms the one before it. Returns that earlier round.
+    async fn confirm(
+        &self,
+        scope: &Scope,
+        look: &Answers,
+        number: u64,
+        delay: Duration,
+    ) -> Result<Answers, String> {
+        let expiry = Instant::now() + delay;
+        let mut earlier = look.clone();
+        let mut rounds = 0;
+        loop {
+            let left = Instant::now().until(expiry);
+            let later = self.ask_all(scope, &earlier.nodes, Round::Delay(number, left), left).await;
+            let Some(moving) = scope.groups.iter().find(|group| !later.confirms(&earlier, **group)) else {
+                break;
+            };
+            rounds += 1;
+            if rounds == DELAYED_ROUNDS_MAX || Instant::now() >= expiry {
+                return Err(format!("{} has not come to rest within {delay:.0?}", scope.label(*moving)));
+            }
+            earlier = later;
+        }
+        match earlier.end_of(DIRECTORY_GROUP) {
+            Some(end) if end.applied.index == scope.directory_index => Ok(earlier),
+            _ => Err("the directory of the groups is changing".to_owned()),
+        }
+    }
+
+    async fn ask_all(&self, scope: &Scope, nodes: &[RaftId], round: Round, timeout: Duration) -> Answers {
+        let peers = &self.instance.peers;
+        let membership = self.instance.consensus.membership();
+        let mut asking = Vec::new();
+        for disk in nodes.iter().copied() {
+            let round = round.clone();
+            let membership = &membership;
+            asking.push(async move {
+                if disk == peers.local() {
+                    return Ok(self.replica_ends(peers.route(disk), round).await);
+                }
+                let node = peers.endpoint_of(disk, membership);
+                peers.in_time(disk, timeout, calls::replica_ends(&*node, peers.route(disk), round)).await
+            });
+        }
+        let mut answers = Answers::default();
+        for (disk, answer) in nodes.iter().zip(join_all(asking).await) {
+            match answer {
+                Ok(Ok(mut ends)) => {
+                    ends.replicas.retain(|end| scope.includes(end.group, end.replica));
+                    answers.add(*disk, ends);
+                }
+                Ok(Err(TransportError::Refused(reason))) if Code::of(&reason) == Code::UnknownCall => {
+                    answers.older_node = Some(disk.node);
+                }
+                _ => {}
+            }
+        }
+        answers
+    }
+
+    /// Takes the ends from `ends`, and the needed history from `look`. Readers only move forward, so they need no more at a later cut.
+    fn describe(&self, scope: &Scope, look: &Answers, ends: &Answers) -> Cut {
+        let status = self.instance.status_now();
+        let origin = self.instance.identity.origin();
+        let mut log_time = status.clock.and_then(|clock| clock.log_time_ns).unwrap_or(0);
+        let mut groups = BTreeMap::new();
+        for group in scope.groups.iter().copied() {
+            let Some((end, past)) = ends.end_of(group).zip(look.past_of(group)) else { continue };
+            log_time = log_time.max(end.time);
+            let described = GroupEnd {
+                label: scope.label(group),
+                seed: origin_of(origin, group),
+                life: end.life,
+                end: end.applied,
+                past,
+                holders: look.holders_of(group, past),
+            };
+            groups.insert(group, described);
+        }
+        Cut {
+            cluster: status.cluster.id,
+            key: status.cluster.key,
+            name: status.cluster.name,
+            model: status.cluster.model,
+            node: status.id,
+            addresses: status.members.into_iter().map(|member| (member.id, member.address)).collect(),
+            groups,
+            lost: scope.lost.iter().map(|group| scope.label(*group)).collect(),
+            obstacle: None,
+            log_time,
+            pause: Duration::ZERO,
+        }
+    }
+}
