@@ -4,8 +4,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The checked folders, relative to the workspace's root.
-const SOURCES: [&str; 7] =
-    ["core/src", "feeds/src", "storage/src", "transport/src", "src/host", "tool/src", "simulation/src"];
+const SOURCES: [&str; 8] = [
+    "core/src",
+    "feeds/src",
+    "backup/src",
+    "storage/src",
+    "transport/src",
+    "src/host",
+    "tool/src",
+    "simulation/src",
+];
 
 /// The part of a source file before its tests. Comments and literals are blanked out, but all line numbers stay the same.
 pub struct Source {

@@ -50,6 +50,12 @@ pub(crate) fn keep_verdicts(disk: &dyn Disk, data: &Path, sources: Vec<Ledgers>)
     if kept.is_empty() { Ok(()) } else { write(disk, data, &kept) }
 }
 
+/// Removes what an unfinished import has left. The caller syncs `data`.
+pub(crate) fn remove(disk: &dyn Disk, data: &Path) -> io::Result<()> {
+    let folder = data.join(SKIPS);
+    if disk.exists(&folder)? { disk.remove_dir(&folder) } else { Ok(()) }
+}
+
 fn content(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; file.len()? as usize];
     read_exact_at(file, 0, &mut bytes)?;

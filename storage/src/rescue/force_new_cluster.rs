@@ -27,6 +27,7 @@ use std::sync::Arc;
 
 use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::entry::{Entry, EntryId};
+use lovebird_core::format::era::Fork;
 use lovebird_core::format::identity::{ClusterId, GroupId, Identity, Membership};
 use lovebird_core::ports::log_store::{LogStore, Vote};
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
@@ -124,12 +125,13 @@ fn plan(DirectoryState { survey, groups }: &DirectoryState, cluster: ClusterId) 
         )));
     };
     let membership = single_node::membership(before.id, address);
+    let fork = (groups.len() > 1).then_some(Fork::Uneven);
     let mut entries = BTreeMap::new();
     for (group, GroupState { survey, .. }) in groups {
         let address = if *group == FIRST_GROUP { address } else { "" };
         let membership = single_node::membership(survey.replica, address);
         if survey.membership_at != survey.last || survey.membership != membership {
-            entries.insert(*group, next(*group, survey, &membership).map_err(refused)?);
+            entries.insert(*group, next(*group, survey, &membership, fork).map_err(refused)?);
         }
     }
     let cluster = survey.unfinished.unwrap_or(cluster);
@@ -167,10 +169,15 @@ fn metadata(survey: &Survey) -> Metadata {
 
 /// Creates a vote and the next entry of a group. This entry makes `membership` the membership of the group. The returned error text
 /// does not name the directory. The caller puts the directory's name before this text.
-fn next(group: GroupId, survey: &GroupSurvey, membership: &Membership) -> Result<(Vote, Entry), String> {
+fn next(
+    group: GroupId,
+    survey: &GroupSurvey,
+    membership: &Membership,
+    fork: Option<Fork>,
+) -> Result<(Vote, Entry), String> {
     let last = survey.last.expect("a group that can be rescued has an entry");
     let highest_term = survey.vote.map_or(0, |vote| vote.term).max(last.term);
-    let next = single_node::vote(survey.replica, highest_term).zip(last.raft_index.checked_add(1));
+    let next = single_node::vote(survey.replica, highest_term, fork).zip(last.raft_index.checked_add(1));
     let (vote, raft_index) = next
         .ok_or("has reached the highest possible term or raft index: start a new cluster from a snapshot")?;
     let entry = single_node::entry(group, EntryId::new(vote.term, raft_index), membership)

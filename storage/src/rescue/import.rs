@@ -7,6 +7,7 @@
 //! 3. For each file, write a snapshot with the same content. Its metadata has the new cluster's id, and the node as the only member.
 //! 4. For each group, create an empty log that continues after the snapshot's last entry. Write a vote of the node for itself, in a term
 //!    that is higher than the snapshot's term. Append the [records](super::records) of topics. List the groups of names in the metadata file.
+//!    A group with a tail gets [its old log](super::restored_log) instead of an empty one.
 //! 5. Write the final identity file. The directory is no longer marked as unfinished, and its number of starts is 1. A node creates a new
 //!    log only if this number is 0. So if the log is lost later, the node refuses the directory.
 //!
@@ -19,6 +20,7 @@ use std::sync::Arc;
 
 use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::entry::EntryId;
+use lovebird_core::format::era::Fork;
 use lovebird_core::format::identity::{ClusterId, GroupId, Identity, Membership, NodeId, RaftId};
 use lovebird_core::format::versions::VersionEntry;
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
@@ -30,10 +32,11 @@ use super::error::{RescueError, unusable};
 use super::group_survey::SnapshotPoint;
 use super::log_batch::{self, unchecked};
 use super::records::{self, Restored};
+use super::restored_log::{self, RestoredLog, Target};
 use super::{FIRST_GROUP, single_node};
 use crate::directory::identity::{self, IDENTITY, IdentityFile, UnfinishedTask};
 use crate::directory::metadata::{METADATA, MetadataFile};
-use crate::directory::{self, SNAPSHOTS};
+use crate::directory::{self, SNAPSHOTS, skips};
 use crate::disk::Disk;
 use crate::log::IfMissing;
 use crate::snapshot::inspect::{Depth, FileView, inspect_file, open_file};
@@ -95,8 +98,8 @@ pub fn import(
 /// Like [`import()`], but takes one snapshot file for each group, in any order. The header of each file says to which group it belongs.
 ///
 /// The files must come from the same cluster, and one of them must belong to group 0. If there are groups of names, the directory of groups
-/// (group 1) is necessary, too. The node becomes the only member of each group. A group without a file is lost. A topic gets its
-/// records back from the file `group-N.records` beside its snapshot.
+/// (group 1) is necessary, too. The node becomes the only member of each group. A group without a file is lost. Each group gets its
+/// log back from the files `group-N.records` and `group-N.base` beside its snapshot, if the backup has them.
 ///
 /// # Errors
 /// Returns the same errors as [`import()`]. Returns [`RescueError::Config`] if the files do not fit together.
@@ -107,11 +110,11 @@ pub fn import_groups(
     path: &Path,
     import: &Import,
 ) -> Result<ImportReport, RescueError> {
-    let files = verify(from, files)?;
+    let Verified { files, bases, restored, logs } = Verified::of(from, files)?;
     files.values().try_for_each(|file| check(import, &file.meta))?;
     let old = &files[&FIRST_GROUP].meta;
-    let mut bases = files.clone();
-    let restored = find_records(from, &mut bases).map_err(RescueError::Snapshot)?;
+    let is_one_cut = bases.is_empty() && restored_log::have_one_cut(&logs);
+    let fork = (files.len() > 1).then_some(if is_one_cut { Fork::AtCut } else { Fork::Uneven });
     check_target(&*disk, path)?;
     disk.create_dir(path).map_err(RescueError::Disk)?;
     let _lock = directory::lock(&*disk, path)?;
@@ -129,10 +132,12 @@ pub fn import_groups(
     let unfinished_file = IdentityFile { unfinished: Some(UnfinishedTask::Import), ..done.clone() };
     let write_all = || {
         identity::write(&*disk, path, &unfinished_file)?;
+        skips::remove(&*disk, path)?;
         directory::remove_stores(&*disk, path)?;
         bases.values().try_for_each(|file| copy(from, file, &disk, path, &meta(import, &file.meta)))?;
-        begin_logs(&disk, path, &bases, identity.id)?;
+        begin_logs(&disk, path, &bases, identity.id, fork)?;
         records::append(from, &restored, &disk, path)?;
+        restored_log::write_all(&Target { from, disk: &disk, path, import, fork }, &logs)?;
         list_groups(&disk, path, &files, identity.id)?;
         identity::write(&*disk, path, &done)
     };
@@ -150,6 +155,43 @@ pub fn import_groups(
             .map(|(group, file)| (*group, SnapshotPoint::of(&file.meta)))
             .collect(),
     })
+}
+
+/// Makes the checks of [`import_groups`] on the files, and writes nothing.
+pub fn verify_groups(from: &dyn Disk, files: &[impl AsRef<Path>]) -> Result<(), RescueError> {
+    Verified::of(from, files).map(drop)
+}
+
+/// The files of a backup, after all checks.
+struct Verified {
+    /// All groups, as they are at the end of the backup.
+    files: BTreeMap<GroupId, FileView>,
+    /// The snapshots of the groups without a tail, and the records of the topics among them.
+    bases: BTreeMap<GroupId, FileView>,
+    restored: Vec<Restored>,
+    /// The groups with a tail.
+    logs: Vec<RestoredLog>,
+}
+
+impl Verified {
+    fn of(from: &dyn Disk, paths: &[impl AsRef<Path>]) -> Result<Verified, RescueError> {
+        let mut files = verify(from, paths)?;
+        let mut bases = files.clone();
+        let mut logs = Vec::new();
+        for file in files.values_mut().filter(|file| may_have_records(file)) {
+            if let Some(log) = RestoredLog::verify(from, file).map_err(RescueError::Snapshot)? {
+                bases.remove(&file.meta.group);
+                file.meta = log.at_cut();
+                logs.push(log);
+            }
+        }
+        let restored = find_records(from, &mut bases).map_err(RescueError::Snapshot)?;
+        Ok(Verified { files, bases, restored, logs })
+    }
+}
+
+fn may_have_records(file: &FileView) -> bool {
+    file.path.extension() == Some("snapshot".as_ref())
 }
 
 /// Verifies every byte of the files, and checks that they fit together. Leaves no file open, because there may be thousands.
@@ -201,9 +243,7 @@ fn verify(from: &dyn Disk, paths: &[impl AsRef<Path>]) -> Result<BTreeMap<GroupI
 /// Verifies the records of topics, and moves their snapshots before them.
 fn find_records(from: &dyn Disk, files: &mut BTreeMap<GroupId, FileView>) -> io::Result<Vec<Restored>> {
     let mut restored = Vec::new();
-    for FileView { path, meta, .. } in
-        files.values_mut().filter(|file| file.path.extension() == Some("snapshot".as_ref()))
-    {
+    for FileView { path, meta, .. } in files.values_mut().filter(|file| may_have_records(file)) {
         let (path, last_index) = (records::beside(path), meta.numbering.last_index);
         if from.exists(&path)?
             && let Some((first, _)) = records::verify(from, &path, meta.group, last_index)?
@@ -215,13 +255,27 @@ fn find_records(from: &dyn Disk, files: &mut BTreeMap<GroupId, FileView>) -> io:
     Ok(restored)
 }
 
-fn check(import: &Import, old: &SnapshotMeta) -> Result<(), RescueError> {
+/// Makes the checks of [`import_groups`] that need no files, and writes nothing.
+pub fn check_import(disk: &dyn Disk, path: &Path, import: &Import) -> Result<(), RescueError> {
+    check_node(import)?;
+    check_target(disk, path)
+}
+
+fn check_node(import: &Import) -> Result<(), RescueError> {
     directory::check_name(&import.cluster_name)?;
     let wrong = if import.node == 0 {
         "a node's id is at least 1".to_owned()
     } else if import.address.is_empty() {
         "the node has no address: give the one at which others will reach it".to_owned()
-    } else if import.cluster == old.cluster {
+    } else {
+        return Ok(());
+    };
+    Err(RescueError::Config(wrong))
+}
+
+fn check(import: &Import, old: &SnapshotMeta) -> Result<(), RescueError> {
+    check_node(import)?;
+    let wrong = if import.cluster == old.cluster {
         format!("the new cluster must not have the old one's id {}: choose a new one", old.cluster)
     } else if old.last.0 == u64::MAX {
         "the snapshot has the highest possible term, so no node could be elected: choose another one"
@@ -252,7 +306,7 @@ fn check_target(disk: &dyn Disk, path: &Path) -> Result<(), RescueError> {
 }
 
 /// Creates the metadata of the new cluster's snapshot. It contains no members of the old cluster.
-fn meta(import: &Import, old: &SnapshotMeta) -> SnapshotMeta {
+pub(super) fn meta(import: &Import, old: &SnapshotMeta) -> SnapshotMeta {
     // The old cluster may still run. If the old cluster has a cluster key, the new cluster needs a different one. The incarnation is a
     // random number, so use it as the new cluster key.
     let cluster_key = match old.version_entry.cluster_key {
@@ -272,7 +326,7 @@ fn meta(import: &Import, old: &SnapshotMeta) -> SnapshotMeta {
 }
 
 /// Copies the content of the old snapshot to a new one. Reading the old snapshot verifies every byte again.
-fn copy(
+pub(super) fn copy(
     from: &dyn Disk,
     file: &FileView,
     disk: &Arc<dyn Disk>,
@@ -298,13 +352,14 @@ fn begin_logs(
     path: &Path,
     files: &BTreeMap<GroupId, FileView>,
     id: RaftId,
+    fork: Option<Fork>,
 ) -> io::Result<()> {
     log_batch::write(disk, path, IfMissing::Create, |log| {
         for FileView { meta, .. } in files.values() {
             let log = log.group(meta.group);
             log.install(meta.last_entry(), meta.numbering)?;
             log.purge(meta.last_entry())?;
-            let vote = single_node::vote(id, meta.last.0)
+            let vote = single_node::vote(id, meta.last.0, fork)
                 .ok_or_else(|| io::Error::other("there is no later term"))?;
             log.save_vote(vote, unchecked())?;
         }

@@ -9,7 +9,7 @@ use lovebird_core::ports::log_store::Completion;
 use super::FIRST_GROUP;
 use crate::directory::LOG;
 use crate::disk::Disk;
-use crate::log::{IfMissing, Log, Options, Prepare};
+use crate::log::{Drive, IfMissing, Log, Options, Prepare};
 
 /// Size of a new log segment in bytes. It is small, because a rescue writes little data and the disk may be almost full. The node chooses
 /// the size of later segments.
@@ -29,6 +29,25 @@ pub(super) fn write(
     let (log, _writer) = Log::open_manual(disk.clone(), &path.join(LOG), &options, || ())?;
     let first = log.group(FIRST_GROUP);
     queue(&log)?;
+    log.close();
+    first.failure().map_or(Ok(()), |cause| Err(io::Error::other(cause)))
+}
+
+/// Like [`write()`], for more data than fits into memory. The log must exist. Each change is written before its call returns.
+pub(super) fn write_much(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    change: impl FnOnce(&Log) -> io::Result<()>,
+) -> io::Result<()> {
+    let options = Options {
+        missing: IfMissing::Refuse,
+        prepare: Prepare::Reserve,
+        drive: Drive::InPlace,
+        ..Options::default()
+    };
+    let log = Log::open(disk.clone(), &path.join(LOG), &options)?;
+    let first = log.group(FIRST_GROUP);
+    change(&log)?;
     log.close();
     first.failure().map_or(Ok(()), |cause| Err(io::Error::other(cause)))
 }

@@ -14,7 +14,8 @@
 //!
 //! An exported snapshot is a file with all data that a replica needs. [`import`] creates a data directory from this file. The node of the
 //! directory is the only member of a new cluster. The new cluster begins with the state and the sessions of the snapshot. Its first record
-//! gets the log index after the snapshot's last record.
+//! gets the log index after the snapshot's last record. A backup may also have the entries from each snapshot up to one instant of all groups.
+//! The new cluster then begins at that instant.
 //!
 //! # With many groups
 //!
@@ -68,6 +69,9 @@ mod force_new_cluster;
 mod import;
 #[doc(hidden)]
 pub mod records;
+#[doc(hidden)]
+pub mod tail;
+mod restored_log;
 mod join;
 
 mod error;
@@ -80,6 +84,8 @@ pub use error::RescueError;
 pub use force_new_cluster::{RescueReport, rescue};
 pub use group_survey::{GroupSurvey, SnapshotPoint};
 pub use import::{Import, ImportReport, import, import_groups};
+#[doc(hidden)]
+pub use import::{check_import, verify_groups};
 pub use join::{Join, JoinedGroup};
 pub use stored_past::{StoredHistory, StoredPast};
 pub use survey::{Survey, survey};

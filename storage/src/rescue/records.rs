@@ -1,4 +1,4 @@
-//! The records of a topic in a backup, and their way back into a log.
+//! The records of a topic in a backup without a [cut](super::tail), and their way back into a log.
 //!
 //! **This is a data format.** `group-7.records` lies beside `group-7.snapshot`. It holds encoded entries, one after the other, each with its
 //! own checksums. Their records have no gap, and end with the snapshot's last record. The file is empty if the topic keeps no record.
@@ -18,13 +18,12 @@ use lovebird_core::format::identity::GroupId;
 use lovebird_core::format::record::{Number, PAYLOAD_BYTES_MAX, push_record, records};
 use lovebird_core::ports::snapshot_store::SnapshotMeta;
 
-use super::log_batch::unchecked;
-use crate::directory::LOG;
-use crate::disk::{Disk, read_exact_at};
-use crate::log::{Drive, IfMissing, Log, Options, Prepare};
+use super::log_batch::{unchecked, write_much};
+use crate::disk::{Disk, DiskFile, read_exact_at};
+use crate::log::Log;
 
 /// The import syncs the log after this many bytes.
-const BATCH_BYTES: usize = 4 << 20;
+pub(super) const BATCH_BYTES: usize = 4 << 20;
 
 /// The file with the records that belong to a snapshot file.
 pub fn beside(snapshot: &Path) -> PathBuf {
@@ -58,14 +57,10 @@ pub(super) struct Restored {
 
 /// Appends the records to the empty logs in the data directory at `path`, durably, and marks them as committed.
 pub(super) fn append(from: &dyn Disk, all: &[Restored], disk: &Arc<dyn Disk>, path: &Path) -> io::Result<()> {
-    let Some(first) = all.first() else { return Ok(()) };
-    let options = Options {
-        missing: IfMissing::Refuse,
-        prepare: Prepare::Reserve,
-        drive: Drive::InPlace,
-        ..Options::default()
-    };
-    let shared = Log::open(disk.clone(), &path.join(LOG), &options)?;
+    if all.is_empty() { Ok(()) } else { write_much(disk, path, |log| append_to(log, from, all)) }
+}
+
+fn append_to(shared: &Log, from: &dyn Disk, all: &[Restored]) -> io::Result<()> {
     for Restored { path, base, last_index } in all {
         let (log, mut batch, mut bytes, mut count) = (shared.group(base.group), Vec::new(), 0, 0);
         read(from, path, base.group, *last_index, |entry| {
@@ -80,9 +75,7 @@ pub(super) fn append(from: &dyn Disk, all: &[Restored], disk: &Arc<dyn Disk>, pa
         log.append(batch, unchecked())?;
         log.save_committed(log.state().last)?;
     }
-    let log = shared.group(first.base.group);
-    shared.close();
-    log.failure().map_or(Ok(()), |cause| Err(io::Error::other(cause)))
+    Ok(())
 }
 
 /// Makes an entry the `nth` after a snapshot, without sessions.
@@ -116,15 +109,8 @@ fn read(
     let damaged =
         |offset, what: String| invalid(format!("{} is damaged at byte {offset}: {what}", path.display()));
     let next = |header: Header| header.first_index.saturating_add(header.record_count.into());
-    let entry_at = |offset| {
-        let mut bytes = vec![0; HEADER_BYTES];
-        read_exact_at(&*file, offset, &mut bytes)?;
-        bytes.resize(HEADER_BYTES + Header::decode(&bytes).map_err(invalid)?.body_bytes as usize, 0);
-        read_exact_at(&*file, offset + HEADER_BYTES as u64, &mut bytes[HEADER_BYTES..])?;
-        Entry::decode(&mut Bytes::from(bytes)).map_err(invalid)
-    };
     while offset < length {
-        let entry = entry_at(offset).map_err(|error| damaged(offset, error.to_string()))?;
+        let entry = entry_at(&*file, offset).map_err(|error| damaged(offset, error.to_string()))?;
         let header = entry.header;
         let follows = ends.map_or(header.first_index > 0, |(_, before)| header.first_index == next(before));
         if !follows || header.group != group || !has_its_records(&entry) {
@@ -140,12 +126,20 @@ fn read(
     Ok(ends)
 }
 
+pub(super) fn entry_at(file: &dyn DiskFile, offset: u64) -> io::Result<Entry> {
+    let mut bytes = vec![0; HEADER_BYTES];
+    read_exact_at(file, offset, &mut bytes)?;
+    bytes.resize(HEADER_BYTES + Header::decode(&bytes).map_err(invalid)?.body_bytes as usize, 0);
+    read_exact_at(file, offset + HEADER_BYTES as u64, &mut bytes[HEADER_BYTES..])?;
+    Entry::decode(&mut Bytes::from(bytes)).map_err(invalid)
+}
+
 fn has_its_records(entry: &Entry) -> bool {
     let count = records(entry.body.clone())
         .try_fold(0, |count, record| (record.ok()?.payload.len() <= PAYLOAD_BYTES_MAX).then_some(count + 1));
     entry.header.kind.holds_records() && count == Some(entry.header.record_count)
 }
 
-fn invalid(reason: impl ToString) -> io::Error {
+pub(super) fn invalid(reason: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.to_string())
 }

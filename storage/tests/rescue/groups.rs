@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use lovebird_core::format::era;
 use lovebird_core::format::identity::{ClusterId, GroupId, Membership, RaftId};
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
@@ -204,7 +205,9 @@ fn import_of_many_groups_survives_a_loss_of_power_at_any_call() {
         assert_eq!(found.groups.keys().copied().collect::<BTreeSet<_>>(), [1, 2, 7].into());
         for (group, found) in found.groups {
             assert_eq!((found.replica, found.membership), (node, group_of([node].into_iter())));
-            assert_eq!((found.last, found.vote.unwrap().term), (Some(id(1, 40 + u64::from(group))), 2));
+            assert_eq!(found.last, Some(id(1, 40 + u64::from(group))));
+            let term = found.vote.unwrap().term;
+            assert!(era::of(term) > 0 && !era::began_at_cut(term), "{term}");
         }
         assert_eq!(
             found.metadata,

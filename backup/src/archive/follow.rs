@@ -1,0 +1,290 @@
+//! Decides when an archive gets a point, a new base, and its upkeep.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use futures_util::future::try_join;
+use lovebird_core::format::identity::GroupId;
+use lovebird_core::ports::runtime::{self, Instant};
+use lovebird_core::ports::transport::backups::{BackupHold, Cut, HOLD_TIME};
+
+use super::layout::timeline_of;
+use super::shelf::Shelf;
+use super::track::NewState;
+use super::writer::Writer;
+use crate::cluster::{Source, check_obstacle, records_left_out};
+use crate::{Cluster, Error, Folder, Place, clock};
+
+/// After a cut, commands run undisturbed for at least this many times its pause.
+const RUN_PER_PAUSE: u32 = 10;
+
+/// After a failure of the place, the wait doubles up to this time.
+const RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// A new base that has failed is not begun again for this time.
+const BASE_RETRY: Duration = Duration::from_secs(60);
+
+/// The upkeep lists the whole timeline. It runs this many times within the time that points are kept, and at least at this interval.
+const UPKEEPS_PER_KEEP: u32 = 10;
+const UPKEEP_INTERVAL_MAX: Duration = Duration::from_secs(3600);
+
+/// A larger difference between this machine's clock and log time gets a warning.
+const CLOCKS_APART_MAX: Duration = Duration::from_secs(10);
+
+/// The pace of an archive.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// The interval of the restore points.
+    pub every: Duration,
+    /// The interval of new snapshots. They come sooner if the entries outgrow the last ones.
+    pub base_every: Duration,
+    /// How far back a restore can go. `None` keeps all points.
+    pub keep: Option<Duration>,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings { every: Duration::from_secs(2), base_every: Duration::from_secs(24 * 3600), keep: None }
+    }
+}
+
+/// What [`follow`] has done.
+#[derive(Clone, Debug)]
+pub enum Event {
+    /// A new restore point is durable.
+    Point {
+        /// Its number within its timeline.
+        number: u64,
+        /// Its time.
+        time: SystemTime,
+        /// The time for which its cut has delayed commands.
+        pause: Duration,
+        /// Size of its new objects, without snapshots.
+        bytes: u64,
+    },
+    /// The last point has all commands up to a later time.
+    Unchanged {
+        /// That time.
+        time: SystemTime,
+        /// The time for which the cut has delayed commands.
+        pause: Duration,
+    },
+    /// New snapshots are stored. The next point uses them.
+    Base {
+        /// Their number.
+        groups: usize,
+        /// Their size.
+        bytes: u64,
+    },
+    /// Old points were deleted.
+    Expired {
+        /// Their number.
+        points: usize,
+    },
+    /// A sentence for the operator.
+    Warning(String),
+    /// An attempt has failed. Another one follows.
+    Failed(Error),
+}
+
+/// Keeps the archive in `place` up to date, and never returns. You can drop the future at any time. `scratch` is a folder for this call
+/// alone, with room for four snapshots.
+pub async fn follow(
+    cluster: &Cluster,
+    place: Arc<dyn Place>,
+    scratch: &Folder,
+    settings: Settings,
+    report: impl Fn(Event),
+) -> Infallible {
+    let follower = Follower {
+        cluster,
+        place,
+        scratch,
+        settings,
+        report: &report,
+        backup: runtime::random_u64(),
+        copied: RefCell::default(),
+        failing_since: Cell::default(),
+        next_cut: Cell::new(Instant::now()),
+    };
+    tokio::select! {
+        biased;
+        never = Box::pin(follower.run()) => never,
+        never = cluster.renew(|| follower.hold()) => never,
+    }
+}
+
+struct Follower<'a> {
+    cluster: &'a Cluster,
+    place: Arc<dyn Place>,
+    scratch: &'a Folder,
+    settings: Settings,
+    report: &'a dyn Fn(Event),
+    backup: u64,
+    /// The nodes may purge their logs up to these raft indexes.
+    copied: RefCell<BTreeMap<GroupId, u64>>,
+    /// The first failure since the last point or base.
+    failing_since: Cell<Option<Instant>>,
+    next_cut: Cell<Instant>,
+}
+
+impl Follower<'_> {
+    /// An archive that keeps failing must not fill the disks of the nodes.
+    fn hold(&self) -> Option<BackupHold> {
+        let has_hope = self.failing_for() < HOLD_TIME;
+        Some(BackupHold { backup: self.backup, copied: has_hope.then(|| self.copied.borrow().clone()) })
+    }
+
+    fn failing_for(&self) -> Duration {
+        self.failing_since.get().map_or(Duration::ZERO, |since| since.until(Instant::now()))
+    }
+
+    fn fail(&self, error: Error) {
+        self.failing_since.set(self.failing_since.get().or(Some(Instant::now())));
+        (self.report)(Event::Failed(error));
+    }
+
+    async fn run(&self) -> Infallible {
+        loop {
+            let Err(error) = self.write_timeline().await;
+            let backoff = if matches!(error, Error::Files(_)) { self.failing_for() } else { Duration::ZERO };
+            self.fail(error);
+            runtime::sleep(backoff.max(self.settings.every).min(RETRY_MAX)).await;
+        }
+    }
+
+    /// Runs until the place fails, or another cluster answers.
+    async fn write_timeline(&self) -> Result<Infallible, Error> {
+        let scratch = self.scratch.emptied("snapshots")?;
+        let look = self.cluster.look(self.hold()).await?;
+        check_obstacle(&look)?;
+        let shelf = Shelf { place: self.place.clone(), name: timeline_of(&look) };
+        let mut writer = Writer::open(shelf, scratch, self.report).await?;
+
+        let keep = self.settings.keep.unwrap_or(Duration::MAX);
+        let base_every = self.settings.base_every.min(keep);
+        let mut next_upkeep = Instant::now();
+        let mut next_base = Instant::now();
+        self.next_cut.set(Instant::now());
+        loop {
+            let Some(cut) = self.tick(&mut writer).await? else { continue };
+            self.copied.replace(cut.groups.iter().map(|(id, group)| (*id, group.end.raft_index)).collect());
+            if Instant::now() >= next_upkeep {
+                self.upkeep(&mut writer, &cut, keep).await;
+                next_upkeep = Instant::now() + (keep / UPKEEPS_PER_KEEP).min(UPKEEP_INTERVAL_MAX);
+            }
+            if Instant::now() >= next_base
+                && writer.is_base_due(clock::time_of(&cut), base_every)
+                && !self.renew_base(&mut writer, &cut).await?
+            {
+                next_base = Instant::now() + BASE_RETRY.min(base_every);
+            }
+        }
+    }
+
+    /// Waits for the next turn, and tries to add a point. Returns its cut. The writer survives the failures of its own cluster.
+    async fn tick(&self, writer: &mut Writer<'_>) -> Result<Option<Cut>, Error> {
+        runtime::sleep(Instant::now().until(self.next_cut.get())).await;
+        self.next_cut.set(Instant::now() + self.settings.every);
+        let outcome = match self.cluster.cut(self.hold()).await {
+            Ok(cut) if timeline_of(&cut) != writer.shelf.name => {
+                self.copied.take();
+                let timeline = timeline_of(&cut);
+                let reason =
+                    format!("another cluster answers, so the archive continues in its folder {timeline}");
+                return Err(Error::Unavailable(reason));
+            }
+            Ok(cut) => self.add_point(writer, cut).await,
+            Err(error) => Err(error),
+        };
+        match outcome {
+            Err(error) if !matches!(error, Error::Files(_)) => {
+                self.fail(error);
+                self.next_cut.set(Instant::now() + self.settings.every.min(RETRY_MAX));
+                Ok(None)
+            }
+            outcome => outcome.inspect(|_| self.failing_since.set(None)),
+        }
+    }
+
+    /// If groups need a first snapshot, copies these instead. Only a later cut can use them.
+    async fn add_point(&self, writer: &mut Writer<'_>, cut: Cut) -> Result<Option<Cut>, Error> {
+        let time = clock::time_of(&cut);
+        let rested = Instant::now() + cut.pause * RUN_PER_PAUSE;
+        let sources = Source::all(self.cluster, &cut);
+        let lacking: Vec<Source<'_>> =
+            sources.iter().copied().filter(|source| writer.lacks(source)).collect();
+        if lacking.is_empty() {
+            self.next_cut.set(self.next_cut.get().max(rested));
+            writer.add_point(&cut, time, &sources).await?;
+            return Ok(Some(cut));
+        }
+        self.copied.take();
+        self.next_cut.set(rested);
+        let (states, outcome) = writer.uploader().states(lacking).await;
+        self.adopt(writer, states);
+        outcome.map(|()| None)
+    }
+
+    fn adopt(&self, writer: &mut Writer<'_>, states: Vec<(GroupId, NewState)>) {
+        if !states.is_empty() {
+            let bytes = states.iter().map(|(_, state)| state.snapshot.bytes).sum();
+            (self.report)(Event::Base { groups: states.len(), bytes });
+        }
+        writer.new_states.extend(states);
+    }
+
+    /// Copies new snapshots while the points go on. Returns whether it has copied all.
+    async fn renew_base(&self, writer: &mut Writer<'_>, cut: &Cut) -> Result<bool, Error> {
+        // The nodes keep their older snapshots, too, until a point has found out which it needs.
+        self.copied.take();
+        let time = clock::time_of(cut);
+        let moved = writer.begin_base(Source::all(self.cluster, cut));
+        let uploader = writer.uploader();
+        let is_done = Cell::new(false);
+        let copying = async {
+            let copied = uploader.states(moved).await;
+            is_done.set(true);
+            Ok::<_, Error>(copied)
+        };
+        let ticking = async {
+            loop {
+                runtime::sleep(Instant::now().until(self.next_cut.get())).await;
+                if is_done.get() {
+                    return Ok(());
+                }
+                self.tick(writer).await?;
+            }
+        };
+        let ((states, outcome), ()) = try_join(Box::pin(copying), Box::pin(ticking)).await?;
+        self.adopt(writer, states);
+        match &outcome {
+            Ok(()) => writer.note_base(time),
+            Err(error) => writer
+                .warn(format!("a new base has failed, and the archive goes on with the old one: {error}")),
+        }
+        Ok(outcome.is_ok())
+    }
+
+    /// A failure does not hold up the points. The place may simply forbid deletions.
+    async fn upkeep(&self, writer: &mut Writer<'_>, cut: &Cut, keep: Duration) {
+        for name in records_left_out(cut) {
+            writer.warn(format!(
+                "the archive may lack the oldest records of {name}: no node has a snapshot before them"
+            ));
+        }
+        let ahead = Duration::from_nanos(writer.point.time.saturating_sub(runtime::unix_time()));
+        if ahead > CLOCKS_APART_MAX {
+            writer.warn(format!("the times of the restore points are {ahead:.0?} ahead of this machine's clock: check all clocks"));
+        }
+        // One wrong clock must not expire anything.
+        let now = runtime::unix_time().min(cut.log_time);
+        let expired = writer.expire(now.saturating_sub(clock::nanos(keep))).await;
+        if let Err(error) = expired.and(writer.take_stock().await) {
+            writer.warn(format!("old restore points stay for now: {error}"));
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Reads and writes the objects of one timeline. Each error names its object.
+
+use std::sync::Arc;
+use std::{fmt, io};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use lovebird_core::format::codec::Data;
+use lovebird_core::format::skip::{seal, unseal};
+use lovebird_core::ports::transport::backups::End;
+use lovebird_storage::snapshot::inspect::FileView;
+
+use super::layout::{
+    PART_BYTES, PLANS, POINTS, Plan, Point, SNAPSHOTS, Snapshot, number_in, numbered, unique,
+};
+use crate::folder::LocalFile;
+use crate::{Place, cannot};
+
+/// Number of small requests to a place at the same time.
+pub(super) const REQUESTS_AT_ONCE: usize = 8;
+
+#[derive(Clone)]
+pub(super) struct Shelf {
+    pub(super) place: Arc<dyn Place>,
+    /// The timeline's folder. Empty if the place is that folder.
+    pub(super) name: String,
+}
+
+impl fmt::Display for Shelf {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.shown(&self.name))
+    }
+}
+
+impl Shelf {
+    fn path(&self, folder: &str, name: &str) -> String {
+        let parts: Vec<&str> =
+            [&self.name, folder, name].into_iter().filter(|part| !part.is_empty()).collect();
+        parts.join("/")
+    }
+
+    fn shown(&self, path: &str) -> String {
+        let place = self.place.to_string();
+        if path.is_empty() { place } else { format!("{}/{path}", place.trim_end_matches('/')) }
+    }
+
+    /// Returns the size of the object.
+    pub(super) async fn create(&self, folder: &str, name: &str, value: &impl Data) -> io::Result<u64> {
+        let path = self.path(folder, name);
+        let bytes = Bytes::from(seal(value));
+        let size = bytes.len() as u64;
+        self.place.create(&path, bytes).await.map_err(|error| cannot("write", self.shown(&path), &error))?;
+        Ok(size)
+    }
+
+    pub(super) async fn read<T: Data>(&self, folder: &str, name: &str) -> io::Result<T> {
+        let path = self.path(folder, name);
+        let value = self.place.read(&path).await.and_then(|bytes| unseal(&bytes));
+        value.map_err(|error| {
+            let shown = self.shown(&path);
+            match error.kind() {
+                kind @ io::ErrorKind::NotFound => io::Error::new(kind, format!("{shown} is missing")),
+                kind @ io::ErrorKind::InvalidData => {
+                    io::Error::new(kind, format!("{shown} is damaged: {error}"))
+                }
+                _ => cannot("read", shown, &error),
+            }
+        })
+    }
+
+    /// The names in a folder, sorted.
+    pub(super) async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        let path = self.path(folder, "");
+        let mut names =
+            self.place.list(&path).await.map_err(|error| cannot("list", self.shown(&path), &error))?;
+        names.sort();
+        Ok(names)
+    }
+
+    /// The numbers of the points or pieces in a folder, sorted.
+    pub(super) async fn numbers(&self, folder: &str) -> io::Result<Vec<u64>> {
+        let number = |name: &String| number_in(name).filter(|number| numbered(*number) == *name);
+        Ok(self.list(folder).await?.iter().filter_map(number).collect())
+    }
+
+    /// Deletes the objects of a folder for whose number and name `is_needless` is true.
+    pub(super) async fn delete(
+        &self,
+        folder: &str,
+        is_needless: impl Fn(u64, &str) -> bool,
+    ) -> io::Result<()> {
+        let mut names = self.list(folder).await?;
+        names.retain(|name| number_in(name).is_some_and(|number| is_needless(number, name)));
+        let deletions = names.into_iter().map(|name| async move {
+            let path = self.path(folder, &name);
+            self.place.delete(&path).await.map_err(|error| cannot("delete", self.shown(&path), &error))
+        });
+        stream::iter(deletions).buffered(REQUESTS_AT_ONCE).try_collect().await
+    }
+
+    pub(super) async fn point(&self, number: u64) -> io::Result<Point> {
+        self.read(POINTS, &numbered(number)).await
+    }
+
+    pub(super) async fn point_and_plan(&self, number: u64) -> io::Result<(Point, Plan)> {
+        let point = self.point(number).await?;
+        let plan: Plan = self.read(PLANS, &point.plan).await?;
+        if plan.tracks.len() != point.ends.len() {
+            let text = format!("the restore point {number} of {self} does not fit its plan");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        Ok((point, plan))
+    }
+
+    /// The last point that `is_early`, and the first one that is not. A lost point does not hide the others.
+    pub(super) async fn bisect(
+        &self,
+        numbers: &[u64],
+        is_early: impl Fn(&Point) -> bool,
+    ) -> io::Result<(Option<u64>, Option<u64>)> {
+        let mut open = numbers.to_vec();
+        let mut early = None;
+        let mut late = None;
+        while let Some(&number) = open.get(open.len() / 2) {
+            match self.point(number).await {
+                Ok(point) if is_early(&point) => early = Some(number),
+                Ok(_) => late = Some(number),
+                Err(error) if is_loss(&error) => {}
+                Err(error) => return Err(error),
+            }
+            open.retain(|other| {
+                *other != number && Some(*other) > early && late.is_none_or(|late| *other < late)
+            });
+        }
+        Ok((early, late))
+    }
+
+    /// Stores the verified snapshot `view`, which is in `file`.
+    pub(super) async fn upload(
+        &self,
+        file: &LocalFile,
+        view: &FileView,
+        next_point: u64,
+    ) -> io::Result<Snapshot> {
+        let snapshot = Snapshot { name: unique(next_point), bytes: view.bytes, end: End::of(&view.meta) };
+        let mut offset = 0;
+        for part in snapshot.parts() {
+            self.create(SNAPSHOTS, &part, &file.read(offset, PART_BYTES.min(view.bytes - offset))?).await?;
+            offset += PART_BYTES;
+        }
+        Ok(snapshot)
+    }
+
+    pub(super) async fn download(&self, snapshot: &Snapshot, file: &LocalFile) -> io::Result<()> {
+        file.begin()?;
+        for part in snapshot.parts() {
+            file.append(&self.read::<Bytes>(SNAPSHOTS, &part).await?)?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether an object is missing or damaged. Other errors say nothing about the archive.
+pub(super) fn is_loss(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData)
+}

@@ -1,0 +1,147 @@
+//! Lists the timelines of an archive, and chooses a restore point.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use super::layout::{POINTS, Point, is_timeline};
+use super::shelf::Shelf;
+use crate::{Error, Place, RestorePoint, clock, rfc3339};
+
+/// The restore points of one cluster. It has at least one.
+#[derive(Clone)]
+pub struct Timeline {
+    pub(super) shelf: Shelf,
+    pub(super) numbers: Vec<u64>,
+}
+
+/// How far a restore goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// To the last point.
+    Last,
+    /// To the last point at or before this time.
+    Time(SystemTime),
+    /// To the record with this log index, in the newest timeline. Its cluster must have only one group.
+    Index(u64),
+}
+
+/// The timelines in a place, which may also be the folder of a single one. Empty if the place is no archive.
+pub async fn timelines(place: Arc<dyn Place>) -> Result<Vec<Timeline>, Error> {
+    let mut names = Shelf { place: place.clone(), name: String::new() }.list("").await?;
+    if names.iter().any(|name| name == POINTS) {
+        names = vec![String::new()];
+    } else {
+        names.retain(|name| is_timeline(name));
+    }
+    let mut timelines = Vec::new();
+    for name in names {
+        let shelf = Shelf { place: place.clone(), name };
+        let numbers = shelf.numbers(POINTS).await?;
+        if !numbers.is_empty() {
+            timelines.push(Timeline { shelf, numbers });
+        }
+    }
+    Ok(timelines)
+}
+
+/// Chooses a restore point. If clusters have followed each other, it belongs to the one that was archived at that time.
+///
+/// # Errors
+/// [`Error::Refused`] if there is no such point, or if several clusters were archived side by side.
+pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, Error> {
+    let time = if let Until::Time(time) = until { clock::unix_nanos(time) } else { u64::MAX };
+    let mut candidates = Vec::new();
+    let mut beginnings = Vec::new();
+    for timeline in timelines(place.clone()).await? {
+        let Some(began) = timeline.began().await? else { continue };
+        beginnings.push(began);
+        if let (Some(number), _) =
+            timeline.shelf.bisect(&timeline.numbers, |point| point.time <= time).await?
+        {
+            candidates.push(Candidate { point: timeline.point(number).await?, began, timeline });
+        }
+    }
+    candidates.sort_by_key(|candidate| candidate.point.time());
+    let Some(chosen) = candidates.pop() else {
+        return Err(Error::Refused(match beginnings.iter().min() {
+            Some(first) => {
+                format!("{place} has no restore point that early: its first is from {}", rfc3339(*first))
+            }
+            None => format!("{place} has no restore point"),
+        }));
+    };
+    if let Some(other) = candidates.iter().find(|other| !chosen.succeeds(other)) {
+        return Err(Error::Refused(format!(
+            "several clusters were archived side by side: name {} or {} as the place",
+            chosen.timeline.shelf, other.timeline.shelf
+        )));
+    }
+    let Candidate { timeline, point, .. } = chosen;
+    match until {
+        Until::Time(_) => Ok(point),
+        // An operator must choose an earlier point knowingly. So a damaged last point is an error.
+        Until::Last => timeline.point(timeline.numbers.last().copied().unwrap_or(point.number)).await,
+        Until::Index(index) => timeline.at_index(index, &point).await,
+    }
+}
+
+/// The best point of one timeline.
+struct Candidate {
+    timeline: Timeline,
+    began: SystemTime,
+    point: RestorePoint,
+}
+
+impl Candidate {
+    fn succeeds(&self, earlier: &Candidate) -> bool {
+        self.began > earlier.point.time() && self.point.cluster_name() == earlier.point.cluster_name()
+    }
+}
+
+impl Timeline {
+    /// The name of its folder. Empty if the place is that folder.
+    pub fn name(&self) -> &str {
+        &self.shelf.name
+    }
+
+    /// The numbers of its points, oldest first.
+    pub fn numbers(&self) -> &[u64] {
+        &self.numbers
+    }
+
+    /// Reads the description of a point.
+    pub async fn point(&self, number: u64) -> Result<RestorePoint, Error> {
+        Ok(RestorePoint::read(&self.shelf, number).await?)
+    }
+
+    /// The time of the first point that can be read.
+    async fn began(&self) -> Result<Option<SystemTime>, Error> {
+        let (_, first) = self.shelf.bisect(&self.numbers, |_| false).await?;
+        let Some(first) = first.or(self.numbers.first().copied()) else { return Ok(None) };
+        Ok(Some(clock::system_time(self.shelf.point(first).await?.time)))
+    }
+
+    async fn at_index(&self, index: u64, last: &RestorePoint) -> Result<RestorePoint, Error> {
+        let refuse =
+            |reason: String| Err(Error::Refused(format!("cannot restore to log index {index}: {reason}")));
+        let [last] = last.point.ends[..] else {
+            return refuse(
+                "the cluster has several groups, each with its own log indexes. Give a time".to_owned(),
+            );
+        };
+        let ends_before = |point: &Point| point.ends.first().is_none_or(|end| end.index < index);
+        let (before, Some(after)) = self.shelf.bisect(&self.numbers, ends_before).await? else {
+            return refuse(format!("{} ends with log index {}", self.shelf, last.index));
+        };
+        let mut point = RestorePoint { last_index: Some(index), ..self.point(after).await? };
+        let state_index = point.plan.tracks.get(&0).map_or(0, |track| track.state.end.index);
+        if state_index > index {
+            // A state cannot go back. But the entries of this point also continue the state of the one before it.
+            let Some(before) = before else {
+                return refuse(format!("{} begins with log index {state_index}", self.shelf));
+            };
+            point.plan = self.point(before).await?.plan;
+        }
+        Ok(point)
+    }
+}

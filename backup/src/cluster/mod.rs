@@ -1,0 +1,160 @@
+//! Reaches the nodes of a cluster, and asks them for cuts.
+
+mod source;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lovebird_core::ports::runtime::{self, Instant};
+use lovebird_core::ports::transport::backups::{BackupHold, Cut, HOLD_TIME, Obstacle};
+use lovebird_core::ports::transport::refusal::{self, Code};
+use lovebird_core::ports::transport::{Transport, TransportError, TransportResult, calls};
+
+use crate::{Error, lock};
+pub(crate) use source::{CopyError, Source, records_left_out};
+
+/// Number of snapshots that a backup copies at the same time. Each costs its node a snapshot.
+pub(crate) const STATES_AT_ONCE: usize = 4;
+
+/// Number of groups whose entries a backup copies at the same time.
+pub(crate) const LOGS_AT_ONCE: usize = 8;
+
+/// Longer than all steps of a cut together.
+const CUT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Shortest timeout for a snapshot or a piece of a file.
+const TIMEOUT_MIN: Duration = Duration::from_secs(5);
+
+/// A node that has failed is asked last for this time.
+const SUSPECT_FOR: Duration = Duration::from_secs(60);
+
+const RENEWALS_PER_HOLD: u32 = 10;
+
+/// The cluster of which a backup is made.
+pub struct Cluster {
+    transport: Arc<dyn Transport>,
+    given: Vec<String>,
+    /// The addresses of the members at the last cut.
+    members: Mutex<Vec<String>>,
+    /// The node that has made the last cut.
+    preferred: Mutex<Option<String>>,
+    failures: Mutex<BTreeMap<String, Instant>>,
+    pub(crate) patience: Duration,
+    /// It doubles whenever a node exceeds it.
+    snapshot_timeout: Mutex<Duration>,
+}
+
+impl Cluster {
+    /// The cluster of the nodes at `addresses`. `patience` is the time for which a backup waits without progress.
+    pub fn new(transport: Arc<dyn Transport>, addresses: Vec<String>, patience: Duration) -> Cluster {
+        Cluster {
+            transport,
+            given: addresses,
+            members: Mutex::default(),
+            preferred: Mutex::default(),
+            failures: Mutex::default(),
+            patience,
+            snapshot_timeout: Mutex::new(patience.max(TIMEOUT_MIN)),
+        }
+    }
+
+    /// The groups that answer, and their ends, without a common instant. Delays no command.
+    pub(crate) async fn look(&self, hold: Option<BackupHold>) -> Result<Cut, Error> {
+        self.ask_for_cut(hold, false).await
+    }
+
+    /// The ends of all logs at one instant.
+    pub(crate) async fn cut(&self, hold: Option<BackupHold>) -> Result<Cut, Error> {
+        let cut = self.ask_for_cut(hold, true).await?;
+        check_obstacle(&cut).map(|()| cut)
+    }
+
+    /// Keeps a hold alive while a copy takes long.
+    pub(crate) async fn renew(&self, hold: impl Fn() -> Option<BackupHold>) -> Infallible {
+        loop {
+            runtime::sleep(HOLD_TIME / RENEWALS_PER_HOLD).await;
+            // If the hold ends, the copy notices a gap, and begins again.
+            let _ = self.look(hold()).await;
+        }
+    }
+
+    async fn ask_for_cut(&self, hold: Option<BackupHold>, is_exact: bool) -> Result<Cut, Error> {
+        let preferred = lock(&self.preferred).take();
+        let members = lock(&self.members).clone();
+        let mut errors = Vec::new();
+        for address in self.in_order(preferred.iter().chain(&self.given).chain(&members)) {
+            let node = self.transport.endpoint(&address);
+            match self.call(&address, CUT_TIMEOUT, calls::cut(&*node, 0, hold.clone(), is_exact)).await {
+                Ok(cut) => {
+                    *lock(&self.members) = cut.addresses.values().cloned().collect();
+                    // The obstacle may be in the view of this node alone.
+                    match cut.obstacle {
+                        Some(_) => self.suspect(&address),
+                        None => *lock(&self.preferred) = Some(address),
+                    }
+                    return Ok(cut);
+                }
+                Err(error) => errors.push(error),
+            }
+        }
+        Err(most_telling(errors))
+    }
+
+    /// Each address once. Those that have failed lately come last.
+    fn in_order<'a>(&self, addresses: impl Iterator<Item = &'a String>) -> Vec<String> {
+        let mut ordered = Vec::new();
+        for address in addresses {
+            if !ordered.contains(address) {
+                ordered.push(address.clone());
+            }
+        }
+        let mut failures = lock(&self.failures);
+        failures.retain(|_, failed| failed.until(Instant::now()) < SUSPECT_FOR);
+        ordered.sort_by_key(|address| failures.get(address).copied());
+        ordered
+    }
+
+    fn suspect(&self, address: &str) {
+        lock(&self.failures).insert(address.to_owned(), Instant::now());
+    }
+
+    async fn call<T>(
+        &self,
+        address: &str,
+        timeout: Duration,
+        call: impl Future<Output = TransportResult<T>>,
+    ) -> Result<T, Error> {
+        let reason = match runtime::timeout(timeout, call).await {
+            Ok(Ok(answer)) => return Ok(answer),
+            Ok(Err(TransportError::Refused(reason))) if Code::of(&reason) == Code::UnknownCall => {
+                return Err(Error::OlderNodes(format!("the node at {address} runs an older release")));
+            }
+            Ok(Err(TransportError::Refused(reason))) => {
+                return Err(Error::Unavailable(format!("{address} says: {}", refusal::text(&reason))));
+            }
+            Ok(Err(error @ TransportError::Denied(_))) => {
+                return Err(Error::Refused(refusal::text(&error.to_string())));
+            }
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("{address} does not answer within {timeout:?}"),
+        };
+        self.suspect(address);
+        Err(Error::Unavailable(reason))
+    }
+}
+
+pub(crate) fn check_obstacle(cut: &Cut) -> Result<(), Error> {
+    match cut.obstacle.clone() {
+        None => Ok(()),
+        Some(Obstacle::OlderNodes(reason)) => Err(Error::OlderNodes(reason)),
+        Some(Obstacle::Unavailable(reason)) => Err(Error::Unavailable(reason)),
+    }
+}
+
+/// The first error that no retry would end, or else the first one.
+fn most_telling(errors: Vec<Error>) -> Error {
+    let first = errors.into_iter().min_by_key(|error| matches!(error, Error::Unavailable(_)));
+    first.unwrap_or_else(|| Error::Unavailable("no node holds this data".to_owned()))
+}

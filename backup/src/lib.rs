@@ -1,0 +1,63 @@
+//! Backups and archives of a Lovebird cluster. The tool and the simulator use this crate. Its interface may change in any release.
+//!
+//! A *cut* is the ends of all logs at one instant. Any node finds one on request. A backup is a snapshot of each group, and all entries
+//! from there up to a cut. If readers or a retention need older records, the entries begin at an older snapshot. An *archive* adds the
+//! entries up to further cuts. Each cut is a *restore point*.
+//!
+//! | function | task |
+//! |---|---|
+//! | [`back_up`] | writes one backup into a folder |
+//! | [`follow`] | keeps an archive in a [`Place`] up to date |
+//! | [`find`], [`timelines`] | choose a restore point, which [`RestorePoint::fetch`] turns into the same files as a backup |
+//!
+//! `lovebird_storage::rescue::import_groups` makes a data directory from these files.
+
+mod clock;
+mod place;
+mod folder;
+mod cluster;
+mod group_files;
+mod single;
+mod archive;
+
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use archive::{Checked, Event, RestorePoint, Settings, Timeline, Until, find, follow, timelines};
+pub use clock::rfc3339;
+pub use cluster::Cluster;
+pub use folder::Folder;
+pub use place::Place;
+pub use single::{BackedUp, Backup, back_up};
+
+/// The reason why a backup, an archive or a restore has failed. Each text is a sentence.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The cluster cannot deliver now. A later attempt may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The cluster denies access, or the archive has no such restore point.
+    #[error("{0}")]
+    Refused(String),
+    /// The nodes run a release that cannot make a cut.
+    #[error("{0}")]
+    OlderNodes(String),
+    /// A place or a disk has failed, or its data is missing or damaged.
+    #[error("{0}")]
+    Files(String),
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Error {
+        Error::Files(error.to_string())
+    }
+}
+
+/// Adds the failed step and its object to an error.
+fn cannot(verb: &str, object: impl std::fmt::Display, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("cannot {verb} {object}: {error}"))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
