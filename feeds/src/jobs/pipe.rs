@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use lovebird_core::client::Client;
+use lovebird_core::format::era::Fork;
 use lovebird_core::format::position::Position;
 use lovebird_core::ports::runtime::{self, Instant, try_join_all};
 use lovebird_core::ports::transport::Read;
@@ -336,7 +337,7 @@ impl Pipe for JobPipe {
         Ok(self.end)
     }
 
-    async fn check_after_restore(&mut self) -> Result<(), Failure> {
+    async fn check_after_restore(&mut self, _: Fork) -> Result<(), Failure> {
         // The next batch moves all cursors into the restored log.
         self.end = None;
         Ok(())

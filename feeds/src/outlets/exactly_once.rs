@@ -60,7 +60,8 @@ impl<T: Send + 'static, K: Sink<T>> Pipe for SinkPipe<T, K> {
         self.read_cursor().await?;
         if self.stored.is_some_and(|cursor| cursor.epoch > self.lane.epoch) {
             return Err(Failure::Lost(
-                "the sink has a cursor from a reset that this cluster does not know".to_owned(),
+                "the sink has a cursor from a reset that this cluster does not know, as after a restore"
+                    .to_owned(),
             ));
         }
         let passed = checkpoint.filter(|checkpoint| checkpoint.mark == self.mark());

@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use lovebird_core::error::ProposeError;
 use lovebird_core::format::codec::Encoding;
+use lovebird_core::format::era::Fork;
 use lovebird_core::format::link::{LinkCursor, LinkId};
 use lovebird_core::format::position::Position;
 use lovebird_core::format::record::PAYLOAD_BYTES_MAX;
@@ -117,8 +118,9 @@ impl Outlet for Link {
     }
 }
 
-/// The groups of a backup have no common moment. So after a restore, the targets may have more or fewer commands than the checkpoint says.
-async fn check_restored(targets: Groups, id: LinkId, expected: u64) -> Result<(), Failure> {
+/// Compares the restored targets with the checkpoint. At a cut, they may be ahead of it, as they are after any
+/// crash. Without a cut, their further commands may come from records that the source has lost.
+async fn check_restored(targets: Groups, id: LinkId, expected: u64, fork: Fork) -> Result<(), Failure> {
     let total_of = |number| {
         let client = targets.client(number);
         async move { client?.link_cursor(id).await.map(|cursor| cursor.total) }
@@ -126,6 +128,7 @@ async fn check_restored(targets: Groups, id: LinkId, expected: u64) -> Result<()
     let totals = stream::iter(0..targets.count()).map(total_of).buffer_unordered(16);
     match totals.try_collect::<Vec<u64>>().await.map_err(Failure::Unreadable)?.into_iter().sum::<u64>() {
         total if total == expected => Ok(()),
+        total if total > expected && fork == Fork::AtCut => Ok(()),
         total => Err(Failure::Lost(format!(
             "after a restore, the targets have {total} commands of this link, but its source has sent {expected}"
         ))),
@@ -140,9 +143,9 @@ impl Pipe for LinkPipe {
         Ok(checkpoint.map(|checkpoint| checkpoint.position))
     }
 
-    async fn check_after_restore(&mut self) -> Result<(), Failure> {
+    async fn check_after_restore(&mut self, fork: Fork) -> Result<(), Failure> {
         let targets = self.lane.place.groups(&self.outlet.target).await.map_err(Failure::Unreadable)?;
-        check_restored(targets, self.id, self.total).await
+        check_restored(targets, self.id, self.total, fork).await
     }
 
     async fn deliver(&mut self, input: Input, _: Position) -> Result<Option<Rest>, Failure> {

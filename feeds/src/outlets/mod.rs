@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use lovebird_core::client::subscription::reader::RawRecord;
 use lovebird_core::error::SubscribeError;
+use lovebird_core::format::era::Fork;
 use lovebird_core::format::position::Position;
 use lovebird_core::ports::runtime::watch;
 
@@ -59,7 +60,7 @@ pub(crate) trait Pipe: Send {
     async fn resume(&mut self, checkpoint: Option<Checkpoint>) -> Result<Option<Position>, Failure>;
 
     /// Called before the first delivery from the log, if the source was restored since the position that [`Pipe::resume`] has returned.
-    async fn check_after_restore(&mut self) -> Result<(), Failure> {
+    async fn check_after_restore(&mut self, _: Fork) -> Result<(), Failure> {
         Ok(())
     }
 

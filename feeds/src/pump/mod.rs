@@ -3,6 +3,7 @@
 //! A batch that fails is followed by a single record, and each success doubles the size again. So the pump comes to stand at the very
 //! record that cannot be delivered, and names it.
 
+mod restored;
 mod rows;
 
 use std::sync::Arc;
@@ -15,10 +16,9 @@ use lovebird_core::format::position::Position;
 use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::runtime::{self, Instant, watch};
 
-use crate::backup::tails::{Carried, NextCarried};
 use crate::isolation::Isolation;
 use crate::outlets::{Failure, Input, Pipe, Surroundings};
-use crate::place::Place;
+use crate::place::{AnyClient, Place};
 use crate::registry::{Checkpoint, Claim, Command, Lane, Trouble};
 use crate::runner::board::Board;
 use crate::scan::{Scan, passed};
@@ -207,44 +207,18 @@ impl Pump {
         }
     }
 
-    /// Delivers the records that a [backup](crate::backup) has carried for this lane. Returns whether the lane has moved.
-    async fn deliver_carried(&mut self) -> Result<bool, Failure> {
-        let resumed = self.pipe.resume(self.lane.checkpoint).await?.or(self.lane.now);
-        if resumed.and_then(Scan::of).is_some() {
-            return Ok(false);
-        }
-        let (mut after, place) = (resumed, self.task.place.clone());
-        loop {
-            let (feed, group) = (self.task.feed.name.clone(), self.task.group);
-            let next = place.carried(NextCarried { feed, group, after, records_max: self.limit });
-            let piece = self.task.unless_stopped(next).await.transpose().map_err(Failure::Unreadable)?;
-            let Some(piece) = piece.flatten() else { return Ok(after != resumed) };
-            let records = piece.records.into_iter().map(Carried::into_record);
-            let records = records.filter(|record| !self.lane.skips.contains_key(&record.index)).collect();
-            self.deliver(records, piece.end).await?;
-            after = Some(piece.end);
-        }
-    }
-
-    /// Moves the checkpoint into the restored log. The check holds only before the next delivery, so no later pump may repeat it.
-    async fn enter_restored_log(&mut self, position: Position) -> Result<(), Failure> {
-        self.pipe.check_after_restore().await?;
-        let Task { feed, group, place, .. } = &self.task;
-        if feed.view.is_none() {
-            let mut report = self.lane.report(place.id());
-            report.checkpoint = Some(Checkpoint { position, mark: self.pipe.mark() });
-            let registry = place.registry().await.map_err(Failure::Unreadable)?;
-            let stored = registry.propose(Command::Reports(vec![(feed.name.clone(), *group, report)])).await;
-            stored.map_err(|error| Failure::Unreadable(error.to_string()))?;
-        }
-        self.advance(position);
-        Ok(())
+    async fn source(&mut self) -> Result<AnyClient, Failure> {
+        let groups = self.task.place.groups(&self.task.feed.definition.source).await;
+        groups.and_then(|groups| groups.client(self.task.group)).map_err(Failure::Unreadable)
     }
 
     async fn follow_log(&mut self) -> Result<(), Failure> {
         self.batch = None;
         let resumed = self.pipe.resume(self.lane.checkpoint).await?.filter(|_| !self.starts_again);
-        let mut after = resumed.or(self.lane.now);
+        let mut after = match resumed.or(self.lane.now) {
+            Some(cursor) => Some(self.cross_cut(cursor).await?),
+            None => None,
+        };
         // A new process does not know how long ago its scan has ended.
         if self.task.feed.view.is_some()
             && self.task.feed.rows.is_some()

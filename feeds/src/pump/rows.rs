@@ -8,16 +8,11 @@ use crate::place::AnyClient;
 use crate::scan::{ReadRows, Scan};
 
 impl Pump {
-    async fn table(&mut self) -> Result<AnyClient, Failure> {
-        let groups = self.task.place.groups(&self.task.feed.definition.source).await;
-        groups.and_then(|groups| groups.client(self.task.group)).map_err(Failure::Unreadable)
-    }
-
     /// Finds the record at which a view has all rows.
     pub(super) async fn note_end_of_scan(&mut self) -> Result<(), Failure> {
         if self.lane.whole_at == u64::MAX {
             self.lane.whole_at =
-                self.table().await?.backlog(u64::MAX, true).await.map_err(Failure::Unreadable)?.end.index();
+                self.source().await?.backlog(u64::MAX, true).await.map_err(Failure::Unreadable)?.end.index();
             self.report();
         }
         Ok(())
@@ -30,7 +25,7 @@ impl Pump {
         resumed: Option<Position>,
         is_new: bool,
     ) -> Result<Option<Position>, Failure> {
-        let table = self.table().await?;
+        let table = self.source().await?;
         let log =
             table.backlog(resumed.map_or(0, Position::index), true).await.map_err(Failure::Unreadable)?;
         let (first, end) = match resumed {

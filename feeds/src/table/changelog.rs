@@ -65,7 +65,7 @@ pub enum ChangelogError {
     Purged,
     /// The table was restored or created again, or the bookmark belongs to another table.
     #[error(
-        "the reader's place is in another log: drop your copy of the table, and begin without a bookmark"
+        "the reader's place is in another log, as after a restore: drop your copy of the table, and begin without a bookmark"
     )]
     OtherLog,
     /// The rows could not be read.
