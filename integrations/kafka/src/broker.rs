@@ -12,14 +12,15 @@ use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::node::access::NodeAccess;
 use lovebird_core::ports::access::Rejection;
 use lovebird_core::ports::extension::Backlog;
-use lovebird_core::ports::transport::{Endpoint, Health};
+use lovebird_core::ports::transport::{Endpoint, Health, Status};
 use lovebird_core::service::NoService;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use crate::Port;
+use crate::epochs::{self, KnownEpochs};
 use crate::topic::Topic;
-use crate::wire::{Code, Each, PartitionId};
+use crate::wire::{Code, Each, Epoch, PartitionId};
 
 /// Time in which the other nodes must name their ports.
 const PEER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -40,6 +41,7 @@ pub(crate) struct Broker {
     pub(crate) places: Semaphore,
     /// One response at a time may exceed its caller's share of the memory. Otherwise a large message could never be read.
     pub(crate) overdraft: Semaphore,
+    pub(crate) epochs: KnownEpochs,
     peers: Mutex<(Peers, Option<Instant>)>,
 }
 
@@ -63,7 +65,8 @@ impl Broker {
         node.announce_gateway(host.clone(), port);
         let places = Semaphore::new(settings.connections.min(lovebird_transport::files_max() / 8));
         let (overdraft, peers) = (Semaphore::new(1), Mutex::default());
-        Arc::new(Broker { settings, node, endpoint, host, port, places, overdraft, peers })
+        let epochs = KnownEpochs::default();
+        Arc::new(Broker { settings, node, endpoint, host, port, places, overdraft, epochs, peers })
     }
 
     pub(crate) fn reject(&self, reason: Rejection, text: &str) {
@@ -184,15 +187,32 @@ impl Partition {
         self.client.backlog(after, is_fresh).await.map_err(unavailable)
     }
 
+    /// The status of the nearest replica.
+    pub(crate) async fn status(&self) -> Result<Status, Code> {
+        self.client.replica_status().await.map_err(unavailable)
+    }
+
+    pub(crate) async fn epoch(&self) -> Result<Epoch, Code> {
+        Ok(epochs::of_term(self.status().await?.term))
+    }
+
     /// The first record that the nearest replica can send. Others may reach back further.
     pub(crate) async fn first_index(&self) -> Result<u64, Code> {
-        let status = self.client.replica_status().await.map_err(unavailable)?;
-        let history = status.history.filter(|_| self.topic.has_events);
-        Ok(history.map_or(status.first, |history| history.first + 1).max(1))
+        Ok(self.first_index_in(&self.status().await?))
+    }
+
+    pub(crate) fn first_index_in(&self, status: &Status) -> u64 {
+        let history = status.history.as_ref().filter(|_| self.topic.has_events);
+        history.map_or(status.first, |history| history.first + 1).max(1)
+    }
+
+    /// A reader that needs no replay, even in a topic of events.
+    pub(crate) fn command_reader(&self, index: u64) -> Reader {
+        self.client.reader_from(index)
     }
 
     pub(crate) fn reader(&self, index: u64) -> Reader {
-        let reader = self.client.reader_from(index);
+        let reader = self.command_reader(index);
         if self.topic.has_events { reader.with_outputs() } else { reader }
     }
 }

@@ -4,13 +4,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lovebird_core::client::Client;
+use lovebird_core::format::era;
 use lovebird_core::format::position::Position;
 use lovebird_core::ports::transport::{GroupsRequest, Health, Read};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::broker::{Broker, Partition, REQUEST_TIMEOUT, View, unavailable};
+use crate::epochs;
 use crate::offsets::{ByPartition, Command, Committed, Offsets};
-use crate::wire::{Code, Each, Response};
+use crate::wire::request::Commit;
+use crate::wire::{Code, Each, Epoch, Response};
 
 const GROUP_ID_BYTES_MAX: usize = 1024;
 
@@ -22,10 +25,8 @@ const AT_ONCE: usize = 64;
 /// When the last node has opened its port, the cluster gets this time to create the group for the offsets.
 const CREATION_TIME: Duration = Duration::from_secs(5);
 
-pub(crate) async fn commit(view: View<'_>, id: &str, offsets: Each<'_, (i64, &str)>, out: &mut Response) {
-    let checked = view
-        .each(offsets, AT_ONCE, |partition, (offset, metadata)| describe(partition, offset, metadata))
-        .await;
+pub(crate) async fn commit(view: View<'_>, id: &str, offsets: Each<'_, Commit<'_>>, out: &mut Response) {
+    let checked = view.each(offsets, AT_ONCE, describe).await;
     let valid: ByPartition = checked
         .iter()
         .filter_map(|((topic, number), at)| Some((((*topic).to_owned(), *number), at.clone().ok()?)))
@@ -36,11 +37,18 @@ pub(crate) async fn commit(view: View<'_>, id: &str, offsets: Each<'_, (i64, &st
     });
 }
 
-async fn describe(partition: Partition, offset: i64, metadata: &str) -> Result<Committed, Code> {
+async fn describe(partition: Partition, commit: Commit<'_>) -> Result<Committed, Code> {
+    let Commit { offset, epoch, metadata } = commit;
     if metadata.len() > METADATA_BYTES_MAX {
         return Err(Code::OffsetMetadataTooLarge);
     }
     let index = partition.topic.index_of(offset.saturating_sub(1));
+    // A client may commit before it has noticed a restore. Its successor would then skip new records.
+    if let Some(epoch) = epoch
+        && epochs::is_taken_back(&partition, index, epoch).await?
+    {
+        return Err(Code::OffsetOutOfRange);
+    }
     let mut log = partition.backlog(index, false).await?;
     if log.end.index() < index {
         log = partition.backlog(index, true).await?;
@@ -90,9 +98,9 @@ pub(crate) async fn look_up(view: View<'_>, id: &str, asked: Option<Each<'_, ()>
     }
     out.throttle(3).each(&found, |out, at| {
         let at = at.as_ref().ok().and_then(Option::as_ref);
-        out.i64(at.map_or(-1, |at| at.offset))
-            .epoch(5)
-            .text(at.map_or("", |at| &at.metadata))
+        out.i64(at.map_or(-1, |(at, _)| at.offset))
+            .epoch(5, at.map(|(_, epoch)| *epoch))
+            .text(at.map_or("", |(at, _)| &at.metadata))
             .code(of_coordinator(code));
     });
     out.since(2, |out| out.code(of_coordinator(code)));
@@ -104,12 +112,19 @@ async fn load(view: View<'_>, id: &str) -> Result<ByPartition, Code> {
 }
 
 /// Drops an offset whose record was lost in a restore. The client would otherwise skip the new records before that offset.
-async fn confirm(partition: Partition, at: Option<Committed>) -> Result<Option<Committed>, Code> {
+async fn confirm(partition: Partition, at: Option<Committed>) -> Result<Option<(Committed, Epoch)>, Code> {
     let Some(Committed { after, .. }) = at else { return Ok(None) };
     let log = partition.backlog(after.index(), true).await?;
-    let is_lost = log.end.log() != after.log()
-        && (log.end.index() < after.index() || log.time_ns.is_some_and(|time_ns| time_ns != after.time_ns()));
-    Ok(at.filter(|_| !is_lost))
+    let status = partition.status().await?;
+    // For a purged record, a replica knows only the time of its snapshot, which can be later. At a cut, such a
+    // difference is no sign of another record.
+    let is_same_record = |time_ns| {
+        let may_be_of_snapshot = after.index() < status.first || time_ns < after.time_ns();
+        time_ns == after.time_ns() || (may_be_of_snapshot && era::began_at_cut(status.term))
+    };
+    let is_valid = log.end.log() == after.log()
+        || (after.index() <= log.end.index() && log.time_ns.is_none_or(is_same_record));
+    Ok(at.filter(|_| is_valid).map(|at| (at, epochs::of_term(status.term))))
 }
 
 pub(crate) async fn delete(view: View<'_>, ids: BTreeSet<&str>, out: &mut Response) {

@@ -17,7 +17,7 @@ use crate::broker::{Broker, View};
 use crate::fetch::Fetcher;
 use crate::wire::request::{self, Request};
 use crate::wire::{Code, Response};
-use crate::{commits, metadata, refusals, seek};
+use crate::{commits, epochs, metadata, refusals, seek};
 
 /// Twice the default of Kafka's producers, so that they still get their refusal.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
@@ -200,6 +200,7 @@ async fn answer(
         Request::Metadata(topics) => metadata::topics(view, topics, out).await,
         Request::FindCoordinator { is_for_group } => metadata::coordinator(view, is_for_group, out),
         Request::ListOffsets(times) => seek::answer(view, times, out).await,
+        Request::OffsetForLeaderEpoch(asked) => epochs::answer(view, asked, out).await,
         Request::Fetch(fetch) => fetcher.answer(view, fetch, out).await,
         Request::OffsetCommit { group, offsets } => commits::commit(view, group, offsets, out).await,
         Request::OffsetFetch { group, partitions } => commits::look_up(view, group, partitions, out).await,

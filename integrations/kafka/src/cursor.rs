@@ -11,9 +11,10 @@ use lovebird_core::client::subscription::reader::{Item, RawRecord, Reader};
 use lovebird_core::error::{Cause, SubscribeError};
 
 use crate::broker::{Partition, unavailable};
+use crate::epochs;
 use crate::topic::{Items, Message};
-use crate::wire::Code;
 use crate::wire::batch::Batch;
+use crate::wire::{Code, Epoch};
 
 /// Responses consist of whole batches, so small batches fill them better.
 const BATCH_BYTES_MAX: usize = 32 << 10;
@@ -24,6 +25,8 @@ pub(crate) struct Cursor {
     scanned: i64,
     /// The high watermark.
     pub(crate) end: i64,
+    /// The epoch in which the offsets of the batches are valid.
+    pub(crate) epoch: Epoch,
     /// The cursor stops when its batches have this size. At least 1.
     pub(crate) bytes_max: usize,
     pub(crate) bytes: usize,
@@ -48,6 +51,7 @@ impl Cursor {
             sent: offset,
             scanned,
             end: 0,
+            epoch: 0,
             bytes_max: 1,
             bytes: 0,
             batches,
@@ -129,6 +133,7 @@ impl Cursor {
         self.arrivals = (latest + 1, largest.max(latest + 1));
         let offsets = topic.offset_of(record.index)..topic.offset_of(record.index + 1);
         (self.time_ms, self.end) = (millis(record.time_ns), self.end.max(offsets.end));
+        self.epoch = self.epoch.max(epochs::of_term(record.term));
         self.record = Some((topic.items(record), offsets));
     }
 
@@ -163,7 +168,7 @@ impl Cursor {
         let fits = |batch: &Batch, bytes| bytes + batch.len() <= room || (is_first && bytes == 0);
         while let Some(batch) = self.batches.pop_front_if(|batch| fits(batch, bytes)) {
             (self.sent, bytes) = (batch.last + 1, bytes + batch.len());
-            taken.push(batch.finish());
+            taken.push(batch.finish(self.epoch));
         }
         self.bytes -= bytes;
         if self.batches.is_empty() {
@@ -174,7 +179,7 @@ impl Cursor {
             match (gap, self.failure) {
                 (Some(gap), _) if fits(&gap, bytes) => {
                     self.sent = self.scanned;
-                    taken.push(gap.finish());
+                    taken.push(gap.finish(self.epoch));
                 }
                 (None, Some(code)) if bytes == 0 => return Err(code),
                 _ => {}

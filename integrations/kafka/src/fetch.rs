@@ -14,7 +14,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::broker::{Broker, Partition, View};
 use crate::cursor::Cursor;
-use crate::wire::request::Fetch;
+use crate::epochs;
+use crate::wire::request::{Fetch, FetchFrom};
 use crate::wire::{Code, Response};
 
 /// Limits of one response, however much the client allows.
@@ -84,13 +85,12 @@ impl Fetcher {
 
         // A cursor continues if the client asks for what it has prepared.
         let mut asked = Vec::new();
-        for (id @ (topic, number), (offset, limit)) in fetch.partitions {
-            let limit = limit.min(bytes_max).clamp(1, PARTITION_BYTES_MAX);
+        for (id @ (topic, number), mut from) in fetch.partitions {
+            from.limit = from.limit.min(bytes_max).clamp(1, PARTITION_BYTES_MAX);
             let known = self.open.remove(&(topic.to_owned(), number));
-            asked.push((id, (known.filter(|open| open.cursor.sent == offset), offset, limit)));
+            asked.push((id, (known.filter(|open| open.cursor.sent == from.offset), from)));
         }
-        let locate =
-            |partition, (known, offset, limit)| Open::locate(view.broker, partition, known, offset, limit);
+        let locate = |partition, (known, from)| Open::locate(view.broker, partition, known, from);
         let mut located = view.each(asked, LOOK_UPS_AT_ONCE, locate).await;
 
         // The client hears of an error at once.
@@ -146,21 +146,24 @@ impl Open {
         broker: &Broker,
         partition: Partition,
         known: Option<Open>,
-        offset: i64,
-        limit: usize,
+        FetchFrom { offset, limit, believed }: FetchFrom,
     ) -> Result<Open, Code> {
         // A leader that has caught up once stays ahead. It need not ask the others for each long poll, which would keep the group awake.
         let leads =
             broker.has_leader() && broker.node.replica(partition.group).is_some_and(|replica| replica.leads);
         let is_ahead = leads && known.as_ref().is_some_and(|open| open.has_led && offset <= open.cursor.end);
         let end = partition.topic.offset_of(partition.backlog(0, !is_ahead).await?.end.index() + 1);
-        let start = partition.topic.offset_of(partition.first_index().await?);
+        let status = partition.status().await?;
+        let epoch = epochs::of_term(status.term);
+        epochs::check(believed, epoch)?;
+        let start = partition.topic.offset_of(partition.first_index_in(&status));
         let (mut cursor, held) =
             known.map_or_else(|| (Cursor::new(partition, offset), None), |open| (open.cursor, open.held));
         if limit < cursor.bytes_max {
             cursor.rewind();
         }
         (cursor.end, cursor.bytes_max) = (cursor.end.max(end), limit);
+        cursor.epoch = cursor.epoch.max(epoch);
         if !(0..=cursor.end).contains(&offset) {
             return Err(Code::OffsetOutOfRange);
         }

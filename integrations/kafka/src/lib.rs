@@ -21,6 +21,7 @@
 //! | `wire` | the bytes of requests, responses and messages |
 //! | `broker` | finds topics, partitions and the other nodes' ports |
 //! | `metadata`, `seek`, `fetch`, `commits`, `refusals` | the responses |
+//! | `epochs` | tells a client where a restore has forked a log |
 //! | `cursor` | one connection's place in one partition |
 //! | `offsets` | the state machine with the committed offsets |
 //!
@@ -40,6 +41,7 @@ mod wire;
 mod broker;
 mod metadata;
 mod seek;
+mod epochs;
 mod fetch;
 mod commits;
 mod refusals;

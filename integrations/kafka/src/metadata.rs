@@ -26,12 +26,13 @@ pub(crate) async fn topics<'a>(view: View<'a>, asked: Option<BTreeSet<&'a str>>,
     let wanted: Vec<&str> =
         declared.filter(|name| asked.as_ref().is_none_or(|asked| asked.contains(name))).collect();
     view.wait_for_groups(&wanted).await;
-    let (peers, directory) = (broker.peers().await, broker.node.directory());
+    let (peers, epochs) = tokio::join!(broker.peers(), broker.epochs.refresh(view, &wanted));
+    let directory = broker.node.directory();
     let status = broker.endpoint.status(0).await;
     out.throttle(3).count(peers.addresses.len());
     for (id, (host, port)) in &peers.addresses {
         // The last field is the rack.
-        out.i32(broker_id(*id)).text(host).i32((*port).into()).since(1, Response::no_text);
+        out.i32(broker_id(*id)).text(host).i32((*port).into()).since(1, Response::no_text).no_tags();
     }
     let cluster = format!("{:016x}", status.map_or(0, |status| status.cluster.id.0));
     let controller = broker_id(leader(broker, &peers, 0, None));
@@ -48,13 +49,15 @@ pub(crate) async fn topics<'a>(view: View<'a>, asked: Option<BTreeSet<&'a str>>,
         for (number, group) in (0..).zip(groups) {
             let placement = directory.as_ref().and_then(|directory| directory.placements.get(&group));
             let leader = broker_id(leader(broker, &peers, group, placement));
-            out.code(Code::None).i32(number).i32(leader).epoch(7);
+            // Without an epoch, a client would stop looking for a restore. With one that is too low, it asks again.
+            let epoch = epochs.get(&group).copied().unwrap_or(0);
+            out.code(Code::None).i32(number).i32(leader).epoch(7, Some(epoch));
             // The replicas, those in sync, and those that are offline. Clients need to know only the leader.
-            out.count(1).i32(leader).count(1).i32(leader).since(5, |out| out.count(0));
+            out.count(1).i32(leader).count(1).i32(leader).since(5, |out| out.count(0)).no_tags();
         }
-        out.since(8, |out| out.i32(NO_OPERATIONS));
+        out.since(8, |out| out.i32(NO_OPERATIONS)).no_tags();
     }
-    out.since(8, |out| out.i32(NO_OPERATIONS));
+    out.since(8, |out| out.i32(NO_OPERATIONS)).no_tags();
 }
 
 /// Any node can store offsets, and the client reaches this one.

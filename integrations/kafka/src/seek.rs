@@ -18,23 +18,27 @@ const NONE: i64 = -1;
 const AT_ONCE: usize = 4;
 
 /// After this time, a request takes the answers that it has: the nearest replica's first record, or an offset in the gap before a message.
-const PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 
 pub(crate) async fn answer(view: View<'_>, times: Each<'_, i64>, out: &mut Response) {
     let deadline = Instant::now() + PATIENCE;
-    let found = view.each(times, AT_ONCE, |partition, time_ms| find(partition, time_ms, deadline)).await;
+    let search = |partition: Partition, time_ms| async move {
+        let (time_ms, offset) = find(&partition, time_ms, deadline).await?;
+        Ok((time_ms, offset, Some(partition.epoch().await?)))
+    };
+    let found = view.each(times, AT_ONCE, search).await;
     out.throttle(2).each(&found, |out, found| {
-        let (time_ms, offset) = found.unwrap_or((NONE, NONE));
-        out.code(Code::of(found)).i64(time_ms).i64(offset).epoch(4);
+        let (time_ms, offset, epoch) = found.unwrap_or((NONE, NONE, None));
+        out.code(Code::of(found)).i64(time_ms).i64(offset).epoch(4, epoch);
     });
 }
 
 /// Returns a time and an offset.
-async fn find(partition: Partition, time_ms: i64, deadline: Instant) -> Result<(i64, i64), Code> {
+async fn find(partition: &Partition, time_ms: i64, deadline: Instant) -> Result<(i64, i64), Code> {
     let (topic, end) = (&partition.topic, partition.backlog(0, true).await?.end.index() + 1);
     match time_ms {
         LATEST => return Ok((NONE, topic.offset_of(end))),
-        EARLIEST => return Ok((NONE, topic.offset_of(earliest(&partition, deadline).await?))),
+        EARLIEST => return Ok((NONE, topic.offset_of(earliest(partition, deadline).await?))),
         ..0 => return Err(Code::UnsupportedVersion),
         _ => {}
     }
@@ -50,7 +54,7 @@ async fn find(partition: Partition, time_ms: i64, deadline: Instant) -> Result<(
         }
     }
     // Another replica may have earlier records, and a record may have no message.
-    let from = if low == first { earliest(&partition, deadline).await? } else { low };
+    let from = if low == first { earliest(partition, deadline).await? } else { low };
     let mut reader = partition.reader(from);
     for index in from..end {
         let Item::Record(record) = reader.next().await.map_err(unavailable)? else { break };
@@ -63,7 +67,7 @@ async fn find(partition: Partition, time_ms: i64, deadline: Instant) -> Result<(
 }
 
 /// The first record that any replica has. Each one purges its own log.
-async fn earliest(partition: &Partition, deadline: Instant) -> Result<u64, Code> {
+pub(crate) async fn earliest(partition: &Partition, deadline: Instant) -> Result<u64, Code> {
     let nearest = partition.first_index().await?;
     if nearest == 1 {
         return Ok(1);

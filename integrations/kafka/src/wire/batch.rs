@@ -2,6 +2,7 @@
 
 use bytes::BufMut;
 
+use super::{Epoch, put_unsigned};
 use crate::topic::Message;
 
 const HEADER_BYTES: usize = 61;
@@ -72,7 +73,7 @@ impl Batch {
         self.bytes.len() - before
     }
 
-    pub(crate) fn finish(mut self) -> Vec<u8> {
+    pub(crate) fn finish(mut self, leader_epoch: Epoch) -> Vec<u8> {
         let length = self.bytes.len() - 12;
         let (mut front, checked) = self.bytes.split_at_mut(CHECKSUM_END);
         let mut header = &mut *checked;
@@ -85,7 +86,7 @@ impl Batch {
         header.put_i32(self.count);
         front.put_i64(self.first);
         front.put_i32(length as i32);
-        let (leader_epoch, magic) = (-1, 2);
+        let magic = 2;
         front.put_i32(leader_epoch);
         front.put_i8(magic);
         front.put_u32(crc32c::crc32c(checked));
@@ -102,10 +103,5 @@ fn varint_bytes(value: i64) -> usize {
 }
 
 fn put_varint(out: &mut Vec<u8>, value: i64) {
-    let mut rest = zigzag(value);
-    while rest >= 0x80 {
-        out.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
+    put_unsigned(out, zigzag(value));
 }

@@ -1,4 +1,5 @@
-//! The bytes of Kafka's protocol. Only its versions without tagged fields are offered: clients need no others.
+//! The bytes of Kafka's protocol. Of its *flexible* versions, with short lengths and tagged fields, only Metadata 9
+//! is offered: clients ignore the leader epochs of a broker that lacks it.
 
 pub(crate) mod request;
 pub(crate) mod batch;
@@ -19,16 +20,23 @@ pub(crate) enum Api {
     SyncGroup = 14,
     Versions = 18,
     InitProducerId = 22,
+    OffsetForLeaderEpoch = 23,
     DeleteGroups = 42,
+}
+
+impl Api {
+    fn is_flexible(self, version: i16) -> bool {
+        self == Api::Metadata && version >= 9
+    }
 }
 
 /// The oldest and the newest version of each request. The refused ones are listed, too: otherwise librdkafka waits for another broker,
 /// and without `Produce` it does not even read.
-pub(crate) const APIS: [(Api, i16, i16); 14] = [
+pub(crate) const APIS: [(Api, i16, i16); 15] = [
     (Api::Produce, 3, 8),
     (Api::Fetch, 4, 11),
     (Api::ListOffsets, 1, 5),
-    (Api::Metadata, 0, 8),
+    (Api::Metadata, 0, 9),
     (Api::OffsetCommit, 2, 7),
     (Api::OffsetFetch, 1, 5),
     (Api::FindCoordinator, 0, 2),
@@ -38,6 +46,7 @@ pub(crate) const APIS: [(Api, i16, i16); 14] = [
     (Api::SyncGroup, 0, 3),
     (Api::Versions, 0, 2),
     (Api::InitProducerId, 0, 1),
+    (Api::OffsetForLeaderEpoch, 2, 3),
     (Api::DeleteGroups, 0, 1),
 ];
 
@@ -64,6 +73,9 @@ pub(crate) enum Code {
     PolicyViolation = 44,
     TransactionalIdAuthorizationFailed = 53,
     GroupIdNotFound = 69,
+    /// Makes a client ask for the new epoch, and check its offset.
+    FencedLeaderEpoch = 74,
+    UnknownLeaderEpoch = 75,
 }
 
 impl Code {
@@ -71,6 +83,9 @@ impl Code {
         *result.as_ref().err().unwrap_or(&Code::None)
     }
 }
+
+/// A [leader epoch](crate::epochs). It is never negative.
+pub(crate) type Epoch = i32;
 
 /// A topic, and the number of one of its partitions.
 pub(crate) type PartitionId<'a> = (&'a str, i32);
@@ -81,12 +96,15 @@ pub(crate) type Each<'a, T> = Vec<(PartitionId<'a>, T)>;
 /// A response while it is written.
 pub(crate) struct Response {
     version: i16,
+    is_flexible: bool,
     bytes: Vec<u8>,
 }
 
 impl Response {
-    fn new(version: i16, correlation_id: i32) -> Response {
-        Response { version, bytes: [[0; 4], correlation_id.to_be_bytes()].concat() }
+    fn new(api: Api, version: i16, correlation_id: i32) -> Response {
+        let mut response = Response { version, is_flexible: api.is_flexible(version), bytes: vec![0; 4] };
+        response.i32(correlation_id).no_tags();
+        response
     }
 
     /// Fills in the length.
@@ -118,16 +136,31 @@ impl Response {
     }
 
     pub(crate) fn text(&mut self, text: &str) -> &mut Self {
-        self.i16(text.len() as i16).raw(text.as_bytes())
+        if self.is_flexible {
+            self.count(text.len());
+        } else {
+            self.i16(text.len() as i16);
+        }
+        self.raw(text.as_bytes())
     }
 
     pub(crate) fn no_text(&mut self) -> &mut Self {
-        self.i16(-1)
+        if self.is_flexible { self.varint(0) } else { self.i16(-1) }
     }
 
     /// Begins an array, or a field of bytes.
     pub(crate) fn count(&mut self, count: usize) -> &mut Self {
-        self.i32(count as i32)
+        if self.is_flexible { self.varint(count + 1) } else { self.i32(count as i32) }
+    }
+
+    /// Ends a structure.
+    pub(crate) fn no_tags(&mut self) -> &mut Self {
+        if self.is_flexible { self.varint(0) } else { self }
+    }
+
+    fn varint(&mut self, value: usize) -> &mut Self {
+        put_unsigned(&mut self.bytes, value as u64);
+        self
     }
 
     /// Writes fields that exist from this version on.
@@ -140,9 +173,8 @@ impl Response {
         self.since(since, |out| out.i32(0))
     }
 
-    /// Writes an unknown leader epoch. A client sees only committed records, so it need not look for truncations.
-    pub(crate) fn epoch(&mut self, since: i16) -> &mut Self {
-        self.since(since, |out| out.i32(-1))
+    pub(crate) fn epoch(&mut self, since: i16, epoch: Option<Epoch>) -> &mut Self {
+        self.since(since, |out| out.i32(epoch.unwrap_or(-1)))
     }
 
     /// Writes an array of topics with their partitions. `write` adds what follows a partition's number.
@@ -151,15 +183,33 @@ impl Response {
         all: &[(PartitionId<'_>, T)],
         write: impl Fn(&mut Self, &T),
     ) -> &mut Self {
+        self.by_topic(all, |out, number, value| write(out.i32(number), value))
+    }
+
+    /// Like [`Response::each`], but `write` also writes the partition's number.
+    pub(crate) fn by_topic<T>(
+        &mut self,
+        all: &[(PartitionId<'_>, T)],
+        write: impl Fn(&mut Self, i32, &T),
+    ) -> &mut Self {
         let topics = || all.chunk_by(|((one, _), _), ((other, _), _)| one == other);
         self.count(topics().count());
         for partitions in topics() {
             let ((topic, _), _) = partitions[0];
             self.text(topic).count(partitions.len());
             for ((_, number), value) in partitions {
-                write(self.i32(*number), value);
+                write(self, *number, value);
             }
         }
         self
     }
+}
+
+/// Writes seven bits in each byte, the lowest first.
+fn put_unsigned(out: &mut Vec<u8>, mut rest: u64) {
+    while rest >= 0x80 {
+        out.push(rest as u8 | 0x80);
+        rest >>= 7;
+    }
+    out.push(rest as u8);
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{APIS, Api, Code, Each, Response};
+use super::{APIS, Api, Code, Each, Epoch, Response};
 
 /// Maximum number of topics and partitions in one request. It is enough for the commands and the events of all groups of a cluster.
 const ITEMS_MAX: usize = 10_000;
@@ -19,10 +19,10 @@ pub(crate) enum Request<'a> {
     },
     ListOffsets(Each<'a, i64>),
     Fetch(Fetch<'a>),
-    /// Each offset has a text of the client's own.
+    OffsetForLeaderEpoch(Each<'a, EpochQuestion>),
     OffsetCommit {
         group: &'a str,
-        offsets: Each<'a, (i64, &'a str)>,
+        offsets: Each<'a, Commit<'a>>,
     },
     /// `None` asks for all partitions.
     OffsetFetch {
@@ -42,28 +42,60 @@ pub(crate) struct Fetch<'a> {
     pub(crate) wait_ms: usize,
     pub(crate) bytes_min: usize,
     pub(crate) bytes_max: usize,
-    /// The offset, and the partition's own limit in bytes.
-    pub(crate) partitions: Each<'a, (i64, usize)>,
+    pub(crate) partitions: Each<'a, FetchFrom>,
+}
+
+pub(crate) struct FetchFrom {
+    /// The partition's epoch, as far as the client knows.
+    pub(crate) believed: Option<Epoch>,
+    pub(crate) offset: i64,
+    /// The partition's own limit in bytes.
+    pub(crate) limit: usize,
+}
+
+pub(crate) struct EpochQuestion {
+    /// The partition's epoch, as far as the client knows.
+    pub(crate) believed: Option<Epoch>,
+    /// The epoch whose end the client asks for.
+    pub(crate) wanted: Option<Epoch>,
+}
+
+pub(crate) struct Commit<'a> {
+    pub(crate) offset: i64,
+    /// The epoch in which the client has got the offset.
+    pub(crate) epoch: Option<Epoch>,
+    /// A text of the client's own.
+    pub(crate) metadata: &'a str,
 }
 
 /// Also begins the response. Fields after the last one that matters stay unread.
 pub(crate) fn decode(frame: &[u8]) -> Option<(Request<'_>, Response)> {
-    let mut input = Input { rest: frame, version: 0, items_left: ITEMS_MAX };
+    let mut input = Input { rest: frame, version: 0, is_flexible: false, items_left: ITEMS_MAX };
     let (key, version, correlation_id) = (input.i16()?, input.i16()?, input.i32()?);
     let (api, oldest, newest) = APIS.into_iter().find(|(api, ..)| *api as i16 == key)?;
     if !(oldest..=newest).contains(&version) {
         // A client begins with its newest version, and learns ours from a refusal in version 0.
-        let refusal = || (Request::ApiVersions(Code::UnsupportedVersion), Response::new(0, correlation_id));
+        let refusal =
+            || (Request::ApiVersions(Code::UnsupportedVersion), Response::new(api, 0, correlation_id));
         return (api == Api::Versions).then(refusal);
     }
     input.version = version;
     let _client_id = input.short_bytes()?;
-    Some((input.body(api)?, Response::new(version, correlation_id)))
+    // The client id has its old form in all versions.
+    input.is_flexible = api.is_flexible(version);
+    input.skip_tags()?;
+    Some((input.body(api)?, Response::new(api, version, correlation_id)))
+}
+
+/// A negative epoch stands for none.
+fn known(epoch: i32) -> Option<Epoch> {
+    (epoch >= 0).then_some(epoch)
 }
 
 struct Input<'a> {
     rest: &'a [u8],
     version: i16,
+    is_flexible: bool,
     items_left: usize,
 }
 
@@ -91,10 +123,18 @@ impl<'a> Input<'a> {
                     (self.i32()?, self.size()?, self.size()?, self.size()?);
                 let (_isolation, _session) = (self.take(1)?, self.since(7, 8)?);
                 let partitions = self.each(|input| {
-                    let (_epoch, offset, _log_start) = (input.since(9, 4)?, input.i64()?, input.since(5, 8)?);
-                    Some((offset, input.size()?))
+                    let believed = known(input.epoch(9)?);
+                    let offset = input.i64()?;
+                    let _log_start = input.since(5, 8)?;
+                    Some(FetchFrom { believed, offset, limit: input.size()? })
                 })?;
                 Request::Fetch(Fetch { wait_ms, bytes_min, bytes_max, partitions })
+            }
+            Api::OffsetForLeaderEpoch => {
+                let _replica = self.since(3, 4)?;
+                Request::OffsetForLeaderEpoch(self.each(|input| {
+                    Some(EpochQuestion { believed: known(input.i32()?), wanted: known(input.i32()?) })
+                })?)
             }
             Api::OffsetCommit => {
                 let (group, _generation, _member) = (self.text()?, self.i32()?, self.text()?);
@@ -104,8 +144,11 @@ impl<'a> Input<'a> {
                     _ => self.short_bytes()?,
                 };
                 let offsets = self.each(|input| {
-                    let (offset, _epoch) = (input.i64()?, input.since(6, 4)?);
-                    Some((offset, input.text()?))
+                    Some(Commit {
+                        offset: input.i64()?,
+                        epoch: known(input.epoch(6)?),
+                        metadata: input.text()?,
+                    })
                 })?;
                 Request::OffsetCommit { group, offsets }
             }
@@ -147,6 +190,33 @@ impl<'a> Input<'a> {
         self.take(8)?.try_into().ok().map(i64::from_be_bytes)
     }
 
+    fn epoch(&mut self, since: i16) -> Option<i32> {
+        if self.version >= since { self.i32() } else { Some(-1) }
+    }
+
+    /// Four bytes are enough for any length within a request.
+    fn varint(&mut self) -> Option<usize> {
+        let last = self.rest.iter().take(4).position(|byte| *byte < 0x80)?;
+        Some(self.take(last + 1)?.iter().rev().fold(0, |value, byte| value << 7 | usize::from(byte & 0x7f)))
+    }
+
+    /// A length in a flexible version. Null counts as 0.
+    fn short_length(&mut self) -> Option<usize> {
+        Some(self.varint()?.saturating_sub(1))
+    }
+
+    /// Passes the tagged fields at the end of a structure.
+    fn skip_tags(&mut self) -> Option<()> {
+        if self.is_flexible {
+            for _ in 0..self.varint()? {
+                let _tag = self.varint()?;
+                let length = self.varint()?;
+                self.take(length)?;
+            }
+        }
+        Some(())
+    }
+
     /// A negative number counts as 0.
     fn size(&mut self) -> Option<usize> {
         Some(self.i32()?.max(0) as usize)
@@ -154,7 +224,8 @@ impl<'a> Input<'a> {
 
     /// Null counts as empty.
     fn short_bytes(&mut self) -> Option<&'a [u8]> {
-        self.i16().and_then(|length| self.take(length.max(0) as usize))
+        let length = if self.is_flexible { self.short_length()? } else { self.i16()?.max(0) as usize };
+        self.take(length)
     }
 
     fn text(&mut self) -> Option<&'a str> {
@@ -163,17 +234,17 @@ impl<'a> Input<'a> {
 
     /// Whether the next array is null.
     fn is_null(&self) -> bool {
-        self.rest.starts_with(&[0xff; 4])
+        self.rest.starts_with(if self.is_flexible { &[0] } else { &[0xff; 4] })
     }
 
     fn count(&mut self) -> Option<usize> {
-        let count = self.size()?;
+        let count = if self.is_flexible { self.short_length()? } else { self.size()? };
         self.items_left = self.items_left.checked_sub(count)?;
         Some(count)
     }
 
     fn texts(&mut self) -> Option<BTreeSet<&'a str>> {
-        (0..self.count()?).map(|_| self.text()).collect()
+        (0..self.count()?).map(|_| self.text().and_then(|text| self.skip_tags().map(|()| text))).collect()
     }
 
     /// Reads an array of topics with their partitions. A repeated partition counts once, so that it cannot inflate the response.
