@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import socket
 import subprocess
 import tempfile
@@ -43,6 +44,7 @@ class Cluster(ExitStack):
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.http, self.raft, self.kafka = (self.reserve_ports() for _ in range(3))
+        self.next_restore = 0.0
         self.callback(self.kill)
 
     def reserve_ports(self) -> dict[int, str]:
@@ -78,6 +80,19 @@ class Cluster(ExitStack):
         for node in nodes or list(self.processes):
             with self.processes.pop(node) as process:
                 process.kill()
+
+    def restore(self, *source: object) -> "Cluster":
+        """Replaces all nodes by a restored node 1, which does not run yet."""
+        self.kill()
+        shutil.rmtree(self.folder / "1")
+        self.nodes = range(1, 2)
+        self.raft = {1: self.raft[1]}
+        # Leader epochs tell two restores apart by their second.
+        time.sleep(max(0, self.next_restore - time.monotonic()))
+        own = ["--cluster", self.program.name, "--id", 1, "--address", self.raft[1]]
+        run(PROGRAMS / "lovebird", "import", *source, "--data", self.folder / "1", *own)
+        self.next_restore = time.monotonic() + 1
+        return self
 
     def send(self, node: int, path: str, body: str | None = None) -> tuple[int, Any]:
         with closing(HTTPConnection(self.http[node], timeout=PATIENCE_SECONDS)) as connection:

@@ -199,10 +199,7 @@ class Clusters(Case):
         self.confluent(group_id="ahead").commit(offsets=at(3), asynchronous=False)
         cluster.tool("export", cluster.folder / "only-the-service")
         cluster.tool("export", "--out", cluster.folder / "backup")
-        cluster.kill()
-        shutil.rmtree(cluster.folder / "1")
-        own = ["--cluster", TOPIC, "--id", 1, "--address", cluster.raft[1]]
-        run(PROGRAMS / "lovebird", "import", *cluster.folder.glob("backup/*"), "--data", cluster.folder / "1", *own)
+        cluster.restore(*cluster.folder.glob("backup/*"))
         self.assertEqual(cluster.start().write("x+=1")["value"], 2)
         self.assertEqual(take(self.python(auto_offset_reset="none"), 1), [2])
         self.assertIsNone(self.python(group_id="ahead").committed(FIRST))

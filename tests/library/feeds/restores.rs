@@ -1,4 +1,6 @@
 //! After a restore from a backup, a stored position or a feed continues without a gap or a repeat, or it stops and says why.
+//!
+//! These backups are single snapshots, without a common instant. The tool's tests restore cuts.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

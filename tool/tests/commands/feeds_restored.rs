@@ -7,7 +7,9 @@ mod shop;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use lovebird::feeds::{FIRST, FeedOperator};
+use lovebird::feeds::{FIRST, FeedOperator, InMemory};
+use lovebird::jobs::{JobClient, JobVersion};
+use lovebird::tables::{Change, Table, TableClient, changes};
 use lovebird::{Node, NodeBuilder, Operator, Read, operate_tls};
 use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::LONG;
@@ -68,13 +70,17 @@ impl Site {
         answer["file"].as_str().unwrap().into()
     }
 
-    async fn restore(&self, backup: &Path, data: &str) -> Node<Shop> {
+    fn import(&self, backup: &Path, data: &str) {
         let (backup, path) = (backup.display(), self.folder.path().join(data));
         json(&format!(
             "import {backup} --data {} --cluster test --id 1 --address {}",
             path.display(),
             self.address
         ));
+    }
+
+    async fn restore(&self, backup: &Path, data: &str) -> Node<Shop> {
+        self.import(backup, data);
         self.builder(data).start().await.unwrap()
     }
 
@@ -131,7 +137,8 @@ async fn a_chain_of_links_continues_from_a_backup_under_load_and_a_sink_that_is_
 
     let node = site.restore(&backup, "restored").await;
     assert!(site.sell_and_compare(&node, 100_001).await.len() > 50);
-    until_feed(&site.operator(), "report", 0, |at| at.is_lost).await;
+    let lost = until_feed(&site.operator(), "report", 0, |at| at.is_lost).await;
+    assert!(lost.last_error.unwrap().contains("restored"));
     assert!(!site.report.first().contains(&100_001));
     node.shutdown().await;
 }
@@ -160,24 +167,94 @@ async fn feeds_that_stay_behind_through_two_restores_miss_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_backup_warns_of_a_circle_that_another_process_closes() {
+async fn a_link_continues_in_a_circle_that_never_rests() {
     let site = Site::new();
-    let node = site.builder("data").start().await.unwrap();
-    let link = sales("c").link::<Shop, _>("back", "c", |number| (number == 1).then(|| sell([2])));
-    let process = tokio::spawn(lovebird::feeds::run_tls(
-        site.certificates.tls("client-app"),
-        [site.address.clone()],
-        [link],
-    ));
+    let with_circle = |data| {
+        site.builder(data).feed(sales("c").link::<Shop, _>("next", "c", |number| [sell([number + 1])]))
+    };
+    let node = with_circle("data").start().await.unwrap();
     node.client().with_timeout(LONG).propose(sell([1])).await.unwrap();
-    until_feed(&site.operator(), "back", 0, |at| at.cursor == 2).await;
-    assert_eq!(
-        site.export()["feeds_left_out"],
-        json!(["back: links form a circle; pause this one during a backup"])
-    );
-    FeedOperator::new(&site.operator()).pause("back").await.unwrap();
-    site.backup();
-    process.abort();
+    until_feed(&site.operator(), "next", 0, |at| at.cursor > 50).await;
+    site.import(&site.backup(), "restored");
+    node.shutdown().await;
+
+    let node = with_circle("restored").start().await.unwrap();
+    let circle = node.groups::<Shop>("c").await.unwrap().with_timeout(LONG);
+    let restored = numbers_in(&circle).await[&0].len() as u64;
+    until_feed(&site.operator(), "next", 0, |at| at.cursor > restored + 10).await;
+    let numbers = &numbers_in(&circle).await[&0];
+    assert_eq!(*numbers, Vec::from_iter(1..=numbers.len() as u64));
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_job_and_a_link_continue_in_the_middle_of_a_table() {
+    type Prices = Table<u64, u64>;
+    let site = Site::new();
+    let with_table = |data| site.builder(data).groups("prices", 1, |_| Prices::default());
+    let with_readers = |data, stops_at: Option<u64>| {
+        let map = move |change: Change<u64, u64>| {
+            assert_ne!(Some(change.key), stops_at, "the load stops here");
+            [sell(change.value)]
+        };
+        let job = JobVersion::new("join", 1, 1, Shop::default)
+            .stream_by_log_time(sales(FIRST), |_, number| [sell([number])])
+            .table(changes::<Prices>("prices"), map);
+        with_table(data).job(job).feed(changes::<Prices>("prices").link::<Shop, _>("rows", "c", map))
+    };
+    let put = async |node: &Node<Shop>, key: u64, price: u64| {
+        let prices = TableClient::from(node.groups::<Prices>("prices").await.unwrap().with_timeout(LONG));
+        prices.put(&key, &price).await.unwrap()
+    };
+    let readers = ["join.v1.from-prices", "rows"];
+
+    let node = with_table("data").start().await.unwrap();
+    for key in 1..=5 {
+        put(&node, key, key).await;
+    }
+    node.shutdown().await;
+    let node = with_readers("data", Some(3)).start().await.unwrap();
+    for feed in readers {
+        until_feed(&site.operator(), feed, 0, |at| at.failing_record == Some(3)).await;
+    }
+    put(&node, 1, 10).await;
+    put(&node, 4, 40).await;
+    site.import(&site.backup(), "restored");
+    node.shutdown().await;
+
+    let node = with_readers("restored", None).start().await.unwrap();
+    let end = put(&node, 6, 60).await;
+    for feed in readers {
+        let progress = until_feed(&site.operator(), feed, 0, |at| at.cursor == end || at.is_lost).await;
+        assert!(!progress.is_lost, "{progress:?}");
+    }
+    let expected = [1, 2, 3, 5, 10, 40, 60];
+    let job = JobClient::<Shop>::new(node.lazy_groups("join").with_timeout(LONG));
+    assert_eq!(job.query_all(()).await.unwrap(), [expected]);
+    assert_eq!(numbers_in(&node.groups::<Shop>("c").await.unwrap()).await[&0], expected);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_view_that_is_ahead_begins_again_with_the_restored_state() {
+    let site = Site::new();
+    let sold = InMemory::new(|sold: &mut Vec<u64>, _, number: u64| sold.push(number));
+    let view = || sales(FIRST).starting_with_state(|numbers| numbers).view("sold", sold.clone()).feed();
+    let sell_and_see = async |node: &Node<Shop>, number| {
+        site.sell_and_compare(node, number).await;
+        until_feed(&site.operator(), "sold", 0, |_| sold.read(0, |sold| sold.contains(&number))).await;
+    };
+    let node = site.builder("data").feed(view()).start().await.unwrap();
+    sell_and_see(&node, 1).await;
+    site.import(&site.backup(), "restored");
+    sell_and_see(&node, 2).await;
+    node.shutdown().await;
+
+    let node = site.builder("restored").feed(view()).start().await.unwrap();
+    sell_and_see(&node, 3).await;
+    assert_eq!(sold.read(0, Vec::clone), [1, 3]);
     node.shutdown().await;
 }
 
@@ -209,6 +286,7 @@ async fn a_process_that_outlives_a_restore_continues_from_the_restored_cursor() 
 }
 
 /// Format 4 adds the carried records to the snapshot of the feeds' own group, and version 2 of that group.
+/// The fixture is an older tool's backup of [`Site::start_behind`].
 fn fixture() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/promises/fixtures/format-4")
 }
@@ -224,13 +302,15 @@ async fn a_link_continues_from_the_records_in_the_fixture() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "writes the fixture, which must never change"]
-async fn create_the_fixture() {
+#[ignore = "slow"]
+async fn carried_records_outlast_a_further_backup() {
     let site = Site::new();
-    let node = site.start_behind().await;
-    std::fs::create_dir(fixture()).unwrap();
-    for file in std::fs::read_dir(site.backup()).unwrap().map(Result::unwrap) {
-        std::fs::copy(file.path(), fixture().join(file.file_name())).unwrap();
-    }
+    let node = site.restore(&fixture(), "first").await;
+    node.client().with_timeout(LONG).propose(sell([7])).await.unwrap();
+    let backup = site.backup();
+    node.shutdown().await;
+    let node = site.restore(&backup, "second").await;
+    FeedOperator::new(&site.operator()).resume("to-b").await.unwrap();
+    assert_eq!(site.sell_and_compare(&node, 8).await, Vec::from_iter(1..=8));
     node.shutdown().await;
 }

@@ -1,0 +1,258 @@
+"""After a restore, readers continue without a gap or a repeat. LOVEBIRD_RESTORE_POINTS sets the length of the last test."""
+
+import json
+import os
+import random
+import subprocess
+import threading
+import time
+import unittest
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
+from http.client import HTTPConnection, HTTPException
+from itertools import cycle
+from pathlib import Path
+from typing import Any
+
+import confluent_kafka as confluent
+from cluster import PATIENCE_SECONDS, PROGRAMS, Cluster, until
+from kafka import errors
+from test_clients import TOPIC, Case, at, next_error, take
+
+POINTS = int(os.environ.get("LOVEBIRD_RESTORE_POINTS", 3))
+MONEY = 50_000
+QUICK_RECONNECT = {"reconnect_backoff_max_ms": 200}
+
+
+class OneLog(Case):
+    """The backup has the records 1 to 3. The records 4 and 5 get lost."""
+
+    def setUp(self) -> None:
+        self.new(size=1).start()
+        self.write(3)
+        self.confluent().commit(offsets=at(2), asynchronous=False)
+        self.cluster.tool("export", "--out", self.cluster.folder / "backup")
+        self.write(2)
+
+    def write(self, count: int) -> None:
+        for _ in range(count):
+            self.cluster.write("x+=1")
+
+    def restore(self, new_records: int = 4) -> None:
+        """No consumer sees the log before it has grown beyond the lost records."""
+        self.cluster.restore(*self.cluster.folder.glob("backup/*")).start(without_port=(1,))
+        self.write(new_records)
+        self.cluster.kill()
+        self.cluster.start()
+
+    def reader(self, offset: int = confluent.OFFSET_STORED, **more: Any) -> confluent.Consumer:
+        consumer = self.confluent(**QUICK_RECONNECT, **more)
+        consumer.assign(at(offset))
+        return consumer
+
+    def test_a_consumer_that_has_lost_records_goes_back_to_the_fork_or_fails(self) -> None:
+        lenient = [self.reader(auto_offset_reset="latest"), self.python(auto_offset_reset="latest", **QUICK_RECONNECT)]
+        strict = self.reader()
+        strict_python = self.python(auto_offset_reset="none", **QUICK_RECONNECT)
+        for consumer in [*lenient, strict, strict_python]:
+            self.assertEqual(take(consumer, 4), [2, 3, 4, 5])
+        self.restore()
+        self.assertIn("truncation", next_error(strict).str())
+        self.assertRaises(errors.LogTruncationError, take, strict_python, 1)
+        for consumer in lenient:
+            self.assertEqual(take(consumer, 4), [4, 5, 6, 7])
+
+        # A second restore of the same backup is a further fork.
+        self.restore(new_records=5)
+        for consumer in lenient:
+            self.assertEqual(take(consumer, 5), [4, 5, 6, 7, 8])
+
+    def test_stored_places_continue_up_to_the_fork_and_no_further(self) -> None:
+        ids = self.event_ids("", 5)
+        self.restore()
+        self.assertEqual(take(self.reader(), 6), [2, 3, 4, 5, 6, 7])
+        consumer = self.confluent()
+        with self.assertRaisesRegex(confluent.KafkaException, "out of range"):
+            consumer.commit(offsets=[confluent.TopicPartition(TOPIC, 0, 5, leader_epoch=0)], asynchronous=False)
+        consumer.commit(offsets=[confluent.TopicPartition(TOPIC, 0, 4, leader_epoch=0)], asynchronous=False)
+        self.assertEqual(take(self.reader(), 1), [4])
+
+        self.assertEqual([id.split("-")[0] for id in self.event_ids(ids[1], 3)], ["3", "4", "5"])
+        with self.events(ids[3]) as response:
+            self.assertIn(b"restored", response.read())
+
+    @contextmanager
+    def events(self, last_id: str) -> Iterator[Any]:
+        with closing(HTTPConnection(self.cluster.http[1], timeout=PATIENCE_SECONDS)) as connection:
+            connection.request("GET", "/events", headers={"Last-Event-ID": last_id})
+            yield connection.getresponse()
+
+    def event_ids(self, last_id: str, count: int) -> list[str]:
+        """The ids of the next server-sent events."""
+        with self.events(last_id) as response:
+            ids = (line[3:].strip().decode() for line in response if line.startswith(b"id:"))
+            new = (id for id in ids if id != last_id)
+            return [next(new) for _ in range(count)]
+
+
+@contextmanager
+def repeating(*steps: Callable[[], object]) -> Iterator[None]:
+    """Repeats each step in a thread of its own."""
+    stop = threading.Event()
+
+    def repeat(step: Callable[[], object]) -> None:
+        while not stop.wait(0.01):
+            step()
+
+    with ThreadPoolExecutor(len(steps)) as pool:
+        threads = [pool.submit(repeat, step) for step in steps]
+        try:
+            yield
+        finally:
+            stop.set()
+            for thread in threads:
+                thread.result()
+
+
+class Archiver:
+    def __init__(self, cluster: Cluster) -> None:
+        self.place = cluster.folder / "archive"
+        self.output: Path = cluster.folder / "archiver.json"
+        nodes = [f"--node={address}" for address in cluster.raft.values()]
+        flags = ["--follow", f"--out={self.place}", "--every=200ms", "--base-every=8s", "--json"]
+        self.command = [PROGRAMS / "lovebird", "export", *flags, *nodes]
+        self.start()
+
+    def start(self) -> None:
+        with self.output.open("a") as output:
+            self.process = subprocess.Popen(self.command, stdout=output)
+
+    def close(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def times(self) -> list[str]:
+        """The time of each restore point."""
+        events = [json.loads(line).get("progress", {}) for line in self.output.read_text().split("\n")[:-1]]
+        return [event["time"] for event in events if event.get("event") == "point"]
+
+    def wait_for_points(self, count: int) -> None:
+        wanted = len(self.times()) + count
+        until(lambda: len(self.times()) >= wanted)
+
+
+class Receipts:
+    """A Kafka consumer of the job's output. The amount with offset 1 is the first in its list."""
+
+    def __init__(self, consumer: confluent.Consumer, amounts: list[int]) -> None:
+        self.consumer = consumer
+        self.amounts = amounts
+        self.rewinds = 0
+        consumer.assign([confluent.TopicPartition("receipts", 0)])
+
+    def poll(self) -> None:
+        for message in self.consumer.consume(10_000, 0.05):
+            assert message.error() is None, message.error()
+            before = message.offset() - 1
+            assert before <= len(self.amounts), f"a gap before offset {message.offset()}"
+            self.rewinds += before < len(self.amounts)
+            self.amounts[before:] = [json.loads(message.value())["amount"]]
+
+    def agrees_with(self, totals: dict[str, int]) -> bool:
+        self.poll()
+        return len(self.amounts) == totals["debits"] and sum(self.amounts) == totals["debited"]
+
+
+def debit() -> str:
+    return json.dumps({"Debit": {"from": str(random.random()), "to": str(random.random())}})
+
+
+class Bank(Case):
+    def test_each_restore_point_has_all_money_and_all_readers_go_on(self) -> None:
+        cluster = self.new("--snapshot-records=100", "--keep-records=10", program="bank").start()
+        self.settled_totals()
+        cluster.tool("jobs", "reprocess", "turnover", 2)
+        survivor = Receipts(self.confluent(auto_offset_reset="earliest", **QUICK_RECONNECT), [])
+        self.transfer_and_compare(survivor)
+        survivor.consumer.commit(asynchronous=False)
+
+        archiver = self.archive_under_load(survivor)
+        self.transfer_and_compare(survivor)
+        self.assertEqual(survivor.rewinds, 0)
+        original = list(survivor.amounts)
+
+        debits = []
+        for moment in sorted(random.sample(archiver.times(), POINTS), reverse=True):
+            cluster.restore(archiver.place, "--until", moment).start()
+            debits.append(self.settled_totals()["debits"])
+            # One consumer has run all the time. Another one begins at the offset that the point has.
+            with closing(self.confluent()) as consumer:
+                [committed] = consumer.committed([confluent.TopicPartition("receipts", 0)], PATIENCE_SECONDS)
+                self.assertGreater(committed.offset, 1)
+                successor = Receipts(consumer, original[: committed.offset - 1])
+                self.transfer_and_compare(survivor, successor)
+            self.assertEqual(successor.rewinds, 0)
+            self.assertEqual(survivor.amounts, successor.amounts)
+        self.assertEqual(debits, sorted(debits, reverse=True))
+        self.assertLess(debits[-1], len(original))
+        print(f"restored {POINTS} of {len(archiver.times())} points, with {debits[-1]} to {debits[0]} transfers")
+
+    def archive_under_load(self, receipts: Receipts) -> Archiver:
+        """Kills a node and the archiver in turn, while money moves and the job switches between its versions."""
+        cluster = self.cluster
+        versions = cycle("21")
+
+        def transfer() -> None:
+            with suppress(OSError, HTTPException):
+                cluster.send(random.choice(cluster.nodes), "/commands", debit())
+
+        def consume() -> None:
+            receipts.poll()
+            with suppress(confluent.KafkaException):
+                receipts.consumer.commit(asynchronous=False)
+
+        def switch() -> None:
+            """A kill may make the switch fail."""
+            node = f"--node={cluster.raft[1]}"
+            subprocess.run([PROGRAMS / "lovebird", "jobs", "switch", "turnover", next(versions), node], capture_output=True)
+            time.sleep(1)
+
+        with repeating(transfer, transfer, transfer, consume, switch), closing(Archiver(cluster)) as archiver:
+            victims = cycle(reversed(cluster.nodes))
+            while len(archiver.times()) < 2 * POINTS:
+                archiver.wait_for_points(4)
+                cluster.kill(next(victims))
+                archiver.wait_for_points(4)
+                cluster.start()
+                archiver.close()
+                archiver.start()
+                archiver.wait_for_points(4)
+        return archiver
+
+    def transfer_and_compare(self, *readers: Receipts) -> None:
+        for _ in range(20):
+            self.cluster.write(debit(), "/commands")
+        totals = self.settled_totals()
+        for reader in readers:
+            until(lambda: reader.agrees_with(totals))
+
+    def settled_totals(self) -> dict[str, int]:
+        """Waits until the link, the job, its output and the view have each transfer once, and no feed is stopped."""
+
+        def settled() -> dict[str, int] | None:
+            status, totals = self.cluster.send(1, "/totals")
+            if status != 200 or totals["money"] != MONEY or totals["receipts"] != totals["debits"]:
+                return None
+            feeds = json.loads(self.cluster.tool("feeds", "--json"))["feeds"]
+            are_running = all(feed["state"] == "running" for feed in feeds)
+            return totals if are_running and totals["job"] == totals["view"] == totals["debited"] else None
+
+        try:
+            return until(settled)
+        except AssertionError:
+            self.fail(f"{self.cluster.send(1, '/totals')}\n{self.cluster.tool('feeds')}\n{self.cluster.tool('jobs')}")
+
+
+if __name__ == "__main__":
+    unittest.main()
