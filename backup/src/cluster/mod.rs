@@ -10,7 +10,7 @@ use std::time::Duration;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::backups::{BackupHold, Cut, HOLD_TIME, Obstacle};
 use lovebird_core::ports::transport::refusal::{self, Code};
-use lovebird_core::ports::transport::{Transport, TransportError, TransportResult, calls};
+use lovebird_core::ports::transport::{Endpoint, Transport, TransportError, TransportResult, calls};
 
 use crate::{Error, lock};
 pub(crate) use source::{CopyError, Source, records_left_out};
@@ -36,6 +36,8 @@ const RENEWALS_PER_HOLD: u32 = 10;
 pub struct Cluster {
     transport: Arc<dyn Transport>,
     given: Vec<String>,
+    /// A connection stays open only while somebody holds its endpoint.
+    nodes: Mutex<BTreeMap<String, Arc<dyn Endpoint>>>,
     /// The addresses of the members at the last cut.
     members: Mutex<Vec<String>>,
     /// The node that has made the last cut.
@@ -52,6 +54,7 @@ impl Cluster {
         Cluster {
             transport,
             given: addresses,
+            nodes: Mutex::default(),
             members: Mutex::default(),
             preferred: Mutex::default(),
             failures: Mutex::default(),
@@ -85,7 +88,7 @@ impl Cluster {
         let members = lock(&self.members).clone();
         let mut errors = Vec::new();
         for address in self.in_order(preferred.iter().chain(&self.given).chain(&members)) {
-            let node = self.transport.endpoint(&address);
+            let node = self.node(&address);
             match self.call(&address, CUT_TIMEOUT, calls::cut(&*node, 0, hold.clone(), is_exact)).await {
                 Ok(cut) => {
                     *lock(&self.members) = cut.addresses.values().cloned().collect();
@@ -116,7 +119,15 @@ impl Cluster {
         ordered
     }
 
+    fn node(&self, address: &str) -> Arc<dyn Endpoint> {
+        lock(&self.nodes)
+            .entry(address.to_owned())
+            .or_insert_with(|| self.transport.endpoint(address))
+            .clone()
+    }
+
     fn suspect(&self, address: &str) {
+        lock(&self.nodes).remove(address);
         lock(&self.failures).insert(address.to_owned(), Instant::now());
     }
 
@@ -135,6 +146,8 @@ impl Cluster {
                 return Err(Error::Unavailable(format!("{address} says: {}", refusal::text(&reason))));
             }
             Ok(Err(error @ TransportError::Denied(_))) => {
+                // The next connection may have a renewed certificate.
+                self.suspect(address);
                 return Err(Error::Refused(refusal::text(&error.to_string())));
             }
             Ok(Err(error)) => error.to_string(),

@@ -97,6 +97,7 @@ impl<'a> Source<'a> {
     }
 
     async fn copy_state_from(&self, address: &str, file: &LocalFile) -> Result<FileView, Error> {
+        let _connection = self.cluster.node(address);
         let node = Operator::over(&*self.cluster.transport, [address.to_owned()]).for_group(self.id);
         let failed = |error: OperatorError| match error {
             OperatorError::Refused(reason) => Error::Refused(reason),
@@ -133,7 +134,7 @@ impl<'a> Source<'a> {
     }
 
     async fn copy_base_from(&self, address: &str, file: &LocalFile) -> Result<Option<FileView>, Error> {
-        let node = self.cluster.transport.endpoint(address);
+        let node = self.cluster.node(address);
         let asking = calls::history_start(&*node, self.id, self.group.life, self.needed_after());
         let Some(end) = self.cluster.call(address, self.timeout(), asking).await? else { return Ok(None) };
         file.begin()?;
@@ -157,7 +158,7 @@ impl<'a> Source<'a> {
         let mut errors = Vec::new();
         let mut is_purged = false;
         for address in self.addresses() {
-            let node = self.cluster.transport.endpoint(&address);
+            let node = self.cluster.node(&address);
             let asking = calls::export_entries(&*node, self.id, self.group.life, *next, last);
             match self.cluster.call(&address, self.timeout(), asking).await {
                 Ok(Some(entries)) => match self.count(&entries, *next, last) {
