@@ -41,7 +41,7 @@ spec:
   # No node is ready alone.
   podManagementPolicy: Parallel
   # A rolling update ignores the PodDisruptionBudget, and can stop a ready pod while another is down. restart.sh cannot.
-  updateStrategy: { type: OnDelete }
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   selector: { matchLabels: { app: seats } }
   template:
     metadata: { labels: { app: seats } }

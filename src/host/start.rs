@@ -75,6 +75,7 @@ impl Host {
         program.adopt(names, was_emptied);
         let stores = self.platform.group_stores(&storage);
         let disk = storage.directory.identity().id;
+        let is_empty = storage.first_log.state().last.is_none();
 
         let parts = Parts {
             identity: storage.directory.identity().clone(),
@@ -98,7 +99,7 @@ impl Host {
             node.access().note_repair_request();
         }
         listener(&node);
-        self.watch_membership(&node, disk, if_empty);
+        self.watch_membership(&node, disk, is_empty.then_some(if_empty));
         Ok(node)
     }
 

@@ -18,13 +18,15 @@ struct Watcher {
     host: Host,
     node: AnyNode,
     disk: RaftId,
-    if_empty: IfEmpty,
+    /// `None` if the node has started with data.
+    if_empty: Option<IfEmpty>,
     initial_nodes: usize,
 }
 
 impl Host {
-    /// Starts the task that watches `node`, if that node finds its cluster by itself.
-    pub(in crate::host) fn watch_membership(&self, node: &AnyNode, disk: RaftId, if_empty: IfEmpty) {
+    /// Starts the task that watches `node`, if that node finds its cluster by itself. Pass `if_empty` only if
+    /// its log is empty.
+    pub(in crate::host) fn watch_membership(&self, node: &AnyNode, disk: RaftId, if_empty: Option<IfEmpty>) {
         let Some(AutoJoin { initial_nodes, .. }) = self.config.auto_join else { return };
         let watcher = Watcher { host: self.clone(), node: node.clone(), disk, if_empty, initial_nodes };
         node.attach(runtime::spawn(watcher.run()));
@@ -48,7 +50,7 @@ impl Watcher {
     }
 
     fn is_empty(&self) -> bool {
-        self.node.status().members.is_empty()
+        self.if_empty.is_some() && self.node.status().members.is_empty()
     }
 
     /// A node that has data and is no member was removed. It must not ask to return.
@@ -71,7 +73,7 @@ impl Watcher {
         let own = self.node.status().cluster;
         let is_own = |answer: &Answer| agree(&answer.cluster, &own);
         let is_deserted = !survey.answers.iter().any(|answer| answer.has_data() && is_own(answer));
-        if is_deserted && self.is_empty() && self.if_empty != IfEmpty::Form {
+        if is_deserted && self.is_empty() && self.if_empty == Some(IfEmpty::Wait) {
             return self
                 .node
                 .fail("the cluster that it began to join no longer answers: start the node again");

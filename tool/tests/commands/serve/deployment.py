@@ -6,6 +6,7 @@ unshare --map-root-user --net --mount python3 deployment.py STORY FILE PROGRAM T
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -92,7 +93,7 @@ def stop(nodes: Deployment, host: int) -> None:
 
 def growth(nodes: Deployment) -> None:
     # A rolling update would stop a ready pod while another one is down.
-    assert not nodes.is_stateful_set or "updateStrategy: { type: OnDelete }" in nodes.settings
+    assert not nodes.is_stateful_set or "updateStrategy: { type: OnDelete" in nodes.settings
     nodes.start(3, 2)
     assert_waiting(nodes, NO_CLUSTER, 3, 2)
     succeed(init(nodes, 2))
@@ -104,6 +105,12 @@ def growth(nodes: Deployment) -> None:
     nodes.kill(0, 1, 2, 3)
     nodes.lose_volumes(3)
     nodes.start(3, 2, 1, 0)
+    assert_recovered(nodes)
+
+    # A repair moves a damaged directory aside, and the node returns as if it had lost its volume.
+    nodes.kill(0)
+    shutil.rmtree(nodes.data(0) / "log")
+    nodes.start(0)
     assert_recovered(nodes)
 
     # A removed node is started again until the operator scales down. It must stay out.
