@@ -1,5 +1,4 @@
-//! The backup of a cluster with many groups: a folder with one snapshot file for each group, the records of each topic, and a list
-//! of these files.
+//! A backup that is a folder: the snapshots and the records of each group, and a list of these files.
 //!
 //! The folder's name ends with `.partial` until all files are verified and on disk. The list is written last. So a folder without the list
 //! is incomplete, and so is a copy that lacks a listed file.
@@ -7,17 +6,19 @@
 //! Each attempt begins with an empty folder, because the files of an earlier one lack the commands since then. An incomplete folder may
 //! hold the last copy of a group. So it stays until a later attempt has all its groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use lovebird::{Directory, GroupId};
+use lovebird::GroupId;
+use lovebird_backup::Backup;
+use lovebird_core::format::identity::ClusterId;
 use lovebird_storage::ReadOnlyDisk;
 use lovebird_storage::rescue::records;
-use lovebird_storage::snapshot::inspect::{Depth, FileView, inspect_file};
+use lovebird_storage::snapshot::inspect::{Depth, inspect_file};
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
@@ -28,27 +29,86 @@ pub(crate) const EXTENSION: &str = ".groups";
 const PARTIAL: &str = ".partial";
 const MANIFEST: &str = "backup.json";
 
+/// Extension of the older snapshot with which the records of a group begin.
+const BASE: &str = "base";
+
+/// What an export has written into a folder.
+#[derive(Debug, Default)]
+pub(crate) struct Contents {
+    /// The instant of all groups. Older nodes have none.
+    pub(crate) cut: Option<SystemTime>,
+    pub(crate) groups: Vec<Group>,
+    pub(crate) lost: Vec<String>,
+    pub(crate) records_left_out: BTreeSet<String>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Group {
+    pub(crate) id: GroupId,
+    pub(crate) label: String,
+    pub(crate) index: u64,
+}
+
+impl From<Backup> for Contents {
+    fn from(backup: Backup) -> Contents {
+        let groups = backup.groups.into_iter();
+        Contents {
+            cut: Some(backup.time),
+            groups: groups
+                .map(|group| Group { id: group.id, label: group.label, index: group.index })
+                .collect(),
+            lost: backup.lost,
+            records_left_out: backup.records_left_out.into_iter().collect(),
+        }
+    }
+}
+
 /// The list of a backup's files.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     pub(crate) files: Vec<GroupFile>,
     /// The groups that the cluster had lost before the backup. They have no file.
     pub(crate) lost: Vec<String>,
+    /// The instant of all groups, in milliseconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cut_ms: Option<u64>,
+}
+
+impl Manifest {
+    /// The size of all files.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.files
+            .iter()
+            .flat_map(|file| [Some(file.bytes), file.record_bytes, file.base_bytes])
+            .flatten()
+            .sum()
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct GroupFile {
     pub(crate) group: String,
     pub(crate) id: GroupId,
-    /// Log index that the snapshot covers.
+    /// Log index of the last record that a restore brings back.
     pub(crate) index: u64,
     pub(crate) bytes: u64,
     /// When the file was complete, in milliseconds since the Unix epoch. 0 in a backup of release 0.2.0.
     #[serde(default)]
     pub(crate) written_ms: u64,
-    /// Size of the file with a topic's records.
+    /// Size of the file with the group's records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) record_bytes: Option<u64>,
+    /// Size of the older snapshot with which these records begin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) base_bytes: Option<u64>,
+}
+
+impl GroupFile {
+    /// Whether the files beside the group's snapshot have the listed sizes.
+    pub(crate) fn is_whole(&self, snapshot: &Path) -> Result<bool, Failure> {
+        Ok(size(&records::beside(snapshot))? == self.record_bytes
+            && size(&snapshot.with_extension(BASE))? == self.base_bytes)
+    }
 }
 
 /// An incomplete backup that this process has locked.
@@ -99,11 +159,37 @@ impl BackupFolder {
         Ok(())
     }
 
-    /// Describes the complete files.
-    pub(crate) fn inspect(&self) -> Result<BTreeMap<GroupId, FileView>, Failure> {
-        let inspect =
-            |path: &Path| inspect_file(&ReadOnlyDisk, path, Depth::Ends).map_err(failed("read", path));
-        self.groups()?.iter().map(|(id, path)| Ok((*id, inspect(path)?))).collect()
+    pub(crate) fn delete_if_empty(&self) {
+        let _ = fs::remove_dir(&self.path);
+    }
+
+    /// Deletes all files of this attempt.
+    pub(crate) fn clear(&self) -> Result<(), Failure> {
+        entries(&self.path)?
+            .values()
+            .try_for_each(|path| fs::remove_file(path).map_err(failed("delete", path)))
+    }
+
+    fn describe(&self, group: &Group, cluster: ClusterId) -> Result<GroupFile, Failure> {
+        let path = &self.file(group.id);
+        let file = inspect_file(&ReadOnlyDisk, path, Depth::Ends).map_err(failed("read", path))?;
+        // An import would refuse such a file.
+        if file.meta.group != group.id || file.meta.cluster != cluster {
+            return Err(Failure::File(format!(
+                "{} belongs to another group or cluster: run the command again",
+                path.display()
+            )));
+        }
+        let written = fs::metadata(path).and_then(|file| file.modified()).map_err(failed("read", path))?;
+        Ok(GroupFile {
+            group: group.label.clone(),
+            id: group.id,
+            index: group.index,
+            bytes: file.bytes,
+            written_ms: unix_ms(written),
+            record_bytes: size(&records::beside(path))?,
+            base_bytes: size(&path.with_extension(BASE))?,
+        })
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -121,31 +207,18 @@ impl BackupFolder {
     }
 
     /// Writes the list, and gives the folder its final name, which contains `number`. Returns the new path and the list.
-    pub(crate) fn finish(self, directory: &Directory, number: u64) -> Result<(PathBuf, Manifest), Failure> {
-        let (present, mut files) = (self.inspect()?, Vec::new());
-        for (id, file @ FileView { path, .. }) in &present {
-            // An import would refuse such a file.
-            if (file.meta.group, file.meta.cluster) != (*id, directory.cluster) {
-                return Err(Failure::File(format!(
-                    "{} belongs to another group or cluster: run the command again",
-                    path.display()
-                )));
-            }
-            let (group, index) = (directory.label(*id), file.meta.numbering.last_index);
-            let written =
-                fs::metadata(path).and_then(|file| file.modified()).map_err(failed("read", path))?;
-            let written_ms = written.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
-            files.push(GroupFile {
-                group,
-                id: *id,
-                index,
-                bytes: file.bytes,
-                written_ms,
-                record_bytes: record_bytes(path)?,
-            });
-        }
-        let lost = directory.placements.keys().filter(|group| !present.contains_key(group));
-        let manifest = Manifest { files, lost: lost.map(|group| directory.label(*group)).collect() };
+    pub(crate) fn finish(
+        self,
+        contents: &Contents,
+        cluster: ClusterId,
+        number: u64,
+    ) -> Result<(PathBuf, Manifest), Failure> {
+        let files = contents.groups.iter().map(|group| self.describe(group, cluster));
+        let manifest = Manifest {
+            files: files.collect::<Result<_, _>>()?,
+            lost: contents.lost.clone(),
+            cut_ms: contents.cut.map(unix_ms),
+        };
         let mut name = self.path.with_extension("").into_os_string();
         name.push(format!("-{number}{EXTENSION}"));
         let path = PathBuf::from(name);
@@ -168,13 +241,21 @@ pub(crate) fn group_files(folder: &Path) -> Result<BTreeMap<GroupId, PathBuf>, F
     Ok(entries(folder)?.into_iter().filter_map(|(name, path)| Some((group(&name)?, path))).collect())
 }
 
-/// Size of the records beside a snapshot file. `None` if there is no such file.
-pub(crate) fn record_bytes(snapshot: &Path) -> Result<Option<u64>, Failure> {
-    let path = records::beside(snapshot);
-    match fs::metadata(&path) {
+/// Whether a folder is one backup, complete or not.
+pub(crate) fn is_backup(folder: &Path) -> Result<bool, Failure> {
+    Ok(folder.join(MANIFEST).exists() || !group_files(folder)?.is_empty())
+}
+
+/// `None` if there is no such file.
+fn size(path: &Path) -> Result<Option<u64>, Failure> {
+    match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        file => Ok(Some(file.map_err(failed("read", &path))?.len())),
+        file => Ok(Some(file.map_err(failed("read", path))?.len())),
     }
+}
+
+fn unix_ms(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
 /// The list of a backup. `None` if the backup is incomplete.
@@ -187,7 +268,7 @@ pub(crate) fn manifest(folder: &Path) -> Result<Option<Manifest>, Failure> {
 }
 
 /// The names and paths in a folder, sorted. Leaves out names that are not text, because this tool writes none.
-fn entries(folder: &Path) -> Result<BTreeMap<String, PathBuf>, Failure> {
+pub(crate) fn entries(folder: &Path) -> Result<BTreeMap<String, PathBuf>, Failure> {
     let read = fs::read_dir(folder).and_then(Iterator::collect::<io::Result<Vec<_>>>);
     let entries = read.map_err(failed("read", folder))?.into_iter();
     Ok(entries.filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.path()))).collect())

@@ -46,7 +46,7 @@ impl Failure {
         }
     }
 
-    fn message(&self) -> String {
+    pub(crate) fn message(&self) -> String {
         match self {
             Failure::Cluster { task, error, .. } => format!("cannot {task}: {error}"),
             Failure::Offline(message) | Failure::File(message) => message.clone(),

@@ -38,6 +38,11 @@ mod offline;
 // The backup of a cluster with many groups, which `export` writes and `import` reads.
 mod backup_folder;
 
+// The places of archives, and temporary files.
+mod archive;
+
+mod runtime;
+
 // Tests and benchmarks create their certificates with this module, too.
 pub mod certificates;
 

@@ -101,6 +101,13 @@ impl Output {
         }
     }
 
+    /// Prints a progress line that only programs want. Errors are ignored.
+    pub(crate) fn detail(&mut self, detail: &Value) {
+        if self.format == Format::Json {
+            let _ = print(&json!({ "progress": detail }).to_string());
+        }
+    }
+
     /// Shows progress, unless the last progress line was printed only a moment ago. Errors are ignored, because the command itself can
     /// continue.
     pub(crate) fn progress(&mut self, progress: &Answer) {

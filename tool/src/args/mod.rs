@@ -6,6 +6,8 @@ mod skip;
 mod groups;
 mod jobs;
 mod keys;
+mod archive;
+mod until;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -17,6 +19,7 @@ use lovebird::directory::MOVES_AT_ONCE;
 use lovebird::{MembershipVersion, NodeId};
 
 use crate::output::Format;
+pub(crate) use archive::{Backups, Follow, FromArchive, KeepFor};
 pub(crate) use feeds::{Beginning, FeedsCommand};
 pub(crate) use groups::{GroupOption, GroupsCommand, NewName, Recreation};
 pub(crate) use jobs::{JobVersion, JobsCommand};
@@ -153,11 +156,16 @@ pub(crate) enum Offline {
         #[arg(long)]
         force: bool,
     },
-    /// Creates the data directory for a new one-node cluster from a backup that `export` has written.
+    /// Lists the backups and the restore points in a folder or in S3. With --check, the command verifies them.
+    Backups(Backups),
+    /// Creates the data directory for a new one-node cluster from a backup or an archive that `export` has
+    /// written.
     Import {
-        /// The backup file, or the backup folder of a sharded cluster.
-        #[arg(value_name = "FILE")]
+        /// The backup file, the backup folder, or the archive: a folder or s3://BUCKET/PREFIX.
+        #[arg(value_name = "PLACE")]
         file: PathBuf,
+        #[command(flatten)]
+        archive: FromArchive,
         /// Restore a sharded cluster even if its backup is incomplete. Every shard whose file is missing is
         /// lost.
         #[arg(long)]
@@ -174,7 +182,8 @@ pub(crate) enum Offline {
         /// Address at which the other nodes will reach this node.
         #[arg(long, value_name = "ADDRESS", value_parser = address)]
         address: String,
-        /// The replication model, which must match that of the cluster from which the backup was made.
+        /// The replication model, which must match that of the cluster from which the backup was made. An
+        /// archive knows its model, and does not need this option.
         #[arg(long, value_enum, default_value_t = ServiceModel::StateMachine)]
         model: ServiceModel,
     },
@@ -361,7 +370,7 @@ pub(crate) enum Online {
     /// Takes a snapshot now, on the first node that answers.
     Snapshot(GroupOption),
     /// Writes the state of one Raft group to FILE, and verifies that file. With --out, the command backs up
-    /// the whole cluster instead.
+    /// the whole cluster instead. With --follow, it keeps an archive from which you can restore past moments.
     Export {
         /// The file to write. The state comes from the first node that answers. The file is named
         /// FILE.partial until it is complete and fsynced.
@@ -375,16 +384,19 @@ pub(crate) enum Online {
         #[arg(long, value_name = "GROUP", conflicts_with = "out")]
         group: Option<String>,
         /// Directory in which to store backups, each under a new name. A backup includes all Raft groups, and
-        /// is read from up-to-date replicas.
-        #[arg(long, value_name = "DIR")]
+        /// is one instant of them. With --follow, this is the archive: a folder or s3://BUCKET/PREFIX.
+        #[arg(long, value_name = "PLACE")]
         out: Option<PathBuf>,
-        /// Make a backup at this interval, such as 30m or 1h, until you press Ctrl-C.
+        /// Make a backup at this interval, such as 30m or 1h, until you press Ctrl-C. With --follow, this is the
+        /// interval of the restore points, by default 2s.
         #[arg(long, value_name = "TIME", value_parser = interval)]
         every: Option<Duration>,
         /// After each backup, keep only this many of the cluster's newest backups, and delete the rest. By
         /// default, no backup is deleted.
         #[arg(long, value_name = "COUNT")]
         keep: Option<std::num::NonZeroUsize>,
+        #[command(flatten)]
+        archive: Follow,
     },
 }
 
@@ -440,9 +452,9 @@ fn name(text: &str) -> Result<String, String> {
 }
 
 fn interval(text: &str) -> Result<Duration, String> {
-    let parse =
-        |(unit, seconds)| Some(Duration::from_secs(seconds) * text.strip_suffix(unit)?.parse::<u32>().ok()?);
-    let interval = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)].into_iter().find_map(parse);
+    let parse = |(unit, ms)| Some(Duration::from_millis(ms) * text.strip_suffix(unit)?.parse::<u32>().ok()?);
+    let units = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+    let interval = units.into_iter().find_map(parse);
     interval
         .filter(|time| !time.is_zero())
         .ok_or_else(|| "expected a time above zero, such as 90s, 30m, 1h or 1d".to_owned())

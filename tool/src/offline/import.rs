@@ -1,21 +1,26 @@
-//! `import`: starts a new cluster from an exported snapshot, or from the backup of many groups.
+//! `import`: starts a new cluster from an exported snapshot, a backup folder, or an archive.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
+use lovebird_backup::{RestorePoint, Until, rfc3339};
 use lovebird_core::format::identity::{ClusterId, NodeId};
 use lovebird_core::ports::runtime::random_u64;
 use lovebird_core::service::Model;
-use lovebird_storage::rescue::{Import, ImportReport, import_groups};
+use lovebird_storage::rescue::{Import, ImportReport, check_import, import_groups};
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 use serde_json::json;
 
+use super::download;
 use super::rescue::offline;
-use crate::args::ServiceModel;
+use crate::archive::Scratch;
+use crate::args::{FromArchive, ServiceModel};
 use crate::backup_folder;
 use crate::failure::Failure;
-use crate::output::Answer;
+use crate::output::{Answer, Output};
 use crate::render;
+use crate::runtime::{block_on, until_interrupted};
 
 /// Settings of the new cluster.
 pub(super) struct NewCluster {
@@ -33,8 +38,14 @@ pub(super) enum IfMissing {
 }
 
 /// Creates the data directory.
-pub(super) fn run(file: &Path, missing: IfMissing, data: &Path, new: NewCluster) -> Result<Answer, Failure> {
-    let files = files(file, missing)?;
+pub(super) fn run(
+    source: &Path,
+    archive: FromArchive,
+    missing: IfMissing,
+    data: &Path,
+    new: NewCluster,
+    output: &mut Output,
+) -> Result<Answer, Failure> {
     let NewCluster { cluster, id, address, model } = new;
     let model = match model {
         ServiceModel::StateMachine => Model::StateMachine,
@@ -45,17 +56,60 @@ pub(super) fn run(file: &Path, missing: IfMissing, data: &Path, new: NewCluster)
         cluster_name: cluster,
         node: id,
         incarnation: random_u64(),
-        address: address.clone(),
+        address,
         model,
     };
-    let from = ReadOnlyDisk;
-    let imported = import_groups(&from, &files, Arc::new(RealDisk), data, &options)
-        .map_err(|error| offline("begin a cluster from the snapshot", error))?;
-    Ok(done(&imported, file, data, &address))
+    block_on(async {
+        let Some(point) = download::find(source, archive.until).await? else {
+            let imported = import(&files(source, missing)?, data, &options)?;
+            return Ok(done(&imported, source, data, &options.address));
+        };
+        let options = Import { model: point.model(), ..options };
+        check_import(&RealDisk, data, &options).map_err(|error| offline(download::TASK, error))?;
+        let scratch =
+            archive.scratch.as_deref().map_or_else(|| download::scratch_near(data), Scratch::new)?;
+        let fetched = until_interrupted(download::fetch(&point, &scratch, output)).await?;
+        let files = fetched.ok_or_else(|| offline(download::TASK, "the download was interrupted"))?;
+        let imported = import(&files, data, &options)?;
+        let answer = done(&imported, source, data, &options.address);
+        Ok(with_point(answer, &point, archive.until, &imported))
+    })
+}
+
+fn import(files: &[PathBuf], data: &Path, options: &Import) -> Result<ImportReport, Failure> {
+    import_groups(&ReadOnlyDisk, files, Arc::new(RealDisk), data, options)
+        .map_err(|error| offline("begin a cluster from the snapshot", error))
+}
+
+/// Adds to the answer which moment was restored.
+fn with_point(
+    mut answer: Answer,
+    point: &RestorePoint,
+    until: Option<Until>,
+    imported: &ImportReport,
+) -> Answer {
+    let time = rfc3339(match until {
+        Some(Until::Index(_)) => UNIX_EPOCH + Duration::from_nanos(imported.time),
+        _ => point.time(),
+    });
+    let lost = match point.lost() {
+        [] => String::new(),
+        lost => format!(" By then, it had lost {}.", render::first_few(lost)),
+    };
+    answer.text = format!(
+        "Restored the cluster {:?} as it was at {time}.{lost}\n{}",
+        point.cluster_name(),
+        answer.text
+    );
+    answer.json["time"] = time.into();
+    answer.json["point"] = point.number().into();
+    answer.json["archive"] = point.timeline().into();
+    answer.json["lost"] = point.lost().into();
+    answer
 }
 
 /// The snapshot files of the backup at `path`.
-fn files(path: &Path, missing: IfMissing) -> Result<Vec<PathBuf>, Failure> {
+pub(super) fn files(path: &Path, missing: IfMissing) -> Result<Vec<PathBuf>, Failure> {
     let refuse = |reason: String| match missing {
         IfMissing::Refuse => Err(offline("restore the backup", reason)),
         IfMissing::Lose => Ok(()),
@@ -76,10 +130,10 @@ fn files(path: &Path, missing: IfMissing) -> Result<Vec<PathBuf>, Failure> {
         }
         None => refuse(format!("{shown} is incomplete: {advice}"))?,
         Some(manifest) => {
-            // Without all its records, a topic counts as missing.
+            // Without all its records, a group counts as missing.
             for file in &manifest.files {
                 if let Some(path) = present.get(&file.id)
-                    && backup_folder::record_bytes(path)? != file.record_bytes
+                    && !file.is_whole(path)?
                 {
                     present.remove(&file.id);
                 }
@@ -103,14 +157,16 @@ fn done(imported: &ImportReport, file: &Path, data: &Path, address: &str) -> Ans
     let further = match groups.len() {
         0 => String::new(),
         count => format!(
-            " in group 0, the directory, and {}. Each group is from its own moment. A group without a file is lost",
+            " in group 0, the directory, and {}. A group without a file is lost",
             render::count(count as u64 - 1, "further group")
         ),
     };
     let mut answer = Answer {
         text: format!(
             "{data} now holds node {node}, the only member of the new cluster {name:?}. It has the state of {file} up to log index \
-             {last_index}{further}.\nStart it with --cluster {name} --peer {node}={address}, then add other nodes.\nCheck: {check}"
+             {last_index}{further}.\nStart all nodes with --cluster {name}, their usual flags and --auto-join, \
+             the others on empty data directories. Without --auto-join, give each node --join and the \
+             addresses of the others, then add the empty ones.\nCheck: {check}"
         ),
         json: json!({
             "done": "import",

@@ -1,9 +1,11 @@
-//! Commands for the data directory of a stopped node.
+//! Commands for the data directory of a stopped node, and for backups.
 
 mod rescue;
 mod rescue_groups;
 mod join;
 mod import;
+mod download;
+mod backups;
 mod unpack;
 
 use std::path::Path;
@@ -14,6 +16,7 @@ use serde_json::json;
 use crate::args::Offline;
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
+use crate::runtime::run_to_end;
 
 /// Runs the command and prints the answer.
 pub(crate) fn run(command: Offline, mut output: Output) -> Result<(), Failure> {
@@ -22,10 +25,12 @@ pub(crate) fn run(command: Offline, mut output: Output) -> Result<(), Failure> {
             rescue::run(&data, dry_run, cut_at_damage, confirm.as_deref(), &mut output)?
         }
         Offline::Unpack { file, database, force } => unpack::run(&file, &database, force)?,
-        Offline::Import { file, lose_missing_groups, data, cluster, id, address, model } => {
+        Offline::Backups(arguments) => return run_to_end(backups::run(&arguments, &mut output)),
+        Offline::Import { file, archive, lose_missing_groups, data, cluster, id, address, model } => {
             let missing =
                 if lose_missing_groups { import::IfMissing::Lose } else { import::IfMissing::Refuse };
-            import::run(&file, missing, &data, import::NewCluster { cluster, id, address, model })?
+            let new = import::NewCluster { cluster, id, address, model };
+            import::run(&file, archive, missing, &data, new, &mut output)?
         }
     };
     output.answer(&answer)

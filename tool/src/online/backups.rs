@@ -7,7 +7,7 @@
 //! - Old backups are deleted only after the new one is verified and on disk.
 //! - A file's name contains the identity of its cluster. A cluster that was formed anew never deletes the backups of the earlier one.
 //!
-//! The backup of a cluster with many groups is a folder ([`crate::backup_folder`]).
+//! The backup of a cluster with many groups, or with retained records, is a folder ([`crate::backup_folder`]).
 
 use std::cell::Cell;
 use std::fs;
@@ -17,15 +17,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use lovebird::{ClusterInfo, Health, OperatorError, Report, Role};
+use lovebird_backup::{Error, rfc3339};
 use lovebird_core::ports::runtime::{self, Instant};
+use lovebird_core::ports::transport::calls::Retained;
 use serde_json::json;
 use time::OffsetDateTime;
 
 use super::export::{self, SnapshotTimeout, TASK};
-use super::groups::{self, GroupBackup, GroupMap};
+use super::groups::GroupMap;
 use super::live::Poller;
+use super::older_nodes::OlderNodes;
 use super::{Cluster, until_interrupted};
-use crate::backup_folder::{self, BackupFolder, Manifest};
+use crate::archive::{self, Location};
+use crate::backup_folder::{self, BackupFolder, Contents, Manifest};
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
 use crate::partial_file::{IfExists, PartialFile};
@@ -43,6 +47,9 @@ pub(super) async fn run(
     keep: Option<NonZeroUsize>,
     output: &mut Output,
 ) -> Result<(), Failure> {
+    if let Location::S3 { .. } = Location::parse(directory)? {
+        return Err(Failure::File("only an archive can be in S3: add --follow, or give a folder".to_owned()));
+    }
     let created = fs::create_dir_all(directory);
     created.map_err(|error| Failure::File(format!("cannot create {}: {error}", directory.display())))?;
     let snapshot_timeout = SnapshotTimeout::new(cluster.timeout);
@@ -116,7 +123,7 @@ impl Backups<'_> {
                 _ if ready.is_empty() => {
                     format!("no node has a leader and is caught up ({})", self.poller.describe())
                 }
-                Ok(Some(_)) => return self.make_of_groups(&ready, output).await,
+                Ok(Some(_)) => return self.make_folder(&addresses, &ready[0].1.status.cluster, output).await,
                 Ok(None) => return self.make_of_one_group(&ready, output).await,
                 Err(error) => super::snapshot::reason(error),
             };
@@ -142,44 +149,56 @@ impl Backups<'_> {
         self.make_from(last, &report.status.cluster, output).await
     }
 
-    async fn make_of_groups(
+    async fn make_folder(
         &self,
-        ready: &[(&String, &Report)],
+        ready: &[String],
+        cluster: &ClusterInfo,
         output: &mut Output,
     ) -> Result<Answer, Failure> {
-        let (address, prefix) = (ready[0].0, prefix(&ready[0].1.status.cluster));
-        let (began, time) = (Instant::now(), timestamp(OffsetDateTime::now_utc()));
-        let folder = BackupFolder::begin(self.directory, &prefix, &time)?;
-        let ready: Vec<_> = ready.iter().map(|(at, report)| (report.status.id, (*at).clone())).collect();
-        let addresses: Vec<String> = self.poller.reports().map(|(address, _)| address.clone()).collect();
-        let notes = Default::default();
-        let backup = GroupBackup {
-            cluster: self.cluster,
-            addresses: &addresses,
-            ready: &ready,
-            snapshot_timeout: &self.snapshot_timeout,
-            folder: &folder,
-            notes: &notes,
-        };
-        let outcome = groups::backup(backup, output).await;
+        let prefix = prefix(cluster);
+        let began = Instant::now();
+        let folder = BackupFolder::begin(self.directory, &prefix, &timestamp(OffsetDateTime::now_utc()))?;
+        let outcome = self.fill(&folder, ready, output).await;
         folder.delete_outdated().unwrap_or_else(|failure| output.warn(&failure));
-        let (directory, feeds_left_out) = outcome?;
+        let contents = outcome.inspect_err(|_| folder.delete_if_empty())?;
         // No log index covers all groups, so these backups are counted.
         let unreadable = |error| Failure::File(format!("cannot read {}: {error}", self.directory.display()));
         let number = self.list(&prefix).map_err(unreadable)?.last().map_or(0, |(number, _)| *number) + 1;
-        let (path, manifest) = folder.finish(&directory, number)?;
-        self.clean_up(&prefix, &path, address, output);
-        let mut answer = answer_of_groups(&path, &manifest, began.until(Instant::now()), &feeds_left_out);
-        let lacking = Vec::from_iter(notes.into_inner().records_left_out);
-        if !lacking.is_empty() {
-            answer.text = format!(
-                "WARNING: the backup has the state of {}, but lacks their retained records. It has records only of topics.\n{}",
-                lacking.join(", "),
-                answer.text
-            );
-            answer.json["records_left_out"] = lacking.into();
+        let (path, manifest) = folder.finish(&contents, cluster.id, number)?;
+        self.clean_up(&prefix, &path, &ready[0], output);
+        let mut answer = answer_of_folder(&path, &manifest, &contents, began.until(Instant::now()));
+        // Scripts expect these fields of a lone group, whether its backup is a file or a folder.
+        if let [only] = contents.groups.as_slice() {
+            answer.json["address"] = ready[0].as_str().into();
+            answer.json["index"] = only.index.into();
         }
         Ok(answer)
+    }
+
+    async fn fill(
+        &self,
+        folder: &BackupFolder,
+        ready: &[String],
+        output: &mut Output,
+    ) -> Result<Contents, Failure> {
+        let mut progress = |done: usize, groups: usize| {
+            let json = json!({ "groups_done": done, "groups": groups });
+            output.progress(&Answer { text: format!("{done} of {groups} groups"), json });
+        };
+        let Backups { cluster, snapshot_timeout, .. } = self;
+        let source = cluster.for_backups(ready.to_vec());
+        match lovebird_backup::back_up(&source, &archive::folder(folder.path()), &mut progress).await {
+            Ok(backup) => Ok(backup.into()),
+            Err(Error::OlderNodes(_)) => {
+                folder.clear()?;
+                OlderNodes { cluster, ready, snapshot_timeout, folder }.back_up(progress).await
+            }
+            Err(Error::Unavailable(reason)) if !folder.groups()?.is_empty() => {
+                let reason = format!("{} is incomplete: {reason}", folder.path().display());
+                Err(cluster.failure(TASK, OperatorError::Unavailable(reason), "groups"))
+            }
+            Err(error) => Err(cluster.backup_failure(TASK, error)),
+        }
     }
 
     async fn make_from(
@@ -188,6 +207,9 @@ impl Backups<'_> {
         cluster: &ClusterInfo,
         output: &mut Output,
     ) -> Result<Answer, Failure> {
+        if !matches!(super::records::retained(self.cluster, address, 0).await?, Retained::Nothing) {
+            return self.make_folder(&[address.to_owned()], cluster, output).await;
+        }
         let broken = |error| self.cluster.failure(TASK, error, "status");
         let (prefix, time) = (prefix(cluster), timestamp(OffsetDateTime::now_utc()));
         // A file with the same name holds the same state.
@@ -196,11 +218,10 @@ impl Backups<'_> {
         let on_progress = |told: &Answer| output.progress(told);
         let written = export::receive(begun.map_err(broken)?, &mut file, on_progress, broken).await?;
         file.verify()?;
-        let retained = super::records::retained(self.cluster, address, 0).await?;
         let path = self.directory.join(format!("{prefix}{time}-{}{EXTENSION}", written.index));
         file.finish_as(&path)?;
         self.clean_up(&prefix, &path, address, output);
-        Ok(super::records::warn_of_lack(export::answer(address, &path, &written), &retained))
+        Ok(export::answer(address, &path, &written))
     }
 
     /// Deletes old backups, after the new one at `path` is complete.
@@ -242,44 +263,51 @@ impl Backups<'_> {
     }
 }
 
-fn answer_of_groups(
-    path: &Path,
-    Manifest { files, lost }: &Manifest,
-    age: Duration,
-    feeds_left_out: &[String],
-) -> Answer {
-    let (path, bytes) = (
-        path.display().to_string(),
-        files.iter().map(|file| file.bytes + file.record_bytes.unwrap_or(0)).sum::<u64>(),
-    );
-    let check = format!("ls -l {path}");
-    let left_out = match lost.is_empty() {
-        true => String::new(),
-        false => {
-            format!("\nThe backup lacks the groups that the cluster has lost: {}.", render::first_few(lost))
-        }
+fn answer_of_folder(path: &Path, manifest: &Manifest, contents: &Contents, age: Duration) -> Answer {
+    let Manifest { files, lost, .. } = manifest;
+    let path = path.display().to_string();
+    let bytes = manifest.bytes();
+    let check = format!("lovebird backups {path}");
+    let time = contents.cut.map(rfc3339);
+    let what = match files.len() as u64 {
+        ..2 => "The state and its records".to_owned(),
+        count => format!("Group 0, the directory and {}", render::count(count - 2, "further group")),
     };
-    let feeds: String =
-        feeds_left_out.iter().map(|feed| format!("\nA restore may stop the feed {feed}.")).collect();
-    Answer {
-        text: format!(
-            "Group 0, the directory and {} are in {path} ({}, verified).\nEach group was captured at its own moment within the last \
-             {}.{left_out}{feeds}\nCheck: {check}",
-            render::count(files.len() as u64 - 2, "further group"),
-            render::bytes(bytes),
+    let mut lines = vec![format!("{what} are in {path} ({}, verified).", render::bytes(bytes))];
+    match &time {
+        Some(time) => lines.push(format!("The backup is the instant {time}.")),
+        None if files.len() == 1 => {}
+        None => lines.push(format!(
+            "WARNING: the backup is not one instant, because some nodes run an older release. Each group was \
+             captured at its own moment within the last {}.",
             render::duration(age)
-        ),
-        json: json!({
-            "done": "export",
-            "file": path,
-            "groups": files.len(),
-            "lost": lost,
-            "bytes": bytes,
-            "age_seconds": age.as_secs_f64(),
-            "feeds_left_out": feeds_left_out,
-            "check": check,
-        }),
+        )),
     }
+    if !lost.is_empty() {
+        lines.push(format!(
+            "The backup lacks the groups that the cluster has lost: {}.",
+            render::first_few(lost)
+        ));
+    }
+    let mut json = json!({
+        "done": "export",
+        "file": path,
+        "groups": files.len(),
+        "lost": lost,
+        "bytes": bytes,
+        "time": time,
+        "age_seconds": age.as_secs_f64(),
+        // Scripts may read this field. A backup leaves out no feed.
+        "feeds_left_out": [],
+        "check": check,
+    });
+    if !contents.records_left_out.is_empty() {
+        let names = render::commas(&contents.records_left_out);
+        lines.push(format!("WARNING: the backup has the state of {names}, but lacks retained records."));
+        json["records_left_out"] = json!(contents.records_left_out);
+    }
+    lines.push(format!("Check: {check}"));
+    Answer { text: lines.join("\n"), json }
 }
 
 /// The beginning of the names of a cluster's backups.

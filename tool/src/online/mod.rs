@@ -9,6 +9,8 @@ mod snapshot;
 mod export;
 mod records;
 mod backups;
+mod older_nodes;
+mod follow;
 mod groups;
 mod feeds;
 mod history;
@@ -21,19 +23,19 @@ mod live;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use clap::CommandFactory;
 use clap::error::ErrorKind;
 use lovebird::directory::DIRECTORY_GROUP;
 use lovebird::{Change, Operator, OperatorError, Status, Tls};
 use lovebird_transport::{GrpcTransport, Security};
-use tokio::runtime::Builder;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{Args, GlobalOptions, GroupsCommand, Online};
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
 use crate::partial_file::IfExists;
+use crate::runtime::{block_on, until_interrupted};
 use groups::{Holds, Target};
 
 /// The cluster that the given nodes belong to.
@@ -99,6 +101,26 @@ impl Cluster {
     fn failure(&self, task: impl Into<String>, error: OperatorError, command: &str) -> Failure {
         Failure::Cluster { task: task.into(), error, hint: self.command_line(command) }
     }
+
+    /// The handle with which `lovebird_backup` reaches these nodes.
+    fn for_backups(&self, addresses: Vec<String>) -> lovebird_backup::Cluster {
+        lovebird_backup::Cluster::new(Arc::new(transport(self.tls.clone())), addresses, self.timeout)
+    }
+
+    fn backup_failure(&self, task: &str, error: lovebird_backup::Error) -> Failure {
+        use lovebird_backup::Error;
+        match error {
+            Error::Unavailable(_) => {
+                self.failure(task, OperatorError::Unavailable(error.to_string()), "status")
+            }
+            Error::Files(_) => Failure::File(format!("cannot {task}: {error}")),
+            _ => self.failure(task, OperatorError::Refused(error.to_string()), "status"),
+        }
+    }
+}
+
+fn transport(tls: Option<Tls>) -> GrpcTransport {
+    GrpcTransport::with_security(tls.map_or(Security::Plaintext, Security::Tls))
 }
 
 /// Returns a command line with the addresses of these nodes.
@@ -114,11 +136,8 @@ pub(crate) fn run(options: &GlobalOptions, command: Online, mut output: Output) 
         Args::command().error(ErrorKind::MissingRequiredArgument, missing).exit();
     }
     let (tls, tls_flags) = load_tls(options)?.unzip();
-    // One thread is enough for one command, even if the command writes a file.
-    let runtime = Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::File(format!("cannot start the runtime: {error}")))?;
-    runtime.block_on(async {
-        let transport = GrpcTransport::with_security(tls.clone().map_or(Security::Plaintext, Security::Tls));
+    block_on(async {
+        let transport = transport(tls.clone());
         let operator =
             Operator::over(&transport, options.nodes.iter().cloned()).with_timeout(options.timeout());
         let mut cluster = Cluster {
@@ -163,19 +182,6 @@ fn load_tls(options: &GlobalOptions) -> Result<Option<(Tls, String)>, Failure> {
     }
 }
 
-/// Runs `work` until it ends, or until Ctrl-C or SIGTERM. After a signal, drops `work` and returns `None`.
-async fn until_interrupted<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<Option<T>, Failure> {
-    let listen =
-        |kind| signal(kind).map_err(|error| Failure::File(format!("cannot wait for signals: {error}")));
-    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
-    tokio::select! {
-        biased;
-        _ = interrupt.recv() => Ok(None),
-        _ = terminate.recv() => Ok(None),
-        done = work => done.map(Some),
-    }
-}
-
 async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Result<(), Failure> {
     let is_one_group = command.group().is_some();
     let answer = match command {
@@ -185,6 +191,9 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
         }
         Online::Top { once: true } => live::top_once(cluster).await,
         Online::Top { once: false } => return until_interrupted(live::top(cluster, output)).await.map(drop),
+        Online::Export { out: Some(place), every, archive, .. } if archive.follow => {
+            return until_interrupted(follow::run(cluster, &place, every, &archive, output)).await.map(drop);
+        }
         Online::Export { out: Some(directory), every, keep, .. } => {
             return backups::run(cluster, &directory, every, keep, output).await;
         }

@@ -1,4 +1,5 @@
-//! Copies the records of a topic into a backup. `lovebird_storage::rescue::records` describes the file.
+//! Asks for retained records, and copies those of a topic from older nodes.
+//! `lovebird_storage::rescue::records` describes the file.
 
 use std::path::Path;
 use std::time::Duration;
@@ -27,14 +28,14 @@ pub(super) async fn retained(cluster: &Cluster, address: &str, group: GroupId) -
     piece(cluster, &*cluster.transport.endpoint(address), group, 1, 0).await
 }
 
-/// Writes the records up to `last` that the node keeps, and verifies the file. Returns the log time of the last one.
+/// Writes the records up to `last` that the node keeps, and verifies the file.
 pub(super) async fn copy(
     cluster: &Cluster,
     address: &str,
     group: GroupId,
     last: u64,
     path: &Path,
-) -> Result<Option<u64>, Failure> {
+) -> Result<(), Failure> {
     let node = cluster.transport.endpoint(address);
     let (mut file, mut next) = (PartialFile::new(path, IfExists::Replace)?, 1);
     while next <= last {
@@ -58,8 +59,7 @@ pub(super) async fn copy(
     let path = path.to_owned();
     runtime::blocking(move || {
         file.finish()?;
-        let ends = records::verify(&ReadOnlyDisk, &path, group, last).map_err(failed("verify", &path))?;
-        Ok(ends.map(|(_, last)| last.time))
+        records::verify(&ReadOnlyDisk, &path, group, last).map(drop).map_err(failed("verify", &path))
     })
     .await
 }
@@ -68,7 +68,7 @@ pub(super) async fn copy(
 pub(super) fn warn_of_lack(mut answer: Answer, retained: &Retained) -> Answer {
     if !matches!(retained, Retained::Nothing) {
         answer.text = format!(
-            "WARNING: this file lacks the records that its group retains. Only a backup of many groups (--out DIR) has those of topics.\n{}",
+            "WARNING: this file lacks the records that its group retains. A backup with --out DIR has them.\n{}",
             answer.text
         );
         answer.json["lacks_records"] = true.into();

@@ -18,6 +18,7 @@ mod output;
 mod versions;
 mod upgrades;
 mod tls;
+mod archive;
 mod backups;
 mod damage;
 mod dashboard;

@@ -59,7 +59,12 @@ impl ToolOutput {
 
 /// Runs the tool with these arguments, separated by spaces.
 pub(crate) fn run(arguments: &str) -> ToolOutput {
-    let output = command(arguments).output().unwrap();
+    finish(command(arguments))
+}
+
+/// Runs a program to its end.
+pub(crate) fn finish(mut command: Command) -> ToolOutput {
+    let output = command.output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     ToolOutput { code: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
 }

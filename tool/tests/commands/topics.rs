@@ -7,12 +7,13 @@ use std::time::{Duration, SystemTime};
 use lovebird::feeds::{FeedOperator, commands};
 use lovebird::topics::{Retention, Topic};
 use lovebird::{Client, Event, Key, NoService, Node, NodeBuilder, Operator, operate_tls};
-use lovebird_feeds::backup::JOBS_NAME;
 use lovebird_tests::harness::ports;
+use lovebird_tests::harness::process::Process;
 use lovebird_tests::in_memory::LONG;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
+use crate::archive::{FOLLOW, catch_up, objects, stop};
 use crate::support::{ToolOutput, json, run};
 use crate::tls::Certificates;
 
@@ -111,7 +112,12 @@ async fn append(node: &Node<NoService>, indexes: Range<u64>) {
 
 /// Checks all kept items up to `last`, and returns their times.
 async fn read(node: &Node<NoService>, name: &str, last: u64) -> Vec<SystemTime> {
-    let (mut subscription, mut times) = (client(node, name).await.subscribe_from_oldest(), Vec::new());
+    read_from(client(node, name).await, last).await
+}
+
+async fn read_from(topic: Client<Lines>, last: u64) -> Vec<SystemTime> {
+    let mut subscription = topic.subscribe_from_oldest();
+    let mut times = Vec::new();
     while subscription.next_index() <= last {
         let Event::Record(record) = timeout(LONG, subscription.next()).await.unwrap().unwrap() else {
             panic!("no record")
@@ -135,7 +141,7 @@ async fn a_restore_brings_the_records_back_and_a_new_node_gets_them() {
     let site = Site::new();
     let node = site.start_filled().await;
     let (times, backup) = (read(&node, "all", 60).await, site.export("--out", "backups"));
-    assert_eq!((&backup["records_left_out"], &backup["feeds_left_out"]), (&json!(["state"]), &json!([])));
+    assert_eq!((&backup["records_left_out"], &backup["feeds_left_out"]), (&Value::Null, &json!([])));
     assert_eq!(site.export("--group all/0", "one")["lacks_records"], true);
     node.shutdown().await;
 
@@ -155,19 +161,62 @@ async fn a_restore_brings_the_records_back_and_a_new_node_gets_them() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_backup_fails_if_the_group_of_the_jobs_gets_a_record_meanwhile() {
+async fn the_backup_of_a_lone_topic_has_its_records() {
     let site = Site::new();
-    // A topic stands in for that group, so that it can change all the time.
-    let builder = site.builder(1, &site.address, "data").topic::<String>(JOBS_NAME, 1, Retention::forever());
-    let node = builder.start().await.unwrap();
-    let jobs = client(&node, JOBS_NAME).await;
-    jobs.propose(String::new()).await.unwrap();
-    site.export("--out", "quiet");
-    let writer = tokio::spawn(async move { while jobs.propose(String::new()).await.is_ok() {} });
-    let export = site.online(&format!("export --out {}", site.folder.path().join("busy").display()));
-    let failed = (0..10).map(|_| run(&export)).find(|output| output.code != 0).unwrap();
-    assert!(failed.err.contains("a job was changed during the backup: run it again"), "{}", failed.err);
-    writer.abort();
+    let start = async |data: &str| {
+        let builder = NodeBuilder::new(Lines::default).cluster("test").id(1).member(1, &site.address);
+        let builder = builder.listen(&site.address).tls(site.certificates.tls("node-1"));
+        builder.data_dir(site.folder.path().join(data)).start().await.unwrap()
+    };
+    let node = start("data").await;
+    for number in 1..=5 {
+        node.client().with_timeout(LONG).propose(number.to_string()).await.unwrap();
+    }
+    let backup = site.export("--out", "backups");
+    assert_eq!(backup["index"], 5);
+    node.shutdown().await;
+    site.import(backup["file"].as_str().unwrap().as_ref()).done();
+    let node = start("restored").await;
+    assert_eq!(read_from(node.client(), 5).await.len(), 5);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn an_archive_copies_each_record_of_a_topic_once() {
+    let site = Site::new();
+    let node = site.start("data").await;
+    let topic = client(&node, "all").await;
+    let archive = site.folder.path().join("archive");
+    let follow = site.online(&format!("{FOLLOW} --base-every 100ms --out {}", archive.display()));
+    let denied = run(&follow.replace("operator-admin", "client-app"));
+    assert!(denied.code == 1 && denied.err.contains("operator"), "{denied:?}");
+
+    let arguments: Vec<_> = follow.split_whitespace().map(str::to_owned).collect();
+    let items: Vec<_> = (0..6).map(|number| format!("the item with the number {number}")).collect();
+    for some in items.chunks(3) {
+        let tool = Process::start(
+            env!("CARGO_BIN_EXE_lovebird").as_ref(),
+            &arguments,
+            &archive.with_extension("log"),
+        );
+        for item in some {
+            topic.propose(item.clone()).await.unwrap();
+            catch_up(&tool);
+        }
+        assert!(tool.output().matches(r#""event":"base""#).count() > 1, "{}", tool.output());
+        stop(tool);
+    }
+    node.shutdown().await;
+    let bytes: Vec<u8> = objects(&archive).iter().flat_map(|object| std::fs::read(object).unwrap()).collect();
+    site.import(&archive).done();
+    let node = site.start("restored").await;
+    let mut subscription = client(&node, "all").await.subscribe_from_oldest();
+    for item in items {
+        assert_eq!(String::from_utf8_lossy(&bytes).matches(&item).count(), 1, "{item}");
+        let event = timeout(LONG, subscription.next()).await.unwrap().unwrap();
+        assert!(matches!(event, Event::Record(record) if record.command == item));
+    }
     node.shutdown().await;
 }
 

@@ -11,10 +11,8 @@ mod delete;
 mod rebalance;
 mod holds;
 mod history;
-mod backup;
 
 pub(super) use arrange::{create, lead, limit, recreate};
-pub(super) use backup::{GroupBackup, backup};
 pub(super) use delete::delete;
 pub(super) use history::add_history;
 pub(super) use holds::{Holds, run as holds};

@@ -15,6 +15,10 @@ fn import(nodes: &Nodes, backup: &Path) -> String {
     format!("import {backup} --data {} --cluster test --id 1 --address {address}", data.display())
 }
 
+fn snapshots(backup: &Path) -> usize {
+    files(backup).iter().filter(|name| name.ends_with(".snapshot")).count()
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_backup_after_an_incomplete_one_has_the_newest_commands_of_all_groups() {
@@ -34,7 +38,7 @@ fn a_backup_after_an_incomplete_one_has_the_newest_commands_of_all_groups() {
         let failed = nodes.tool(&format!("{export} --patience 1"));
         assert_eq!(failed.code, 1, "{failed:?}");
         let partial = backups.join(files(&backups).pop()?);
-        (files(&partial).len() == 8 && failed.err.contains("is incomplete, and lacks single/"))
+        (snapshots(&partial) == 8 && failed.err.contains("is incomplete") && failed.err.contains("single/"))
             .then_some(partial)
     });
     assert_eq!(partial.extension().unwrap(), "partial");
@@ -46,7 +50,7 @@ fn a_backup_after_an_incomplete_one_has_the_newest_commands_of_all_groups() {
     let first = backup(&nodes);
     let list: Value = serde_json::from_slice(&fs::read(first.join("backup.json")).unwrap()).unwrap();
     assert_eq!(column(&list["files"], "index").as_array().unwrap()[2..6], [2, 2, 2, 2]);
-    assert_eq!((files(&first).len(), partial.exists()), (10, false));
+    assert_eq!((snapshots(&first), partial.exists()), (9, false));
 
     let second = backup(&nodes);
     assert!(second.to_str().unwrap().ends_with("Z-2.groups") && files(&backups).len() == 1, "{second:?}");

@@ -4,7 +4,7 @@ mod roles;
 mod rotation;
 #[path = "../../../../examples/arithmetic/service.rs"]
 #[allow(unreachable_pub, dead_code)]
-mod service;
+pub(crate) mod service;
 
 use std::path::PathBuf;
 
@@ -62,6 +62,6 @@ fn client(cluster: &Cluster, tls: Tls, runtime: &Runtime) -> Client<Arithmetic> 
     lovebird::connect_tls(tls, cluster.nodes.iter().map(|node| &node.raft)).with_timeout(WAIT_TIMEOUT)
 }
 
-fn increment() -> Command {
+pub(crate) fn increment() -> Command {
     Command { name: "tls".to_owned(), operator: Operator::Add, operand: 1 }
 }

@@ -9,7 +9,8 @@ use lovebird_tests::harness::process::Signal;
 use lovebird_tests::harness::{Load, until};
 
 use super::*;
-use crate::support::at;
+use crate::archive::{FOLLOW, catch_up, stop};
+use crate::support::{at, spawn};
 
 #[test]
 #[ignore = "slow"]
@@ -66,6 +67,26 @@ fn all_certificates_and_the_ca_change_without_a_failed_request() {
     let histories = load.stop();
     histories.check(&cluster);
     assert_eq!(histories.unsuccessful(), 0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_archive_continues_with_a_renewed_certificate() {
+    let (mut cluster, live, _runtime) = start(1);
+    let archive = cluster.directory().join("archive");
+    let flags = format!("--patience 1 {} {}", at(&cluster, &[1]), live.flags("operator-admin"));
+    let tool = spawn(&cluster, &format!("{FOLLOW} --out {} {flags}", archive.display()));
+    catch_up(&tool);
+    let new = Certificates::create(&cluster, "new");
+    cluster.kill_all();
+    new.give_to(&mut cluster, 1, "");
+    cluster.start_all();
+    until("the tool warns", || tool.output().find("certificate"));
+    for file in ["ca.pem", "operator-admin.pem", "operator-admin.key"] {
+        fs::copy(new.0.join(file), live.0.join(file)).unwrap();
+    }
+    catch_up(&tool);
+    stop(tool);
 }
 
 #[test]

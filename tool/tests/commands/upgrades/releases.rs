@@ -75,6 +75,10 @@ fn use_the_older_tool(release: &str, deployment: &Deployment) {
     let import =
         format!("import {file} --data {} --cluster copy --id 1 --address 127.0.0.1:1", data.display());
     assert_eq!(json(&import)["done"], "import");
+    // The present tool backs up the same nodes, whichever release they run.
+    let out = folder.path().display();
+    json(&format!("export --out {out} {}", at(&deployment.cluster, &[1])));
+    json(&format!("backups {out} --check"));
 }
 
 #[test]

@@ -1,0 +1,100 @@
+//! `export --follow`: keeps an archive up to date.
+//!
+//! A mistake in the command line must end the command while the operator still watches: a place that cannot
+//! be written, or a cluster that refuses the tool. After the first restore point, only a signal ends it.
+
+mod journal;
+mod metrics;
+
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use lovebird_backup::{Error, Event, Settings, Until};
+use lovebird_core::ports::runtime;
+use tokio::sync::{mpsc, watch};
+
+use super::Cluster;
+use crate::archive::{Location, Scratch};
+use crate::args::{Follow, KeepFor};
+use crate::failure::Failure;
+use crate::output::Output;
+use journal::Journal;
+use metrics::Metrics;
+
+const TASK: &str = "add a restore point";
+const KEEP_FOR: KeepFor = KeepFor::Time(Duration::from_hours(7 * 24));
+
+/// The tool looks for a renewed certificate at this interval, and after each failure.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) async fn run(
+    cluster: &Cluster,
+    out: &Path,
+    every: Option<Duration>,
+    options: &Follow,
+    output: &mut Output,
+) -> Result<(), Failure> {
+    let location = Location::parse(out)?;
+    let place = location.open_for_writing().await?;
+    let scratch = match (&options.scratch, location) {
+        (Some(parent), _) => Scratch::new(parent)?,
+        (None, Location::Local(parent)) => Scratch::new(parent)?,
+        (None, Location::S3 { .. }) => Scratch::new(&Scratch::default_parent())?,
+    };
+    let metrics = watch::Sender::new(Metrics::new(SystemTime::now()));
+    if let Some(address) = options.metrics {
+        // A tool that restarts again and again must not make an old archive look fresh.
+        if let Ok(last) = lovebird_backup::find(place.clone(), Until::Last).await {
+            metrics.send_replace(Metrics::new(last.time()));
+        }
+        metrics::serve(address, metrics.subscribe()).await?;
+    }
+    let journal = Journal::begin(place.to_string(), output);
+    let source = cluster.for_backups(cluster.nodes.clone());
+    let folder = scratch.folder();
+    let (sender, events) = mpsc::unbounded_channel();
+    let send = |event| drop(sender.send(event));
+    tokio::select! {
+        biased;
+        ended = observe(cluster, events, journal, metrics) => ended,
+        never = lovebird_backup::follow(&source, place, &folder, settings(every, options), send) => match never {},
+    }
+}
+
+fn settings(every: Option<Duration>, options: &Follow) -> Settings {
+    let default = Settings::default();
+    Settings {
+        every: every.unwrap_or(default.every),
+        base_every: options.base_every.unwrap_or(default.base_every),
+        keep: match options.keep_for.unwrap_or(KEEP_FOR) {
+            KeepFor::Time(time) => Some(time),
+            KeepFor::Ever => None,
+        },
+    }
+}
+
+/// Reports the events, and keeps the certificate fresh.
+async fn observe(
+    cluster: &Cluster,
+    mut events: mpsc::UnboundedReceiver<Event>,
+    mut journal: Journal<'_>,
+    metrics: watch::Sender<Metrics>,
+) -> Result<(), Failure> {
+    let mut next_reload = runtime::Instant::now() + RELOAD_INTERVAL;
+    while let Some(event) = events.recv().await {
+        metrics.send_modify(|metrics| metrics.record(&event));
+        if matches!(event, Event::Failed(_)) || runtime::Instant::now() >= next_reload {
+            next_reload = runtime::Instant::now() + RELOAD_INTERVAL;
+            cluster.reload_certificate().unwrap_or_else(|failure| journal.warn(&failure));
+        }
+        match event {
+            Event::Failed(error @ (Error::Refused(_) | Error::OlderNodes(_))) if !journal.has_worked() => {
+                return Err(cluster.backup_failure(TASK, error));
+            }
+            Event::Failed(error) => journal.fail(&cluster.backup_failure(TASK, error)),
+            Event::Warning(text) => journal.warn(&Failure::File(text)),
+            event => journal.tell(&event),
+        }
+    }
+    Ok(())
+}

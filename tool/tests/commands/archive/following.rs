@@ -1,0 +1,103 @@
+//! The tool that keeps an archive, through kills and outages.
+
+use lovebird_tests::harness::http::Http;
+use lovebird_tests::harness::{Cluster, ports, until};
+
+use super::{catch_up, destroy, events, follow, import, place, restore, stop};
+use crate::support::{at, files, json, run, spawn};
+
+#[test]
+#[ignore = "slow"]
+fn an_archive_continues_after_a_kill_of_the_tool_and_of_its_node() {
+    let mut cluster = Cluster::start_shared(3, &["--groups", "3"]);
+    let variables = ["a", "b", "c", "d"];
+    let add =
+        |cluster: &Cluster| variables.map(|name| cluster.propose_with_retries(2, &format!("{name}+=1")).1);
+    let read = |cluster: &Cluster| variables.map(|name| cluster.read(1, name).1);
+    add(&cluster);
+    let mut tool = follow(&cluster, "");
+    let early = add(&cluster);
+    let time = catch_up(&tool);
+    let bases = events(&tool, &["base"]);
+    add(&cluster);
+    tool.kill();
+    add(&cluster);
+
+    let tool = follow(&cluster, "");
+    assert_eq!(events(&tool, &["base"]), bases, "the state is not copied again");
+    cluster.node(1).kill();
+    let late = add(&cluster);
+    catch_up(&tool);
+    stop(tool);
+    assert!(!files(place(&cluster).as_ref()).concat().contains("scratch"));
+    json(&format!("backups {} --check", place(&cluster)));
+
+    restore(&mut cluster, "");
+    assert_eq!(read(&cluster), late);
+    restore(&mut cluster, &format!("--until {time}"));
+    assert_eq!(read(&cluster), early);
+    destroy(&mut cluster);
+    let refused = run(&format!("{} --until 1", import(&cluster, &place(&cluster)))).refused();
+    assert!(refused.contains("group"), "{refused}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn old_points_expire_and_the_others_stay_whole() {
+    let mut cluster = Cluster::start_shared(1, &[]);
+    let tool = follow(&cluster, "--base-every 500ms --keep-for 1s");
+    let first = events(&tool, &["point"])[0]["time"].as_str().unwrap().to_owned();
+    let last = until("points expire", || {
+        let written = cluster.propose(1, "x+=1");
+        catch_up(&tool);
+        events(&tool, &["expired"]).pop().map(|_| written)
+    });
+    stop(tool);
+    let listed = json(&format!("backups {} --check", place(&cluster)));
+    assert!(listed["backups"][0]["from"].as_str().unwrap() > first.as_str(), "{listed}");
+    destroy(&mut cluster);
+    let refused = run(&format!("{} --until {first}", import(&cluster, &place(&cluster)))).refused();
+    assert!(refused.contains(listed["backups"][0]["from"].as_str().unwrap()), "{refused}");
+    restore(&mut cluster, "");
+    assert_eq!(cluster.read(1, "x"), last);
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_age_shows_an_outage_even_after_a_restart_of_the_tool() {
+    let mut cluster = Cluster::start_shared(1, &[]);
+    let http = Http::new(ports::free_address());
+    let age = || {
+        let text = http.get_text("/metrics").ok()?;
+        text.lines().find_map(|line| {
+            line.strip_prefix("lovebird_archive_restore_point_age_seconds ")?.parse::<f64>().ok()
+        })
+    };
+    let flags = format!("--every 100ms --patience 1 --metrics {} {}", http.address(), at(&cluster, &[1]));
+    let command = format!("export --follow --out {} {flags}", place(&cluster));
+    let mut tool = spawn(&cluster, &command);
+    until("there is a point", || tool.output().find("is up to date"));
+    cluster.kill_all();
+    until("the tool warns", || tool.output().find("cannot add a restore point"));
+    let before = until("the age grows", || age().filter(|age| *age > 1.0));
+    tool.kill();
+    let tool = spawn(&cluster, &command);
+    assert!(until("the metrics are served", age) > before);
+    cluster.start_all();
+    until("the age falls", || age().filter(|age| *age < 1.0));
+    stop(tool);
+}
+
+#[test]
+fn mistakes_in_the_command_line_end_the_tool_at_once() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let file = file.path().display();
+    let export = |flags: &str| run(&format!("export --node {} {flags}", ports::free_address()));
+    assert!(export(&format!("--follow --out {file}")).refused().contains(&file.to_string()));
+    assert!(export("--follow --out s3:/bucket").refused().contains("s3://BUCKET/PREFIX"));
+    assert!(export("--out s3://bucket").refused().contains("add --follow"));
+    for flags in ["--follow", "--keep-for 1d --out", "--follow --keep 3 --out", "--follow --keep-for 7 --out"]
+    {
+        assert_eq!(export(&format!("{flags} {file}")).code, 2, "{flags}");
+    }
+}
