@@ -57,6 +57,9 @@ fn worker_threads() -> usize {
 }
 
 fn main() -> ExitCode {
+    if let Some(code) = systems::tool::run_if_named() {
+        return code;
+    }
     let mut runtime = match worker_threads() {
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
@@ -138,6 +141,7 @@ async fn alone(part: PartName, options: &Options, scale: &Scale, dir: &Path, rep
         PartName::Groups => parts::groups::measure(dir, scale, &options.rows).boxed_local(),
         PartName::Feeds => parts::feeds::measure(dir, scale, &options.feed_rows).boxed_local(),
         PartName::Streams => parts::streams::measure(dir, scale, &options.stream_rows).boxed_local(),
+        PartName::Archive => parts::archive::measure(dir, scale, &options.archive_rows).boxed_local(),
         PartName::OnDisk => {
             parts::on_disk::measure(dir, scale, &options.disk_rows, options.wants_library("hiqlite"))
                 .boxed_local()

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::limits::{EchoOptions, ProbeOptions};
+use crate::parts::archive::ArchiveRow;
 use crate::parts::feeds::FeedsRow;
 use crate::parts::groups::GroupsRow;
 use crate::parts::on_disk::DiskRow;
@@ -68,6 +69,8 @@ pub(crate) enum PartName {
     Streams,
     /// States in SQLite and redb. Needs seven times the largest `--store-mb` of free disk space.
     OnDisk,
+    /// What `lovebird export --follow` costs and saves. Needs 4 GB of memory and 8 GB of free disk space.
+    Archive,
 }
 
 /// Measures a cluster of three nodes, compares it with other systems and with the machine's limits, and prints Markdown.
@@ -97,6 +100,10 @@ pub(crate) struct Options {
     /// Measures only these rows of the part `on-disk`, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) disk_rows: Vec<DiskRow>,
+
+    /// Measures only these rows of the part `archive`, separated by commas.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub(crate) archive_rows: Vec<ArchiveRow>,
 
     /// Sizes of the stores of the part `on-disk`, separated by commas [default: 50,500,5000].
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1..))]

@@ -60,6 +60,23 @@ pub(crate) struct Scale {
     pub(crate) feeds: FeedsScale,
     pub(crate) streams: StreamsScale,
     pub(crate) on_disk: DiskScale,
+    pub(crate) archive: ArchiveScale,
+}
+
+/// The sizes of the part `archive`.
+#[derive(Clone, Debug)]
+pub(crate) struct ArchiveScale {
+    /// The interval of the restore points. `None` is the tool's default.
+    pub(crate) every: Option<Duration>,
+    pub(crate) warm_up: Duration,
+    /// Duration of each measurement of writes. It is a multiple of the interval.
+    pub(crate) slice: Duration,
+    /// Number of cuts that are watched.
+    pub(crate) cuts: usize,
+    pub(crate) small_mib: usize,
+    pub(crate) large_mib: usize,
+    /// Number of records that are written beside these states.
+    pub(crate) records: u32,
 }
 
 /// The sizes of the part `on-disk`.
@@ -145,6 +162,15 @@ impl Scale {
             first_warm_up: Duration::from_secs(15),
             warm_up: Duration::from_millis(200),
             slice: Duration::from_millis(700),
+            archive: ArchiveScale {
+                every: None,
+                warm_up: Duration::from_secs(1),
+                slice: Duration::from_secs(4),
+                cuts: 10,
+                small_mib: 100,
+                large_mib: 1024,
+                records: 10_000,
+            },
             feeds: FeedsScale {
                 read_records: 3_000_000,
                 link_records: 500_000,
@@ -203,6 +229,15 @@ impl Scale {
             first_warm_up: Duration::from_millis(20),
             warm_up: Duration::from_millis(20),
             slice: Duration::from_millis(50),
+            archive: ArchiveScale {
+                every: Some(Duration::from_millis(100)),
+                warm_up: Duration::from_millis(20),
+                slice: Duration::from_millis(200),
+                cuts: 2,
+                small_mib: 1,
+                large_mib: 2,
+                records: 100,
+            },
             feeds: FeedsScale {
                 read_records: 2_000,
                 link_records: 2_000,

@@ -2,6 +2,7 @@
 
 mod goals;
 
+pub(crate) mod archive;
 pub(crate) mod connections;
 pub(crate) mod failover;
 pub(crate) mod feeds;
