@@ -9,6 +9,7 @@ use super::callers::Delivery;
 use super::command::{Content, Numbering};
 use super::subscription::reader::Reader;
 use crate::format::link::{LinkCursor, LinkId};
+use crate::format::position::Position;
 use crate::format::record::push_record;
 use crate::ports::extension::Backlog;
 use crate::ports::runtime::{self, Instant};
@@ -47,6 +48,14 @@ impl<S: Service> Client<S> {
     pub async fn backlog(&self, after: u64, is_fresh: bool) -> Result<Backlog, String> {
         let group = self.core.nodes().group;
         self.first_answer(|node| async move { calls::backlog(&*node, group, after, is_fresh).await }).await
+    }
+
+    /// Makes the call [`calls::is_restored_at`]. Nodes that cannot answer confirm nothing.
+    pub async fn is_restored_at(&self, position: Position) -> bool {
+        let group = self.core.nodes().group;
+        self.first_answer(|node| async move { calls::is_restored_at(&*node, group, position).await })
+            .await
+            .unwrap_or(false)
     }
 
     /// Makes the call [`calls::link_cursor`]. The error is a sentence.

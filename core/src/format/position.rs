@@ -9,6 +9,8 @@
 //! | 100, from the old log | begins with the same record 100 | continues with 101 |
 //! | 130, from the old log | has another record 130, or none | error: the subscriber has records that are lost |
 //! | 70, from the old log | has no records up to 100 | error: the subscriber lacks records that are gone |
+//!
+//! For the last record of a restored snapshot, any time up to that of the snapshot counts.
 
 use std::fmt;
 use std::str::FromStr;

@@ -15,6 +15,7 @@ use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
+use crate::format::position::Position;
 use crate::format::skip::{RecordId, Verdict, Verdicts};
 use crate::format::versions::SURVIVAL_VERSION;
 use crate::ports::access::Action;
@@ -40,6 +41,18 @@ impl Handler {
             self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::Refused)?;
         }
         Ok(self.instance.backlog(after))
+    }
+
+    async fn is_restored_at(&self, _: GroupId, position: Position) -> TransportResult<bool> {
+        self.running()?;
+        let log = &self.instance.log;
+        let start = log.state().purged.and_then(|purged| log.numbering_at(purged.raft_index));
+        // Entries without records may have moved the snapshot's time past that of its last record.
+        Ok(start.is_some_and(|start| {
+            start.token.is_restored()
+                && start.last_index == position.index()
+                && position.time_ns() <= start.time
+        }))
     }
 
     async fn binds_keys(&self, _: GroupId) -> TransportResult<()> {

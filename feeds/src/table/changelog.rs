@@ -209,7 +209,12 @@ async fn end_of_log<K: TableKey, V: Data>(
     let continues = |known: Position| {
         known.index() == 0 || known.log() == log.end.log() || log.time_ns == Some(known.time_ns())
     };
-    if known.is_none_or(continues) { Ok(log.end) } else { Err(ChangelogError::OtherLog) }
+    match known {
+        Some(known) if !continues(known) && !client.is_restored_at(known).await => {
+            Err(ChangelogError::OtherLog)
+        }
+        _ => Ok(log.end),
+    }
 }
 
 impl<K, V> fmt::Debug for Changelog<K, V> {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use lovebird::feeds::{FIRST, FeedOperator, InMemory};
 use lovebird::jobs::{JobClient, JobVersion};
 use lovebird::tables::{Change, Table, TableClient, changes};
-use lovebird::{Node, NodeBuilder, Operator, Read, operate_tls};
+use lovebird::{Event, Node, NodeBuilder, Operator, Read, operate_tls};
 use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::LONG;
 use serde_json::{Value, json};
@@ -282,6 +282,30 @@ async fn a_process_that_outlives_a_restore_continues_from_the_restored_cursor() 
     mail(&node, 4).await;
     assert_eq!(mails.first(), [1, 2, 3, 4]);
     process.abort();
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_subscriber_continues_at_a_snapshot_that_is_younger_than_its_last_record() {
+    let site = Site::new();
+    let node = site.builder("data").start().await.unwrap();
+    site.sell_and_compare(&node, 1).await;
+    let mut subscription = node.groups::<Shop>("c").await.unwrap().group(0).subscribe(1);
+    subscription.next().await.unwrap();
+    let position = subscription.position().unwrap();
+    // This writes an entry without records.
+    let flags = site.certificates.flags("operator-admin");
+    json(&format!("keys --max-keys 2000000 --all --node {} {flags}", site.address));
+    let backup = site.backup();
+    node.shutdown().await;
+
+    let node = site.restore(&backup, "restored").await;
+    site.sell_and_compare(&node, 2).await;
+    let client = node.groups::<Shop>("c").await.unwrap().group(0);
+    assert!(client.backlog(1, true).await.unwrap().time_ns > Some(position.time_ns()));
+    let next = client.subscribe_after(position).next().await.unwrap();
+    assert!(matches!(next, Event::Record(record) if record.command == sell([2])));
     node.shutdown().await;
 }
 

@@ -12,7 +12,7 @@ use super::registration::Registration;
 use crate::client::{Denials, Nodes};
 use crate::error::{Cause, SubscribeError};
 use crate::format::entry::{Entry, EntryKind};
-use crate::format::identity::ClusterId;
+use crate::format::identity::{ClusterId, GroupId};
 use crate::format::position::{Position, log_identity};
 use crate::format::record::{Record, records};
 use crate::format::skip::PLACEHOLDER;
@@ -419,7 +419,9 @@ impl Reader {
             .await
             {
                 Ok(Ok(log)) => {
-                    continues = log.end.log() == position.log() || log.time_ns == Some(position.time_ns())
+                    continues = log.end.log() == position.log()
+                        || log.time_ns == Some(position.time_ns())
+                        || (log.time_ns.is_some() && is_restored_at(node, self.nodes.group, position).await)
                 }
                 Ok(Err(TransportError::Refused(reason)))
                     if Code::of(&reason) == Code::UnknownCall && met.key != 0 => {}
@@ -491,6 +493,11 @@ impl Reader {
             })
         })
     }
+}
+
+/// Makes the call [`calls::is_restored_at`]. A node that cannot answer confirms nothing.
+async fn is_restored_at(node: &dyn Endpoint, group: GroupId, position: Position) -> bool {
+    matches!(runtime::timeout(SILENCE_MAX, calls::is_restored_at(node, group, position)).await, Ok(Ok(true)))
 }
 
 /// Waits for the node's next message, and adapts the timeout.

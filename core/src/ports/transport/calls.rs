@@ -38,6 +38,7 @@ use crate::format::codec::{Bincode, Codec, Data};
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
+use crate::format::position::Position;
 use crate::format::skip::{RecordId, Verdict, Verdicts};
 use crate::ports::access::Action;
 use crate::ports::extension::Backlog;
@@ -117,6 +118,9 @@ macro_rules! table_of_calls {
                 /// Describes the log after the record `after`. With `is_fresh`, the replica first catches up, which wakes its group.
                 backlog(group: GroupId, after: u64, is_fresh: bool) -> Reply<Backlog>,
                     Status, REPEATABLE, "backlog";
+                /// Whether the log begins with a restored snapshot whose last record is the one at this position.
+                is_restored_at(group: GroupId, position: Position) -> Reply<bool>,
+                    Status, REPEATABLE, "is restored at";
                 /// The cursor of a link, with the effect of all commands that were acknowledged before the call.
                 link_cursor(group: GroupId, link: LinkId) -> Reply<LinkCursor>,
                     Propose, REPEATABLE, "link cursor";
