@@ -10,6 +10,7 @@ use futures_util::future::try_join;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::backups::{BackupHold, Cut, HOLD_TIME};
+use tokio::sync::Notify;
 
 use super::layout::timeline_of;
 use super::shelf::Shelf;
@@ -173,7 +174,7 @@ impl Follower<'_> {
             let Some(cut) = self.tick(&mut writer).await? else { continue };
             self.copied.replace(cut.groups.iter().map(|(id, group)| (*id, group.end.raft_index)).collect());
             if Instant::now() >= next_upkeep {
-                self.upkeep(&mut writer, &cut, keep).await;
+                self.upkeep(&mut writer, &cut, keep).await?;
                 next_upkeep = Instant::now() + (keep / UPKEEPS_PER_KEEP).min(UPKEEP_INTERVAL_MAX);
             }
             if Instant::now() >= next_base
@@ -237,6 +238,30 @@ impl Follower<'_> {
         writer.new_states.extend(states);
     }
 
+    /// Adds points until `work` is done. Never interrupts a point.
+    async fn tick_during<T>(
+        &self,
+        writer: &mut Writer<'_>,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Error> {
+        let done = Notify::new();
+        let working = async {
+            let output = work.await;
+            done.notify_one();
+            Ok::<T, Error>(output)
+        };
+        let ticking = async {
+            loop {
+                tokio::select! {
+                    biased;
+                    () = done.notified() => return Ok(()),
+                    () = runtime::sleep(Instant::now().until(self.next_cut.get())) => self.tick(writer).await?,
+                };
+            }
+        };
+        Ok(try_join(Box::pin(working), Box::pin(ticking)).await?.0)
+    }
+
     /// Copies new snapshots while the points go on. Returns whether it has copied all.
     async fn renew_base(&self, writer: &mut Writer<'_>, cut: &Cut) -> Result<bool, Error> {
         // The nodes keep their older snapshots, too, until a point has found out which it needs.
@@ -244,22 +269,7 @@ impl Follower<'_> {
         let time = clock::time_of(cut);
         let moved = writer.begin_base(Source::all(self.cluster, cut));
         let uploader = writer.uploader();
-        let is_done = Cell::new(false);
-        let copying = async {
-            let copied = uploader.states(moved).await;
-            is_done.set(true);
-            Ok::<_, Error>(copied)
-        };
-        let ticking = async {
-            loop {
-                runtime::sleep(Instant::now().until(self.next_cut.get())).await;
-                if is_done.get() {
-                    return Ok(());
-                }
-                self.tick(writer).await?;
-            }
-        };
-        let ((states, outcome), ()) = try_join(Box::pin(copying), Box::pin(ticking)).await?;
+        let (states, outcome) = self.tick_during(writer, uploader.states(moved)).await?;
         self.adopt(writer, states);
         match &outcome {
             Ok(()) => writer.note_base(time),
@@ -270,7 +280,7 @@ impl Follower<'_> {
     }
 
     /// A failure does not hold up the points. The place may simply forbid deletions.
-    async fn upkeep(&self, writer: &mut Writer<'_>, cut: &Cut, keep: Duration) {
+    async fn upkeep(&self, writer: &mut Writer<'_>, cut: &Cut, keep: Duration) -> Result<(), Error> {
         for name in records_left_out(cut) {
             writer.warn(format!(
                 "the archive may lack the oldest records of {name}: no node has a snapshot before them"
@@ -282,9 +292,16 @@ impl Follower<'_> {
         }
         // One wrong clock must not expire anything.
         let now = runtime::unix_time().min(cut.log_time);
-        let expired = writer.expire(now.saturating_sub(clock::nanos(keep))).await;
-        if let Err(error) = expired.and(writer.take_stock().await) {
-            writer.warn(format!("old restore points stay for now: {error}"));
+        let upkeep = writer.upkeep();
+        match self.tick_during(writer, upkeep.take_stock()).await? {
+            Ok(stock) => writer.correct(stock),
+            Err(error) => writer.warn(error.to_string()),
         }
+        match self.tick_during(writer, upkeep.expire(now.saturating_sub(clock::nanos(keep)))).await? {
+            Ok(0) => {}
+            Ok(points) => (self.report)(Event::Expired { points }),
+            Err(error) => writer.warn(format!("old restore points stay for now: {error}")),
+        }
+        Ok(())
     }
 }

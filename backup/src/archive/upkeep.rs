@@ -1,92 +1,101 @@
-//! Compares a timeline with what its writer expects, and deletes what is too old.
+//! Finds missing objects in a timeline, and deletes what is too old. Both list the whole timeline, so the points go on meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::layout::{ENTRIES, PLANS, POINTS, Plan, RECORDS, SNAPSHOTS, Track, number_in};
-use super::shelf::is_loss;
-use super::writer::Writer;
-use crate::Event;
+use lovebird_core::format::identity::GroupId;
 
-impl Writer<'_> {
-    async fn streams(&self) -> io::Result<Vec<String>> {
-        let mut folders = self.shelf.list("").await?;
-        folders.retain(|name| name == ENTRIES || name.starts_with(RECORDS));
-        Ok(folders)
-    }
+use super::layout::{ENTRIES, PLANS, POINTS, Plan, Point, RECORDS, SNAPSHOTS, Track, number_in};
+use super::shelf::{Shelf, is_loss};
 
-    /// Forgets the groups of which an object is missing. They get new snapshots, so that later points are whole again.
-    pub(super) async fn take_stock(&mut self) -> io::Result<()> {
+/// A timeline, and its last point when the upkeep began.
+pub(super) struct Upkeep {
+    pub(super) shelf: Shelf,
+    pub(super) number: u64,
+    pub(super) point: Point,
+    pub(super) tracks: BTreeMap<GroupId, Track>,
+}
+
+/// What a timeline really holds.
+pub(super) struct Stock {
+    /// The groups of which the point lacks an object.
+    pub(super) broken: Vec<GroupId>,
+    pub(super) has_plan: bool,
+    /// For each stream, the number after its last piece. A killed writer may have left pieces after its last point.
+    pub(super) next_pieces: BTreeMap<String, u64>,
+}
+
+impl Upkeep {
+    pub(super) async fn take_stock(&self) -> io::Result<Stock> {
         let parts = self.shelf.list(SNAPSHOTS).await?;
         let mut pieces = BTreeMap::new();
-        for stream in self.streams().await? {
-            let numbers = self.shelf.numbers(&stream).await?;
-            let next = self.point.pieces.entry(stream.clone()).or_default();
-            *next = numbers.last().map_or(0, |last| last + 1).max(*next);
-            pieces.insert(stream, numbers);
+        for folder in self.shelf.list("").await? {
+            if folder == ENTRIES || folder.starts_with(RECORDS) {
+                let numbers = self.shelf.numbers(&folder).await?;
+                pieces.insert(folder, numbers);
+            }
         }
         let is_whole = |track: &Track| {
             let present = pieces.get(&track.stream).map_or(&[][..], Vec::as_slice);
+            let count_below = |limit: u64| present.partition_point(|number| *number < limit) as u64;
             let first = track.first_piece();
-            let count = present.len() - present.partition_point(|number| *number < first);
-            first + count as u64 == self.next_piece(&track.stream)
+            let end = self.point.pieces.get(&track.stream).copied().unwrap_or(0).max(first);
+            count_below(end) - count_below(first) == end - first
                 && track.parts().all(|part| parts.binary_search(&part).is_ok())
         };
-        let mut whole = self.copied.clone();
-        whole.retain(|_, copied| is_whole(&copied.track));
-        if whole.len() < self.copied.len() {
-            self.warn(format!(
-                "objects are missing from {}, so its latest points may not restore. It gets a new base",
-                self.shelf
-            ));
-        }
-        self.copied = whole;
-        if !self.shelf.list(PLANS).await?.contains(&self.point.plan) {
-            self.forget_plan();
-        }
-        Ok(())
+        let broken =
+            self.tracks.iter().filter(|(_, track)| !is_whole(track)).map(|(group, _)| *group).collect();
+        let has_plan = self.shelf.list(PLANS).await?.contains(&self.point.plan);
+        let next_piece = |(stream, numbers): (String, Vec<u64>)| Some((stream, numbers.last()? + 1));
+        Ok(Stock { broken, has_plan, next_pieces: pieces.into_iter().filter_map(next_piece).collect() })
     }
 
-    /// Deletes the points that a restore to `time` or later does not need, and all objects that no other point needs. The last
-    /// point must show all that this writer has copied.
-    pub(super) async fn expire(&self, time: u64) -> io::Result<()> {
-        let numbers = self.shelf.numbers(POINTS).await?;
-        if numbers.last() != Some(&self.number) {
-            // Another writer has taken over.
-            return Ok(());
-        }
+    /// Deletes the points that a restore to `time` or later does not need, and all objects that no other point needs. Returns the
+    /// number of these points. The writer must not have had a snapshot that waited for its first point.
+    pub(super) async fn expire(&self, time: u64) -> io::Result<usize> {
+        let mut numbers = self.shelf.numbers(POINTS).await?;
+        numbers.retain(|number| *number <= self.number);
         let (early, late) = self.shelf.bisect(&numbers, |point| point.time <= time).await?;
-        let Some(oldest) = early.or(late) else { return Ok(()) };
+        let Some(oldest) = early.or(late) else { return Ok(0) };
         let point = self.shelf.point(oldest).await?;
         let first_plan = number_in(&point.plan).unwrap_or(0);
 
-        let mut needed_parts = BTreeSet::new();
-        let mut first_pieces = point.pieces;
+        let mut needed = Needed { parts: BTreeSet::new(), first_pieces: point.pieces };
+        needed.add(&self.tracks);
         for name in self.shelf.list(PLANS).await?.iter().filter(|name| number_in(name) >= Some(first_plan)) {
-            let plan: Plan = match self.shelf.read(PLANS, name).await {
-                Err(error) if is_loss(&error) && *name != self.point.plan => continue,
-                plan => plan?,
-            };
-            for track in plan.tracks.values() {
-                needed_parts.extend(track.parts());
-                let first = first_pieces.entry(track.stream.clone()).or_insert(u64::MAX);
-                *first = track.first_piece().min(*first);
+            match self.shelf.read::<Plan>(PLANS, name).await {
+                Err(error) if is_loss(&error) => {}
+                plan => needed.add(&plan?.tracks),
             }
         }
 
         self.shelf.delete(POINTS, |number, _| number < oldest).await?;
         self.shelf.delete(PLANS, |number, _| number < first_plan).await?;
-        // A snapshot with a later number may be the work of another writer, which can still get the next point.
+        // A snapshot with a later number may still get its point, from this writer or from another one.
         self.shelf
-            .delete(SNAPSHOTS, |number, name| number <= self.number && !needed_parts.contains(name))
+            .delete(SNAPSHOTS, |number, name| number <= self.number && !needed.parts.contains(name))
             .await?;
-        for (stream, first) in first_pieces {
+        for (stream, first) in needed.first_pieces {
             self.shelf.delete(&stream, |number, _| number < first).await?;
         }
-        let points = numbers.partition_point(|number| *number < oldest);
-        if points > 0 {
-            (self.report)(Event::Expired { points });
+        Ok(numbers.partition_point(|number| *number < oldest))
+    }
+}
+
+/// The objects that stay.
+struct Needed {
+    parts: BTreeSet<String>,
+    /// A stream that is not listed keeps all its pieces.
+    first_pieces: BTreeMap<String, u64>,
+}
+
+impl Needed {
+    fn add(&mut self, tracks: &BTreeMap<GroupId, Track>) {
+        for track in tracks.values() {
+            self.parts.extend(track.parts());
+            if let Some(first) = self.first_pieces.get_mut(&track.stream) {
+                *first = track.first_piece().min(*first);
+            }
         }
-        Ok(())
     }
 }

@@ -13,6 +13,7 @@ use super::layout::{ENTRIES, PLANS, POINTS, Plan, Point, RECORDS, numbered, uniq
 use super::pieces::Packer;
 use super::shelf::{Shelf, is_loss};
 use super::track::{Copied, NewState, Uploader};
+use super::upkeep::{Stock, Upkeep};
 use crate::cluster::{CopyError, LOGS_AT_ONCE, Source};
 use crate::{Error, Event, Folder, clock};
 
@@ -26,14 +27,14 @@ const ENTRY_BYTES_MIN: u64 = 256 << 20;
 pub(super) struct Writer<'a> {
     pub(super) shelf: Shelf,
     scratch: Folder,
-    pub(super) report: &'a dyn Fn(Event),
+    report: &'a dyn Fn(Event),
     /// The number of the last point. 0 if there is none.
-    pub(super) number: u64,
+    number: u64,
     /// The last point. Its counters run ahead as pieces are added.
     pub(super) point: Point,
     plan: Option<Plan>,
     /// What the archive has of each group. After a failed attempt, that is more than the last point shows.
-    pub(super) copied: BTreeMap<GroupId, Copied>,
+    copied: BTreeMap<GroupId, Copied>,
     pub(super) new_states: BTreeMap<GroupId, NewState>,
     /// Size of the pieces since the last point.
     added_bytes: u64,
@@ -61,7 +62,8 @@ impl<'a> Writer<'a> {
         if number > 0 {
             writer.load().await?;
         }
-        writer.take_stock().await?;
+        let stock = writer.upkeep().take_stock().await?;
+        writer.correct(stock);
         Ok(writer)
     }
 
@@ -84,16 +86,32 @@ impl<'a> Writer<'a> {
         (self.report)(Event::Warning(text));
     }
 
-    /// Makes the next point write its plan anew.
-    pub(super) fn forget_plan(&mut self) {
-        self.plan = None;
+    pub(super) fn upkeep(&self) -> Upkeep {
+        let tracks = self.plan.as_ref().map(|plan| plan.tracks.clone()).unwrap_or_default();
+        Upkeep { shelf: self.shelf.clone(), number: self.number, point: self.point.clone(), tracks }
+    }
+
+    /// Forgets what the timeline has lost. It is copied again, so that later points are whole.
+    pub(super) fn correct(&mut self, stock: Stock) {
+        if !stock.broken.is_empty() {
+            self.warn(format!(
+                "objects are missing from {}, so its latest points may not restore. It gets a new base",
+                self.shelf
+            ));
+        }
+        self.copied.retain(|group, _| !stock.broken.contains(group));
+        self.plan.take_if(|_| !stock.has_plan);
+        for (stream, next) in stock.next_pieces {
+            let next = next.max(self.next_piece(&stream));
+            self.point.pieces.insert(stream, next);
+        }
     }
 
     pub(super) fn uploader(&self) -> Uploader {
         Uploader::new(self.shelf.clone(), self.scratch.clone(), self.number + 1)
     }
 
-    pub(super) fn next_piece(&self, stream: &str) -> u64 {
+    fn next_piece(&self, stream: &str) -> u64 {
         self.point.pieces.get(stream).copied().unwrap_or(0)
     }
 
