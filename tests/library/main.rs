@@ -3,6 +3,7 @@
 //! All folders share one test binary, so the generic code of a node is compiled only once for each service.
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub)]
 
+mod backups;
 mod check;
 mod clients;
 mod clocks;

@@ -19,6 +19,8 @@ pub struct Till {
     /// Is added to each stored amount.
     pub error: Arc<AtomicU64>,
     pub gate: Gate,
+    /// Whether each migration stores a random number.
+    pub draws_in_migrations: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -68,6 +70,11 @@ impl DiskStateMachine for Till {
             )?;
         }
         transaction.execute("INSERT INTO versions VALUES (?)", [version])?;
+        if self.draws_in_migrations {
+            transaction.execute_batch(
+                "CREATE TABLE IF NOT EXISTS lots (number); INSERT INTO lots VALUES (random())",
+            )?;
+        }
         let has_none = || {
             transaction.query_row("SELECT count(*) = 0 FROM timers WHERE amount = 0", [], |row| {
                 row.get::<_, bool>(0)

@@ -1,0 +1,224 @@
+//! An archive survives failures of its place and of its writers, and stays small.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use std::{fmt, fs, io};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use lovebird_backup::{Event, Place, Until, find};
+use lovebird_core::ports::runtime::random_u64;
+
+use super::site::*;
+use crate::on_disk::till::{sales, sell};
+
+fn size(folder: &Path) -> u64 {
+    objects(folder).iter().map(|path| path.metadata().unwrap().len()).sum()
+}
+
+/// Hangs for ever after some changes, as if its process were killed.
+struct Doomed {
+    place: Arc<dyn Place>,
+    changes_left: AtomicU64,
+    killed: tokio::sync::Notify,
+}
+
+impl Doomed {
+    async fn count(&self) {
+        if self
+            .changes_left
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
+            .is_err()
+        {
+            self.killed.notify_one();
+            std::future::pending().await
+        }
+    }
+}
+
+impl fmt::Display for Doomed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.place.fmt(f)
+    }
+}
+
+#[async_trait]
+impl Place for Doomed {
+    async fn create(&self, name: &str, bytes: Bytes) -> io::Result<()> {
+        self.count().await;
+        self.place.create(name, bytes).await
+    }
+
+    async fn read(&self, name: &str) -> io::Result<Bytes> {
+        self.place.read(name).await
+    }
+
+    async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        self.place.list(folder).await
+    }
+
+    async fn delete(&self, name: &str) -> io::Result<()> {
+        self.count().await;
+        self.place.delete(name).await
+    }
+}
+
+async fn write_one(site: &Site) {
+    let number = site.roll().await;
+    site.news().await.propose(number).await.unwrap();
+    tokio::time::sleep(Duration::from_millis(10)).await;
+}
+
+async fn assert_restores_all(archive: &Archive, site: Site) {
+    archive.catch_up(&site).await;
+    assert_eq!(archive.problems().await, [None]);
+    let restored = archive.restore(MANY, 2, Until::Last).await;
+    assert_eq!(restored.numbers().await, site.numbers().await);
+    assert_eq!(restored.headlines().await, site.headlines().await);
+    restored.stop().await;
+    site.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_kill_after_any_write_or_deletion_leaves_only_whole_points() {
+    let mut archive = Archive::new();
+    archive.settings.keep = Some(Duration::from_millis(100));
+    let site = Site::new(MANY).await;
+    archive.catch_up(&site).await;
+    for changes in 0..24 {
+        let place = Arc::new(Doomed {
+            place: archive.place(),
+            changes_left: changes.into(),
+            killed: Default::default(),
+        });
+        let writing = async {
+            loop {
+                write_one(&site).await;
+            }
+        };
+        tokio::select! {
+            () = archive.follow_into(place.clone(), &site, place.killed.notified()) => {}
+            () = writing => {}
+        }
+        assert_eq!(archive.problems().await, [None], "after {changes} changes");
+    }
+    write_one(&site).await;
+    archive.settings.keep = None;
+    assert_restores_all(&archive, site).await;
+}
+
+#[tokio::test]
+async fn two_writers_are_told_of_each_other_and_do_no_harm() {
+    let mut archive = Archive::new();
+    archive.settings.keep = Some(Duration::from_millis(300));
+    let site = Site::new(MANY).await;
+    let is_told = |event: &&Event| format!("{event:?}").contains("another export also writes");
+    let writing = async {
+        while archive.events.borrow().iter().filter(is_told).count() < 3 {
+            write_one(&site).await;
+        }
+    };
+    let both = archive.follow(&site, archive.follow(&site, writing));
+    tokio::time::timeout(lovebird_tests::in_memory::LONG * 4, both).await.unwrap();
+    archive.settings.keep = None;
+    assert_restores_all(&archive, site).await;
+}
+
+#[tokio::test]
+async fn old_points_and_entries_expire_and_a_topic_is_copied_once() {
+    let mut archive = Archive::new();
+    let site = Site::new(MANY).await;
+    site.news().await.propose_all(&Vec::from_iter((0..5000).map(|_| random_u64()))).await.unwrap();
+    archive.catch_up(&site).await;
+    write_one(&site).await;
+    let first = archive.catch_up(&site).await;
+    let records = archive.timeline().join("records-3");
+    let record_bytes = size(&records);
+    let first_piece = objects(&archive.timeline().join("entries")).remove(0);
+
+    archive.settings.keep = Some(Duration::from_millis(100));
+    let expiring = async {
+        for round in 0.. {
+            write_one(&site).await;
+            archive.point().await;
+            if archive.bases() > 3 && !first_piece.exists() {
+                break;
+            }
+            assert!(round < 100, "nothing expires");
+        }
+    };
+    archive.follow(&site, expiring).await;
+    assert!((record_bytes..record_bytes * 3 / 2).contains(&size(&records)));
+    let error = find(archive.place(), Until::Time(first)).await.err().unwrap().to_string();
+    assert!(error.contains("no restore point that early"), "{error}");
+    archive.settings.keep = None;
+    assert_restores_all(&archive, site).await;
+}
+
+#[tokio::test]
+async fn a_missing_piece_costs_only_the_points_until_the_writer_notices() {
+    let archive = Archive::new();
+    let site = Site::new(LONE).await;
+    for amount in 0..3 {
+        sell(&site.till(), amount..amount + 1).await;
+        archive.catch_up(&site).await;
+    }
+    let piece = objects(&archive.timeline().join("entries")).pop().unwrap();
+    fs::remove_file(&piece).unwrap();
+    archive.catch_up(&site).await;
+    site.stop().await;
+    assert_eq!(archive.problems().await, [None, Some(format!("{} is missing", piece.display())), None]);
+    let restored = archive.restore(LONE, 2, Until::Last).await;
+    assert_eq!(sales(&restored.till()).await, [0, 1, 2]);
+    restored.stop().await;
+}
+
+#[tokio::test]
+async fn nodes_hold_their_logs_for_a_killed_writer_and_a_gap_gets_a_new_base() {
+    let program = Program { purges: true, ..LONE };
+    let archive = Archive::new();
+    let site = Site::new(program).await;
+    sell(&site.till(), 0..1).await;
+    archive.catch_up(&site).await;
+    for amount in 1..4 {
+        sell(&site.till(), amount..amount + 1).await;
+        site.operator().take_snapshot().await.unwrap();
+    }
+    archive.catch_up(&site).await;
+    assert_eq!(archive.bases(), 1);
+
+    // A node forgets its holds.
+    let site = site.restart(program).await;
+    sell(&site.till(), 4..6).await;
+    site.operator().take_snapshot().await.unwrap();
+    lovebird_tests::in_memory::until("the purge", || (site.node.status().first > 6).then_some(())).await;
+    archive.catch_up(&site).await;
+    site.stop().await;
+    assert_eq!(archive.bases(), 2);
+    assert_eq!(archive.problems().await, [None]);
+}
+
+#[tokio::test]
+async fn a_restored_cluster_gets_a_timeline_of_its_own() {
+    let archive = Archive::new();
+    let old = Site::new(LONE).await;
+    sell(&old.till(), 0..1).await;
+    let before = archive.catch_up(&old).await;
+    sell(&old.till(), 1..3).await;
+    let after = archive.catch_up(&old).await;
+    let new = archive.restore(LONE, 2, Until::Time(before)).await;
+    sell(&new.till(), 1..2).await;
+    archive.catch_up(&new).await;
+    new.stop().await;
+    let last_index = async |until| find(archive.place(), until).await.map(|point| point.groups()[0].1);
+    assert_eq!(last_index(Until::Last).await, Ok(2));
+    assert_eq!(last_index(Until::Time(after)).await, Ok(3));
+
+    sell(&old.till(), 3..4).await;
+    archive.catch_up(&old).await;
+    old.stop().await;
+    assert!(last_index(Until::Last).await.unwrap_err().to_string().contains("side by side"));
+}

@@ -1,0 +1,6 @@
+//! Cuts, backups and archives. The tool's commands are tested in `tool/tests`, and faults in the simulator.
+
+mod archives;
+mod cuts;
+mod exactness;
+pub mod site;
