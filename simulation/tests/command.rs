@@ -90,6 +90,11 @@ fn run_with_a_job_repeats_exactly() {
 }
 
 #[test]
+fn run_with_an_archive_repeats_exactly() {
+    assert_repeats("archives", "1", &["points", "bases", "restores"]);
+}
+
+#[test]
 fn invalid_argument_is_reported() {
     let output = sim(&["replay", "1", "--scenario", "nothing"]);
     assert_eq!(output.status.code(), Some(2));

@@ -55,13 +55,15 @@ const WITH_FEEDS: &[Bug] = &[
     Bug::ShareOneWindow,
 ];
 
-/// Bugs that show only with a state on disk, in a repair or at a failed record. Each comes with the story that searches for it, and the
-/// promise that it breaks.
+/// Bugs that show only with a state on disk, in a repair, in a restore or at a failed record. Each comes with
+/// the story that searches for it, and the promise that it breaks.
 const IN_STORIES: &[(Bug, Kind, Invariant)] = &[
     (Bug::PositionOutsideTransaction, Kind::Stores, Invariant::Once),
     (Bug::PurgeBeyondSyncedStore, Kind::Stores, Invariant::AcknowledgedIsKept),
     (Bug::SkipByMajority, Kind::Poison, Invariant::AcknowledgedIsKept),
     (Bug::HalfAnImport, Kind::Stores, Invariant::AcknowledgedIsKept),
+    (Bug::CutInOneRound, Kind::Archives, Invariant::Linearizable),
+    (Bug::NewSeedForRestoredRecords, Kind::Archives, Invariant::EqualStates),
     (Bug::ForgetEmptied, Kind::Disasters, Invariant::Liveness),
     (Bug::IgnoreRepairRequest, Kind::Disasters, Invariant::Liveness),
 ];

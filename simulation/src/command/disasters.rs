@@ -1,4 +1,4 @@
-//! `disasters`, `slow`, `stores` and `jobs`: run many seeds of [`crate::disasters`], each in a process of its own.
+//! `disasters` and the other stories: run many seeds of [`crate::disasters`], each in a process of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

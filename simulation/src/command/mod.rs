@@ -62,6 +62,8 @@ enum Command {
     Poison(disasters::Options),
     /// Run a topic, a table and a job through faults, while operators switch its versions. This tests the library with a job of its own.
     Jobs(disasters::Options),
+    /// Archive a cluster through faults, and restore it to random points. This tests the library with a service of its own.
+    Archives(disasters::Options),
     /// Plant each known bug in the library's code, and count the seeds until it is found.
     #[cfg(feature = "planted")]
     Bugs(bugs::Options),
@@ -98,6 +100,7 @@ pub fn main(scenarios: &[Scenario]) -> ExitCode {
         Command::Slow(options) => disasters::run(crate::disasters::Kind::Slow, &options),
         Command::Poison(options) => disasters::run(crate::disasters::Kind::Poison, &options),
         Command::Stores(options) => disasters::run(crate::disasters::Kind::Stores, &options),
+        Command::Archives(options) => disasters::run(crate::disasters::Kind::Archives, &options),
         Command::Jobs(options) => disasters::run(crate::disasters::Kind::Jobs, &options),
         #[cfg(feature = "planted")]
         Command::Bugs(options) => bugs::bugs(scenarios, &options),

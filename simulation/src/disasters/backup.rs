@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird_core::format::identity::{ClusterId, GroupId, NodeId};
+use lovebird_backup::{Cluster, Folder, back_up};
+use lovebird_core::format::identity::{ClusterId, NodeId};
 use lovebird_core::ports::runtime;
 use lovebird_core::service::Model;
 use lovebird_storage::rescue::{Import, import_groups};
-use lovebird_storage::snapshot::inspect::{Depth, inspect_file};
 use lovebird_storage::{Disk, MemoryDisk};
 
 use super::Broken;
@@ -18,8 +18,13 @@ use super::world::{CLUSTER, StoryWorld};
 use crate::cluster::address;
 use crate::lock;
 
+/// The tool's id in the network.
+pub(super) const BACKUP_TOOL: u64 = 98;
+
 const FOLDER: &str = "/backup";
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the tool waits for the cluster.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// All replies of the old cluster arrive within this time.
 const DOWNTIME: Duration = Duration::from_secs(1);
@@ -32,53 +37,68 @@ pub(super) struct Backup {
 }
 
 impl Backup {
-    /// Takes each group from the first of `sources` that delivers it.
+    /// Takes a backup as the tool does, which gets the addresses of `sources`.
     pub(super) async fn take(world: &StoryWorld, sources: &[NodeId]) -> Result<Backup, Broken> {
-        let mut backup =
-            Backup { disk: MemoryDisk::new(), files: Vec::new(), replies: lock(&world.oracle).replies() };
-        backup.disk.create_dir(Path::new(FOLDER))?;
-        'groups: for group in world.groups() {
-            for node in sources {
-                match runtime::timeout(EXPORT_TIMEOUT, backup.export(world, *node, group)).await {
-                    Ok(Ok(())) => continue 'groups,
-                    failed => world.journal.record("failed exports", format!("node {node}: {failed:?}")),
-                }
-            }
-            return Err(format!("no node exports group {group}").into());
-        }
-        Ok(backup)
-    }
-
-    async fn export(&mut self, world: &StoryWorld, node: NodeId, group: GroupId) -> Result<(), Broken> {
-        let mut export = world.operator(&[node]).for_group(group).export_acknowledged().await?;
-        let path = Path::new(FOLDER).join(format!("group-{group}-of-{node}.snapshot"));
-        let file = self.disk.create(&path)?;
-        while let Some(piece) = export.next().await {
-            file.write_at(file.len()?, &piece?.bytes)?;
-        }
-        inspect_file(&self.disk, &path, Depth::Everything)?;
-        self.files.push(path);
-        Ok(())
+        let replies = lock(&world.oracle).replies();
+        let (disk, folder) = empty_folder()?;
+        let taken = Box::pin(back_up(&cluster_at(world, sources), &folder, |_, _| {})).await;
+        let taken = taken.inspect_err(|error| world.journal.record("failed backups", error))?;
+        // A finished backup survives a power loss.
+        disk.crash();
+        Ok(Backup { disk, files: taken.groups.into_iter().map(|group| group.snapshot).collect(), replies })
     }
 
     /// Ends the cluster, and begins a new one on `node`. The clients keep running.
     pub(super) async fn restore(self, world: &Arc<StoryWorld>, node: NodeId) -> Result<(), Broken> {
-        world.kill_all();
-        runtime::sleep(DOWNTIME).await;
+        end_cluster(world).await;
         lock(&world.oracle).forget_after(self.replies);
-        world.journal.record("restores", format!("on node {node}"));
-        let import = Import {
-            cluster: ClusterId(runtime::random_u64()),
-            cluster_name: CLUSTER.to_owned(),
-            node,
-            incarnation: runtime::random_u64(),
-            address: address(node),
-            model: Model::StateMachine,
-        };
-        let machine = world.machine(node);
-        machine.disk.wipe();
-        import_groups(&self.disk, &self.files, Arc::new(machine.disk.clone()), &machine.path, &import)?;
-        *lock(&machine.arguments) = Arguments::Peers(vec![node]);
-        grow_from(world, node).await
+        import_on(world, node, &self.disk, &self.files).await
     }
+}
+
+/// The cluster as the tool sees it, given the addresses of these nodes.
+pub(super) fn cluster_at(world: &StoryWorld, nodes: &[NodeId]) -> Cluster {
+    Cluster::new(
+        Arc::new(world.transport(BACKUP_TOOL)),
+        nodes.iter().copied().map(address).collect(),
+        PATIENCE,
+    )
+}
+
+/// A new disk, and an empty folder on it.
+pub(super) fn empty_folder() -> Result<(MemoryDisk, Folder), Broken> {
+    let disk = MemoryDisk::new();
+    disk.create_dir(Path::new(FOLDER))?;
+    disk.sync_dir(Path::new("/"))?;
+    let folder = Folder::new(Arc::new(disk.clone()), FOLDER);
+    Ok((disk, folder))
+}
+
+/// Kills all nodes, and waits until their last messages have arrived.
+pub(super) async fn end_cluster(world: &StoryWorld) {
+    world.kill_all();
+    runtime::sleep(DOWNTIME).await;
+}
+
+/// Imports the files on an empty disk of `node`, and grows a new cluster from there.
+pub(super) async fn import_on(
+    world: &Arc<StoryWorld>,
+    node: NodeId,
+    disk: &MemoryDisk,
+    files: &[PathBuf],
+) -> Result<(), Broken> {
+    world.journal.record("restores", format!("on node {node}"));
+    let import = Import {
+        cluster: ClusterId(runtime::random_u64()),
+        cluster_name: CLUSTER.to_owned(),
+        node,
+        incarnation: runtime::random_u64(),
+        address: address(node),
+        model: Model::StateMachine,
+    };
+    let machine = world.machine(node);
+    machine.disk.wipe();
+    import_groups(disk, files, Arc::new(machine.disk.clone()), &machine.path, &import)?;
+    *lock(&machine.arguments) = Arguments::Peers(vec![node]);
+    grow_from(world, node).await
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use lovebird_core::client::{Client, ClientOptions, GroupClient, OnceKey};
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime;
+use lovebird_core::service::Service;
 
 use super::list::List;
 use super::world::{NODES, StoryWorld};
@@ -19,7 +20,7 @@ pub(super) const CLIENTS: [u64; 3] = [101, 102, 103];
 /// A client sends this many commands quickly, so that there are files to damage. After that it slows down, which keeps a run cheap.
 pub(super) const QUICK_COMMANDS: usize = 14;
 
-const RETRY_PAUSE: Duration = Duration::from_millis(300);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(300);
 
 /// Spreads the clients over the lists.
 pub(super) fn start_all(world: &Arc<StoryWorld>) -> Vec<runtime::Task> {
@@ -30,7 +31,7 @@ pub(super) fn start_all(world: &Arc<StoryWorld>) -> Vec<runtime::Task> {
 
 async fn run(world: Arc<StoryWorld>, id: u64, group: GroupId) {
     let mut rng = Rng::new(world.seed, id);
-    let (mut cluster, mut handles) = (0, connect(&world, id, group).await);
+    let (mut cluster, mut handles) = (0, connect::<List>(&world, id, group).await);
     for sent in 0.. {
         let command = lock(&world.oracle).next_command(id, group);
         let key = OnceKey::plain(format!("command-{command}"));
@@ -56,7 +57,11 @@ async fn run(world: Arc<StoryWorld>, id: u64, group: GroupId) {
 }
 
 /// The client of a named group follows the directory through its [`GroupClient`].
-async fn connect(world: &StoryWorld, id: u64, group: GroupId) -> (Client<List>, Option<GroupClient<List>>) {
+pub(super) async fn connect<S: Service>(
+    world: &StoryWorld,
+    id: u64,
+    group: GroupId,
+) -> (Client<S>, Option<GroupClient<S>>) {
     let options = ClientOptions { group, ..ClientOptions::default() };
     if group == 0 {
         return (Client::discovering(Arc::new(world.transport(id)), NODES.map(address), options), None);

@@ -5,8 +5,8 @@
 //! Some seeds begin with a log that loses its end (`short_file`), or with nearly full disks (`tight_disks`).
 //!
 //! `slow` tells another story with the same nodes and clients: nothing is damaged, but everything is slow. `stores` gives the same nodes a
-//! state on disk, and `jobs` a topic, a table and a job. `poison` sends them commands that fail. These
-//! stories list their own invariants.
+//! state on disk, and `jobs` a topic, a table and a job. `poison` sends them commands that fail. `archives`
+//! restores them to points of an archive. These stories list their own invariants.
 //!
 //! # Invariants
 //!
@@ -18,14 +18,17 @@
 //! # What is missing
 //!
 //! Each group is on all nodes, so no group needs a revival. No fault interrupts a rescue or an import. Memory is never damaged.
-//! `rescue` and `backup` follow the steps of the tool, whose own code needs real files.
+//! `rescue` follows the steps of the tool, whose own code needs real files.
 
 mod story;
 mod slow;
 mod stores;
 mod jobs;
 mod poison;
+mod archives;
 mod world;
+mod faults;
+mod supervision;
 mod members;
 mod machine;
 mod process;
@@ -59,6 +62,7 @@ pub(crate) enum Kind {
     Stores,
     Jobs,
     Poison,
+    Archives,
 }
 
 impl Kind {
@@ -70,6 +74,7 @@ impl Kind {
             Kind::Stores => "stores",
             Kind::Jobs => "jobs",
             Kind::Poison => "poison",
+            Kind::Archives => "archives",
         }
     }
 }
@@ -88,6 +93,7 @@ async fn play(kind: Kind, seed: u64, journal: Journal) {
         (Some(setup), _) => stores::play(&world, setup).await,
         (_, Some(setup)) => jobs::play(&world, setup).await,
         _ if let Some(setup) = &world.poison => poison::play(&world, setup).await,
+        _ if let Some(setup) = &world.archives => archives::play(&world, setup).await,
         _ if kind == Kind::Slow => slow::play(&world).await,
         _ => story::play(&world).await,
     };

@@ -78,8 +78,9 @@ fn options(world: &StoryWorld) -> Options {
     let options = Options { snapshot_records: 12, keep_records: 4, ..Options::default() };
     let options = world.stores.as_ref().map_or(options, |setup| setup.options(options));
     let options = world.jobs.as_ref().map_or(options, |setup| setup.options(options));
+    let options = world.archives.as_ref().map_or(options, |setup| setup.options(options));
     match world.kind {
-        Kind::Disasters | Kind::Stores | Kind::Jobs => {
+        Kind::Disasters | Kind::Stores | Kind::Jobs | Kind::Archives => {
             Options { heartbeat: Duration::from_millis(150), election: Duration::from_millis(600), ..options }
         }
         Kind::Slow => options,
@@ -94,6 +95,9 @@ fn options(world: &StoryWorld) -> Options {
 fn program(world: &StoryWorld, machine: &StoryMachine) -> Program {
     if let Some(setup) = &world.poison {
         return setup.program(machine, world.named_groups);
+    }
+    if let Some(setup) = &world.archives {
+        return setup.program(machine.id);
     }
     if let Some(setup) = &world.stores {
         return setup.program();

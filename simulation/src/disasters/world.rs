@@ -10,7 +10,7 @@ use lovebird_core::format::identity::{GroupId, NodeId};
 
 use super::machine::{State, StoryMachine};
 use super::oracle::Oracle;
-use super::{Broken, Journal, Kind, jobs, poison, stores};
+use super::{Broken, Journal, Kind, archives, jobs, poison, stores};
 use crate::cluster::network::Links;
 use crate::cluster::sync_latency::Latency;
 use crate::cluster::{OPERATOR, address};
@@ -30,6 +30,7 @@ pub(super) struct StoryWorld {
     pub(super) stores: Option<stores::Setup>,
     pub(super) jobs: Option<jobs::Setup>,
     pub(super) poison: Option<poison::Setup>,
+    pub(super) archives: Option<archives::Setup>,
     world: World,
     pub(super) machines: [Arc<StoryMachine>; 3],
     /// Number of rescues and restores. Each one begins a new cluster.
@@ -53,6 +54,7 @@ impl StoryWorld {
         let (is_automatic, named_groups) = match kind {
             // A repair would hide a bug, and these runs have other groups.
             Kind::Jobs => (false, 0),
+            Kind::Archives => (false, *rng.one_of(&[0, 2, 3, 3])),
             _ => (rng.coin_flip(), if rng.once_in(3) { 2 } else { 0 }),
         };
         journal.note(format!("automatic repair: {is_automatic}, named groups: {named_groups}"));
@@ -64,6 +66,8 @@ impl StoryWorld {
             stores: (kind == Kind::Stores).then(|| stores::Setup::draw(&mut rng, named_groups, &journal)),
             jobs: (kind == Kind::Jobs).then(|| jobs::Setup::draw(&mut rng, &journal)),
             poison: (kind == Kind::Poison).then(|| poison::Setup::draw(&mut rng, &journal)),
+            archives: (kind == Kind::Archives)
+                .then(|| archives::Setup::draw(&mut rng, named_groups, &journal)),
             machines: NODES.map(|id| StoryMachine::new(&world, id)),
             world,
             new_clusters: AtomicU64::new(0),

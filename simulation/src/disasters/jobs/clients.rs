@@ -16,12 +16,12 @@ use lovebird_feeds::table::{ChangelogError, Outcome, Step, TableClient};
 
 use super::rows::{Reading, Writes};
 use super::setup::{CLICKS, JOB, PAGES, Pages, Setup};
-use super::story::pause;
 use super::tally::{Click, Tally};
 use crate::cluster::address;
 use crate::disasters::Broken;
 use crate::disasters::clients::CLIENTS;
 use crate::disasters::operator::RECOVERY_TIMEOUT;
+use crate::disasters::supervision::pause;
 use crate::disasters::world::{NODES, StoryWorld};
 use crate::plan::Rng;
 

@@ -23,7 +23,6 @@
 mod tally;
 mod setup;
 mod story;
-mod faults;
 mod clients;
 mod operators;
 mod ending;

@@ -10,8 +10,8 @@ use lovebird_feeds::{FeedOperator, Start};
 
 use super::clients::{Clients, Phase};
 use super::setup::{JOB, MIRROR};
-use super::story::{pause, until};
 use crate::disasters::Broken;
+use crate::disasters::supervision::{pause, until};
 use crate::disasters::world::NODES;
 use crate::plan::Rng;
 

@@ -10,6 +10,8 @@ use std::sync::{Arc, Mutex};
 use bytes::{Buf, Bytes};
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::service::on_disk::{CallEnd, Error, Store};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::ledger::Tables;
 use crate::lock;
@@ -24,26 +26,40 @@ pub(super) fn damage_page(folder: PathBuf) {
     BAD_PAGES.with_borrow_mut(|folders| folders.insert(folder));
 }
 
-pub(in crate::disasters) struct ModelStore {
-    committed: Mutex<Arc<Content>>,
+/// The data that a service keeps in the store.
+pub(in crate::disasters) trait Schema:
+    Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static
+{
+    /// The size that the store reports.
+    fn bytes(&self) -> usize;
+}
+
+impl Schema for Tables {
+    fn bytes(&self) -> usize {
+        size_of_val(&self.rows[..])
+    }
+}
+
+pub(in crate::disasters) struct ModelStore<T = Tables> {
+    committed: Mutex<Arc<Content<T>>>,
     /// Each open transaction has a clone.
     writers: Arc<()>,
 }
 
 #[derive(Clone, Default)]
-pub(in crate::disasters) struct Content {
-    pub(in crate::disasters) tables: Tables,
+pub(in crate::disasters) struct Content<T = Tables> {
+    pub(in crate::disasters) tables: T,
     notes: BTreeMap<u64, Bytes>,
     folder: PathBuf,
 }
 
-pub(in crate::disasters) struct Transaction {
-    pub(in crate::disasters) content: Content,
+pub(in crate::disasters) struct Transaction<T = Tables> {
+    pub(in crate::disasters) content: Content<T>,
     pub(super) is_rolled_back: bool,
     _writer: Arc<()>,
 }
 
-impl Content {
+impl<T: Schema> Content<T> {
     fn check(&self) -> io::Result<()> {
         match BAD_PAGES.with_borrow(|folders| folders.contains(&self.folder)) {
             true => Err(io::Error::new(io::ErrorKind::InvalidData, "it has a bad page")),
@@ -51,7 +67,7 @@ impl Content {
         }
     }
 
-    fn decode(folder: &Path, mut image: Bytes) -> Option<Content> {
+    fn decode(folder: &Path, mut image: Bytes) -> Option<Content<T>> {
         let mut notes = BTreeMap::new();
         for _ in 0..image.try_get_u64().ok()? {
             let (key, length) = (image.try_get_u64().ok()?, image.try_get_u64().ok()? as usize);
@@ -60,14 +76,14 @@ impl Content {
         Some(Content { tables: Bincode::decode(&image).ok()?, notes, folder: folder.into() })
     }
 
-    fn into_store(self) -> ModelStore {
+    fn into_store(self) -> ModelStore<T> {
         ModelStore { committed: Mutex::new(Arc::new(self)), writers: Arc::default() }
     }
 }
 
-impl Store for ModelStore {
-    type Transaction = Transaction;
-    type View = Arc<Content>;
+impl<T: Schema> Store for ModelStore<T> {
+    type Transaction = Transaction<T>;
+    type View = Arc<Content<T>>;
 
     const FORMAT: &'static str = "model";
     const HAS_NO_FILES: bool = true;
@@ -82,13 +98,13 @@ impl Store for ModelStore {
         Ok(Content::decode(folder, bytes.into()).ok_or(io::ErrorKind::InvalidData)?.into_store())
     }
 
-    fn begin(&self) -> io::Result<Transaction> {
+    fn begin(&self) -> io::Result<Transaction<T>> {
         assert_eq!(Arc::strong_count(&self.writers), 1, "the library has one transaction at a time");
         let content = Content::clone(&lock(&self.committed));
         Ok(Transaction { content, is_rolled_back: false, _writer: self.writers.clone() })
     }
 
-    fn commit(&self, transaction: Transaction) -> io::Result<()> {
+    fn commit(&self, transaction: Transaction<T>) -> io::Result<()> {
         assert!(!transaction.is_rolled_back, "the library drops a transaction that was rolled back");
         *lock(&self.committed) = Arc::new(transaction.content);
         Ok(())
@@ -98,15 +114,15 @@ impl Store for ModelStore {
         Err(io::Error::other("the model store needs a simulated disk"))
     }
 
-    fn view(&self) -> io::Result<Arc<Content>> {
+    fn view(&self) -> io::Result<Arc<Content<T>>> {
         Ok(lock(&self.committed).clone())
     }
 
     fn bytes(&self) -> io::Result<u64> {
-        Ok(size_of_val(&lock(&self.committed).tables.rows[..]) as u64)
+        Ok(lock(&self.committed).tables.bytes() as u64)
     }
 
-    fn export(&self, view: Arc<Content>, out: &mut dyn Write) -> io::Result<()> {
+    fn export(&self, view: Arc<Content<T>>, out: &mut dyn Write) -> io::Result<()> {
         view.check()?;
         out.write_all(&(view.notes.len() as u64).to_be_bytes())?;
         for (key, note) in &view.notes {
@@ -117,7 +133,7 @@ impl Store for ModelStore {
         out.write_all(&Bincode::encode(&view.tables).map_err(io::Error::other)?)
     }
 
-    fn describe(view: &Arc<Content>, out: &mut dyn Write) -> io::Result<()> {
+    fn describe(view: &Arc<Content<T>>, out: &mut dyn Write) -> io::Result<()> {
         view.check()?;
         out.write_all(&serde_json::to_vec(&view.tables)?)
     }
@@ -126,17 +142,17 @@ impl Store for ModelStore {
         lock(&self.committed).check()
     }
 
-    fn put_note(transaction: &mut Transaction, key: u64, note: &[u8]) -> io::Result<()> {
+    fn put_note(transaction: &mut Transaction<T>, key: u64, note: &[u8]) -> io::Result<()> {
         transaction.content.notes.insert(key, Bytes::copy_from_slice(note));
         Ok(())
     }
 
-    fn remove_notes(transaction: &mut Transaction, keys: Range<u64>) -> io::Result<()> {
+    fn remove_notes(transaction: &mut Transaction<T>, keys: Range<u64>) -> io::Result<()> {
         transaction.content.notes.retain(|key, _| !keys.contains(key));
         Ok(())
     }
 
-    fn note_from(view: &Arc<Content>, key: u64) -> io::Result<Option<(u64, Vec<u8>)>> {
+    fn note_from(view: &Arc<Content<T>>, key: u64) -> io::Result<Option<(u64, Vec<u8>)>> {
         Ok(view.notes.range(key..).next().map(|(key, note)| (*key, note.to_vec())))
     }
 
@@ -144,12 +160,12 @@ impl Store for ModelStore {
         None
     }
 
-    fn end_call(transaction: &mut Transaction) -> io::Result<CallEnd> {
+    fn end_call(transaction: &mut Transaction<T>) -> io::Result<CallEnd> {
         transaction.content.check()?;
         Ok(if transaction.is_rolled_back { CallEnd::RolledBack } else { CallEnd::Kept })
     }
 
-    fn end_query(view: &mut Arc<Content>) -> io::Result<()> {
+    fn end_query(view: &mut Arc<Content<T>>) -> io::Result<()> {
         view.check()
     }
 }

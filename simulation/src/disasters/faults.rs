@@ -1,4 +1,4 @@
-//! The faults of a run. None of them allows a node to stop, or to lose anything that was acknowledged.
+//! The faults of a run with jobs or archives. None of them allows a node to stop, or to lose anything that was acknowledged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use lovebird_core::ports::runtime::{self, Clocks};
 use madsim::runtime::Handle;
 
-use super::story::pause;
+use super::machine::{Arguments, StoryMachine};
+use super::supervision::pause;
+use super::world::{NODES, StoryWorld};
 use crate::cluster::sync_latency::Latency;
-use crate::disasters::machine::{Arguments, StoryMachine};
-use crate::disasters::world::{NODES, StoryWorld};
 use crate::plan::Rng;
 
 /// Longer than the versions of a job wait for the node that has stopped them.
