@@ -9,6 +9,7 @@ use lovebird::topics::{Retention, Topic};
 use lovebird::{Client, Event, Key, NoService, Node, NodeBuilder, Operator, operate_tls};
 use lovebird_tests::harness::ports;
 use lovebird_tests::harness::process::Process;
+use lovebird_tests::harness::soak::Rng;
 use lovebird_tests::in_memory::LONG;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
@@ -193,7 +194,11 @@ async fn an_archive_copies_each_record_of_a_topic_once() {
     assert!(denied.code == 1 && denied.err.contains("operator"), "{denied:?}");
 
     let arguments: Vec<_> = follow.split_whitespace().map(str::to_owned).collect();
-    let items: Vec<_> = (0..6).map(|number| format!("the item with the number {number}")).collect();
+    // These items cannot be compressed, so a second copy of any of them shows in the archive's size.
+    const ITEM_BYTES: u64 = 200_000;
+    let mut rng = Rng(1);
+    let items: Vec<String> =
+        (0..6).map(|_| (0..ITEM_BYTES).map(|_| char::from(rng.below(128) as u8)).collect()).collect();
     for some in items.chunks(3) {
         let tool = Process::start(
             env!("CARGO_BIN_EXE_lovebird").as_ref(),
@@ -208,12 +213,12 @@ async fn an_archive_copies_each_record_of_a_topic_once() {
         stop(tool);
     }
     node.shutdown().await;
-    let bytes: Vec<u8> = objects(&archive).iter().flat_map(|object| std::fs::read(object).unwrap()).collect();
+    let bytes: u64 = objects(&archive).iter().map(|object| object.metadata().unwrap().len()).sum();
+    assert_eq!(bytes / ITEM_BYTES, items.len() as u64, "{bytes}");
     site.import(&archive).done();
     let node = site.start("restored").await;
     let mut subscription = client(&node, "all").await.subscribe_from_oldest();
     for item in items {
-        assert_eq!(String::from_utf8_lossy(&bytes).matches(&item).count(), 1, "{item}");
         let event = timeout(LONG, subscription.next()).await.unwrap().unwrap();
         assert!(matches!(event, Event::Record(record) if record.command == item));
     }
