@@ -374,7 +374,7 @@ pub(crate) enum Online {
     Export {
         /// The file to write. The state comes from the first node that answers. The file is named
         /// FILE.partial until it is complete and fsynced.
-        #[arg(value_name = "FILE", required_unless_present = "out", conflicts_with_all = ["out", "every", "keep"])]
+        #[arg(value_name = "FILE", required_unless_present_any = ["out", "follow"], conflicts_with_all = ["out", "every", "keep"])]
         file: Option<PathBuf>,
         /// Replace FILE if it exists.
         #[arg(long, conflicts_with = "out")]
