@@ -114,7 +114,12 @@ impl Cluster {
                 self.failure(task, OperatorError::Unavailable(error.to_string()), "status")
             }
             Error::Files(_) => Failure::File(format!("cannot {task}: {error}")),
-            _ => self.failure(task, OperatorError::Refused(error.to_string()), "status"),
+            Error::OlderNodes(_) => self.failure(
+                task,
+                OperatorError::Refused(format!("{error}: upgrade all nodes first")),
+                "versions",
+            ),
+            Error::Refused(_) => self.failure(task, OperatorError::Refused(error.to_string()), "status"),
         }
     }
 }

@@ -34,8 +34,10 @@ impl OlderNodes<'_> {
         // The groups are listed after the directory is exported. So each group that it names gets a file.
         self.export_from_leader(&map, DIRECTORY_GROUP, &mut contents).await?;
         let map = self.map().await?.unwrap_or(map);
-        let (lost, kept): (BTreeSet<_>, _) =
-            map.further_groups().partition(|group| map.row(*group).state == GroupState::Lost);
+        let (lost, kept): (BTreeSet<_>, _) = map
+            .further_groups()
+            .filter(|group| *group != DIRECTORY_GROUP)
+            .partition(|group| map.row(*group).state == GroupState::Lost);
         contents.lost = lost.into_iter().map(|group| map.directory.label(group)).collect();
         // Even an incomplete backup can be restored, so it gets all groups that answer.
         let mut outcome = Ok(());

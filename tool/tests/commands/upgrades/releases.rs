@@ -77,7 +77,8 @@ fn use_the_older_tool(release: &str, deployment: &Deployment) {
     assert_eq!(json(&import)["done"], "import");
     // The present tool backs up the same nodes, whichever release they run.
     let out = folder.path().display();
-    json(&format!("export --out {out} {}", at(&deployment.cluster, &[1])));
+    let own = json(&format!("export --out {out} {}", at(&deployment.cluster, &[1])));
+    assert_eq!(own["groups"], backup["groups"]);
     json(&format!("backups {out} --check"));
 }
 
