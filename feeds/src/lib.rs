@@ -27,11 +27,10 @@
 //! | `operators` | status and changes |
 //! | `topic`, `table`, `jobs` | ready-made state machines. `scan` is a place among the rows of a table |
 //! | `offline` | links and jobs without a cluster, for `lovebird::check` |
-//! | `backup` | the records that a backup carries, so that feeds continue after a restore |
+//! | `backup` | the records that the backups of release 0.2.1 carry |
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
-pub mod backup;
+mod backup;
 pub mod conformance;
 mod cursor;
 mod feed;

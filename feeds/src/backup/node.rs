@@ -1,4 +1,4 @@
-//! A node's side of a backup.
+//! Answers the requests with which the tool of release 0.2.1 makes a backup.
 
 use std::time::Duration;
 
@@ -22,23 +22,22 @@ pub(crate) const HOLD_TIME: Duration = Duration::from_secs(60);
 /// Shorter than the operator's wait for the answer.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Add variants only at the end.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Request {
+enum Request {
     /// Begins, renews or ends the hold of a backup.
     Hold { backup: u64, holds: bool },
     /// The answer is the first [`Piece`] of these records, or the reason why no node will ever have it.
     Records(Wanted),
 }
 
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Wanted {
-    pub(super) definition: Definition,
-    pub(super) group: u32,
-    pub(super) after: Option<Position>,
+#[derive(Serialize, Deserialize)]
+struct Wanted {
+    definition: Definition,
+    group: u32,
+    after: Option<Position>,
     /// Log index and log time of the source's copy. The time can be later than that of its last record.
-    pub(super) last: u64,
-    pub(super) time_ns: u64,
+    last: u64,
+    time_ns: u64,
 }
 
 /// An error makes the operator try again, so a final refusal is an answer.

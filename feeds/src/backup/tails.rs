@@ -38,8 +38,8 @@ pub(crate) struct Tail {
     pub(crate) feed: String,
     pub(crate) group: u32,
     pub(crate) epoch: u64,
-    pub(super) after: Option<Position>,
-    pub(super) piece: Piece,
+    after: Option<Position>,
+    piece: Piece,
 }
 
 /// The tails of all lanes. A lane that stays behind gets a further one with each restore.
@@ -74,12 +74,6 @@ impl Carried {
     }
 }
 
-impl Piece {
-    pub(super) fn bytes(&self) -> usize {
-        self.records.iter().map(Carried::bytes).sum()
-    }
-}
-
 impl Tail {
     /// Whether this tail leads on from a position. A sink's own cursor can be further than the checkpoint at which the tail begins.
     fn continues(&self, position: Option<Position>) -> bool {
@@ -96,19 +90,6 @@ impl Tail {
 }
 
 impl Tails {
-    pub(super) fn push(&mut self, tail: Arc<Tail>) {
-        self.0.push(tail);
-    }
-
-    pub(super) fn bytes(&self) -> usize {
-        self.0.iter().map(|tail| tail.piece.bytes()).sum()
-    }
-
-    /// The position at which a lane needs the log again.
-    pub(super) fn end(&self, feed: &str, group: u32) -> Option<Position> {
-        self.of_lane(feed, group).last().map(|tail| tail.piece.end)
-    }
-
     pub(crate) fn next(
         &self,
         NextCarried { feed, group, after, records_max }: &NextCarried,
