@@ -2,17 +2,17 @@
 
 use std::time::{Duration, SystemTime};
 
-use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::backups::Cut;
 use time::OffsetDateTime;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
-/// The time of a cut that has just arrived. Operators take their times from a wall clock or from the log. The cut has no later
-/// command by either clock.
+/// Clocks that differ by more are not both right.
+pub(crate) const CLOCKS_APART_MAX: Duration = Duration::from_secs(10);
+
+/// The time of a cut, in whole milliseconds.
 pub(crate) fn time_of(cut: &Cut) -> u64 {
-    let time = runtime::unix_time().max(cut.log_time);
-    time.checked_next_multiple_of(NANOS_PER_MILLI).unwrap_or(time)
+    cut.log_time.checked_next_multiple_of(NANOS_PER_MILLI).unwrap_or(cut.log_time)
 }
 
 pub(crate) fn system_time(nanos: u64) -> SystemTime {

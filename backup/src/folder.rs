@@ -110,7 +110,11 @@ impl Place for Folder {
     }
 
     async fn delete(&self, name: &str) -> io::Result<()> {
-        self.on_disk(name, |folder, path| unless_absent(folder.disk.remove(path))).await
+        self.on_disk(name, |folder, path| {
+            let parent = path.parent().unwrap_or(&folder.path);
+            unless_absent(folder.disk.remove(path).and_then(|()| folder.disk.sync_dir(parent)))
+        })
+        .await
     }
 }
 

@@ -18,6 +18,6 @@ pub trait Place: fmt::Display + Send + Sync {
     /// A folder that does not exist is empty.
     async fn list(&self, folder: &str) -> io::Result<Vec<String>>;
 
-    /// Removes an object. Succeeds if it is gone already.
+    /// Removes an object, durably. Succeeds if it is gone already.
     async fn delete(&self, name: &str) -> io::Result<()>;
 }

@@ -6,6 +6,7 @@ use std::io;
 
 use futures_util::{StreamExt, stream};
 
+use super::fetch::IfLost;
 use super::layout::POINTS;
 use super::shelf::{REQUESTS_AT_ONCE, is_loss};
 use crate::{Error, Folder, RestorePoint, Timeline, group_files};
@@ -34,9 +35,19 @@ impl Timeline {
         };
         let reading = stream::iter(self.numbers.clone()).map(plan_of).buffered(REQUESTS_AT_ONCE);
         let plans: Vec<(u64, Option<String>)> = reading.collect().await;
-        let mut results = Vec::new();
-        for run in plans.chunk_by(|(_, plan), (_, next)| plan.is_some() && plan == next) {
+        let mut results: Vec<Checked> = Vec::new();
+        for run in plans
+            .chunk_by(|before, after| before.0 + 1 == after.0 && before.1.is_some() && before.1 == after.1)
+        {
             let numbers: Vec<u64> = run.iter().map(|(number, _)| *number).collect();
+            if let Some(first) =
+                results.last().map(|before| before.last + 1).filter(|first| *first < numbers[0])
+            {
+                let last = numbers[0] - 1;
+                let problem =
+                    Some(format!("the restore points {first} to {last} of {} are missing", self.shelf));
+                results.push(Checked { first, last, problem });
+            }
             let (sound, problem) = self.count_sound(&numbers, scratch).await?;
             push(&mut results, &numbers[..sound], None);
             push(&mut results, &numbers[sound..], problem);
@@ -69,7 +80,8 @@ impl Timeline {
 
     async fn problem_of(&self, number: u64, scratch: &Folder) -> io::Result<Option<String>> {
         let folder = scratch.emptied(SCRATCH)?;
-        let fetching = async { RestorePoint::read(&self.shelf, number).await?.write_files(&folder).await };
+        let fetching =
+            async { RestorePoint::read(&self.shelf, number).await?.write_files(&folder, IfLost::Fail).await };
         match fetching.await {
             Ok(snapshots) => {
                 Ok(group_files::verify(&folder, snapshots).await.err().map(|error| error.to_string()))

@@ -17,7 +17,7 @@ use lovebird_storage::rescue::tail::{Start, Tail};
 
 use super::layout::{History, Plan, Point, Span, Track, numbered};
 use super::pieces::{Piece, Section};
-use super::shelf::{REQUESTS_AT_ONCE, Shelf};
+use super::shelf::{REQUESTS_AT_ONCE, Shelf, is_loss};
 use crate::cluster::STATES_AT_ONCE;
 use crate::group_files::GroupFiles;
 use crate::{Error, Folder, clock};
@@ -31,6 +31,22 @@ pub struct RestorePoint {
     pub(super) plan: Plan,
     /// A lone group may stop at this log index, before the end of the point.
     pub(super) last_index: Option<u64>,
+}
+
+/// What becomes of a group of which an object is missing or damaged.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfLost {
+    Fail,
+    LeaveOut,
+}
+
+impl IfLost {
+    fn forgive<T>(self, result: io::Result<T>) -> io::Result<Option<T>> {
+        match result {
+            Err(error) if self == IfLost::LeaveOut && is_loss(&error) => Ok(None),
+            result => result.map(Some),
+        }
+    }
 }
 
 impl RestorePoint {
@@ -77,10 +93,15 @@ impl RestorePoint {
 
     /// Writes the files of a backup into an empty folder, without syncing them. Returns the snapshots, for an import.
     pub async fn fetch(&self, into: &Folder) -> Result<Vec<PathBuf>, Error> {
-        Ok(self.write_files(into).await?)
+        Ok(self.write_files(into, IfLost::Fail).await?)
     }
 
-    pub(super) async fn write_files(&self, into: &Folder) -> io::Result<Vec<PathBuf>> {
+    /// Like [`RestorePoint::fetch`], but leaves out the groups of which an object is missing or damaged.
+    pub async fn salvage(&self, into: &Folder) -> Result<Vec<PathBuf>, Error> {
+        Ok(self.write_files(into, IfLost::LeaveOut).await?)
+    }
+
+    pub(super) async fn write_files(&self, into: &Folder, if_lost: IfLost) -> io::Result<Vec<PathBuf>> {
         let mut streams = BTreeMap::<&str, BTreeMap<GroupId, Spool<'_>>>::new();
         for ((group, track), end) in self.plan.tracks.iter().zip(&self.point.ends) {
             let spool = Spool::begin(track, GroupFiles::of(into, *group), *end, self)?;
@@ -88,11 +109,15 @@ impl RestorePoint {
         }
         for (stream, spools) in &mut streams {
             while let Some(first) = spools.values().filter_map(Spool::wanted_piece).min() {
-                self.sweep(stream, first, spools).await?;
+                if if_lost.forgive(self.sweep(stream, first, spools).await)?.is_none() {
+                    spools.retain(|_, spool| spool.wanted_piece().is_none());
+                }
             }
         }
         let finishing = streams.into_values().flatten().map(|(_, spool)| spool.finish(&self.shelf));
-        stream::iter(finishing).buffered(STATES_AT_ONCE).try_collect().await
+        let finished = stream::iter(finishing).buffered(STATES_AT_ONCE).map(|path| if_lost.forgive(path));
+        let paths: Vec<Option<PathBuf>> = finished.try_collect().await?;
+        Ok(paths.into_iter().flatten().collect())
     }
 
     /// Reads the pieces of a stream in their order. A history that was copied after its later entries needs a second sweep.

@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use super::layout::timeline_of;
 use super::shelf::Shelf;
 use super::track::NewState;
+use super::upkeep::Upkeep;
 use super::writer::Writer;
 use crate::cluster::{Source, check_obstacle, records_left_out};
 use crate::{Cluster, Error, Folder, Place, clock};
@@ -31,9 +32,6 @@ const BASE_RETRY: Duration = Duration::from_secs(60);
 /// The upkeep lists the whole timeline. It runs this many times within the time that points are kept, and at least at this interval.
 const UPKEEPS_PER_KEEP: u32 = 10;
 const UPKEEP_INTERVAL_MAX: Duration = Duration::from_secs(3600);
-
-/// A larger difference between this machine's clock and log time gets a warning.
-const CLOCKS_APART_MAX: Duration = Duration::from_secs(10);
 
 /// The pace of an archive.
 #[derive(Clone, Copy, Debug)]
@@ -109,6 +107,7 @@ pub async fn follow(
         backup: runtime::random_u64(),
         copied: RefCell::default(),
         failing_since: Cell::default(),
+        last_cut: Cell::new(Instant::now()),
         next_cut: Cell::new(Instant::now()),
     };
     tokio::select! {
@@ -129,6 +128,7 @@ struct Follower<'a> {
     copied: RefCell<BTreeMap<GroupId, u64>>,
     /// The first failure since the last point or base.
     failing_since: Cell<Option<Instant>>,
+    last_cut: Cell<Instant>,
     next_cut: Cell<Instant>,
 }
 
@@ -166,6 +166,10 @@ impl Follower<'_> {
         let mut writer = Writer::open(shelf, scratch, self.report).await?;
 
         let keep = self.settings.keep.unwrap_or(Duration::MAX);
+        if self.failing_since.get().is_some() {
+            // The place may be full.
+            self.expire(&writer.upkeep(), &look, keep).await;
+        }
         let base_every = self.settings.base_every.min(keep);
         let mut next_upkeep = Instant::now();
         let mut next_base = Instant::now();
@@ -189,6 +193,7 @@ impl Follower<'_> {
     /// Waits for the next turn, and tries to add a point. Returns its cut. The writer survives the failures of its own cluster.
     async fn tick(&self, writer: &mut Writer<'_>) -> Result<Option<Cut>, Error> {
         runtime::sleep(Instant::now().until(self.next_cut.get())).await;
+        self.last_cut.set(Instant::now());
         self.next_cut.set(Instant::now() + self.settings.every);
         let outcome = match self.cluster.cut(self.hold()).await {
             Ok(cut) if timeline_of(&cut) != writer.shelf.name => {
@@ -267,9 +272,10 @@ impl Follower<'_> {
         // The nodes keep their older snapshots, too, until a point has found out which it needs.
         self.copied.take();
         let time = clock::time_of(cut);
-        let moved = writer.begin_base(Source::all(self.cluster, cut));
+        writer.begin_base();
+        let sources = Source::all(self.cluster, cut);
         let uploader = writer.uploader();
-        let (states, outcome) = self.tick_during(writer, uploader.states(moved)).await?;
+        let (states, outcome) = self.tick_during(writer, uploader.states(sources)).await?;
         self.adopt(writer, states);
         match &outcome {
             Ok(()) => writer.note_base(time),
@@ -286,22 +292,25 @@ impl Follower<'_> {
                 "the archive may lack the oldest records of {name}: no node has a snapshot before them"
             ));
         }
-        let ahead = Duration::from_nanos(writer.point.time.saturating_sub(runtime::unix_time()));
-        if ahead > CLOCKS_APART_MAX {
-            writer.warn(format!("the times of the restore points are {ahead:.0?} ahead of this machine's clock: check all clocks"));
+        let apart = Duration::from_nanos(writer.point.time.max(cut.log_time).abs_diff(runtime::unix_time()));
+        if apart > clock::CLOCKS_APART_MAX + self.last_cut.get().until(Instant::now()) {
+            writer.warn(format!("the times of the restore points differ from this machine's clock by {apart:.0?}: check all clocks"));
         }
-        // One wrong clock must not expire anything.
-        let now = runtime::unix_time().min(cut.log_time);
         let upkeep = writer.upkeep();
         match self.tick_during(writer, upkeep.take_stock()).await? {
             Ok(stock) => writer.correct(stock),
             Err(error) => writer.warn(error.to_string()),
         }
-        match self.tick_during(writer, upkeep.expire(now.saturating_sub(clock::nanos(keep)))).await? {
+        self.tick_during(writer, self.expire(&upkeep, cut, keep)).await
+    }
+
+    async fn expire(&self, upkeep: &Upkeep, cut: &Cut, keep: Duration) {
+        // One wrong clock must not expire anything.
+        let now = runtime::unix_time().min(cut.log_time);
+        match upkeep.expire(now.saturating_sub(clock::nanos(keep))).await {
             Ok(0) => {}
             Ok(points) => (self.report)(Event::Expired { points }),
-            Err(error) => writer.warn(format!("old restore points stay for now: {error}")),
+            Err(error) => (self.report)(Event::Warning(format!("old restore points stay for now: {error}"))),
         }
-        Ok(())
     }
 }

@@ -95,7 +95,9 @@ impl Shelf {
             let path = self.path(folder, &name);
             self.place.delete(&path).await.map_err(|error| cannot("delete", self.shown(&path), &error))
         });
-        stream::iter(deletions).buffered(REQUESTS_AT_ONCE).try_collect().await
+        // A gap in the numbers of the points counts as a loss, so a kill must leave none.
+        let at_once = if folder == POINTS { 1 } else { REQUESTS_AT_ONCE };
+        stream::iter(deletions).buffered(at_once).try_collect().await
     }
 
     pub(super) async fn point(&self, number: u64) -> io::Result<Point> {
@@ -145,7 +147,12 @@ impl Shelf {
         let snapshot = Snapshot { name: unique(next_point), bytes: view.bytes, end: End::of(&view.meta) };
         let mut offset = 0;
         for part in snapshot.parts() {
-            self.create(SNAPSHOTS, &part, &file.read(offset, PART_BYTES.min(view.bytes - offset))?).await?;
+            let bytes = file.read(offset, PART_BYTES.min(view.bytes - offset))?;
+            if let Err(error) = self.create(SNAPSHOTS, &part, &bytes).await {
+                // If the place is full, the points need the room. Otherwise the upkeep deletes the parts later.
+                let _ = self.delete(SNAPSHOTS, |_, name| name.starts_with(&snapshot.name)).await;
+                return Err(error);
+            }
             offset += PART_BYTES;
         }
         Ok(snapshot)

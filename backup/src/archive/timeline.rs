@@ -21,7 +21,7 @@ pub enum Until {
     Last,
     /// To the last point at or before this time.
     Time(SystemTime),
-    /// To the record with this log index, in the newest timeline. Its cluster must have only one group.
+    /// To the record with this log index. The place must have only one timeline, and its cluster only one group.
     Index(u64),
 }
 
@@ -58,10 +58,11 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
         if let (Some(number), _) =
             timeline.shelf.bisect(&timeline.numbers, |point| point.time <= time).await?
         {
-            candidates.push(Candidate { point: timeline.point(number).await?, began, timeline });
+            let time = clock::system_time(timeline.shelf.point(number).await?.time);
+            candidates.push(Candidate { timeline, began, number, time });
         }
     }
-    candidates.sort_by_key(|candidate| candidate.point.time());
+    candidates.sort_by_key(|candidate| candidate.time);
     let Some(chosen) = candidates.pop() else {
         return Err(Error::Refused(match beginnings.iter().min() {
             Some(first) => {
@@ -76,12 +77,19 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
             chosen.timeline.shelf, other.timeline.shelf
         )));
     }
-    let Candidate { timeline, point, .. } = chosen;
+    if let (Until::Index(_), Some(earlier)) = (until, candidates.last()) {
+        return Err(Error::Refused(format!(
+            "each restore gives the log indexes other records: name the newest cluster's folder {} as the place, or an \
+             earlier one such as {}",
+            chosen.timeline.shelf, earlier.timeline.shelf
+        )));
+    }
+    let Candidate { timeline, number, .. } = chosen;
     match until {
-        Until::Time(_) => Ok(point),
+        Until::Time(_) => timeline.point(number).await,
         // An operator must choose an earlier point knowingly. So a damaged last point is an error.
-        Until::Last => timeline.point(timeline.numbers.last().copied().unwrap_or(point.number)).await,
-        Until::Index(index) => timeline.at_index(index, &point).await,
+        Until::Last => timeline.point(timeline.numbers.last().copied().unwrap_or(number)).await,
+        Until::Index(index) => timeline.at_index(index, &timeline.shelf.point(number).await?).await,
     }
 }
 
@@ -89,12 +97,17 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
 struct Candidate {
     timeline: Timeline,
     began: SystemTime,
-    point: RestorePoint,
+    number: u64,
+    time: SystemTime,
 }
 
 impl Candidate {
+    fn cluster_name(&self) -> Option<&str> {
+        self.timeline.name().split('-').next()
+    }
+
     fn succeeds(&self, earlier: &Candidate) -> bool {
-        self.began > earlier.point.time() && self.point.cluster_name() == earlier.point.cluster_name()
+        self.began > earlier.time && self.cluster_name() == earlier.cluster_name()
     }
 }
 
@@ -121,10 +134,10 @@ impl Timeline {
         Ok(Some(clock::system_time(self.shelf.point(first).await?.time)))
     }
 
-    async fn at_index(&self, index: u64, last: &RestorePoint) -> Result<RestorePoint, Error> {
+    async fn at_index(&self, index: u64, last: &Point) -> Result<RestorePoint, Error> {
         let refuse =
             |reason: String| Err(Error::Refused(format!("cannot restore to log index {index}: {reason}")));
-        let [last] = last.point.ends[..] else {
+        let [last] = last.ends[..] else {
             return refuse(
                 "the cluster has several groups, each with its own log indexes. Give a time".to_owned(),
             );

@@ -134,19 +134,11 @@ impl<'a> Writer<'a> {
             || self.point.bytes_since_base >= base_bytes.max(ENTRY_BYTES_MIN)
     }
 
-    /// Prepares a new base. Returns the groups that need a new snapshot. The others keep theirs.
-    pub(super) fn begin_base<'s>(&mut self, mut sources: Vec<Source<'s>>) -> Vec<Source<'s>> {
-        sources.retain(|source| {
-            let Some(copied) = self.copied.get_mut(&source.id) else { return false };
+    /// Call this before the snapshots of a new base are taken.
+    pub(super) fn begin_base(&mut self) {
+        for copied in self.copied.values_mut() {
             copied.begin_span(self.point.pieces.get(&copied.track.stream).copied().unwrap_or(0));
-            let has_moved = copied.track.state.end != copied.end;
-            if !has_moved {
-                let state = NewState { life: copied.track.life, snapshot: copied.track.state.clone() };
-                self.new_states.insert(source.id, state);
-            }
-            has_moved
-        });
-        sources
+        }
     }
 
     pub(super) fn note_base(&mut self, time: u64) {
@@ -161,6 +153,10 @@ impl<'a> Writer<'a> {
         time: u64,
         sources: &[Source<'_>],
     ) -> Result<(), Error> {
+        // Somebody may have emptied the place, or another writer may have expired all that this one knows.
+        if self.plan.is_some() {
+            self.shelf.point(self.number).await?;
+        }
         let is_first = self.copied.is_empty();
         let mut streams = BTreeMap::<String, Vec<(Source<'_>, Copied)>>::new();
         for source in sources {

@@ -12,6 +12,7 @@ use lovebird_core::ports::transport::backups::{BackupHold, Cut, HOLD_TIME, Obsta
 use lovebird_core::ports::transport::refusal::{self, Code};
 use lovebird_core::ports::transport::{Endpoint, Transport, TransportError, TransportResult, calls};
 
+use crate::clock::{CLOCKS_APART_MAX, nanos};
 use crate::{Error, lock};
 pub(crate) use source::{CopyError, Source, records_left_out};
 
@@ -90,7 +91,12 @@ impl Cluster {
         for address in self.in_order(preferred.iter().chain(&self.given).chain(&members)) {
             let node = self.node(&address);
             match self.call(&address, CUT_TIMEOUT, calls::cut(&*node, 0, hold.clone(), is_exact)).await {
-                Ok(cut) => {
+                // The key is part of a backup's name.
+                Ok(Cut { key: 0, obstacle: None, .. }) => {
+                    errors.push(Error::Unavailable("the cluster is still forming".to_owned()));
+                }
+                Ok(mut cut) => {
+                    cut.log_time = self.latest_time(&address, cut.log_time).await;
                     *lock(&self.members) = cut.addresses.values().cloned().collect();
                     // The obstacle may be in the view of this node alone.
                     match cut.obstacle {
@@ -103,6 +109,17 @@ impl Cluster {
             }
         }
         Err(most_telling(errors))
+    }
+
+    /// Operators take their times from a wall clock or from the log. So a cut gets the later one, and has no later command by either.
+    /// If this machine's clock is far ahead of the log, the node's clock must confirm it.
+    async fn latest_time(&self, address: &str, log_time: u64) -> u64 {
+        let mut wall = runtime::unix_time();
+        if wall.saturating_sub(log_time) > nanos(CLOCKS_APART_MAX) {
+            let status = self.call(address, TIMEOUT_MIN, self.node(address).status(0)).await;
+            wall = wall.min(status.ok().and_then(|status| status.clock).map_or(0, |clock| clock.wall_ns));
+        }
+        wall.max(log_time)
     }
 
     /// Each address once. Those that have failed lately come last.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use std::{fmt, fs, io};
 
@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use lovebird_backup::{Event, Place, Until, find};
 use lovebird_core::ports::runtime::random_u64;
+use lovebird_tests::in_memory::{LONG, until};
 
 use super::site::*;
 use crate::on_disk::till::{sales, sell};
@@ -19,13 +20,24 @@ fn size(folder: &Path) -> u64 {
 }
 
 /// Hangs for ever after some changes, as if its process were killed.
-struct Doomed {
+struct Faulty {
     place: Arc<dyn Place>,
     changes_left: AtomicU64,
+    /// Any deletion makes room.
+    is_full: AtomicBool,
     killed: tokio::sync::Notify,
 }
 
-impl Doomed {
+impl Faulty {
+    fn killed_after(changes: u64, archive: &Archive) -> Faulty {
+        Faulty {
+            place: archive.place(),
+            changes_left: changes.into(),
+            is_full: false.into(),
+            killed: Default::default(),
+        }
+    }
+
     async fn count(&self) {
         if self
             .changes_left
@@ -38,16 +50,19 @@ impl Doomed {
     }
 }
 
-impl fmt::Display for Doomed {
+impl fmt::Display for Faulty {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.place.fmt(f)
     }
 }
 
 #[async_trait]
-impl Place for Doomed {
+impl Place for Faulty {
     async fn create(&self, name: &str, bytes: Bytes) -> io::Result<()> {
         self.count().await;
+        if self.is_full.load(Ordering::SeqCst) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         self.place.create(name, bytes).await
     }
 
@@ -61,6 +76,7 @@ impl Place for Doomed {
 
     async fn delete(&self, name: &str) -> io::Result<()> {
         self.count().await;
+        self.is_full.store(false, Ordering::SeqCst);
         self.place.delete(name).await
     }
 }
@@ -89,11 +105,7 @@ async fn a_kill_after_any_write_or_deletion_leaves_only_whole_points() {
     let site = Site::new(MANY).await;
     archive.catch_up(&site).await;
     for changes in 0..24 {
-        let place = Arc::new(Doomed {
-            place: archive.place(),
-            changes_left: changes.into(),
-            killed: Default::default(),
-        });
+        let place = Arc::new(Faulty::killed_after(changes, &archive));
         let writing = async {
             loop {
                 write_one(&site).await;
@@ -122,7 +134,7 @@ async fn two_writers_are_told_of_each_other_and_do_no_harm() {
         }
     };
     let both = archive.follow(&site, archive.follow(&site, writing));
-    tokio::time::timeout(lovebird_tests::in_memory::LONG * 4, both).await.unwrap();
+    tokio::time::timeout(LONG * 4, both).await.unwrap();
     archive.settings.keep = None;
     assert_restores_all(&archive, site).await;
 }
@@ -194,7 +206,7 @@ async fn nodes_hold_their_logs_for_a_killed_writer_and_a_gap_gets_a_new_base() {
     let site = site.restart(program).await;
     sell(&site.till(), 4..6).await;
     site.operator().take_snapshot().await.unwrap();
-    lovebird_tests::in_memory::until("the purge", || (site.node.status().first > 6).then_some(())).await;
+    until("the purge", || (site.node.status().first > 6).then_some(())).await;
     archive.catch_up(&site).await;
     site.stop().await;
     assert_eq!(archive.bases(), 2);
@@ -216,9 +228,57 @@ async fn a_restored_cluster_gets_a_timeline_of_its_own() {
     let last_index = async |until| find(archive.place(), until).await.map(|point| point.groups()[0].1);
     assert_eq!(last_index(Until::Last).await, Ok(2));
     assert_eq!(last_index(Until::Time(after)).await, Ok(3));
+    assert!(last_index(Until::Index(2)).await.unwrap_err().to_string().contains("name the newest"));
 
     sell(&old.till(), 3..4).await;
     archive.catch_up(&old).await;
     old.stop().await;
     assert!(last_index(Until::Last).await.unwrap_err().to_string().contains("side by side"));
+}
+
+#[tokio::test]
+async fn an_idle_writer_fills_an_emptied_place_again() {
+    let archive = Archive::new();
+    let site = Site::new(MANY).await;
+    write_one(&site).await;
+    let trash = temporary();
+    let emptying = async {
+        archive.point().await;
+        fs::rename(archive.timeline(), trash.path().join("timeline")).unwrap();
+        until("a new base", || (archive.bases() > 1).then_some(())).await;
+        archive.point().await;
+    };
+    archive.follow(&site, emptying).await;
+    site.stop().await;
+    assert_eq!(archive.problems().await.last(), Some(&None));
+}
+
+#[tokio::test]
+async fn a_full_place_gets_room_from_its_old_points() {
+    let mut archive = Archive::new();
+    let site = Site::new(LONE).await;
+    for amount in 0..3 {
+        archive.catch_up(&site).await;
+        sell(&site.till(), amount..amount + 1).await;
+    }
+    archive.settings.keep = Some(Duration::from_millis(1));
+    let place = Faulty { is_full: true.into(), ..Faulty::killed_after(u64::MAX, &archive) };
+    archive.follow_into(Arc::new(place), &site, archive.point()).await;
+    site.stop().await;
+    assert_eq!(find(archive.place(), Until::Last).await.unwrap().groups()[0].1, 3);
+}
+
+#[tokio::test]
+async fn the_other_groups_survive_the_loss_of_a_topics_records() {
+    let archive = Archive::new();
+    let site = Site::new(MANY).await;
+    write_one(&site).await;
+    archive.catch_up(&site).await;
+    site.stop().await;
+    fs::remove_dir_all(archive.timeline().join("records-3")).unwrap();
+    let point = find(archive.place(), Until::Last).await.unwrap();
+    let fetched = temporary();
+    assert!(point.fetch(&folder(fetched.path())).await.unwrap_err().to_string().contains("is missing"));
+    let files = point.salvage(&folder(fetched.path())).await.unwrap();
+    assert_eq!(files, [0, 1, 2].map(|group| fetched.path().join(format!("group-{group}.snapshot"))));
 }

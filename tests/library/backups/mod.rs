@@ -3,4 +3,5 @@
 mod archives;
 mod cuts;
 mod exactness;
+mod imports;
 pub mod site;
