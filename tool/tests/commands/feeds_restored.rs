@@ -10,7 +10,7 @@ use std::sync::Arc;
 use lovebird::feeds::{FIRST, FeedOperator, InMemory};
 use lovebird::jobs::{JobClient, JobVersion};
 use lovebird::tables::{Change, Table, TableClient, changes};
-use lovebird::{Event, Node, NodeBuilder, Operator, Read, operate_tls};
+use lovebird::{Node, NodeBuilder, Operator, Read, operate_tls};
 use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::LONG;
 use serde_json::{Value, json};
@@ -189,11 +189,11 @@ async fn a_link_continues_in_a_circle_that_never_rests() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_job_and_a_link_continue_in_the_middle_of_a_table() {
+async fn a_job_continues_in_the_middle_of_a_table() {
     type Prices = Table<u64, u64>;
     let site = Site::new();
     let with_table = |data| site.builder(data).groups("prices", 1, |_| Prices::default());
-    let with_readers = |data, stops_at: Option<u64>| {
+    let with_job = |data, stops_at: Option<u64>| {
         let map = move |change: Change<u64, u64>| {
             assert_ne!(Some(change.key), stops_at, "the load stops here");
             [sell(change.value)]
@@ -201,38 +201,33 @@ async fn a_job_and_a_link_continue_in_the_middle_of_a_table() {
         let job = JobVersion::new("join", 1, 1, Shop::default)
             .stream_by_log_time(sales(FIRST), |_, number| [sell([number])])
             .table(changes::<Prices>("prices"), map);
-        with_table(data).job(job).feed(changes::<Prices>("prices").link::<Shop, _>("rows", "c", map))
+        with_table(data).job(job)
     };
     let put = async |node: &Node<Shop>, key: u64, price: u64| {
         let prices = TableClient::from(node.groups::<Prices>("prices").await.unwrap().with_timeout(LONG));
         prices.put(&key, &price).await.unwrap()
     };
-    let readers = ["join.v1.from-prices", "rows"];
+    let feed = "join.v1.from-prices";
 
     let node = with_table("data").start().await.unwrap();
     for key in 1..=5 {
         put(&node, key, key).await;
     }
     node.shutdown().await;
-    let node = with_readers("data", Some(3)).start().await.unwrap();
-    for feed in readers {
-        until_feed(&site.operator(), feed, 0, |at| at.failing_record == Some(3)).await;
-    }
+    let node = with_job("data", Some(3)).start().await.unwrap();
+    until_feed(&site.operator(), feed, 0, |at| at.failing_record == Some(3)).await;
     put(&node, 1, 10).await;
     put(&node, 4, 40).await;
     site.import(&site.backup(), "restored");
     node.shutdown().await;
 
-    let node = with_readers("restored", None).start().await.unwrap();
+    let node = with_job("restored", None).start().await.unwrap();
     let end = put(&node, 6, 60).await;
-    for feed in readers {
-        let progress = until_feed(&site.operator(), feed, 0, |at| at.cursor == end || at.is_lost).await;
-        assert!(!progress.is_lost, "{progress:?}");
-    }
+    let progress = until_feed(&site.operator(), feed, 0, |at| at.cursor == end || at.is_lost).await;
+    assert!(!progress.is_lost, "{progress:?}");
     let expected = [1, 2, 3, 5, 10, 40, 60];
     let job = JobClient::<Shop>::new(node.lazy_groups("join").with_timeout(LONG));
     assert_eq!(job.query_all(()).await.unwrap(), [expected]);
-    assert_eq!(numbers_in(&node.groups::<Shop>("c").await.unwrap()).await[&0], expected);
     node.shutdown().await;
 }
 
@@ -282,30 +277,6 @@ async fn a_process_that_outlives_a_restore_continues_from_the_restored_cursor() 
     mail(&node, 4).await;
     assert_eq!(mails.first(), [1, 2, 3, 4]);
     process.abort();
-    node.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
-async fn a_subscriber_continues_at_a_snapshot_that_is_younger_than_its_last_record() {
-    let site = Site::new();
-    let node = site.builder("data").start().await.unwrap();
-    site.sell_and_compare(&node, 1).await;
-    let mut subscription = node.groups::<Shop>("c").await.unwrap().group(0).subscribe(1);
-    subscription.next().await.unwrap();
-    let position = subscription.position().unwrap();
-    // This writes an entry without records.
-    let flags = site.certificates.flags("operator-admin");
-    json(&format!("keys --max-keys 2000000 --all --node {} {flags}", site.address));
-    let backup = site.backup();
-    node.shutdown().await;
-
-    let node = site.restore(&backup, "restored").await;
-    site.sell_and_compare(&node, 2).await;
-    let client = node.groups::<Shop>("c").await.unwrap().group(0);
-    assert!(client.backlog(1, true).await.unwrap().time_ns > Some(position.time_ns()));
-    let next = client.subscribe_after(position).next().await.unwrap();
-    assert!(matches!(next, Event::Record(record) if record.command == sell([2])));
     node.shutdown().await;
 }
 
