@@ -44,9 +44,18 @@ impl<'a> Archiver<'a> {
 
     /// The archive as a power loss would leave it now.
     pub(super) fn durable_archive(&self) -> Arc<dyn Place> {
+        self.durable_folder(Path::new(ARCHIVE))
+    }
+
+    /// The same for the folder of one timeline.
+    pub(super) fn durable_timeline(&self, name: &str) -> Arc<dyn Place> {
+        self.durable_folder(&Path::new(ARCHIVE).join(name))
+    }
+
+    fn durable_folder(&self, path: &Path) -> Arc<dyn Place> {
         let copy = self.disk.copy();
         copy.crash();
-        Arc::new(Folder::new(Arc::new(copy), ARCHIVE))
+        Arc::new(Folder::new(Arc::new(copy), path))
     }
 
     /// Runs the process, and restarts it after each kill.

@@ -9,7 +9,7 @@
 //! 1. Each point is one instant: if a row is missing, so is each row whose cause came after it, in all groups.
 //! 2. A point has nothing that was sent after its time.
 //! 3. A restored cluster has exactly the rows of its point, with their indexes, times and random numbers, on all nodes.
-//!    Later rows get new random numbers.
+//!    Later rows get new random numbers, unless an earlier cluster was restored on the same node id.
 //! 4. Across restores, each timer rings once, a link delivers each event once, and a repeated key gets its first reply.
 //! 5. Each listed point passes the archive's check, wherever the archiver was killed, and whatever has expired.
 //! 6. After the faults, the archiver catches up without a restart. No node or replica stops.

@@ -111,6 +111,11 @@ impl Oracle {
         }
     }
 
+    /// Allows new rows to have the random numbers of abandoned ones.
+    pub(super) fn allow_old_seed(&mut self) {
+        self.abandoned.clear();
+    }
+
     /// The oracle of a cluster that begins at this point.
     pub(super) fn restored(&self, ends: &Ends) -> Oracle {
         let (kept, missing) = self.split(ends);

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use lovebird_backup::{Place, RestorePoint, Until, find, timelines};
 use lovebird_core::format::identity::GroupId;
 
+use super::archiver::Archiver;
 use super::oracle::{Ends, Oracle};
 use crate::cluster::groups::NAME;
 use crate::disasters::Broken;
@@ -76,7 +77,7 @@ impl Past {
     pub(super) async fn choose(
         &self,
         world: &StoryWorld,
-        place: Arc<dyn Place>,
+        archiver: &Archiver<'_>,
         points: &[RestorePoint],
         rng: &mut Rng,
     ) -> Result<(RestorePoint, Oracle), Broken> {
@@ -85,7 +86,9 @@ impl Past {
         let may_be_older = rng.once_in(4);
         let candidates: Vec<_> =
             points.iter().filter(|it| may_be_older || it.timeline() == last.timeline()).collect();
-        let wanted = *rng.one_of(&candidates);
+        let drawn = *rng.one_of(&candidates);
+        // Several points may have one time, and a search finds the last of them.
+        let wanted = points.iter().rfind(|point| point.time() == drawn.time()).unwrap_or(drawn);
         let (kind, until, ends) = match rng.below(4) {
             0 => ("restores to the last point", Until::Last, ends_of(last)),
             1 | 2 if world.named_groups == 0 && !may_be_older => {
@@ -95,11 +98,16 @@ impl Past {
             _ => ("restores to a time", Until::Time(wanted.time()), ends_of(wanted)),
         };
         world.journal.record(kind, format!("{until:?} with {ends:?}"));
+        // A log index has a meaning only within one timeline.
+        let is_index = matches!(until, Until::Index(_));
+        let place =
+            if is_index { archiver.durable_timeline(last.timeline()) } else { archiver.durable_archive() };
         let found = find(place, until).await?;
         if ends_of(&found) != ends {
             return Err(format!("the search for {ends:?} finds {}", describe(&found)).into());
         }
-        let oracle = self.0[found.timeline()].restored(&ends);
+        let timeline = if is_index { last.timeline() } else { found.timeline() };
+        let oracle = self.0[timeline].restored(&ends);
         Ok((found, oracle))
     }
 }

@@ -1,9 +1,11 @@
 //! The order of a run. Each cluster is archived under faults, vanishes, and gives way to a restored one.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join3;
+use lovebird_core::format::identity::NodeId;
 use lovebird_core::ports::runtime;
 
 use super::archiver::Archiver;
@@ -32,6 +34,8 @@ struct Story<'a> {
     archiver: &'a Archiver<'a>,
     faults: Faults<'a>,
     past: Past,
+    /// The nodes on which restored clusters have begun.
+    founders: BTreeSet<NodeId>,
     rng: Rng,
 }
 
@@ -43,6 +47,7 @@ pub(in crate::disasters) async fn play(world: &Arc<StoryWorld>, setup: &Setup) -
         archiver: &Archiver::new(world)?,
         faults: Faults::new(world),
         past: Past::default(),
+        founders: BTreeSet::new(),
         rng: Rng::new(world.seed, 2),
     };
     world.machines.iter().for_each(|machine| machine.start(world));
@@ -151,13 +156,18 @@ impl Story<'_> {
         self.heal();
         let place = self.archiver.durable_archive();
         let ended = lock(&self.setup.oracle).clone();
-        let points = self.past.add(place.clone(), ended).await?;
-        let (point, oracle) = self.past.choose(self.world, place, &points, &mut self.rng).await?;
+        let points = self.past.add(place, ended).await?;
+        let (point, mut oracle) = self.past.choose(self.world, self.archiver, &points, &mut self.rng).await?;
+        let founder = *self.rng.one_of(&NODES);
+        // The seed of a cluster's random numbers follows from its name and its first members.
+        if !self.founders.insert(founder) {
+            oracle.allow_old_seed();
+        }
         *lock(&self.setup.oracle) = oracle;
 
         let (disk, folder) = empty_folder()?;
         let files = point.fetch(&folder).await?;
-        import_on(self.world, *self.rng.one_of(&NODES), &disk, &files).await
+        import_on(self.world, founder, &disk, &files).await
     }
 
     /// The last cluster must serve, and keep all its rows through a power loss.
