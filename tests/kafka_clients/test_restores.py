@@ -68,8 +68,7 @@ class OneLog(Case):
         for consumer in lenient:
             self.assertEqual(take(consumer, 5), [4, 5, 6, 7, 8])
 
-    def test_stored_places_continue_up_to_the_fork_and_no_further(self) -> None:
-        ids = self.event_ids("", 5)
+    def test_committed_offsets_continue_up_to_the_fork_and_no_further(self) -> None:
         self.restore()
         self.assertEqual(take(self.reader(), 6), [2, 3, 4, 5, 6, 7])
         consumer = self.confluent()
@@ -78,9 +77,27 @@ class OneLog(Case):
         consumer.commit(offsets=[confluent.TopicPartition(TOPIC, 0, 4, leader_epoch=0)], asynchronous=False)
         self.assertEqual(take(self.reader(), 1), [4])
 
-        self.assertEqual([id.split("-")[0] for id in self.event_ids(ids[1], 3)], ["3", "4", "5"])
-        with self.events(ids[3]) as response:
+
+class Events(Case):
+    def test_a_stream_continues_at_the_fork_and_names_the_restore_after_it(self) -> None:
+        cluster = self.new("--groups=1", size=1).start(without_port=(1,))
+        self.assertEqual(self.write_with_key("writer/5000"), 200)
+        # A refusal is an entry without records. It makes the snapshot younger than its last record.
+        self.assertEqual(self.write_with_key("writer/1"), 410)
+        cluster.tool("export", "--out", cluster.folder / "backup")
+        cluster.write("x+=1")
+        kept, lost = self.event_ids("", 2)
+        cluster.restore(*cluster.folder.glob("backup/*")).start(without_port=(1,))
+        cluster.write("x+=1")
+        cluster.write("x+=1")
+        self.assertEqual([id.split("-")[0] for id in self.event_ids(kept, 2)], ["2", "3"])
+        with self.events(lost) as response:
             self.assertIn(b"restored", response.read())
+
+    def write_with_key(self, key: str) -> int:
+        with closing(HTTPConnection(self.cluster.http[1], timeout=PATIENCE_SECONDS)) as connection:
+            connection.request("POST", "/", "x+=1", {"Idempotency-Key": key})
+            return connection.getresponse().status
 
     @contextmanager
     def events(self, last_id: str) -> Iterator[Any]:
