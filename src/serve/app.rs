@@ -10,11 +10,12 @@ use lovebird_core::ports::runtime::{self, Instant};
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::arrival;
 use super::call::{AnyKey, Binding};
 use super::{Call, Failure};
 use crate::{
-    Answered, Cause, Client, Committed, LazyGroups, NoService, Node, OnceKey, ProposeError, Read, Service,
-    group_of,
+    Answered, Cause, Client, Committed, Health, LazyGroups, NoService, Node, OnceKey, ProposeError, Read,
+    Service, group_of,
 };
 
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -76,6 +77,8 @@ struct Shared<S: Service> {
     metrics: PrometheusHandle,
     streams: Arc<Semaphore>,
     binds_keys: AtomicBool,
+    /// Whether the node joins automatically, and has not [arrived](arrival) yet.
+    is_joining: AtomicBool,
     /// When this node began to ask for the version that binds parameters.
     switch_begun: OnceLock<Instant>,
 }
@@ -104,6 +107,7 @@ impl<S: Service> App<S> {
             metrics,
             streams,
             binds_keys,
+            is_joining: AtomicBool::new(false),
             switch_begun: OnceLock::new(),
         }));
         let asking = app.clone();
@@ -113,6 +117,27 @@ impl<S: Service> App<S> {
             }
         });
         app
+    }
+
+    /// Keeps a node that does not vote yet from being ready, until it has arrived.
+    pub(super) fn await_arrival(&self) {
+        if arrival::votes(&self.0.node.status()) {
+            return;
+        }
+        self.0.is_joining.store(true, Ordering::Relaxed);
+        let shared = self.0.clone();
+        tokio::spawn(async move {
+            arrival::wait(shared.node.clone().retyped()).await;
+            shared.is_joining.store(false, Ordering::Relaxed);
+        });
+    }
+
+    /// The node's health, as the probes show it.
+    pub(super) fn health(&self) -> Health {
+        match self.0.node.health() {
+            Health::Ready if self.0.is_joining.load(Ordering::Relaxed) => Health::CatchingUp,
+            health => health,
+        }
     }
 
     /// Whether plain keys are bound to their requests. A program that is older than this module waits until it has seen all members

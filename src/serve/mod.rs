@@ -22,6 +22,7 @@ mod flags;
 mod failed_records;
 mod discovery;
 mod init;
+mod arrival;
 mod launcher;
 mod node;
 mod console;

@@ -68,8 +68,8 @@ pub(super) fn routes<S: Service>() -> Router<App<S>> {
                 ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], app.metrics()).into_response()
             }),
         )
-        .route("/health", route(|app| check(app.node().health(), |health| health != Health::Stopped)))
-        .route("/ready", route(|app| check(app.node().health(), |health| health == Health::Ready)))
+        .route("/health", route(|app| check(app.health(), |health| health != Health::Stopped)))
+        .route("/ready", route(|app| check(app.health(), |health| health == Health::Ready)))
         .route(
             "/status",
             route(|app| {

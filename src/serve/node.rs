@@ -78,6 +78,9 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
                 .into(),
         );
     }
+    if place.auto_join.is_some() {
+        app.await_arrival();
+    }
     if let Some(port) = kafka {
         port.serve(&node);
     }

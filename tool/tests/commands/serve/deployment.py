@@ -56,6 +56,16 @@ def settle(nodes: Deployment) -> None:
     nodes.until("all nodes vote and have all groups", lambda: all(map(is_complete, nodes.processes)))
 
 
+def is_ready_to_vote(nodes: Deployment, host: int) -> bool:
+    """Whether a new node is ready. It must then vote in all groups."""
+    if not nodes.call(host, "/ready"):
+        return False
+    status = nodes.until("it tells its status", nodes.call, host, "/status")
+    roles = [replica["role"] for replica in [status, *status.get("groups", [])]]
+    assert len(roles) == 1 + GROUPS and "learner" not in roles, f"seats-{host} is ready with {roles}"
+    return True
+
+
 def assert_recovered(nodes: Deployment) -> None:
     settle(nodes)
     assert all(has_show(nodes, host, show) for host in nodes.processes for show in SHOWS)
@@ -142,15 +152,9 @@ def restore(nodes: Deployment) -> None:
     nodes.until_logged(0, "has not finished")
     succeed(import_backup(nodes, 0))
 
-    # All pods restart while the empty ones join.
-    nodes.until_logged(1, "asks for its place")
-    nodes.kill(0, 1, 2)
-    nodes.start(2, 1, 0)
-    assert_recovered(nodes)
-    assert not has_show(nodes, 2, LATER_SHOW)
-    nodes.operate(0, "rebalance")
-
-    # The restored pod loses its volume, and finds nobody. Not even `init` gives it a cluster of its own.
+    # The restored pod loses its volume at the first moment at which Kubernetes would call that safe. It then
+    # finds nobody, but not even `init` gives it a cluster of its own.
+    nodes.until("all pods are ready", lambda: sum(is_ready_to_vote(nodes, host) for host in (1, 2)) == 2)
     nodes.lose_volumes(0)
     nodes.break_dns()
     nodes.start(0)
@@ -159,11 +163,11 @@ def restore(nodes: Deployment) -> None:
     assert nodes.until("it tries to form a cluster", nodes.call, 0, "/status")["voters"] == []
     nodes.mend_dns()
     assert_recovered(nodes)
+    assert not has_show(nodes, 0, LATER_SHOW)
 
 
 def rescue(nodes: Deployment) -> None:
     deploy(nodes, 0, 1, 2, 3, 4)
-    nodes.operate(0, "rebalance")
     assert_recovered(nodes)
 
     # All initial nodes lose their volumes, and return before the survivors.
@@ -183,7 +187,11 @@ def rescue(nodes: Deployment) -> None:
     nodes.start(4)
     nodes.until_logged(3, RIVAL)
     nodes.lose_volumes(3)
-    nodes.start(3)
+
+    # All pods restart while the empty ones join.
+    nodes.until_logged(1, "asks for its place")
+    nodes.kill(0, 1, 2, 4)
+    nodes.start(0, 1, 2, 3, 4)
     assert_recovered(nodes)
     write(nodes, 0, LATER_SHOW)
 
