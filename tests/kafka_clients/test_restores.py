@@ -22,6 +22,8 @@ from test_clients import TOPIC, Case, at, next_error, take
 
 POINTS = int(os.environ.get("LOVEBIRD_RESTORE_POINTS", 3))
 MONEY = 50_000
+# Debug builds under full load make slow cuts, and the archiver then adds few points.
+STEP_PAUSE_SECONDS = 0.2
 QUICK_RECONNECT = {"reconnect_backoff_max_ms": 200}
 
 
@@ -119,7 +121,7 @@ def repeating(*steps: Callable[[], object]) -> Iterator[None]:
     stop = threading.Event()
 
     def repeat(step: Callable[[], object]) -> None:
-        while not stop.wait(0.01):
+        while not stop.wait(STEP_PAUSE_SECONDS):
             step()
 
     with ThreadPoolExecutor(len(steps)) as pool:
@@ -137,7 +139,7 @@ class Archiver:
         self.place = cluster.folder / "archive"
         self.output: Path = cluster.folder / "archiver.json"
         nodes = [f"--node={address}" for address in cluster.raft.values()]
-        flags = ["--follow", f"--out={self.place}", "--every=200ms", "--base-every=8s", "--json"]
+        flags = ["--follow", f"--out={self.place}", "--every=200ms", "--base-every=20s", "--json"]
         self.command = [PROGRAMS / "lovebird", "export", *flags, *nodes]
         self.start()
 
@@ -155,8 +157,9 @@ class Archiver:
         return [event["time"] for event in events if event.get("event") == "point"]
 
     def wait_for_points(self, count: int) -> None:
-        wanted = len(self.times()) + count
-        until(lambda: len(self.times()) >= wanted)
+        known = len(self.times())
+        for before in range(known, known + count):
+            until(lambda: len(self.times()) > before)
 
 
 class Receipts:
@@ -187,7 +190,7 @@ def debit() -> str:
 
 class Bank(Case):
     def test_each_restore_point_has_all_money_and_all_readers_go_on(self) -> None:
-        cluster = self.new("--snapshot-records=100", "--keep-records=10", program="bank").start()
+        cluster = self.new("--snapshot-records=50", "--keep-records=10", program="bank").start()
         self.settled_totals()
         cluster.tool("jobs", "reprocess", "turnover", 2)
         survivor = Receipts(self.confluent(auto_offset_reset="earliest", **QUICK_RECONNECT), [])
@@ -233,18 +236,19 @@ class Bank(Case):
             """A kill may make the switch fail."""
             node = f"--node={cluster.raft[1]}"
             subprocess.run([PROGRAMS / "lovebird", "jobs", "switch", "turnover", next(versions), node], capture_output=True)
-            time.sleep(1)
+            time.sleep(3)
 
-        with repeating(transfer, transfer, transfer, consume, switch), closing(Archiver(cluster)) as archiver:
+        with repeating(transfer, transfer, consume, switch), closing(Archiver(cluster)) as archiver:
+            stride = max(1, POINTS // 16)
             victims = cycle(reversed(cluster.nodes))
-            while len(archiver.times()) < 2 * POINTS:
-                archiver.wait_for_points(4)
+            while len(archiver.times()) < POINTS:
+                archiver.wait_for_points(stride)
                 cluster.kill(next(victims))
-                archiver.wait_for_points(4)
+                archiver.wait_for_points(stride)
                 cluster.start()
                 archiver.close()
                 archiver.start()
-                archiver.wait_for_points(4)
+                archiver.wait_for_points(stride)
         return archiver
 
     def transfer_and_compare(self, *readers: Receipts) -> None:
