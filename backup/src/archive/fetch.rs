@@ -15,7 +15,7 @@ use lovebird_core::format::skip::Verdicts;
 use lovebird_core::ports::transport::backups::End;
 use lovebird_storage::rescue::tail::{Start, Tail};
 
-use super::layout::{History, Plan, Point, Span, Track, numbered};
+use super::layout::{HistoryStart, Plan, Point, Span, Track, numbered};
 use super::pieces::{Piece, Section};
 use super::shelf::{REQUESTS_AT_ONCE, Shelf, is_loss};
 use crate::cluster::STATES_AT_ONCE;
@@ -170,9 +170,9 @@ impl<'a> Spool<'a> {
         files.tail.begin()?;
         files.tail.append(&Tail::preamble())?;
         let start = match track.history {
-            History::FromState => Start::State,
-            History::FromBase(_) => Start::Base,
-            History::FromBeginning => Start::Beginning,
+            HistoryStart::State => Start::State,
+            HistoryStart::Base(_) => Start::Base,
+            HistoryStart::Beginning => Start::Beginning,
         };
         let ends_at_state = point.last_index == Some(track.state.end.index);
         let end = if ends_at_state { track.state.end } else { end };
@@ -227,7 +227,7 @@ impl<'a> Spool<'a> {
 
     async fn finish(self, shelf: &Shelf) -> io::Result<PathBuf> {
         self.files.tail.append(&self.tail.ending())?;
-        if let History::FromBase(base) = &self.track.history {
+        if let HistoryStart::Base(base) = &self.track.history {
             shelf.download(base, &self.files.base).await?;
         }
         shelf.download(&self.track.state, &self.files.state).await?;

@@ -53,7 +53,7 @@ pub(super) struct Track {
     pub(super) seed: ClusterId,
     pub(super) life: Life,
     pub(super) state: Snapshot,
-    pub(super) history: History,
+    pub(super) history: HistoryStart,
     pub(super) stream: String,
     /// In the order of the log. The first span has the first entry of the history, and the last one has no end.
     pub(super) spans: Vec<Span>,
@@ -61,10 +61,10 @@ pub(super) struct Track {
 
 /// The state with which the restored log begins.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) enum History {
-    FromState,
-    FromBase(Snapshot),
-    FromBeginning,
+pub(super) enum HistoryStart {
+    State,
+    Base(Snapshot),
+    Beginning,
 }
 
 /// The entries from this raft index up to the next span are in this piece and in later ones.
@@ -93,9 +93,9 @@ impl Track {
     /// The entry after which the restored log begins.
     pub(super) fn start(&self) -> Option<End> {
         match &self.history {
-            History::FromState => Some(self.state.end),
-            History::FromBase(base) => Some(base.end),
-            History::FromBeginning => None,
+            HistoryStart::State => Some(self.state.end),
+            HistoryStart::Base(base) => Some(base.end),
+            HistoryStart::Beginning => None,
         }
     }
 
@@ -110,7 +110,7 @@ impl Track {
 
     /// The parts of both its snapshots.
     pub(super) fn parts(&self) -> impl Iterator<Item = String> {
-        let base = if let History::FromBase(base) = &self.history { Some(base) } else { None };
+        let base = if let HistoryStart::Base(base) = &self.history { Some(base) } else { None };
         base.into_iter().chain([&self.state]).flat_map(Snapshot::parts)
     }
 }

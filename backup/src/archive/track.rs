@@ -6,7 +6,7 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::backups::{End, Life};
 use tokio::sync::{Mutex, Semaphore};
 
-use super::layout::{ENTRIES, History, Snapshot, Span, Track};
+use super::layout::{ENTRIES, HistoryStart, Snapshot, Span, Track};
 use super::pieces::Packer;
 use super::shelf::Shelf;
 use crate::cluster::{CopyError, STATES_AT_ONCE, Source};
@@ -71,11 +71,11 @@ impl Uploader {
         Ok((source.id, NewState { life: Life::of(&view.meta), snapshot }))
     }
 
-    async fn history(&self, source: Source<'_>) -> Result<History, Error> {
+    async fn history(&self, source: Source<'_>) -> Result<HistoryStart, Error> {
         let _turn = self.turns.acquire().await;
         let file = self.temporary();
-        let Some(view) = source.copy_base(&file.0).await? else { return Ok(History::FromBeginning) };
-        Ok(History::FromBase(self.shelf.upload(&file.0, &view, self.next_point).await?))
+        let Some(view) = source.copy_base(&file.0).await? else { return Ok(HistoryStart::Beginning) };
+        Ok(HistoryStart::Base(self.shelf.upload(&file.0, &view, self.next_point).await?))
     }
 }
 
@@ -95,7 +95,7 @@ impl Copied {
             seed: source.group.seed,
             life: source.group.life,
             state,
-            history: History::FromState,
+            history: HistoryStart::State,
             stream,
             spans: vec![Span { raft_index: end.raft_index + 1, piece }],
         };
@@ -112,7 +112,7 @@ impl Copied {
     pub(super) fn replace_state(&mut self, state: Snapshot) {
         let track = &mut self.track;
         track.state = state;
-        track.history = History::FromState;
+        track.history = HistoryStart::State;
         // One slow reader must not keep the old entries of all groups. So what it needs is copied again.
         if track.stream == ENTRIES {
             track.spans.drain(..track.spans.len().saturating_sub(1));
