@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::{LocalBoxFuture, join_all};
+use lovebird_storage::{DataDirectory, RealDisk};
 use tokio::process::{ChildStdin, Command};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
@@ -81,6 +82,13 @@ impl Launcher {
         format!("127.0.0.1:{}", self.raft_port + id - 1)
     }
 
+    /// Whether the data comes from `lovebird import`, which makes a cluster with one initial member.
+    fn is_restored(&self) -> bool {
+        (1..=NODES)
+            .filter_map(|id| DataDirectory::read_identity(&RealDisk, &self.directory(id)).ok())
+            .any(|identity| identity.initial_members.len() == 1)
+    }
+
     /// Arguments that start node `id`. A user can start the node with the same arguments.
     fn node_arguments(&self, id: u16) -> Vec<String> {
         let directory = self.directory(id).display().to_string();
@@ -99,6 +107,9 @@ impl Launcher {
         .to_vec();
         for peer in 1..=NODES {
             arguments.extend(["--peer".to_owned(), format!("{peer}={}", self.raft(peer))]);
+        }
+        if self.is_restored() {
+            arguments.push("--auto-join".to_owned());
         }
         arguments.extend(self.kafka.arguments(id - 1));
         arguments.extend(self.inherited.clone());

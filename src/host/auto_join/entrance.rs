@@ -61,6 +61,7 @@ impl Host {
         survey: &Survey,
     ) -> Result<ControlFlow<Entrance, Obstacle>, StartError> {
         let was_emptied = self.on_disk(|disk, path| was_emptied(&*disk, path)).await?;
+        let is_init_requested = self.take_init_request().await?;
         let exists = self.on_disk(|disk, path| DataDirectory::exists(&*disk, path)).await?;
         if self.on_disk(|disk, path| is_unfinished(&*disk, path)).await {
             return Ok(ControlFlow::Continue(Obstacle::Unfinished));
@@ -83,7 +84,7 @@ impl Host {
             leftover = Some(storage);
         }
 
-        let node = self.empty_node(leftover.as_ref(), survey).await?;
+        let node = self.empty_node(leftover.as_ref(), survey, is_init_requested);
         match node.plan(&survey.answers) {
             Plan::Wait(obstacle) => Ok(ControlFlow::Continue(obstacle)),
             Plan::Form => {
@@ -109,8 +110,17 @@ impl Host {
         }
     }
 
-    /// Describes this node. Withdraws a mistaken `init`, which must not take effect in a later disaster.
-    async fn empty_node(&self, leftover: Option<&Storage>, survey: &Survey) -> Result<EmptyNode, StartError> {
+    /// A request serves for one attempt. If it stayed, a mistaken `init` could take effect in a later disaster.
+    async fn take_init_request(&self) -> Result<bool, StartError> {
+        let is_requested = self.on_disk(|disk, path| is_init_requested(&*disk, path)).await;
+        if is_requested {
+            self.on_disk(|disk, path| end_init_request(&*disk, path)).await.map_err(StartError::Storage)?;
+        }
+        Ok(is_requested)
+    }
+
+    /// Describes this node, and warns of a mistaken `init`.
+    fn empty_node(&self, leftover: Option<&Storage>, survey: &Survey, is_init_requested: bool) -> EmptyNode {
         let initial_members: BTreeSet<NodeId> = match self.config.joins() {
             true => BTreeSet::new(),
             false => self.config.members.keys().copied().collect(),
@@ -119,15 +129,14 @@ impl Host {
             id: self.config.id,
             initial_members,
             disk: leftover.map(|storage| storage.directory.identity().id),
-            is_init_requested: self.on_disk(|disk, path| is_init_requested(&*disk, path)).await,
+            is_init_requested,
         };
         if node.is_init_requested && (!node.is_founder() || survey.answers.iter().any(Answer::has_data)) {
             tracing::warn!(
                 "this node ignores `init`, which works only on the first node, and only if no node has data"
             );
-            self.on_disk(|disk, path| end_init_request(&*disk, path)).await.map_err(StartError::Storage)?;
         }
-        Ok(node)
+        node
     }
 }
 

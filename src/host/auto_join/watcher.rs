@@ -4,7 +4,6 @@ use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{Health, Standing, Transport};
-use lovebird_storage::joining::end_init_request;
 
 use super::entrance::PATIENCE_MAX;
 use super::plan::{next_change, rival_cluster};
@@ -37,12 +36,8 @@ impl Watcher {
     /// Runs until the node ends.
     async fn run(self) {
         let transport = self.host.platform.transport();
-        let mut has_ended_init = false;
         loop {
             runtime::sleep(PAUSE).await;
-            if !has_ended_init && !self.is_empty() {
-                has_ended_init = self.host.on_disk(|disk, path| end_init_request(&*disk, path)).await.is_ok();
-            }
             if !self.is_settled() {
                 self.look_around(&*transport).await;
             }

@@ -109,7 +109,7 @@ def growth(nodes: Deployment) -> None:
     succeed(init(nodes, 2))
     nodes.until_logged(2, "ignores `init`")
     deploy(nodes, 1, 0)
-    nodes.until("the request ends", lambda: "already belongs to a cluster" in init(nodes, 0).stderr)
+    assert "already belongs to a cluster" in init(nodes, 0).stderr
 
     # All pods restart, and one of them has lost its volume.
     nodes.kill(0, 1, 2, 3)
@@ -161,6 +161,12 @@ def restore(nodes: Deployment) -> None:
     assert_waiting(nodes, NO_CLUSTER, 0)
     succeed(init(nodes, 0))
     assert nodes.until("it tries to form a cluster", nodes.call, 0, "/status")["voters"] == []
+
+    # The mistake does not outlast that attempt.
+    nodes.kill(0)
+    Path("0.log").write_text("")
+    nodes.start(0)
+    nodes.until_logged(0, NO_CLUSTER)
     nodes.mend_dns()
     assert_recovered(nodes)
     assert not has_show(nodes, 0, LATER_SHOW)
