@@ -25,7 +25,8 @@ pub(super) const CLUSTER: &str = "benchmark";
 pub(crate) const VALUES: &str = "values";
 
 /// Timeout of each call and of each wait. It is far longer than any goal, so that a missed goal is still measured.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
+/// A debug build needs longer to create a thousand groups.
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 240 } else { 60 });
 
 /// Pause between two requests for the nodes' reports. A report of many groups costs the node some time, above all in a debug build.
 const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(debug_assertions) { 250 } else { 50 });
