@@ -18,6 +18,8 @@ pub(crate) enum Failure {
         /// A command that shows the user more details.
         hint: String,
     },
+    /// The cluster cannot deliver a backup now. The message is complete.
+    Unavailable { message: String, hint: String },
     /// A command on a data directory failed. Holds the message.
     Offline(String),
     /// Any other failure, for example of a file, a certificate or a socket. Holds the message.
@@ -36,7 +38,8 @@ impl Failure {
             Failure::Cluster { error: OperatorError::Refused(_), hint, .. } => {
                 json!({ "error": error, "kind": "refused", "look": hint })
             }
-            Failure::Cluster { error: OperatorError::Unavailable(_), hint, .. } => {
+            Failure::Cluster { error: OperatorError::Unavailable(_), hint, .. }
+            | Failure::Unavailable { hint, .. } => {
                 json!({ "error": error, "kind": "unavailable", "look": hint })
             }
             Failure::Offline(_) => json!({ "error": error, "kind": "offline" }),
@@ -49,7 +52,9 @@ impl Failure {
     pub(crate) fn message(&self) -> String {
         match self {
             Failure::Cluster { task, error, .. } => format!("cannot {task}: {error}"),
-            Failure::Offline(message) | Failure::File(message) => message.clone(),
+            Failure::Unavailable { message, .. } | Failure::Offline(message) | Failure::File(message) => {
+                message.clone()
+            }
             Failure::Diverged => "the replicas differ".to_owned(),
             Failure::Output(error) => format!("cannot print the answer: {error}"),
         }
@@ -60,7 +65,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "error: {}", self.message())?;
         match self {
-            Failure::Cluster { hint, .. } => write!(f, "\nLook: {hint}"),
+            Failure::Cluster { hint, .. } | Failure::Unavailable { hint, .. } => write!(f, "\nLook: {hint}"),
             Failure::Offline(_) | Failure::File(_) | Failure::Diverged | Failure::Output(_) => Ok(()),
         }
     }

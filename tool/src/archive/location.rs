@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lovebird_backup::{Folder, Place};
-use lovebird_storage::{Disk, RealDisk};
+use lovebird_storage::{Disk, ReadOnlyDisk, RealDisk};
 
 use crate::backup_folder::failed;
 use crate::failure::Failure;
 
 /// The object with which the tool tries out a place. It stays, so that the trial needs no right to delete.
-const NOTICE: &str = "lovebird-archive.txt";
+pub(crate) const NOTICE: &str = "lovebird-archive.txt";
 const NOTICE_TEXT: &[u8] = b"`lovebird export --follow` writes this archive. `lovebird backups` lists it.\n";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,9 +38,10 @@ impl<'a> Location<'a> {
         Ok(Location::S3 { bucket, prefix: prefix.trim_matches('/') })
     }
 
+    /// Opens the place for reading, which also works on a read-only mount.
     pub(crate) fn open(self) -> Result<Arc<dyn Place>, Failure> {
         match self {
-            Location::Local(path) => Ok(Arc::new(folder(path))),
+            Location::Local(path) => Ok(Arc::new(Folder::new(Arc::new(ReadOnlyDisk), path))),
             #[cfg(feature = "s3")]
             Location::S3 { bucket, prefix } => match super::s3::Bucket::open(bucket, prefix) {
                 Ok(bucket) => Ok(Arc::new(bucket)),
@@ -56,10 +57,13 @@ impl<'a> Location<'a> {
 
     /// Opens the place, and checks that it takes new objects but overwrites none.
     pub(crate) async fn open_for_writing(self) -> Result<Arc<dyn Place>, Failure> {
-        if let Location::Local(path) = self {
-            RealDisk.create_dir(path).map_err(failed("create the folder", path))?;
-        }
-        let place = self.open()?;
+        let place: Arc<dyn Place> = match self {
+            Location::Local(path) => {
+                RealDisk.create_dir(path).map_err(failed("create the folder", path))?;
+                Arc::new(folder(path))
+            }
+            Location::S3 { .. } => self.open()?,
+        };
         try_out(&*place).await.map_err(|error| Failure::File(format!("cannot write to {place}: {error}")))?;
         Ok(place)
     }
@@ -67,7 +71,7 @@ impl<'a> Location<'a> {
 
 /// A folder on this machine.
 pub(crate) fn folder(path: &Path) -> Folder {
-    Folder::new(Arc::new(RealDisk), path.to_owned())
+    Folder::new(Arc::new(RealDisk), path)
 }
 
 async fn try_out(place: &dyn Place) -> io::Result<()> {
@@ -77,6 +81,12 @@ async fn try_out(place: &dyn Place) -> io::Result<()> {
         match place.create(NOTICE, Bytes::from_static(NOTICE_TEXT)).await {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 return place.read(NOTICE).await.map(drop);
+            }
+            // A full archive gets room again only if the tool runs, and deletes what has expired.
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
+            {
+                return place.read(NOTICE).await.map(drop).map_err(|_| error);
             }
             created => created?,
         }

@@ -5,5 +5,5 @@ mod scratch;
 #[cfg(feature = "s3")]
 mod s3;
 
-pub(crate) use location::{Location, folder};
+pub(crate) use location::{Location, NOTICE, folder};
 pub(crate) use scratch::Scratch;

@@ -93,6 +93,8 @@ fn explain(error: Error) -> io::Error {
     let text = error.to_string();
     let element = |name| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
     if let Some((code, message)) = element("Code").zip(element("Message")) {
+        let is_full = code.ends_with("StorageFull") || code.ends_with("QuotaExceeded");
+        let kind = if is_full { io::ErrorKind::StorageFull } else { kind };
         return io::Error::new(kind, format!("the server answers {code} ({message})"));
     }
     let causes = || iter::successors(error.source(), |cause| (*cause).source());

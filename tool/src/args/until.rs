@@ -33,15 +33,16 @@ fn instant(text: &str) -> Option<SystemTime> {
 }
 
 fn date(text: &str) -> Option<Date> {
-    let (year, rest) = text.split_once('-')?;
-    let (month, day) = rest.split_once('-')?;
+    let (year, rest) = field(text, 4, '-')?;
+    let (month, day) = field(rest, 2, '-')?;
     let month = Month::try_from(digits::<u8>(month, 2)?).ok()?;
     Date::from_calendar_date(digits(year, 4)?, month, digits(day, 2)?).ok()
 }
 
 fn time_of_day(text: &str) -> Option<Time> {
-    let (hour, rest) = text.split_once(':')?;
-    let (minute, rest) = rest.split_once(':').unwrap_or((rest, "00"));
+    let (hour, rest) = field(text, 2, ':')?;
+    let (minute, rest) = field(rest, 2, ':')?;
+    let rest = if rest.is_empty() { "00" } else { rest };
     let (second, fraction) = rest.split_once(['.', ',']).unwrap_or((rest, ""));
     let nanosecond = digits(&format!("{fraction:0<NANOSECOND_DIGITS$}"), NANOSECOND_DIGITS)?;
     Time::from_hms_nano(digits(hour, 2)?, digits(minute, 2)?, digits(second, 2)?, nanosecond).ok()
@@ -54,9 +55,15 @@ fn offset(text: &str) -> Option<UtcOffset> {
         ("-", rest) => (-1, rest),
         _ => return None,
     };
-    let (hours, minutes) = rest.split_once(':').or(rest.split_at_checked(2))?;
+    let (hours, minutes) = field(rest, 2, ':')?;
     let minutes: i8 = if minutes.is_empty() { 0 } else { digits(minutes, 2)? };
     UtcOffset::from_hms(sign * digits::<i8>(hours, 2)?, sign * minutes, 0).ok()
+}
+
+/// Splits off `width` characters. The separator is optional, because the names of backups have none.
+fn field(text: &str, width: usize, separator: char) -> Option<(&str, &str)> {
+    let (field, rest) = text.split_at_checked(width)?;
+    Some((field, rest.strip_prefix(separator).unwrap_or(rest)))
 }
 
 /// Reads a number with exactly `count` digits.
@@ -74,6 +81,7 @@ mod tests {
     fn times_are_read_as_people_and_programs_write_them() {
         for (text, seconds) in [
             ("2026-12-30T14:05:07Z", "07.000"),
+            ("20261230T140507Z", "07.000"),
             ("2026-12-30t14:05z", "00.000"),
             ("2026-12-30 14:05:07.118 UTC", "07.118"),
             ("2026-12-30 15:05:07.5+01", "07.500"),

@@ -59,21 +59,27 @@ async fn rows(arguments: &Backups) -> Result<Vec<Row>, Failure> {
             }
         }
     }
+    let mut archives = Vec::new();
     for timeline in
         lovebird_backup::timelines(location.open()?).await.map_err(|error| offline(TASK, error))?
     {
+        let mut own = Vec::new();
         if arguments.check {
             let scratch = Scratch::new(&arguments.scratch.clone().unwrap_or_else(Scratch::default_parent))?;
             let checked = timeline.check(&scratch.folder()).await;
             let ranges = checked.map_err(|error| offline("check the archive", error))?;
             for range in ranges {
                 let row = archive_row(&timeline, range.first, range.last).await;
-                rows.push(Row { problem: range.problem.or(row.problem), ..row });
+                own.push(Row { problem: range.problem.or(row.problem), ..row });
             }
         } else if let Some((first, last)) = timeline.numbers().first().zip(timeline.numbers().last()) {
-            rows.push(archive_row(&timeline, *first, *last).await);
+            own.push(archive_row(&timeline, *first, *last).await);
         }
+        archives.push(own);
     }
+    rows.sort_by_key(|row| row.from.clone());
+    archives.sort_by_key(|own| own.iter().find_map(|row| row.from.clone()));
+    rows.extend(archives.into_iter().flatten());
     Ok(rows)
 }
 
@@ -83,7 +89,7 @@ async fn archive_row(timeline: &Timeline, first: u64, last: u64) -> Row {
     Row {
         name: if timeline.name().is_empty() { "." } else { timeline.name() }.to_owned(),
         kind: "archive",
-        points: timeline.numbers().iter().filter(|number| (first..=last).contains(number)).count(),
+        points: (first..=last).count(),
         from: oldest.as_ref().ok().map(|point| rfc3339(point.time())),
         until: newest.as_ref().ok().map(|point| rfc3339(point.time())),
         groups: newest.as_ref().ok().map(|point| point.groups().len()),

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use lovebird_backup::{Place, RestorePoint, Until, rfc3339};
 use serde_json::json;
 
+use super::import::IfMissing;
 use super::rescue::offline;
-use crate::archive::{Location, Scratch};
+use crate::archive::{Location, NOTICE, Scratch};
 use crate::backup_folder;
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
@@ -28,6 +29,12 @@ pub(super) async fn find(source: &Path, until: Option<Until>) -> Result<Option<R
     found.map(Some).map_err(|error| offline(TASK, error))
 }
 
+/// Whether `until` is a time after the newest point. If that point cannot be read, the restore goes on without this hint.
+pub(super) async fn ends_before(source: &Path, until: Option<Until>) -> bool {
+    let Some(Until::Time(time)) = until else { return false };
+    matches!(find(source, None).await, Ok(Some(newest)) if newest.time() < time)
+}
+
 async fn archive(source: &Path) -> Result<Option<Arc<dyn Place>>, Failure> {
     let location = Location::parse(source)?;
     let place = location.open()?;
@@ -36,7 +43,7 @@ async fn archive(source: &Path) -> Result<Option<Arc<dyn Place>>, Failure> {
         return Ok(None);
     }
     let timelines = lovebird_backup::timelines(place.clone()).await.map_err(|error| offline(TASK, error))?;
-    Ok((!timelines.is_empty()).then_some(place))
+    Ok((!timelines.is_empty() || path.join(NOTICE).exists()).then_some(place))
 }
 
 /// Makes room for the download on the disk of `data`: beside that folder if possible, and otherwise in it.
@@ -53,11 +60,16 @@ pub(super) fn scratch_near(data: &Path) -> Result<Scratch, Failure> {
 pub(super) async fn fetch(
     point: &RestorePoint,
     scratch: &Scratch,
+    missing: IfMissing,
     output: &mut Output,
 ) -> Result<Vec<PathBuf>, Failure> {
     output.progress(&Answer {
         text: format!("Fetching restore point {}.", point.number()),
         json: json!({ "point": point.number(), "time": rfc3339(point.time()) }),
     });
-    point.fetch(&scratch.folder()).await.map_err(|error| offline(TASK, error))
+    let fetched = match missing {
+        IfMissing::Refuse => point.fetch(&scratch.folder()).await,
+        IfMissing::Lose => point.salvage(&scratch.folder()).await,
+    };
+    fetched.map_err(|error| offline(TASK, error))
 }

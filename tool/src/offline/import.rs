@@ -62,16 +62,27 @@ pub(super) fn run(
     block_on(async {
         let Some(point) = download::find(source, archive.until).await? else {
             let imported = import(&files(source, missing)?, data, &options)?;
-            return Ok(done(&imported, source, data, &options.address));
+            let mut answer = done(&imported, source, data, &options.address);
+            if missing == IfMissing::Lose {
+                answer.text.insert_str(0, "A group without its files is lost.\n");
+            }
+            return Ok(answer);
         };
         let options = Import { model: point.model(), ..options };
         check_import(&RealDisk, data, &options).map_err(|error| offline(download::TASK, error))?;
         let scratch =
             archive.scratch.as_deref().map_or_else(|| download::scratch_near(data), Scratch::new)?;
-        let fetched = until_interrupted(download::fetch(&point, &scratch, output)).await?;
+        let fetched = until_interrupted(download::fetch(&point, &scratch, missing, output)).await?;
         let files = fetched.ok_or_else(|| offline(download::TASK, "the download was interrupted"))?;
         let imported = import(&files, data, &options)?;
-        let answer = done(&imported, source, data, &options.address);
+        let mut answer = done(&imported, source, data, &options.address);
+        missing_groups(&mut answer, &point, &imported);
+        if download::ends_before(source, archive.until).await {
+            answer
+                .text
+                .insert_str(0, "This is the newest point: the archive ends before the time that you gave.\n");
+            answer.json["ends_earlier"] = true.into();
+        }
         Ok(with_point(answer, &point, archive.until, &imported))
     })
 }
@@ -79,6 +90,18 @@ pub(super) fn run(
 fn import(files: &[PathBuf], data: &Path, options: &Import) -> Result<ImportReport, Failure> {
     import_groups(&ReadOnlyDisk, files, Arc::new(RealDisk), data, options)
         .map_err(|error| offline("begin a cluster from the snapshot", error))
+}
+
+/// Adds a warning if groups of the point were left out.
+fn missing_groups(answer: &mut Answer, point: &RestorePoint, imported: &ImportReport) {
+    let missing = point.groups().len() - (imported.groups.len() + 1);
+    if missing > 0 {
+        let count = render::count(missing as u64, "group");
+        let warning =
+            format!("WARNING: {count} could not be restored. `lovebird groups` names what is lost.\n");
+        answer.text.insert_str(0, &warning);
+        answer.json["groups_missing"] = missing.into();
+    }
 }
 
 /// Adds to the answer which moment was restored.
@@ -156,10 +179,9 @@ fn done(imported: &ImportReport, file: &Path, data: &Path, address: &str) -> Ans
     let check = format!("lovebird {} --node {address}", if groups.is_empty() { "status" } else { "groups" });
     let further = match groups.len() {
         0 => String::new(),
-        count => format!(
-            " in group 0, the directory, and {}. A group without a file is lost",
-            render::count(count as u64 - 1, "further group")
-        ),
+        count => {
+            format!(" in group 0, the directory, and {}", render::count(count as u64 - 1, "further group"))
+        }
     };
     let mut answer = Answer {
         text: format!(

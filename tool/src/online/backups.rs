@@ -194,8 +194,8 @@ impl Backups<'_> {
                 OlderNodes { cluster, ready, snapshot_timeout, folder }.back_up(progress).await
             }
             Err(Error::Unavailable(reason)) if !folder.groups()?.is_empty() => {
-                let reason = format!("{} is incomplete: {reason}", folder.path().display());
-                Err(cluster.failure(TASK, OperatorError::Unavailable(reason), "groups"))
+                let message = format!("cannot {TASK}: {} is incomplete: {reason}", folder.path().display());
+                Err(Failure::Unavailable { message, hint: cluster.command_line("groups") })
             }
             Err(error) => Err(cluster.backup_failure(TASK, error)),
         }

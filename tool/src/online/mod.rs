@@ -110,9 +110,10 @@ impl Cluster {
     fn backup_failure(&self, task: &str, error: lovebird_backup::Error) -> Failure {
         use lovebird_backup::Error;
         match error {
-            Error::Unavailable(_) => {
-                self.failure(task, OperatorError::Unavailable(error.to_string()), "status")
-            }
+            Error::Unavailable(_) => Failure::Unavailable {
+                message: format!("cannot {task}: {error}"),
+                hint: self.command_line("status"),
+            },
             Error::Files(_) => Failure::File(format!("cannot {task}: {error}")),
             Error::OlderNodes(_) => self.failure(
                 task,

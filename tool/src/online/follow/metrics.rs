@@ -1,7 +1,7 @@
 //! `--metrics`: serves the state of the archive in the text format of Prometheus.
 
 use std::net::SocketAddr;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use axum::Router;
 use axum::routing::get;
@@ -12,8 +12,10 @@ use tokio::sync::watch;
 use crate::failure::Failure;
 
 pub(super) struct Metrics {
-    /// The last instant whose state the archive is known to have. It advances in an idle cluster, too.
-    covered_until: SystemTime,
+    /// When the archive was last found to be up to date, or else when the tool started.
+    updated: Instant,
+    /// The age of the last point at that moment.
+    age_then: Duration,
     pause: Duration,
     points: u64,
     failures: u64,
@@ -21,20 +23,27 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn new(covered_until: SystemTime) -> Metrics {
-        Metrics { covered_until, pause: Duration::ZERO, points: 0, failures: 0 }
+        let age_then = covered_until.elapsed().unwrap_or_default();
+        Metrics { updated: Instant::now(), age_then, pause: Duration::ZERO, points: 0, failures: 0 }
     }
 
     pub(super) fn record(&mut self, event: &Event) {
         if let Event::Point { time, pause, .. } | Event::Unchanged { time, pause } = event {
-            self.covered_until = *time;
+            // The cluster's clock may differ from ours. But this cut was made after the last update.
+            self.age_then = time.elapsed().unwrap_or_default().min(self.updated.elapsed());
+            self.updated = Instant::now();
             self.pause = *pause;
         }
         self.points += u64::from(matches!(event, Event::Point { .. }));
         self.failures += u64::from(matches!(event, Event::Failed(_)));
     }
 
+    fn age(&self) -> Duration {
+        self.age_then + self.updated.elapsed()
+    }
+
     fn render(&self) -> String {
-        let age = self.covered_until.elapsed().unwrap_or_default().as_secs_f64();
+        let age = self.age().as_secs_f64();
         let metrics = [
             ("restore_point_age_seconds", "gauge", "Time since the archive was last up to date.", age),
             (
@@ -62,4 +71,21 @@ pub(super) async fn serve(address: SocketAddr, metrics: watch::Receiver<Metrics>
     let router = Router::new().route("/metrics", get(|| async move { metrics.borrow().render() }));
     tokio::spawn(axum::serve(listener, router).into_future());
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_clock_neither_hides_nor_invents_an_outage() {
+        let skew = Duration::from_hours(1);
+        let wait = Duration::from_millis(2);
+        for time in [SystemTime::now() + skew, SystemTime::now() - skew] {
+            let mut metrics = Metrics::new(time);
+            metrics.record(&Event::Unchanged { time, pause: Duration::ZERO });
+            std::thread::sleep(wait);
+            assert!((wait..skew).contains(&metrics.age()));
+        }
+    }
 }

@@ -38,7 +38,10 @@ pub(super) async fn run(
     let place = location.open_for_writing().await?;
     let scratch = match (&options.scratch, location) {
         (Some(parent), _) => Scratch::new(parent)?,
-        (None, Location::Local(parent)) => Scratch::new(parent)?,
+        // The archive's disk may be full.
+        (None, Location::Local(parent)) => {
+            Scratch::new(parent).or_else(|_| Scratch::new(&Scratch::default_parent()))?
+        }
         (None, Location::S3 { .. }) => Scratch::new(&Scratch::default_parent())?,
     };
     let metrics = watch::Sender::new(Metrics::new(SystemTime::now()));

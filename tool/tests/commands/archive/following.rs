@@ -1,9 +1,13 @@
 //! The tool that keeps an archive, through kills and outages.
 
+use std::fs;
+use std::process::Command;
+
 use lovebird_tests::harness::http::Http;
 use lovebird_tests::harness::{Cluster, ports, until};
+use lovebird_tests::own_process::with_own_mounts;
 
-use super::{catch_up, destroy, events, follow, import, place, restore, stop};
+use super::{FOLLOW, catch_up, destroy, events, follow, import, place, restore, stop};
 use crate::support::{at, files, json, run, spawn};
 
 #[test]
@@ -79,6 +83,7 @@ fn the_age_shows_an_outage_even_after_a_restart_of_the_tool() {
     until("there is a point", || tool.output().find("is up to date"));
     cluster.kill_all();
     until("the tool warns", || tool.output().find("cannot add a restore point"));
+    assert!(!tool.output().contains("timed out"), "{}", tool.output());
     let before = until("the age grows", || age().filter(|age| *age > 1.0));
     tool.kill();
     let tool = spawn(&cluster, &command);
@@ -86,6 +91,38 @@ fn the_age_shows_an_outage_even_after_a_restart_of_the_tool() {
     cluster.start_all();
     until("the age falls", || age().filter(|age| *age < 1.0));
     stop(tool);
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_tool_starts_on_a_full_archive() {
+    with_own_mounts(|| {
+        let mut cluster = Cluster::stopped_shared(1, &[]);
+        let place = place(&cluster);
+        fs::create_dir(&place).unwrap();
+        assert!(
+            Command::new("mount")
+                .args(["-t", "tmpfs", "-o", "size=1m", "none", &place])
+                .status()
+                .unwrap()
+                .success()
+        );
+        let command = format!("{FOLLOW} --out {place} {}", at(&cluster, &[1]));
+        let tool = spawn(&cluster, &command);
+        until("the tool has tried the place", || events(&tool, &["start"]).pop());
+        stop(tool);
+        assert!(run(&import(&cluster, &place)).refused().contains("has no restore point"));
+
+        let filler = format!("{place}/filler");
+        fs::write(&filler, vec![0; 2 << 20]).unwrap_err();
+        cluster.start_all();
+        let tool = spawn(&cluster, &command);
+        until("the tool warns", || tool.output().find("No space left"));
+        fs::remove_file(filler).unwrap();
+        catch_up(&tool);
+        stop(tool);
+        assert!(Command::new("umount").arg(&place).status().unwrap().success());
+    });
 }
 
 #[test]

@@ -43,8 +43,11 @@ fn a_delete_without_where_is_undone() {
     let after = rows(&cluster);
     catch_up(&tool);
     stop(tool);
-    assert_eq!(json(&format!("backups {} --check", place(&cluster)))["backups"].as_array().unwrap().len(), 2);
-    restore(&mut cluster, "");
+    let listed = json(&format!("backups {} --check", place(&cluster)))["backups"].take();
+    assert_eq!(listed.as_array().unwrap().len(), 2);
+    assert_eq!(listed[0]["name"], answer["archive"]);
+    assert!(answer["ends_earlier"].is_null());
+    assert_eq!(restore(&mut cluster, "--until 22000101T000000Z")["ends_earlier"], true);
     assert_eq!(rows(&cluster), after);
 }
 
@@ -133,7 +136,7 @@ fn each_missing_or_damaged_piece_is_noticed() {
 
 #[test]
 #[ignore = "slow"]
-fn a_primary_backup_service_is_restored_into_a_volume_with_a_read_only_parent() {
+fn a_primary_backup_service_is_restored_into_the_only_writable_volume() {
     with_own_mounts(|| {
         let mut cluster = archived(&["--mode", "primary-backup"]);
         let top = cluster.directory().to_owned();
@@ -142,13 +145,15 @@ fn a_primary_backup_service_is_restored_into_a_volume_with_a_read_only_parent() 
         };
         shell("mkdir root; mount -t tmpfs none root; mkdir root/data; mount -t tmpfs none root/data");
         shell("mkdir root/data/lost+found; mount -o remount,ro root");
+        shell("mount --bind archive archive; mount -o remount,bind,ro archive");
+        json(&format!("backups {} --check", place(&cluster)));
         cluster.node(1).data = top.join("root/data");
         json(&import(&cluster, &place(&cluster)));
         assert!(!top.join("root/data/aside").exists());
         start_alone(&mut cluster);
         assert_eq!(cluster.read(1, "x"), (2, 42));
         cluster.kill_all();
-        shell("umount root/data root");
+        shell("umount root/data root archive");
     });
 }
 
@@ -175,4 +180,24 @@ fn ordinary_backups_are_listed_and_checked() {
         ["DAMAGED", "verified", "group-2.records"].iter().all(|text| checked.out.contains(text)),
         "{checked:?}"
     );
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_other_groups_are_restored_on_request_if_one_has_lost_its_snapshot() {
+    let mut cluster = archived(&["--groups", "2"]);
+    let import = import(&cluster, &place(&cluster));
+    let mut salvaged = 0;
+    for part in
+        objects(place(&cluster)).iter().filter(|object| object.parent().unwrap().ends_with("snapshots"))
+    {
+        destroy(&mut cluster);
+        let whole = fs::read(part).unwrap();
+        fs::remove_file(part).unwrap();
+        assert!(run(&import).refused().contains("is missing"));
+        salvaged +=
+            run(&format!("{import} --lose-missing-groups")).out.matches("could not be restored").count();
+        fs::write(part, whole).unwrap();
+    }
+    assert_eq!(salvaged, 2, "group 0 and the directory are always required");
 }
