@@ -20,7 +20,7 @@ from cluster import PATIENCE_SECONDS, PROGRAMS, Cluster, until
 from kafka import errors
 from test_clients import TOPIC, Case, at, next_error, take
 
-POINTS = int(os.environ.get("LOVEBIRD_RESTORE_POINTS", 3))
+POINTS = int(os.environ.get("LOVEBIRD_RESTORE_POINTS", "3"))
 MONEY = 50_000
 # Debug builds under full load make slow cuts, and the archiver then adds few points.
 STEP_PAUSE_SECONDS = 0.2
@@ -235,7 +235,7 @@ class Bank(Case):
         def switch() -> None:
             """A kill may make the switch fail."""
             node = f"--node={cluster.raft[1]}"
-            subprocess.run([PROGRAMS / "lovebird", "jobs", "switch", "turnover", next(versions), node], capture_output=True)
+            subprocess.run([PROGRAMS / "lovebird", "jobs", "switch", "turnover", next(versions), node], check=False, capture_output=True)
             time.sleep(3)
 
         with repeating(transfer, transfer, consume, switch), closing(Archiver(cluster)) as archiver:
@@ -256,7 +256,7 @@ class Bank(Case):
             self.cluster.write(debit(), "/commands")
         totals = self.settled_totals()
         for reader in readers:
-            until(lambda: reader.agrees_with(totals))
+            until(lambda reader=reader: reader.agrees_with(totals))
 
     def settled_totals(self) -> dict[str, int]:
         """Waits until the link, the job, its output and the view have each transfer once, and no feed is stopped."""
