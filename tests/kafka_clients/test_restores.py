@@ -54,7 +54,10 @@ class OneLog(Case):
         return consumer
 
     def test_a_consumer_that_has_lost_records_goes_back_to_the_fork_or_fails(self) -> None:
-        lenient = [self.reader(auto_offset_reset="latest"), self.python(auto_offset_reset="latest", **QUICK_RECONNECT)]
+        lenient = [
+            self.reader(auto_offset_reset="latest"),
+            self.python(auto_offset_reset="latest", **QUICK_RECONNECT),
+        ]
         strict = self.reader()
         strict_python = self.python(auto_offset_reset="none", **QUICK_RECONNECT)
         for consumer in [*lenient, strict, strict_python]:
@@ -75,7 +78,9 @@ class OneLog(Case):
         self.assertEqual(take(self.reader(), 6), [2, 3, 4, 5, 6, 7])
         consumer = self.confluent()
         with self.assertRaisesRegex(confluent.KafkaException, "out of range"):
-            consumer.commit(offsets=[confluent.TopicPartition(TOPIC, 0, 5, leader_epoch=0)], asynchronous=False)
+            consumer.commit(
+                offsets=[confluent.TopicPartition(TOPIC, 0, 5, leader_epoch=0)], asynchronous=False
+            )
         consumer.commit(offsets=[confluent.TopicPartition(TOPIC, 0, 4, leader_epoch=0)], asynchronous=False)
         self.assertEqual(take(self.reader(), 1), [4])
 
@@ -159,7 +164,7 @@ class Archiver:
     def wait_for_points(self, count: int) -> None:
         known = len(self.times())
         for before in range(known, known + count):
-            until(lambda: len(self.times()) > before)
+            until(lambda before=before: len(self.times()) > before)
 
 
 class Receipts:
@@ -216,7 +221,9 @@ class Bank(Case):
             self.assertEqual(survivor.amounts, successor.amounts)
         self.assertEqual(debits, sorted(debits, reverse=True))
         self.assertLess(debits[-1], len(original))
-        print(f"restored {POINTS} of {len(archiver.times())} points, with {debits[-1]} to {debits[0]} transfers")
+        print(
+            f"restored {POINTS} of {len(archiver.times())} points, with {debits[-1]} to {debits[0]} transfers"
+        )
 
     def archive_under_load(self, receipts: Receipts) -> Archiver:
         """Kills a node and the archiver in turn, while money moves and the job switches between its versions."""
@@ -235,7 +242,11 @@ class Bank(Case):
         def switch() -> None:
             """A kill may make the switch fail."""
             node = f"--node={cluster.raft[1]}"
-            subprocess.run([PROGRAMS / "lovebird", "jobs", "switch", "turnover", next(versions), node], check=False, capture_output=True)
+            subprocess.run(
+                [PROGRAMS / "lovebird", "jobs", "switch", "turnover", next(versions), node],
+                check=False,
+                capture_output=True,
+            )
             time.sleep(3)
 
         with repeating(transfer, transfer, consume, switch), closing(Archiver(cluster)) as archiver:
@@ -272,7 +283,9 @@ class Bank(Case):
         try:
             return until(settled)
         except AssertionError:
-            self.fail(f"{self.cluster.send(1, '/totals')}\n{self.cluster.tool('feeds')}\n{self.cluster.tool('jobs')}")
+            self.fail(
+                f"{self.cluster.send(1, '/totals')}\n{self.cluster.tool('feeds')}\n{self.cluster.tool('jobs')}"
+            )
 
 
 if __name__ == "__main__":
