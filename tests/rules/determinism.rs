@@ -94,6 +94,11 @@ const DRIVERS: &[Driver] = &[
         reason: "the operator's backup of many groups",
     },
     Driver {
+        file: "tool/src/archive/scratch.rs",
+        names: &["std::fs"],
+        reason: "the tool's temporary folders",
+    },
+    Driver {
         file: "tool/src/certificates.rs",
         names: &["std::fs"],
         reason: "the operator's directory of certificates",

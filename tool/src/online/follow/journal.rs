@@ -2,9 +2,10 @@
 //! restore point as well.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use lovebird_backup::{Event, rfc3339};
+use lovebird_core::ports::runtime::Instant;
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
@@ -76,7 +77,7 @@ impl<'a> Journal<'a> {
     }
 
     pub(super) fn warn(&mut self, failure: &Failure) {
-        self.warnings.retain(|_, printed| printed.elapsed() < REPEAT_AFTER);
+        self.warnings.retain(|_, printed| printed.until(Instant::now()) < REPEAT_AFTER);
         self.warnings.entry(failure.to_string()).or_insert_with(|| {
             self.output.warn(failure);
             Instant::now()

@@ -1,11 +1,12 @@
 //! `--metrics`: serves the state of the archive in the text format of Prometheus.
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use axum::Router;
 use axum::routing::get;
 use lovebird_backup::Event;
+use lovebird_core::ports::runtime::Instant;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -30,7 +31,7 @@ impl Metrics {
     pub(super) fn record(&mut self, event: &Event) {
         if let Event::Point { time, pause, .. } | Event::Unchanged { time, pause } = event {
             // The cluster's clock may differ from ours. But this cut was made after the last update.
-            self.age_then = time.elapsed().unwrap_or_default().min(self.updated.elapsed());
+            self.age_then = time.elapsed().unwrap_or_default().min(self.updated.until(Instant::now()));
             self.updated = Instant::now();
             self.pause = *pause;
         }
@@ -39,7 +40,7 @@ impl Metrics {
     }
 
     fn age(&self) -> Duration {
-        self.age_then + self.updated.elapsed()
+        self.age_then + self.updated.until(Instant::now())
     }
 
     fn render(&self) -> String {

@@ -44,7 +44,8 @@ pub(super) async fn run(
         }
         (None, Location::S3 { .. }) => Scratch::new(&Scratch::default_parent())?,
     };
-    let metrics = watch::Sender::new(Metrics::new(SystemTime::now()));
+    let started = SystemTime::UNIX_EPOCH + Duration::from_nanos(runtime::unix_time());
+    let metrics = watch::Sender::new(Metrics::new(started));
     if let Some(address) = options.metrics {
         // A tool that restarts again and again must not make an old archive look fresh.
         if let Ok(last) = lovebird_backup::find(place.clone(), Until::Last).await {
