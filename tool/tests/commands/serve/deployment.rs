@@ -19,7 +19,8 @@ fn deploy(story: &str, file: &str) {
             .arg(program::example("seats"))
             .arg(env!("CARGO_BIN_EXE_lovebird")),
     );
-    assert!(printed == "passed\n", "{printed}");
+    // The progress lines of the tool follow, because they go to the standard error.
+    assert!(printed.starts_with("passed\n"), "{printed}");
 }
 
 #[test]
