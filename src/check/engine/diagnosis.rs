@@ -23,6 +23,11 @@ const THOROUGH_ACTIONS_MAX: usize = 1_000;
 /// Unix times that begin with as many equal digits are less than three hours apart.
 const CLOCK_DIGITS: usize = 6;
 
+/// A deadline that a service has taken from the system's clock usually lies within so many seconds of it.
+const DEADLINE_SECONDS_MAX: u64 = 2 * 366 * 86_400;
+
+const SECOND_NS: u64 = 1_000_000_000;
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Suspect {
     /// Nothing but the records.
@@ -66,7 +71,28 @@ impl Judge {
             |suspect| (0..CONFIRMATIONS).map(|_| self.experiment(suspect)).collect::<Option<Vec<_>>>()?.pop();
         let guilty = suspects.into_iter().find_map(|suspect| Some((suspect, confirmed(suspect)?)));
         let (suspect, finding) = guilty.unwrap_or((Suspect::Clock, finding));
-        self.blame(suspect, finding)
+        // If only one release reads the clock, or only `restore` does, the experiments find just the place.
+        let may_be_clock = suspect != Suspect::Clock && self.shows_deadline_by_clock(&finding);
+        let mut finding = self.blame(suspect, finding);
+        if let Some(advice) = finding.advice.as_mut().filter(|_| may_be_clock) {
+            advice.insert_str(0, "A time that differs is near the system's clock. If it comes from there, use `Context::time`. Otherwise: ");
+        }
+        finding
+    }
+
+    /// Whether the values that differ have a time near the system's clock, which the log time cannot explain.
+    fn shows_deadline_by_clock(&self, finding: &Finding) -> bool {
+        let now = runtime::unix_time() / SECOND_NS;
+        if now.abs_diff(self.place().time_ns / SECOND_NS) <= 2 * DEADLINE_SECONDS_MAX {
+            return false;
+        }
+        let times_after = |sign: char| -> BTreeSet<&str> {
+            let lines = finding.details.iter().filter(|line| line.starts_with(sign));
+            let numbers = lines.flat_map(|line| line.split(|it: char| !it.is_ascii_digit()));
+            let is_near = |seconds: u64| seconds.abs_diff(now) <= DEADLINE_SECONDS_MAX;
+            numbers.filter(|number| unix_seconds(number).is_some_and(is_near)).collect()
+        };
+        times_after('-') != times_after('+')
     }
 
     /// Repeats the history with the suspects up to `last`. Returns the first difference.
@@ -127,17 +153,19 @@ impl Judge {
     fn blame_chance(&self, mut samples: Vec<Finding>) -> Finding {
         let distinct = samples.iter().map(|sample| &sample.details).collect::<BTreeSet<_>>().len();
         let is_in_order_only = samples.iter().all(|sample| sample.is_in_order_only);
+        // One random number may look like a time by chance.
+        let are_deadlines = samples.iter().all(|sample| self.shows_deadline_by_clock(sample));
         let finding = samples.swap_remove(0);
         let advice = if is_in_order_only {
             "Only the order differs, as after a loop over a `HashMap` or a `HashSet`. Use a `BTreeMap`, or sort first."
-        } else if shows_present_time(&finding) {
+        } else if shows_present_time(&finding) || are_deadlines {
             "The values look like the system's clock. Use `Context::time`."
         } else if distinct == SAMPLES {
             "The values are new in each run. The usual causes are random numbers (use `Context::random`), a clock (use `Context::time`), and a `static` or other data that replicas share."
         } else if distinct == 1 && samples.len() + 1 == SAMPLES && self.family().types.is_on_disk {
             "The same difference shows in each run. Perhaps `next_wake` changes the store, or replicas share a `static`."
         } else {
-            "A few results recur. The usual causes are a choice by the order of a `HashMap` or a `HashSet` (use a `BTreeMap`), random numbers (use `Context::random`), and a `static`."
+            "A few results recur. The usual causes are a choice by the order of a `HashMap` or a `HashSet` (use a `BTreeMap`), random numbers (use `Context::random`), a coarse clock (use `Context::time`), and a `static`."
         };
         reword(finding, "The service is not deterministic: two replicas differ after the same log.", advice)
     }
@@ -189,6 +217,11 @@ impl Judge {
 /// The symptom becomes the first piece of evidence.
 fn reword(symptom: Finding, headline: &str, advice: &str) -> Finding {
     Finding::new(symptom.kind, headline).with(symptom.headline).with_all(symptom.details).advise(advice)
+}
+
+/// Reads a Unix time of this century in seconds, milliseconds, microseconds or nanoseconds.
+fn unix_seconds(digits: &str) -> Option<u64> {
+    [10, 13, 16, 19].contains(&digits.len()).then(|| digits[..10].parse().ok())?
 }
 
 /// Whether the values that differ have the Unix time in them, in any decimal unit.

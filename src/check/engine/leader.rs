@@ -92,12 +92,18 @@ impl Judge {
     /// Begins with a forgotten `VERSION`, without which no other remedy works.
     pub(super) fn advise_on_releases(&self, remedy: &str) -> String {
         let newest = self.reference.detached.newest_version();
-        match &self.previous {
+        let advice = match &self.previous {
             Some(previous) if previous.newest_version() == Ok(newest) => {
                 format!("Both releases have `VERSION` {newest}: increase it. {remedy}")
             }
             _ => format!("Version {} is still in force. {remedy}", self.reference.version()),
+        };
+        if !self.family().is_job() {
+            return advice;
         }
+        format!(
+            "To change what a job computes, keep its `JobVersion` as it was, and add one with the next number. To change it in place instead: {advice}"
+        )
     }
 
     /// Adds advice to a failure of `apply`, `wake` or `next_wake`.

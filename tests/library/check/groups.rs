@@ -2,10 +2,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use lovebird::Context;
 use lovebird::check::Workload;
 use lovebird::feeds::{self, FIRST, Feed};
+use lovebird::jobs::JobVersion;
 use lovebird::topics::Topic;
+use lovebird::{Context, StateMachine};
 
 use super::rig::{COUNTING, Rig, Rules, State};
 use super::{fails, passes};
@@ -69,6 +70,45 @@ fn a_link_with_a_counter_is_found() {
 fn a_sink_with_the_wrong_type_of_events_is_found() {
     let sink = feeds::events::<Rig, String>(FIRST).at_least_once("mail", |_, _| async { Ok(()) });
     fails(EMITTING.workload().feed(sink), &["The feed mail fails", "cannot decode its events"]);
+}
+
+/// A job that adds its step for each input.
+struct Counter {
+    step: u64,
+    sum: u64,
+}
+
+impl StateMachine for Counter {
+    type Command = String;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = u64;
+
+    fn apply(&mut self, _: &Context, _: String) {
+        self.sum += self.step;
+    }
+
+    fn query(&self, _: &Context, (): ()) {}
+
+    fn snapshot(&self, _: u32) -> u64 {
+        self.sum
+    }
+
+    fn restore(&mut self, _: u32, sum: u64) {
+        self.sum = sum;
+    }
+}
+
+#[test]
+fn a_job_that_has_changed_in_place_is_told_to_get_a_new_version() {
+    let job = |step| {
+        let version = JobVersion::new("counts", 1, 1, move || Counter { step, sum: 0 });
+        let numbers = feeds::events::<Rig, u64>(FIRST);
+        Workload::job(version.stream_by_log_time(numbers, |_, number| [number.to_string()]))
+    };
+    let workload = EMITTING.workload().and(job(2)).previous(job(1));
+    fails(workload, &["previous release", "keep its `JobVersion` as it was"]);
 }
 
 #[test]

@@ -78,6 +78,19 @@ fn a_clock_in_whole_seconds_is_found() {
 }
 
 #[test]
+fn a_deadline_by_the_clock_is_named_also_beside_a_previous_release() {
+    fn in_a_week() -> Duration {
+        UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(7 * 86_400)
+    }
+    let in_micros = Rules { apply: |_, _, _| in_a_week().as_micros() as u64, ..COUNTING };
+    fails(in_micros.workload(), &["The values look like the system's clock"]);
+
+    // The start of a day does not change between the experiments.
+    let in_days = Rules { apply: |_, _, _| in_a_week().as_secs() / 86_400 * 86_400, ..COUNTING };
+    fails(in_days.workload().previous(COUNTING.workload()), &["near the system's clock"]);
+}
+
+#[test]
 fn a_query_that_changes_the_state_is_found() {
     let rules = Rules {
         query: |state| vec![state.unsaved.replace(1)],
