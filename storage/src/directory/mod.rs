@@ -374,14 +374,20 @@ pub(crate) fn check(path: &Path, found: &Identity, expected: &ExpectedIdentity) 
 
 fn check_origin(path: &Path, found: &Identity, origin: &Origin) -> Result<(), StartError> {
     match origin {
-        Origin::Initial(members) if found.initial_members != *members => Err(foreign(
-            path,
-            format!(
-                "was made for the initial members {:?}, not {:?}: give the members that the cluster began with; the log \
-                 has the current ones. After a restore, you can give all nodes --auto-join instead",
-                found.initial_members, members
-            ),
-        )),
+        Origin::Initial(members) if found.initial_members != *members => {
+            // Every restored cluster begins with a single node.
+            let advice = if found.initial_members.len() == 1 && members.len() > 1 {
+                "start all nodes with --auto-join, or give this one --join (`NodeBuilder::join`) with the addresses of \
+                 the others. As the only initial member, it would form a second, empty cluster if it lost its disk"
+            } else {
+                "give the members that the cluster began with; the log has the current ones"
+            };
+            let made_for = &found.initial_members;
+            Err(foreign(
+                path,
+                format!("was made for the initial members {made_for:?}, not {members:?}: {advice}"),
+            ))
+        }
         Origin::FromMember { cluster, .. } if found.cluster != *cluster => Err(foreign(
             path,
             format!(
@@ -440,6 +446,15 @@ mod tests {
         disk.crash();
         let directory = open(&disk, &expected(), 8).unwrap();
         assert_eq!((directory.missing_log(), directory.identity().id.incarnation), (IfMissing::Create, 7));
+    }
+
+    #[test]
+    fn a_restored_node_is_not_advised_to_be_the_only_initial_member() {
+        let disk = MemoryDisk::new();
+        let alone = ExpectedIdentity { origin: Origin::Initial(BTreeSet::from([2])), ..expected() };
+        drop(open(&disk, &alone, 7).unwrap());
+        let error = open(&disk, &expected(), 8).unwrap_err().to_string();
+        assert!(error.contains("{2}, not {1, 2, 3}: start all nodes with --auto-join"), "{error}");
     }
 
     #[test]
