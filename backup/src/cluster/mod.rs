@@ -1,6 +1,7 @@
 //! Reaches the nodes of a cluster, and asks them for cuts.
 
 mod source;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -28,6 +29,9 @@ const CUT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Shortest timeout for a snapshot or a piece of a file.
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
+/// The time of a cut may be late by this much, without a look at the node's clocks.
+const FRESH_FOR: Duration = Duration::from_millis(20);
+
 /// A node that has failed is asked last for this time.
 const SUSPECT_FOR: Duration = Duration::from_secs(60);
 
@@ -47,6 +51,8 @@ pub struct Cluster {
     pub(crate) patience: Duration,
     /// It doubles whenever a node exceeds it.
     snapshot_timeout: Mutex<Duration>,
+    /// The time after which a node counts as [silent](turns).
+    silence: Mutex<Duration>,
 }
 
 impl Cluster {
@@ -61,6 +67,7 @@ impl Cluster {
             failures: Mutex::default(),
             patience,
             snapshot_timeout: Mutex::new(patience.max(TIMEOUT_MIN)),
+            silence: Mutex::new(turns::SILENCE_MIN),
         }
     }
 
@@ -87,37 +94,42 @@ impl Cluster {
     async fn ask_for_cut(&self, hold: Option<BackupHold>, is_exact: bool) -> Result<Cut, Error> {
         let preferred = lock(&self.preferred).take();
         let members = lock(&self.members).clone();
-        let mut errors = Vec::new();
-        for address in self.in_order(preferred.iter().chain(&self.given).chain(&members)) {
-            let node = self.node(&address);
-            match self.call(&address, CUT_TIMEOUT, calls::cut(&*node, 0, hold.clone(), is_exact)).await {
-                // The key is part of a backup's name.
-                Ok(Cut { key: 0, obstacle: None, .. }) => {
-                    errors.push(Error::Unavailable("the cluster is still forming".to_owned()));
-                }
-                Ok(mut cut) => {
-                    cut.log_time = self.latest_time(&address, cut.log_time).await;
-                    *lock(&self.members) = cut.addresses.values().cloned().collect();
-                    // The obstacle may be in the view of this node alone.
-                    match cut.obstacle {
-                        Some(_) => self.suspect(&address),
-                        None => *lock(&self.preferred) = Some(address),
-                    }
-                    return Ok(cut);
-                }
-                Err(error) => errors.push(error),
-            }
+        let addresses = self.in_order(preferred.iter().chain(&self.given).chain(&members));
+        let ask = async |address: &str| self.cut_at(address, hold.clone(), is_exact).await;
+        self.ask_in_turn(addresses, ask).await.map_err(most_telling)
+    }
+
+    async fn cut_at(&self, address: &str, hold: Option<BackupHold>, is_exact: bool) -> Result<Cut, Error> {
+        let node = self.node(address);
+        let mut cut = self.call(address, CUT_TIMEOUT, calls::cut(&*node, 0, hold, is_exact)).await?;
+        // The key is part of a backup's name.
+        if cut.key == 0 && cut.obstacle.is_none() {
+            return Err(Error::Unavailable("the cluster is still forming".to_owned()));
         }
-        Err(most_telling(errors))
+        cut.log_time = self.latest_time(address, cut.log_time).await;
+        *lock(&self.members) = cut.addresses.values().cloned().collect();
+        // The obstacle may be in the view of this node alone.
+        match cut.obstacle {
+            Some(_) => self.suspect(address),
+            None => *lock(&self.preferred) = Some(address.to_owned()),
+        }
+        Ok(cut)
     }
 
     /// Operators take their times from a wall clock or from the log. So a cut gets the later one, and has no later command by either.
-    /// If this machine's clock is far ahead of the log, the node's clock must confirm it.
     async fn latest_time(&self, address: &str, log_time: u64) -> u64 {
-        let mut wall = runtime::unix_time();
+        let now = runtime::unix_time();
+        if now.saturating_sub(log_time) <= nanos(FRESH_FOR) {
+            return now.max(log_time);
+        }
+        // Either this machine's clock is ahead of the log, or the answer has taken long to arrive.
+        let status = self.call(address, TIMEOUT_MIN, self.node(address).status(0)).await;
+        let clock = status.ok().and_then(|status| status.clock);
+        let age = clock.and_then(|clock| clock.log_time_ns).map_or(0, |now| now.saturating_sub(log_time));
+        let mut wall = if clock.is_some() { runtime::unix_time().saturating_sub(age) } else { now };
+        // If it is far ahead, the node's clock must confirm that.
         if wall.saturating_sub(log_time) > nanos(CLOCKS_APART_MAX) {
-            let status = self.call(address, TIMEOUT_MIN, self.node(address).status(0)).await;
-            wall = wall.min(status.ok().and_then(|status| status.clock).map_or(0, |clock| clock.wall_ns));
+            wall = wall.min(clock.map_or(0, |clock| clock.wall_ns.saturating_sub(age)));
         }
         wall.max(log_time)
     }

@@ -155,24 +155,34 @@ impl<'a> Source<'a> {
         if *next > last {
             return Ok(None);
         }
+        let first = *next;
+        let ask = async |address: &str| self.entries_from(address, first, last).await;
+        let failures = match self.cluster.ask_in_turn(self.addresses(), ask).await {
+            Ok((entries, count)) => {
+                *next += count;
+                return Ok(Some(entries));
+            }
+            Err(failures) => failures,
+        };
         let mut errors = Vec::new();
-        let mut is_purged = false;
-        for address in self.addresses() {
-            let node = self.cluster.node(&address);
-            let asking = calls::export_entries(&*node, self.id, self.group.life, *next, last);
-            match self.cluster.call(&address, self.timeout(), asking).await {
-                Ok(Some(entries)) => match self.count(&entries, *next, last) {
-                    0 => errors.push(Error::Unavailable(format!("{address} has not sent entry {next}"))),
-                    count => {
-                        *next += count;
-                        return Ok(Some(entries));
-                    }
-                },
-                Ok(None) => is_purged = true,
-                Err(error) => errors.push(error),
+        for failure in failures {
+            match failure {
+                CopyError::Purged => return Err(CopyError::Purged),
+                CopyError::Failed(error) => errors.push(error),
             }
         }
-        Err(if is_purged { CopyError::Purged } else { self.failed(errors).into() })
+        Err(self.failed(errors).into())
+    }
+
+    /// Returns the entries, and their number.
+    async fn entries_from(&self, address: &str, first: u64, last: u64) -> Result<(Entries, u64), CopyError> {
+        let node = self.cluster.node(address);
+        let asking = calls::export_entries(&*node, self.id, self.group.life, first, last);
+        let entries = self.cluster.call(address, self.timeout(), asking).await?.ok_or(CopyError::Purged)?;
+        match self.count(&entries, first, last) {
+            0 => Err(Error::Unavailable(format!("{address} has not sent entry {first}")).into()),
+            count => Ok((entries, count)),
+        }
     }
 
     /// The number of entries. 0 unless all are sound, and are those that were asked for.

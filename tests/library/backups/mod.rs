@@ -4,4 +4,5 @@ mod archives;
 mod cuts;
 mod exactness;
 mod imports;
+mod silent_nodes;
 pub mod site;

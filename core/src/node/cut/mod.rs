@@ -81,7 +81,14 @@ impl Handler {
         let scope = self.scope();
         let began = Instant::now();
         let timeout = if scope.directory.is_some() { LOOK_TIMEOUT } else { LONE_TIMEOUT };
-        let look = self.ask_all(&scope, &self.running_nodes(), Round::Look(hold), timeout).await;
+        let nodes = self.running_nodes();
+        let mut look = self.ask_all(&scope, &nodes, Round::Look(hold), timeout).await;
+        if scope.directory.is_none() && look.nodes.len() < nodes.len() {
+            // The wait for a silent node has aged the answers, but the cut gets the present time.
+            let older_node = look.older_node;
+            look = self.ask_all(&scope, &look.nodes, Round::Look(None), timeout).await;
+            look.older_node = older_node;
+        }
         let delay = (DELAY_MIN + began.until(Instant::now()) * LOOKS_PER_DELAY).min(DELAY_MAX);
 
         let obstacle = self.obstacle(&scope, &look);
