@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::entry::{Entry, Header, encode_entries};
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::format::model::Model;
@@ -70,6 +71,13 @@ impl RestorePoint {
         clock::system_time(self.point.time)
     }
 
+    /// The time of the next point of its timeline, if that one can be read and has further records.
+    pub async fn next_time(&self) -> Option<SystemTime> {
+        let next = self.shelf.point(self.number + 1).await.ok()?;
+        let indexes = |point: &Point| Vec::from_iter(point.ends.iter().map(|end| end.index));
+        (indexes(&next) != indexes(&self.point)).then(|| clock::system_time(next.time))
+    }
+
     /// The name of the archived cluster.
     pub fn cluster_name(&self) -> &str {
         &self.plan.cluster_name
@@ -98,7 +106,17 @@ impl RestorePoint {
 
     /// Like [`RestorePoint::fetch`], but leaves out the groups of which an object is missing or damaged.
     pub async fn salvage(&self, into: &Folder) -> Result<Vec<PathBuf>, Error> {
-        Ok(self.write_files(into, IfLost::LeaveOut).await?)
+        let snapshots = self.write_files(into, IfLost::LeaveOut).await?;
+        for (group, track) in self.plan.tracks.range(..=DIRECTORY_GROUP) {
+            if !snapshots.contains(&GroupFiles::of(into, *group).state.path) {
+                return Err(Error::Files(format!(
+                    "an object of group {} is missing or damaged, and no cluster can do without this group: choose an \
+                     earlier point. `lovebird backups --check` names the object, and the points that are whole",
+                    track.label
+                )));
+            }
+        }
+        Ok(snapshots)
     }
 
     pub(super) async fn write_files(&self, into: &Folder, if_lost: IfLost) -> io::Result<Vec<PathBuf>> {
@@ -109,9 +127,7 @@ impl RestorePoint {
         }
         for (stream, spools) in &mut streams {
             while let Some(first) = spools.values().filter_map(Spool::wanted_piece).min() {
-                if if_lost.forgive(self.sweep(stream, first, spools).await)?.is_none() {
-                    spools.retain(|_, spool| spool.wanted_piece().is_none());
-                }
+                self.sweep(stream, first, spools, if_lost).await?;
             }
         }
         let finishing = streams.into_values().flatten().map(|(_, spool)| spool.finish(&self.shelf));
@@ -126,11 +142,18 @@ impl RestorePoint {
         stream: &str,
         first: u64,
         spools: &mut BTreeMap<GroupId, Spool<'_>>,
+        if_lost: IfLost,
     ) -> io::Result<()> {
         let end = self.point.pieces.get(stream).copied().unwrap_or(0);
+        if if_lost == IfLost::LeaveOut {
+            spools.retain(|_, spool| spool.wanted_piece() < Some(end));
+        }
         if let Some(spool) = spools.values().find(|spool| spool.wanted_piece() >= Some(end)) {
             let Spool { track, next, .. } = spool;
-            let text = format!("{} lacks entry {next} of group {}", self.shelf, track.label);
+            let mut text = format!("{} lacks entry {next} of group {}", self.shelf, track.label);
+            if self.last_index.is_some() {
+                text += ". It has a gap where `export --follow` did not run: choose a log index before or after it";
+            }
             return Err(io::Error::new(io::ErrorKind::NotFound, text));
         }
         let read =
@@ -141,7 +164,8 @@ impl RestorePoint {
             if !spools.values().any(wants) {
                 break;
             }
-            for section in piece? {
+            // A group takes its entries without a gap. So a lost piece stops exactly the groups that had entries in it.
+            for section in if_lost.forgive(piece)?.unwrap_or_default() {
                 if let Some(spool) = spools.get_mut(&section.group).filter(|spool| wants(spool)) {
                     spool.take(section)?;
                 }

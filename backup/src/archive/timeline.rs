@@ -47,25 +47,28 @@ pub async fn timelines(place: Arc<dyn Place>) -> Result<Vec<Timeline>, Error> {
 /// Chooses a restore point. If clusters have followed each other, it belongs to the one that was archived at that time.
 ///
 /// # Errors
-/// [`Error::Refused`] if there is no such point, or if several clusters were archived side by side.
+/// [`Error::Refused`] if there is no such point, if it may have expired, or if several clusters were archived side by side.
 pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, Error> {
     let time = if let Until::Time(time) = until { clock::unix_nanos(time) } else { u64::MAX };
     let mut candidates = Vec::new();
-    let mut beginnings = Vec::new();
+    // The timelines whose points all lie after that time.
+    let mut later = Vec::new();
     for timeline in timelines(place.clone()).await? {
         let Some(began) = timeline.began().await? else { continue };
-        beginnings.push(began);
         if let (Some(number), _) =
             timeline.shelf.bisect(&timeline.numbers, |point| point.time <= time).await?
         {
             let time = clock::system_time(timeline.shelf.point(number).await?.time);
             candidates.push(Candidate { timeline, began, number, time });
+        } else {
+            later.push((began, timeline));
         }
     }
+    later.sort_by_key(|(began, _)| *began);
     candidates.sort_by_key(|candidate| candidate.time);
     let Some(chosen) = candidates.pop() else {
-        return Err(Error::Refused(match beginnings.iter().min() {
-            Some(first) => {
+        return Err(Error::Refused(match later.first() {
+            Some((first, _)) => {
                 format!("{place} has no restore point that early: its first is from {}", rfc3339(*first))
             }
             None => format!("{place} has no restore point"),
@@ -73,8 +76,27 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
     };
     if let Some(other) = candidates.iter().find(|other| !chosen.succeeds(other)) {
         return Err(Error::Refused(format!(
-            "several clusters were archived side by side: name {} or {} as the place",
-            chosen.timeline.shelf, other.timeline.shelf
+            "several clusters were archived side by side: name {} (with a point from {}) or {} (from {}) as the place",
+            chosen.timeline.shelf,
+            rfc3339(chosen.time),
+            other.timeline.shelf,
+            rfc3339(other.time)
+        )));
+    }
+    // Only the newest timeline loses its old points. A time among those must not lead to the end of the cluster before it.
+    let successor =
+        later.iter().find(|(_, timeline)| timeline.cluster_name() == chosen.timeline.cluster_name());
+    if let Some((began, successor)) = successor
+        && successor.has_lost_first_points()
+        && chosen.timeline.numbers.last() == Some(&chosen.number)
+    {
+        return Err(Error::Refused(format!(
+            "the restore points of {} before {} have expired: give a later time. To go back to the cluster before it, as it was \
+             at {}, name {} as the place",
+            successor.shelf,
+            rfc3339(*began),
+            rfc3339(chosen.time),
+            chosen.timeline.shelf
         )));
     }
     if let (Until::Index(_), Some(earlier)) = (until, candidates.last()) {
@@ -102,12 +124,8 @@ struct Candidate {
 }
 
 impl Candidate {
-    fn cluster_name(&self) -> Option<&str> {
-        self.timeline.name().split('-').next()
-    }
-
     fn succeeds(&self, earlier: &Candidate) -> bool {
-        self.began > earlier.time && self.cluster_name() == earlier.cluster_name()
+        self.began > earlier.time && self.timeline.cluster_name() == earlier.timeline.cluster_name()
     }
 }
 
@@ -125,6 +143,14 @@ impl Timeline {
     /// Reads the description of a point.
     pub async fn point(&self, number: u64) -> Result<RestorePoint, Error> {
         Ok(RestorePoint::read(&self.shelf, number).await?)
+    }
+
+    fn cluster_name(&self) -> Option<&str> {
+        self.name().split('-').next()
+    }
+
+    fn has_lost_first_points(&self) -> bool {
+        self.numbers.first() != Some(&1)
     }
 
     /// The time of the first point that can be read.

@@ -237,6 +237,36 @@ async fn a_restored_cluster_gets_a_timeline_of_its_own() {
 }
 
 #[tokio::test]
+async fn an_expired_time_does_not_lead_to_the_cluster_before_a_restore() {
+    let mut archive = Archive::new();
+    let old = Site::new(LONE).await;
+    sell(&old.till(), 0..1).await;
+    let before_mistake = archive.catch_up(&old).await;
+    sell(&old.till(), 1..2).await;
+    let after_mistake = archive.catch_up(&old).await;
+    old.stop().await;
+    let new = archive.restore(LONE, 2, Until::Time(before_mistake)).await;
+    let expired = archive.catch_up(&new).await;
+    sell(&new.till(), 1..4).await;
+    archive.catch_up(&new).await;
+    archive.settings.keep = Some(Duration::from_millis(1));
+    let is_expiry = |event: &Event| matches!(event, Event::Expired { .. }).then_some(());
+    sell(&new.till(), 4..5).await;
+    archive.follow(&new, archive.next_event("an expiry", is_expiry)).await;
+    new.stop().await;
+
+    let last_index = async |until| find(archive.place(), until).await.map(|point| point.groups()[0].1);
+    let error = last_index(Until::Time(expired)).await.unwrap_err().to_string();
+    assert!(error.contains("have expired"), "{error}");
+    assert_eq!(last_index(Until::Time(before_mistake)).await, Ok(1));
+    assert_eq!(last_index(Until::Last).await, Ok(5));
+    // The error names the folder that has the old cluster's last point.
+    let old_folder = error.rsplit_once("name ").unwrap().1.trim_end_matches(" as the place");
+    let point = find(Arc::new(folder(Path::new(old_folder))), Until::Time(after_mistake)).await.unwrap();
+    assert_eq!(point.groups()[0].1, 2);
+}
+
+#[tokio::test]
 async fn an_idle_writer_fills_an_emptied_place_again() {
     let archive = Archive::new();
     let site = Site::new(MANY).await;
@@ -266,6 +296,28 @@ async fn a_full_place_gets_room_from_its_old_points() {
     archive.follow_into(Arc::new(place), &site, archive.point()).await;
     site.stop().await;
     assert_eq!(find(archive.place(), Until::Last).await.unwrap().groups()[0].1, 3);
+}
+
+#[tokio::test]
+async fn a_missing_piece_costs_only_the_groups_that_have_entries_in_it() {
+    let archive = Archive::new();
+    let site = Site::new(MANY).await;
+    archive.catch_up(&site).await;
+    site.roll().await;
+    archive.catch_up(&site).await;
+    let piece = objects(&archive.timeline().join("entries")).pop().unwrap();
+    sell(&site.till(), 0..1).await;
+    archive.catch_up(&site).await;
+    site.stop().await;
+    fs::remove_file(piece).unwrap();
+    let fetched = temporary();
+    let point = find(archive.place(), Until::Last).await.unwrap();
+    let files = point.salvage(&folder(fetched.path())).await.unwrap();
+    assert_eq!(files, [0, 1, 3].map(|group| fetched.path().join(format!("group-{group}.snapshot"))));
+
+    fs::remove_dir_all(archive.timeline().join("entries")).unwrap();
+    let error = point.salvage(&folder(temporary().path())).await.unwrap_err().to_string();
+    assert!(error.contains("group 0 is missing or damaged"), "{error}");
 }
 
 #[tokio::test]

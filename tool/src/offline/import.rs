@@ -83,6 +83,15 @@ pub(super) fn run(
                 .insert_str(0, "This is the newest point: the archive ends before the time that you gave.\n");
             answer.json["ends_earlier"] = true.into();
         }
+        // The archive may have a gap here, so the point can be much older than the time that was asked for.
+        if let Some(Until::Time(_)) = archive.until
+            && let Some(next) = point.next_time().await
+        {
+            let next = rfc3339(next);
+            let hint = format!("The next point is from {next}. No command between the two is restored.\n");
+            answer.text.insert_str(0, &hint);
+            answer.json["next_time"] = next.into();
+        }
         Ok(with_point(answer, &point, archive.until, &imported))
     })
 }

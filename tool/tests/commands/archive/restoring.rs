@@ -36,6 +36,7 @@ fn a_delete_without_where_is_undone() {
 
     let answer = restore(&mut cluster, &format!("--until {time}"));
     assert!(answer["time"].as_str().unwrap() <= time.as_str(), "{answer}");
+    assert!(answer["next_time"].as_str().unwrap() > time.as_str(), "{answer}");
     assert_eq!(rows(&cluster), before);
 
     // The same process now archives the new cluster, beside the old one.
