@@ -152,8 +152,8 @@ mod tests {
         let mut oracle = Oracle::default();
         oracle.on_send(1, at(1));
         oracle.on_send(2, at(second_sent_at));
-        oracle.on_row(2, 0, FIRST, at(3)).unwrap();
-        oracle.on_row(3, 0, next, at(5)).unwrap();
+        assert!(oracle.on_row(2, 0, FIRST, at(3)).is_ok());
+        assert!(oracle.on_row(3, 0, next, at(5)).is_ok());
         oracle
     }
 
