@@ -147,6 +147,7 @@ pub(super) fn shrink(scenarios: &[Scenario], options: &Options) -> Result<Verdic
     SavedPlan { description, invariant: broken.invariant, plan: reduced }.write(&path)?;
     let (path, program) = (path.display(), program());
     say!("kept as {path}: run it again with `{program} replay --plan {path}`");
+    say!("See its commands and replies with `{program} explain --plan {path}`.");
     say!(
         "Describe the defect in its `story`. Commit the plan once it passes: `run --kept FOLDER` runs all plans of a folder."
     );

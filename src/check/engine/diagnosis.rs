@@ -219,9 +219,11 @@ fn reword(symptom: Finding, headline: &str, advice: &str) -> Finding {
     Finding::new(symptom.kind, headline).with(symptom.headline).with_all(symptom.details).advise(advice)
 }
 
-/// Reads a Unix time of this century in seconds, milliseconds, microseconds or nanoseconds.
+/// Reads a Unix time of this century in seconds, milliseconds, microseconds or nanoseconds. A round number is more
+/// likely a duration, such as half an hour in nanoseconds.
 fn unix_seconds(digits: &str) -> Option<u64> {
-    [10, 13, 16, 19].contains(&digits.len()).then(|| digits[..10].parse().ok())?
+    let seconds = digits.get(..10).filter(|_| [10, 13, 16, 19].contains(&digits.len()))?;
+    seconds.parse().ok().filter(|_| !seconds.ends_with("0000000"))
 }
 
 /// Whether the values that differ have the Unix time in them, in any decimal unit.

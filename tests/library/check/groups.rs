@@ -107,8 +107,10 @@ fn a_job_that_has_changed_in_place_is_told_to_get_a_new_version() {
         let numbers = feeds::events::<Rig, u64>(FIRST);
         Workload::job(version.stream_by_log_time(numbers, |_, number| [number.to_string()]))
     };
-    let workload = EMITTING.workload().and(job(2)).previous(job(1));
-    fails(workload, &["previous release", "keep its `JobVersion` as it was"]);
+    let half_an_hour_ns = 1_800_000_000_000;
+    let workload = EMITTING.workload().and(job(half_an_hour_ns)).previous(job(1));
+    let failure = fails(workload, &["previous release", "keep its `JobVersion` as it was"]);
+    assert!(!failure.to_string().contains("clock"));
 }
 
 #[test]

@@ -85,8 +85,8 @@ fn a_deadline_by_the_clock_is_named_also_beside_a_previous_release() {
     let in_micros = Rules { apply: |_, _, _| in_a_week().as_micros() as u64, ..COUNTING };
     fails(in_micros.workload(), &["The values look like the system's clock"]);
 
-    // The start of a day does not change between the experiments.
-    let in_days = Rules { apply: |_, _, _| in_a_week().as_secs() / 86_400 * 86_400, ..COUNTING };
+    // The first second of a day does not change between the experiments.
+    let in_days = Rules { apply: |_, _, _| in_a_week().as_secs() / 86_400 * 86_400 + 1, ..COUNTING };
     fails(in_days.workload().previous(COUNTING.workload()), &["near the system's clock"]);
 }
 
