@@ -89,6 +89,7 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
     if let Some((began, successor)) = successor
         && successor.has_lost_first_points()
         && chosen.timeline.numbers.last() == Some(&chosen.number)
+        && clock::unix_nanos(chosen.time) < time
     {
         return Err(Error::Refused(format!(
             "the restore points of {} before {} have expired: give a later time. To go back to the cluster before it, as it was \

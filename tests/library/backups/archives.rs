@@ -264,6 +264,7 @@ async fn an_expired_time_does_not_lead_to_the_cluster_before_a_restore() {
     let old_folder = error.rsplit_once("name ").unwrap().1.trim_end_matches(" as the place");
     let point = find(Arc::new(folder(Path::new(old_folder))), Until::Time(after_mistake)).await.unwrap();
     assert_eq!(point.groups()[0].1, 2);
+    assert_eq!(last_index(Until::Time(point.time())).await, Ok(2), "the time of a point leaves no doubt");
 }
 
 #[tokio::test]
