@@ -131,6 +131,23 @@ def growth(nodes: Deployment) -> None:
     stop(nodes, 2)
 
 
+def one_cluster_is_left(nodes: Deployment) -> bool:
+    """The restored host 0 gives way, unless the old cluster happens to have no leader when the two meet."""
+
+    def gives_way(host: int) -> bool:
+        log = Path(f"{host}.log")
+        return log.exists() and RIVAL in log.read_text() and not nodes.call(host, "/ready")
+
+    query = {"type": "show", "show": str(uuid.UUID(int=LATER_SHOW))}
+    if gives_way(0) and (reply := nodes.call(1, "/queries", query)):
+        assert reply["answer"] is not None, "the old cluster has lost a write"
+        return True
+    if gives_way(1) and gives_way(2) and (reply := nodes.call(0, "/queries", query)):
+        assert reply["answer"] is None, "the restored cluster has a write of the old one"
+        return True
+    return False
+
+
 def restore(nodes: Deployment) -> None:
     deploy(nodes, 0, 1, 2)
     nodes.operate(0, "export --out backups")
@@ -141,8 +158,7 @@ def restore(nodes: Deployment) -> None:
     write(nodes, 1, LATER_SHOW)
     succeed(import_backup(nodes, 0))
     nodes.start(0)
-    nodes.until_logged(0, RIVAL)
-    assert has_show(nodes, 1, LATER_SHOW)
+    nodes.until("one cluster gives way to the other", one_cluster_is_left, nodes)
 
     # The second attempt dies in the middle of the import, and the third one succeeds.
     nodes.lose_volumes(0, 1, 2)
