@@ -1,5 +1,6 @@
 //! A cluster of node processes.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
@@ -249,6 +250,7 @@ impl Cluster {
     /// node at exactly these indexes, and checks that all nodes have the same values. Returns the index of each group, and the values.
     #[track_caller]
     pub fn agree_in_groups(&self, variables: &[String]) -> (Vec<u64>, Vec<i64>) {
+        self.wait_for_acknowledged(variables);
         let (applied, replicas) = until("all nodes have applied the same", || {
             let statuses = self.statuses()?;
             let level = statuses.iter().all(|s| s.applied == statuses[0].applied && s.committed == s.applied);
@@ -270,6 +272,24 @@ impl Cluster {
             );
         }
         (applied, replicas.into_iter().next().unwrap())
+    }
+
+    /// Waits until one node has applied all acknowledged commands in the groups of these variables. After a
+    /// restart, all replicas of a named group may be equally far behind until it has a leader, and no status shows that.
+    #[track_caller]
+    fn wait_for_acknowledged(&self, variables: &[String]) {
+        if self.layout == Layout::OneGroup {
+            return;
+        }
+        let one_of_each: BTreeMap<usize, &String> =
+            variables.iter().map(|variable| (self.layout.group_of(variable), variable)).collect();
+        for variable in one_of_each.into_values() {
+            let is_read = |node: &Node| {
+                let reply = node.http.read(variable, Freshness::Linearizable, Duration::from_secs(2));
+                reply.is_ok_and(|reply| reply.status == 200)
+            };
+            until("a linearizable read succeeds", || self.running().any(is_read).then_some(()));
+        }
     }
 
     /// The values of the variables on every running node. Returns `None` if any node has applied more or less than its group's index.
