@@ -5,5 +5,5 @@ pub use crate::connect::{run_feeds as run, run_feeds_tls as run_tls};
 pub use lovebird_feeds::{
     Batch, Cursor, CursorMoved, FIRST, Feed, FeedOperator, FeedStatus, GroupProgress, InMemory,
     InvalidCursor, ItemId, Kind, Mode, Sink, SinkError, Source, SourceId, Start, View, ViewBehind, commands,
-    conformance, events,
+    conformance, events, link_replies,
 };

@@ -122,6 +122,8 @@ pub mod reprocessing {}
 pub mod workloads {}
 #[doc = page!("kafka.md")]
 pub mod kafka {}
+#[doc = page!("growing.md")]
+pub mod growing {}
 #[doc = page!("members.md")]
 pub mod members {}
 #[doc = page!("monitoring.md")]

@@ -79,6 +79,7 @@
 //! | process streams | [`guide::topics`], [`guide::tables`], [`guide::jobs`], [`guide::kafka`] |
 //! | look at a past state; find out why replicas differ | [`guide::history`], [`Read::AsOf`], [`history`] |
 //! | split a service into many logs | [`guide::groups`], [`NodeBuilder::groups`], [`GroupClient`] |
+//! | move a service to disk, or into more groups | [`guide::growing`], [`reshape`] |
 //! | test | [`check`], [`testing`] |
 //! | change the members | [`Operator`], [`operate`], and the tool `lovebird` |
 //! | keep strangers out | [`security`], [`NodeBuilder::tls`], [`connect_tls`] |
@@ -100,6 +101,8 @@ mod builder;
 mod connect;
 #[cfg(not(madsim))]
 pub mod history;
+#[cfg(not(madsim))]
+pub mod reshape;
 #[cfg(not(madsim))]
 pub mod security;
 #[cfg(all(feature = "serve", not(madsim)))]
@@ -125,7 +128,7 @@ pub use connect::{
     operate_tls,
 };
 pub use limits::Limits;
-pub use lovebird_core::client::operator::{CatchingUp, Export, Operator, OperatorError, Piece};
+pub use lovebird_core::client::operator::{CatchingUp, Export, Operator, OperatorError, Piece, ZoneMap};
 pub use lovebird_core::client::subscription::{Event, Logged, Output, Outputs, Subscription};
 pub use lovebird_core::client::{
     Answered, Attempt, Client, ClientOptions, Committed, GroupClient, KEYS_KEPT, Key, Keyed, LazyGroups,
@@ -156,6 +159,7 @@ pub use lovebird_core::ports::transport::{
 pub use lovebird_core::service::context::{Context, Random};
 pub use lovebird_core::service::on_disk::{DiskStateMachine, OnDisk};
 pub use lovebird_core::service::primary_backup::{Primary, PrimaryBackup};
+pub use lovebird_core::service::reshaping::{MemorySnapshot, OwnedKeys};
 pub use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 pub use lovebird_core::service::{Model, NoService, Service};
 pub use lovebird_core::session::{KeyBudgets, KeyUsage, NAME_BYTES_MAX};

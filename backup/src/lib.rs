@@ -7,6 +7,7 @@
 //! | function | task |
 //! |---|---|
 //! | [`back_up`] | writes one backup into a folder |
+//! | [`copy_states`] | copies only the snapshots of some groups, for a reshape |
 //! | [`follow`] | keeps an archive in a [`Place`] up to date |
 //! | [`find`], [`timelines`] | choose a restore point, which [`RestorePoint::fetch`] turns into the same files as a backup |
 //!
@@ -28,7 +29,7 @@ pub use clock::rfc3339;
 pub use cluster::Cluster;
 pub use folder::Folder;
 pub use place::Place;
-pub use single::{BackedUp, Backup, back_up};
+pub use single::{BackedUp, Backup, back_up, copy_states};
 
 /// The reason why a backup, an archive or a restore has failed. Each text is a sentence.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

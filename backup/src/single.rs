@@ -76,6 +76,35 @@ pub async fn back_up(
     Ok(backup)
 }
 
+/// Copies the present snapshots of the groups that `is_wanted` chooses into a folder, and returns their paths. They have
+/// no common instant. `is_wanted` gets the id of a group, and the text by which people know it.
+pub async fn copy_states(
+    cluster: &Cluster,
+    folder: &Folder,
+    is_wanted: impl Fn(GroupId, &str) -> bool,
+) -> Result<BTreeMap<GroupId, PathBuf>, Error> {
+    let deadline = Instant::now() + cluster.patience;
+    let attempt = || async {
+        let look = cluster.look(None).await?;
+        check_obstacle(&look)?;
+        let mut paths = BTreeMap::new();
+        for source in Source::all(cluster, &look) {
+            if is_wanted(source.id, &source.group.label) {
+                let file = GroupFiles::of(folder, source.id).state;
+                source.copy_state(&file).await?;
+                paths.insert(source.id, file.path);
+            }
+        }
+        Ok(paths)
+    };
+    loop {
+        match attempt().await {
+            Err(Error::Unavailable(_)) if Instant::now() < deadline => runtime::sleep(RETRY_INTERVAL).await,
+            ended => return ended,
+        }
+    }
+}
+
 struct Job<'a> {
     cluster: &'a Cluster,
     folder: &'a Folder,
@@ -88,7 +117,7 @@ struct Job<'a> {
 
 impl Job<'_> {
     /// Repeats the attempt until the folder has gained no group for the whole patience.
-    async fn insist(&mut self, progress: &mut dyn FnMut(usize, usize)) -> Result<Backup, Error> {
+    async fn insist(&mut self, progress: &mut impl FnMut(usize, usize)) -> Result<Backup, Error> {
         let mut progressed = Instant::now();
         let mut most = 0;
         let mut attempts = 0;
@@ -111,7 +140,7 @@ impl Job<'_> {
         }
     }
 
-    async fn attempt(&mut self, progress: &mut dyn FnMut(usize, usize)) -> Result<Backup, Error> {
+    async fn attempt(&mut self, progress: &mut impl FnMut(usize, usize)) -> Result<Backup, Error> {
         let look = self.cluster.look(Some(self.hold.clone())).await?;
         if let Err(error @ Error::OlderNodes(_)) = check_obstacle(&look) {
             return Err(error);
@@ -160,14 +189,18 @@ impl Job<'_> {
     }
 
     /// Copies the snapshots that the folder lacks. A group that fails does not hold up the others.
-    async fn copy_states(&mut self, look: &Cut, progress: &mut dyn FnMut(usize, usize)) -> Result<(), Error> {
+    async fn copy_states(
+        &mut self,
+        look: &Cut,
+        progress: &mut impl FnMut(usize, usize),
+    ) -> Result<(), Error> {
         let mut missing = Source::all(self.cluster, look);
         missing
             .retain(|source| self.states.get(&source.id).is_none_or(|(life, _)| *life != source.group.life));
         let mut done = look.groups.len() - missing.len();
         let folder = self.folder;
-        let copies =
-            missing.into_iter().map(|source| async move { (source, copy_state(source, folder).await) });
+        let copy = |source| async move { (source, copy_state(source, folder).await) };
+        let copies: Vec<_> = missing.into_iter().map(copy).collect();
         let mut copies = stream::iter(copies).buffer_unordered(STATES_AT_ONCE);
         let mut outcome = Ok(());
         while let Some((source, copied)) = copies.next().await {
@@ -190,9 +223,9 @@ impl Job<'_> {
         let folder = self.folder;
         let ready: Vec<(Source<'_>, End)> =
             sources.iter().filter_map(|source| Some((*source, self.state_for(source)?))).collect();
-        let copies = ready
-            .into_iter()
-            .map(|(source, state)| async move { (source, copy_tail(source, state, cut_time, folder).await) });
+        let copy =
+            |(source, state)| async move { (source, copy_tail(source, state, cut_time, folder).await) };
+        let copies: Vec<_> = ready.into_iter().map(copy).collect();
         let mut copies = stream::iter(copies).buffer_unordered(STATES_AT_ONCE);
         let mut outcome = Ok(());
         while let Some((source, copied)) = copies.next().await {

@@ -21,6 +21,7 @@
 //! | `audit` | replicas compare their replies and events, and replays judge a difference |
 //! | `instance` | one group as it runs on one node: builds its parts, supervises them, and ends them |
 //! | [`groups`] | many groups on one node: the directory, moves, pulses and sleep |
+//! | `reshape` | makes the snapshots of new groups from those of old ones, without a node |
 //! | [`node`] | the handle of a node. Opens and stops its instances, answers its calls, and takes its samples |
 //! | [`monitoring`] | metrics, log lines about troubles, the watch on a node, and spans |
 //! | [`mod@error`] | the errors that users see, with their HTTP statuses and gRPC codes |
@@ -97,6 +98,8 @@ pub mod repair;
 mod audit;
 mod instance;
 pub mod groups;
+#[doc(hidden)]
+pub mod reshape;
 pub mod node;
 pub mod monitoring;
 pub mod error;

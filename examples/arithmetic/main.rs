@@ -12,7 +12,8 @@
 //!
 //! With `--mode primary-backup`, only one node executes the command (`primary.rs`), and the log holds the result.
 //! With `--groups N`, the variables are spread over N logs. With `--kafka HOST:PORT`, Kafka's clients read them as the topic `arithmetic`.
-//! The command `history` shows past states. `lovebird::serve` has all that is not about arithmetic.
+//! The command `history` shows past states, and `reshape` moves a cluster into more logs.
+//! `lovebird::serve` has all that is not about arithmetic.
 
 #![forbid(unsafe_code)]
 // The modules use `pub` as in a library, although no other crate imports them.

@@ -1,6 +1,6 @@
 //! The service: a table of variables, and the commands that change it. Replication needs no other code from you.
 use imbl::OrdMap;
-use lovebird::{Context, StateMachine};
+use lovebird::{Context, OwnedKeys, StateMachine, store};
 use serde::{Deserialize, Serialize};
 
 /// A command in the log, such as `x+=5`.
@@ -40,6 +40,11 @@ impl StateMachine for Arithmetic {
     }
     fn restore(&mut self, _version: u32, snapshot: Self::Snapshot) {
         self.0 = snapshot;
+    }
+    // Only the command `reshape` needs this, to spread the variables over more groups.
+    fn retain_keys(&mut self, keys: &OwnedKeys) -> store::Result<()> {
+        self.0 = self.0.clone().into_iter().filter(|(name, _)| keys.contains(name)).collect();
+        Ok(())
     }
 }
 

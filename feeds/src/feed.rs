@@ -4,10 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lovebird_core::client::subscription::reader::RawRecord;
 use lovebird_core::format::directory::check_name;
 use lovebird_core::ports::limits::REQUEST_RECORDS_MAX;
 
 use crate::jobs::VersionId;
+use crate::outlets::items::ReadStore;
 use crate::outlets::{Input, Outlet};
 use crate::registry::Definition;
 use crate::scan::ReadRows;
@@ -18,12 +20,16 @@ pub(crate) const HOLD_BYTES: u64 = 1 << 30;
 
 /// A source with a destination and a name. Pass it to `NodeBuilder::feed` on all nodes, or to `feeds::run`.
 ///
-/// The name has up to 64 ASCII letters, digits, `-`, `_` and `.`. The cursors belong to the name, so a feed with a new name is a new feed.
+/// The name has up to 64 ASCII letters, digits, `-`, `_` and `.`. The cursors belong to the name, so a feed with a new name is a new feed,
+/// unless you call [`Feed::formerly`].
 #[derive(Clone)]
 #[must_use = "a feed does nothing until a node or `feeds::run` has it"]
 #[doc(alias("cdc", "outbox", "connector"))]
 pub struct Feed {
+    /// The name to which the cursors belong.
     pub(crate) name: String,
+    /// The name that operators see, if it is another one.
+    pub(crate) new_name: Option<String>,
     pub(crate) definition: Definition,
     pub(crate) start: Start,
     pub(crate) outlet: Arc<dyn Outlet>,
@@ -34,6 +40,10 @@ pub struct Feed {
     pub(crate) view: Option<Progress>,
     /// Set if the source's state comes in a [scan](crate::scan).
     pub(crate) rows: Option<ReadRows>,
+    /// Set if the source's state comes from its store.
+    pub(crate) store: Option<ReadStore>,
+    /// Whether the items are the commands that links have brought, with their replies.
+    pub(crate) reads_link_replies: bool,
     /// Set for the input of a job.
     pub(crate) job: Option<VersionId>,
     /// Changes each input before it is decoded. Only the simulator needs that.
@@ -47,6 +57,7 @@ impl Feed {
         let (view, adapt) = (None, Arc::new(|input| input));
         Feed {
             name,
+            new_name: None,
             definition,
             start,
             outlet,
@@ -55,9 +66,37 @@ impl Feed {
             timeout,
             view,
             rows: None,
+            store: None,
+            reads_link_replies: false,
             job: None,
             adapt,
         }
+    }
+
+    /// Says under which name the cluster has first run this feed. The feed then continues where it was, and delivers
+    /// nothing twice. Nodes with either name can run side by side.
+    ///
+    /// Status, metrics and orders use the new name. The cursors keep the first one, and so do
+    /// [`SourceId`](crate::SourceId) and the ids of the items. So **keep this call in the program for good**, and after
+    /// a further change, still pass the very first name.
+    #[doc(alias("rename"))]
+    pub fn formerly(self, first_name: impl Into<String>) -> Feed {
+        Feed { new_name: Some(self.shown_name().to_owned()), name: first_name.into(), ..self }
+    }
+
+    /// The name that operators see.
+    pub(crate) fn shown_name(&self) -> &str {
+        self.new_name.as_ref().unwrap_or(&self.name)
+    }
+
+    /// Whether a record has anything for this feed.
+    pub(crate) fn has_items(&self, record: &RawRecord) -> bool {
+        if self.reads_link_replies { !record.reply.is_empty() } else { self.definition.has_items(record) }
+    }
+
+    /// Whether this is a link whose first commands come from a state.
+    pub(crate) fn is_link_with_state(&self) -> bool {
+        matches!(self.definition.kind, Kind::Link(_)) && self.start == Start::State
     }
 
     /// Sets how much undelivered log each group keeps for this feed. The default is 1 GiB. A feed that falls further behind is *lost*: it
@@ -81,19 +120,15 @@ impl Feed {
 
     /// Checks what needs no cluster. The error is a sentence.
     pub(crate) fn check(&self) -> Result<(), String> {
-        let name = &self.name;
-        check_name(name, 1, None).map_err(|error| format!("a feed has an {error}"))?;
+        let name = self.shown_name();
+        for name in [name, &self.name] {
+            check_name(name, 1, None).map_err(|error| format!("a feed has an {error}"))?;
+        }
         for groups in self.definition.names().filter(|groups| *groups != FIRST) {
             check_name(groups, 1, None)
                 .map_err(|error| format!("the feed {name} uses groups with an {error}"))?;
         }
         match (&self.definition.kind, self.start) {
-            (Kind::Link(_), Start::State) if self.rows.is_some() => Err(format!(
-                "the link {name} cannot begin with the rows of a table: make its target a job, or link the table's `events`"
-            )),
-            (Kind::Link(_), Start::State) => Err(format!(
-                "the link {name} cannot begin with a state: let it begin with the first record, or now"
-            )),
             (Kind::View, Start::Now) => Err(format!(
                 "the view {name} cannot begin now, because it would differ between the nodes: let it begin with a state"
             )),

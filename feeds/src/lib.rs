@@ -23,6 +23,8 @@
 //! | `outlets` | the kinds of delivery |
 //! | `isolation` | the thread that runs a feed's own code |
 //! | `registry` | an ordinary state machine with the names, checkpoints and operators' orders |
+//! | `beginnings` | another one, with the commands with which links begin |
+//! | `reshape` | carries feeds and jobs into a reshaped cluster |
 //! | `runner` | starts and stops the pumps of one process, and tells its node what to hold |
 //! | `operators` | status and changes |
 //! | `topic`, `table`, `jobs` | ready-made state machines. `scan` is a place among the rows of a table |
@@ -31,6 +33,7 @@
 #![forbid(unsafe_code)]
 
 mod backup;
+mod beginnings;
 pub mod conformance;
 mod cursor;
 mod feed;
@@ -45,6 +48,8 @@ mod outlets;
 mod place;
 mod pump;
 mod registry;
+#[doc(hidden)]
+pub mod reshape;
 #[doc(hidden)]
 pub mod runner;
 mod scan;
@@ -64,7 +69,7 @@ pub use lovebird_core::service::Service;
 pub use operators::{FeedOperator, FeedStatus, GroupProgress};
 pub use registry::{Kind, Mode, Start};
 pub use sink::{Batch, CursorMoved, Sink, SinkError};
-pub use source::{FIRST, Source, commands, events};
+pub use source::{FIRST, Source, commands, events, link_replies};
 pub use topic::Topic;
 pub use view::{View, ViewBehind};
 

@@ -83,7 +83,7 @@ impl Lane {
 
     /// Whether a record has anything for this lane.
     pub fn reads(&self, record: &RawRecord) -> bool {
-        self.feed.definition.has_items(record)
+        self.feed.has_items(record)
     }
 
     /// Runs the user's functions on the next record. For a sink, only decodes the items.

@@ -27,6 +27,10 @@ use crate::scan::Scan;
 /// Maximum number of feeds of a cluster, including removed ones.
 const FEEDS_MAX: usize = 1024;
 
+/// The mark of a lane that a reshape has made, while its sink has no cursor for it. The sink has the earlier items
+/// from the lane's parent.
+pub(crate) const INHERITED_MARK: u64 = u64::MAX;
+
 /// How a feed delivers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -144,7 +148,7 @@ pub(crate) struct Entry {
     last_order: u64,
     /// Stands for each lane that is missing in `lanes`.
     unbegun: Lane,
-    lanes: BTreeMap<u32, Lane>,
+    pub(crate) lanes: BTreeMap<u32, Lane>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

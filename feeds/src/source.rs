@@ -4,12 +4,16 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use futures_util::FutureExt;
 use lovebird_core::client::{Keyed, group_of_command};
 use lovebird_core::format::codec::Data;
+use lovebird_core::format::reply::push_reply;
 use lovebird_core::service::Service;
+use lovebird_core::service::encoding::Values;
+use lovebird_core::service::on_disk::{self, DiskStateMachine, OnDisk, Store};
 
-use crate::outlets::items::Decoder;
+use crate::outlets::items::{Decoder, ReadStore};
 use crate::outlets::{AtLeastOnce, ExactlyOnce, Link, Outlet};
 use crate::registry::Definition;
 use crate::scan::ReadRows;
@@ -26,6 +30,7 @@ pub struct Source<S, T> {
     start: Start,
     pub(crate) decoder: Decoder<T>,
     rows: Option<ReadRows>,
+    store: Option<ReadStore>,
     service: PhantomData<fn() -> S>,
 }
 
@@ -39,9 +44,50 @@ pub fn events<S: Service, E: Data>(name: impl Into<String>) -> Source<S, E> {
     Source::new(name.into(), Decoder::events::<S>())
 }
 
+/// The commands that links have brought into the groups of `name`, or into [`FIRST`], each with its reply. The
+/// commands of clients are left out.
+///
+/// Link them back to hand each reply to its sender **exactly once**, for example to refund a transfer that its
+/// target has refused. If several links lead into `name`, this source has the commands of all of them.
+#[doc(alias("refund", "saga", "compensation"))]
+pub fn link_replies<S: Service>(name: impl Into<String>) -> Source<S, (S::Command, S::Reply)> {
+    Source::new(name.into(), Decoder::link_replies::<S>())
+}
+
+impl<S: DiskStateMachine, T: Data> Source<OnDisk<S>, T> {
+    /// Like [`Source::starting_with_state`], for a state on disk. `items` reads a view of the group's store, on the
+    /// feed's thread. The items must fit into memory, because they form one batch.
+    ///
+    /// The feed must run on a node that holds the group. That is so for all feeds of nodes but views.
+    pub fn starting_with_store<I: IntoIterator<Item = T>>(
+        self,
+        items: impl Fn(&<S::Store as Store>::View) -> on_disk::Result<I> + Send + Sync + 'static,
+    ) -> Self {
+        let read: ReadStore = Arc::new(move |view| {
+            let view = view.downcast_ref().ok_or("the source has another kind of store")?;
+            let mut batch = BytesMut::new();
+            for item in items(view).map_err(|error| error.to_string())? {
+                let encoded = Values::<OnDisk<S>>::encode(Values::<OnDisk<S>>::NEWEST, &item);
+                push_reply(&mut batch, Ok(&encoded.map_err(|error| error.0)?));
+            }
+            Ok(batch.freeze())
+        });
+        let decoder = self.decoder.with_encoded_state::<OnDisk<S>>();
+        Source { start: Start::State, decoder, rows: None, store: Some(read), ..self }
+    }
+}
+
 impl<S: Service, T: Send + 'static> Source<S, T> {
     fn new(name: String, decoder: Decoder<T>) -> Self {
-        Source { name, only_group: None, start: Start::First, decoder, rows: None, service: PhantomData }
+        Source {
+            name,
+            only_group: None,
+            start: Start::First,
+            decoder,
+            rows: None,
+            store: None,
+            service: PhantomData,
+        }
     }
 
     /// Begins with the live rows of a table.
@@ -61,13 +107,20 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
     }
 
     /// Begins with each group's present state, which `items` turns into one batch. The records after that state follow. If the feed
-    /// moves or restarts before that batch is delivered, it takes a newer state, whose items have other ids.
+    /// moves or restarts before that batch is delivered, it takes a newer state, whose items have other ids. A link takes
+    /// only one state: the cluster keeps its commands until they are delivered.
     #[doc(alias("initial_snapshot", "backfill"))]
     pub fn starting_with_state<I: IntoIterator<Item = T>>(
         self,
         items: impl Fn(S::Snapshot) -> I + Send + Sync + 'static,
     ) -> Self {
-        Source { start: Start::State, decoder: self.decoder.with_state::<S, _>(items), rows: None, ..self }
+        Source {
+            start: Start::State,
+            decoder: self.decoder.with_state::<S, _>(items),
+            rows: None,
+            store: None,
+            ..self
+        }
     }
 
     /// Delivers each item **exactly once** into `sink`, in order for each group. The feed moves between the nodes, so all of them must
@@ -147,15 +200,16 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
         kind: Kind,
         outlet: impl FnOnce(Decoder<T>) -> Arc<dyn Outlet>,
     ) -> Feed {
-        let Source { name: source, only_group, start, decoder, rows, .. } = self;
+        let Source { name: source, only_group, start, decoder, rows, store, .. } = self;
+        let reads_link_replies = decoder.reads_link_replies;
         let definition = Definition { source, only_group, reads_events: decoder.reads_events, kind };
-        Feed { rows, ..Feed::new(name, definition, start, outlet(decoder)) }
+        Feed { rows, store, reads_link_replies, ..Feed::new(name, definition, start, outlet(decoder)) }
     }
 }
 
 impl<S, T> Clone for Source<S, T> {
     fn clone(&self) -> Self {
-        Source { name: self.name.clone(), decoder: self.decoder.clone(), ..*self }
+        Source { name: self.name.clone(), decoder: self.decoder.clone(), store: self.store.clone(), ..*self }
     }
 }
 

@@ -60,7 +60,7 @@ impl<S: Service> NodeBuilder<S> {
     /// run a program with this name. So a rolling restart can add a name. [`Node::groups`](crate::Node::groups) and
     /// [`connect_groups`](crate::connect_groups) return clients.
     ///
-    /// **The number of groups of a name can never change.** A cluster has at most 4,096 groups. With a `count` of 0, the cluster creates no
+    /// **Only a [reshape](crate::guide::growing) changes the number of groups**, to a multiple and with a short stop. A cluster has at most 4,096 groups. With a `count` of 0, the cluster creates no
     /// groups, but an operator can create names that use this state machine.
     #[doc(alias("shards", "partitions", "multi_raft"))]
     pub fn groups<G: Service>(
@@ -96,6 +96,17 @@ impl<S: Service> NodeBuilder<S> {
     #[doc(alias("replication_factor"))]
     pub fn replicas(mut self, count: u32) -> Self {
         self.settings.groups.replicas = Some(count);
+        self
+    }
+
+    /// Names the zone of this node: the nodes that may fail together, such as an availability zone or a rack. A name has up
+    /// to 64 ASCII letters, digits, `-`, `_` and `.`. Give each node its zone.
+    ///
+    /// The cluster then spreads the [replicas](Self::replicas) of each group over as many zones as it can, and moves those
+    /// that are spread worse. `lovebird status` warns if the loss of one zone would stop a group.
+    #[doc(alias("rack", "failure_domain"))]
+    pub fn zone(mut self, zone: impl Into<String>) -> Self {
+        self.settings.config.zone = Some(zone.into());
         self
     }
 

@@ -3,6 +3,7 @@
 mod feeds;
 mod groups;
 mod history;
+mod reshape;
 #[cfg(feature = "serve")]
 mod server;
 mod settings;

@@ -7,8 +7,8 @@ use lovebird_core::ports::access::{Authorizer, default_rules};
 use lovebird_kafka::Offsets;
 
 use super::NodeBuilder;
-use crate::Tls;
 use crate::host::{AutoJoin, OptionalGroup};
+use crate::{NoService, Tls};
 
 impl<S> NodeBuilder<S> {
     /// Sets whether a node's certificate is enough to add that node to the members.
@@ -27,6 +27,14 @@ impl<S> NodeBuilder<S> {
     pub(crate) fn kafka_offsets(mut self, has_port: bool) -> Self {
         let definition = GroupDefinition::new(Offsets::NAME, 1, |_| Offsets::default());
         self.settings.program.optional = Some(OptionalGroup { definition, is_wanted: has_port });
+        self
+    }
+
+    /// Lets the node hold a group for idempotency keys, in a cluster that has it already.
+    pub(crate) fn spare_keys(mut self, name: String) -> Self {
+        if self.settings.program.spare.iter().all(|spare| spare.name != name) {
+            self.settings.program.spare.push(GroupDefinition::new(name, 1, |_| NoService::default()));
+        }
         self
     }
 

@@ -30,6 +30,7 @@
 #[doc(hidden)]
 pub mod engine;
 mod plain;
+mod reshaping;
 mod rng;
 mod sender;
 mod values;
@@ -38,6 +39,7 @@ mod workload;
 
 pub use lovebird_core::service::HasState;
 pub use plain::{Failure, Summary};
+pub use reshaping::Reshaping;
 pub use rng::Rng;
 pub use sender::Sender;
 pub use views::{GroupView, Groups, Record, Step};

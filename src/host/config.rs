@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use lovebird_core::error::StartError;
+use lovebird_core::format::directory::check_name;
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::{FailedRecords, Options};
@@ -49,6 +50,8 @@ pub struct Config {
     pub expects_keys: bool,
     /// Whether a node's certificate is enough to add that node to the members.
     pub admits_nodes: bool,
+    /// The name of the nodes that may fail together with this one.
+    pub zone: Option<String>,
 }
 
 impl Config {
@@ -58,6 +61,10 @@ impl Config {
             return Err(StartError::Config(format!(
                 "node {id} is missing from its list of initial members: add it with its address"
             )));
+        }
+        if let Some(zone) = &self.zone {
+            check_name(zone, 1, None)
+                .map_err(|error| StartError::Config(format!("the zone has an {error}")))?;
         }
         if self.joins() && self.members.keys().any(|member| *member != id) {
             return Err(StartError::Config(

@@ -23,6 +23,8 @@ pub struct Program {
     pub groups: Vec<GroupDefinition>,
     /// A group that a flag of the server turns on.
     pub optional: Option<OptionalGroup>,
+    /// Groups that the node holds only if its cluster has them already.
+    pub spare: Vec<GroupDefinition>,
     /// The feeds and the jobs.
     pub feeds: Plan,
 }
@@ -50,6 +52,7 @@ impl Program {
             make,
             groups: Vec::new(),
             optional: None,
+            spare: Vec::new(),
             feeds: Plan::default(),
         }
     }
@@ -60,6 +63,7 @@ impl Program {
     pub(super) fn adopt(&mut self, mut names_in_cluster: BTreeSet<String>, returns_from_repair: bool) {
         names_in_cluster.retain(|name| !self.defines(name));
         self.feeds.adopt(&names_in_cluster, returns_from_repair);
+        self.groups.extend(self.spare.iter().filter(|spare| names_in_cluster.contains(&spare.name)).cloned());
         if let Some(OptionalGroup { definition, is_wanted }) = &self.optional
             && !self.defines(&definition.name)
             && (*is_wanted || names_in_cluster.contains(&definition.name))

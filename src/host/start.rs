@@ -189,8 +189,11 @@ impl Host {
             log_bytes: config.log_bytes,
             expects_keys: config.expects_keys,
             admits_nodes: config.admits_nodes,
+            zone: config.zone.clone(),
             ..feeds.extras()
         };
+        let is_defined = |name: &str| hosting.iter().flat_map(|it| &it.definitions).any(|it| it.name == name);
+        extras.spare.extend(program.spare.into_iter().filter(|spare| !is_defined(&spare.name)));
         extras.spare.extend(program.optional.map(|optional| optional.definition));
 
         let definitions = hosting.as_mut().map_or(&mut [][..], |hosting| &mut hosting.definitions);

@@ -62,8 +62,13 @@ impl<S: Service> Routing<S> {
     }
 
     pub(super) fn name_of_keys(&self) -> String {
-        format!("{}.keys", self.name)
+        name_of_keys(&self.name)
     }
+}
+
+/// The name of the group that sees the plain keys of all groups of a name.
+pub(super) fn name_of_keys(name: &str) -> String {
+    format!("{name}.keys")
 }
 
 /// The running service, as the state of your routes. Each result comes with its group, which is `None` without groups. Cheap to clone.
@@ -207,6 +212,7 @@ impl<S: Service> App<S> {
     pub(super) fn would_hide_data(&self) -> bool {
         self.routing().groups().is_some_and(|name| !self.node().access().has_had(name))
             && self.node().status().last > 0
+            && !self.node().access().is_vacated()
     }
 
     /// Proposes a command as `POST /commands` does, under the call's key.
@@ -249,10 +255,10 @@ impl<S: Service> App<S> {
         let timeout = call.time_left() / 2;
         match self.routing().no_effect {
             _ if self.routing().count < 2 => None,
-            Some(command) => {
+            Some(command) if !self.node().access().is_vacated() => {
                 self.node().client().with_timeout(timeout).propose_once(key, command()).await.err()
             }
-            None => self
+            _ => self
                 .0
                 .keys
                 .with_timeout(timeout)

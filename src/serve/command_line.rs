@@ -7,10 +7,11 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
-use super::flags::{GroupFlags, NodeFlags};
+use super::flags::{GroupFlags, NodeFlags, ZoneFlag};
 use super::init::{AutoJoinFlag, InitFlags};
 use super::kafka::KafkaFlags;
 use super::launcher::Launcher;
+use super::reshape::ReshapeFlags;
 
 /// These flags have no variable. A forgotten `LOVEBIRD_FRESH` would delete the data at each start.
 const WITHOUT_VARIABLE: [&str; 2] = ["fresh", "until-stdin-ends"];
@@ -27,6 +28,7 @@ pub struct CommandLine {
 pub(super) enum Mode {
     Launcher(Box<Launcher>),
     Node(Box<NodeFlags>),
+    Reshape(Box<ReshapeFlags>),
 }
 
 impl Mode {
@@ -34,6 +36,7 @@ impl Mode {
         match self {
             Mode::Launcher(launcher) => launcher.groups.groups,
             Mode::Node(flags) => flags.groups.groups,
+            Mode::Reshape(flags) => flags.groups.groups,
         }
     }
 }
@@ -57,6 +60,7 @@ impl CommandLine {
         match &self.mode {
             Mode::Launcher(launcher) => &launcher.data,
             Mode::Node(flags) => &flags.data,
+            Mode::Reshape(flags) => flags.data.as_deref().unwrap_or(Path::new("")),
         }
     }
 
@@ -75,11 +79,19 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Mod
     let has_kafka = !overlap(&own(Command::new(name)), &KafkaFlags::augment_args(Command::new(name)));
     let further = |command| own(if has_kafka { KafkaFlags::augment_args(command) } else { command });
     let kafka = |matches: &ArgMatches| if has_kafka { flags(matches) } else { KafkaFlags::default() };
-    // The same goes for `--auto-join`.
+    // The same goes for `--auto-join`, for `--zone`, and for the flags of `reshape`.
+    let has_zone = !overlap(&own(Command::new(name)), &ZoneFlag::augment_args(Command::new(name)));
+    let reshape = ReshapeFlags::augment_args(Command::new("reshape"));
+    let reshape = (!overlap(&own(Command::new(name)), &reshape)).then(|| {
+        own(reshape).mut_arg("cluster", |flag| flag.default_value(name)).about(
+            "Moves the data of a running cluster into the store and the number of shards of this program, with a short stop",
+        )
+    });
     let has_auto_join = !overlap(&own(Command::new(name)), &AutoJoinFlag::augment_args(Command::new(name)));
     let init = InitFlags::augment_args(Command::new("init"))
         .about("Lets nodes that run with --auto-join form a new cluster. Run it once, on the first node");
     let node = NodeFlags::augment_args(Command::new("node"));
+    let node = if has_zone { ZoneFlag::augment_args(node) } else { node };
     let node = further(if has_auto_join { AutoJoinFlag::augment_args(node) } else { node })
         .mut_arg("cluster", |flag| flag.default_value(name))
         .about("Runs one node")
@@ -91,7 +103,8 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Mod
         .args_conflicts_with_subcommands(true)
         .subcommand_negates_reqs(true)
         .subcommand(node.clone())
-        .subcommand(init.clone());
+        .subcommand(init.clone())
+        .subcommands(reshape);
     let inherited = own(GroupFlags::augment_args(Command::new(name)));
 
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
@@ -103,6 +116,7 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Mod
     let command = match arguments.get(1).and_then(|first| first.to_str()) {
         Some("node") => &node,
         Some("init") => &init,
+        // The variables of a node name its own data and certificate, so only those that describe the service count.
         _ => &inherited,
     };
     let used = add_variables(command, &mut arguments);
@@ -115,10 +129,14 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Mod
     if let Some(matches) = matches.subcommand_matches("init") {
         flags::<InitFlags>(matches).run(name);
     }
-    if let Some((_, matches)) = matches.remove_subcommand() {
+    if let Some((command, matches)) = matches.remove_subcommand() {
+        if command == "reshape" {
+            return (Mode::Reshape(Box::new(flags(&matches))), matches);
+        }
         let mut node: NodeFlags = flags(&matches);
         node.kafka = kafka(&matches);
         node.joins_automatically = has_auto_join && flags::<AutoJoinFlag>(&matches).auto_join;
+        node.zone_name = has_zone.then(|| flags::<ZoneFlag>(&matches).zone).flatten();
         return (Mode::Node(Box::new(node)), matches);
     }
     let mut launcher: Launcher = flags(&matches);

@@ -136,18 +136,28 @@ pub(super) struct NodeFlags {
     pub(super) kafka: KafkaFlags,
     #[arg(skip)]
     pub(super) joins_automatically: bool,
+    #[arg(skip)]
+    pub(super) zone_name: Option<String>,
 }
 
 #[derive(Args, Clone, Copy)]
 pub(super) struct GroupFlags {
-    /// Split the service into this many shards. The number must be the same on all nodes, and cannot change
-    /// once the cluster has data.
+    /// Split the service into this many shards. The number must be the same on all nodes. Once the
+    /// cluster has data, only the command `reshape` changes it.
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(GROUPS_MAX)))]
     pub(super) groups: Option<u32>,
     /// Store each shard on this many nodes (the replication factor), instead of on all nodes. The option has
     /// no effect on shards that already exist.
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
-    replicas: Option<u32>,
+    pub(super) replicas: Option<u32>,
+}
+
+#[derive(Args)]
+pub(super) struct ZoneFlag {
+    /// The zone of this node, such as its availability zone or its rack. The cluster spreads the replicas of
+    /// each shard over the zones. Give this option to all nodes.
+    #[arg(long, value_name = "NAME")]
+    pub(super) zone: Option<String>,
 }
 
 fn peer(text: &str) -> Result<(NodeId, String), String> {
@@ -230,7 +240,9 @@ impl NodeFlags {
         if self.insecure {
             builder = builder.insecure();
         }
-
+        if let Some(zone) = &self.zone_name {
+            builder = builder.zone(zone);
+        }
         if let Some(count) = self.groups.replicas {
             builder = builder.replicas(count);
         }

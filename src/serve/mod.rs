@@ -12,6 +12,7 @@
 //! |---|---|
 //! | nothing | three nodes on this machine |
 //! | `node FLAGS`, or variables such as `LOVEBIRD_DATA` | one node. `node --help` lists the flags |
+//! | `reshape FLAGS` | a [reshape](crate::guide::growing) of a running cluster into this program's store and groups |
 //! | `history` | the [debugger](crate::history) |
 //!
 //! SIGTERM and Ctrl-C stop a node cleanly, and SIGHUP reloads its certificates. `RUST_LOG` chooses what it logs. It repairs itself, and
@@ -25,6 +26,7 @@ mod init;
 mod arrival;
 mod launcher;
 mod node;
+mod reshape;
 mod console;
 mod signals;
 mod output;
@@ -159,7 +161,8 @@ impl<S: Service> Server<S> {
         let name = name.into();
         self.other_names.extend((count > 0).then(|| name.clone()));
         self.debugger = self.debugger.map(|debugger| debugger.groups(&name, make.clone()));
-        self.node(move |builder| builder.groups(name, count, make))
+        // The name may once have been that of this server's own service.
+        self.node(move |builder| builder.spare_keys(app::name_of_keys(&name)).groups(name, count, make))
     }
 
     /// Adds a [topic](NodeBuilder::topic). With `--kafka`, Kafka's clients can read it.
@@ -243,17 +246,21 @@ impl<S: Service> Server<S> {
             debugger.command();
         }
         self.settle_groups(&name, mode.groups());
+        // A reshape tells its steps itself.
+        let level =
+            if matches!(mode, Mode::Reshape(_)) { tracing::Level::WARN } else { tracing::Level::INFO };
         let work = async move {
             Values::<S>::check_types()?;
             match mode {
                 Mode::Node(flags) => node::run(self, *flags).await,
+                Mode::Reshape(flags) => reshape::run(self.reshape(&flags), *flags).await,
                 Mode::Launcher(mut launcher) => {
                     launcher.other_names = self.other_names;
                     launcher.run(self.routing.groups(), self.suggestions).await
                 }
             }
         };
-        block_on(&name, tracing::Level::INFO, work.boxed_local())
+        block_on(&name, level, work.boxed_local())
     }
 
     /// Like [`Server::main`], but the argument `1`, `2` or `3` runs that one of three local nodes, without HTTP. It ends when `console`

@@ -29,9 +29,10 @@ impl<S: Service> Server<S> {
         let mut builder = place.apply(NodeBuilder::new(move || make())).kafka_offsets(false);
         if let Some(name) = self.routing.groups() {
             builder = builder.groups(name, self.routing.count, move |_| for_groups());
-            if self.routing.no_effect.is_none() {
-                builder = builder.groups(self.routing.name_of_keys(), 1, |_| NoService::default());
-            }
+            builder = match self.routing.no_effect {
+                None => builder.groups(self.routing.name_of_keys(), 1, |_| NoService::default()),
+                Some(_) => builder.spare_keys(self.routing.name_of_keys()),
+            };
             if place.admits_nodes() {
                 builder = builder.rebalance_automatically();
             }
@@ -74,7 +75,7 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
         // Ends the node before the cluster can create its groups. Afterwards, the node could not start without them.
         node.abort().await;
         return Err(
-            "the data was written without --groups: leave the groups out, or delete the data with --fresh"
+            "the data was written without --groups: leave the groups out, and move the data into them with the command `reshape`"
                 .into(),
         );
     }

@@ -81,6 +81,13 @@ impl<S: Service> Cluster<S> {
         self
     }
 
+    /// Gives each node that starts from now on a [zone](crate::NodeBuilder::zone).
+    #[must_use]
+    pub fn with_zones(mut self, zone_of: impl Fn(NodeId) -> String + Send + Sync + 'static) -> Self {
+        self.zone_of = Some(Box::new(zone_of));
+        self
+    }
+
     /// Creates a client for the groups of `name`, whose service is `G`. The client's timeout is one minute.
     pub async fn groups<G: Service>(&self, name: &str) -> GroupClient<G> {
         self.untyped.groups(name).await.retyped()

@@ -4,7 +4,7 @@ use super::none;
 use super::source::sources;
 
 /// The folders of core, in order. Each folder may import only from earlier folders.
-const FOLDERS: [&str; 20] = [
+const FOLDERS: [&str; 21] = [
     "format",
     "session",
     "ports",
@@ -24,6 +24,7 @@ const FOLDERS: [&str; 20] = [
     "audit",
     "instance",
     "groups",
+    "reshape",
     "node",
 ];
 

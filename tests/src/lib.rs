@@ -17,5 +17,6 @@ pub mod fake_node;
 
 pub mod network;
 pub mod own_process;
+pub mod turnover;
 mod gate;
 mod services;

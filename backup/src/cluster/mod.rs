@@ -95,7 +95,8 @@ impl Cluster {
         let preferred = lock(&self.preferred).take();
         let members = lock(&self.members).clone();
         let addresses = self.in_order(preferred.iter().chain(&self.given).chain(&members));
-        let ask = async |address: &str| self.cut_at(address, hold.clone(), is_exact).await;
+        let hold = &hold;
+        let ask = |address: String| async move { self.cut_at(&address, hold.clone(), is_exact).await };
         self.ask_in_turn(addresses, ask).await.map_err(most_telling)
     }
 

@@ -156,7 +156,7 @@ impl<'a> Source<'a> {
             return Ok(None);
         }
         let first = *next;
-        let ask = async |address: &str| self.entries_from(address, first, last).await;
+        let ask = |address: String| async move { self.entries_from(&address, first, last).await };
         let failures = match self.cluster.ask_in_turn(self.addresses(), ask).await {
             Ok((entries, count)) => {
                 *next += count;

@@ -20,17 +20,17 @@ const SILENCE_DECAY: u32 = 16;
 
 impl Cluster {
     /// The first answer, or the errors of all nodes.
-    pub(super) async fn ask_in_turn<T, E>(
+    pub(super) async fn ask_in_turn<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         addresses: Vec<String>,
-        ask: impl AsyncFn(&str) -> Result<T, E>,
+        ask: impl Fn(String) -> F,
     ) -> Result<T, Vec<E>> {
         let mut errors = Vec::new();
         let mut silent = Vec::new();
         for address in &addresses {
             let outcome = tokio::select! {
                 biased;
-                outcome = ask(address) => Some(outcome),
+                outcome = ask(address.clone()) => Some(outcome),
                 () = self.until_silent(address), if addresses.len() > 1 => None,
             };
             match outcome {
@@ -46,7 +46,7 @@ impl Cluster {
             }
         }
         for address in silent {
-            match ask(address).await {
+            match ask(address.clone()).await {
                 Ok(answer) => {
                     // The node was only slow, or the link to it is.
                     self.adapt_silence(|time| time * 2);

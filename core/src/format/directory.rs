@@ -220,7 +220,7 @@ pub struct Name {
     pub model: Model,
     /// The id of the first group. The others follow it.
     pub first: GroupId,
-    /// Number of groups. It never changes.
+    /// Number of groups. Only a reshape changes it, by making a new cluster.
     pub count: u32,
     /// Number of nodes that hold each group. `None` stands for all nodes.
     pub replicas: Option<u32>,

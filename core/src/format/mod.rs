@@ -12,6 +12,8 @@ pub mod era;
 pub mod fence;
 pub mod versions;
 pub mod directory;
+#[doc(hidden)]
+pub mod drain;
 pub mod reply;
 pub mod output;
 pub mod query_batch;

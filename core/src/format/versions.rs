@@ -24,6 +24,7 @@
 //! | 4 | records may have a plain or timed key, an expired name continues above its last number, and snapshots have both. A group switches to it at its first such key; a group of a name also at its first `Key` |
 //! | 5 | the directory may have deleted names. Only the directory's group switches to it, at the first deletion |
 //! | 6 | records may be skipped; the budgets for keys and replies may be raised; the SQL layer has stricter rules. Only a group that needs one of these switches to it |
+//! | 7 | a group may be drained. Only a reshape switches to it |
 //!
 //! The library's version also decides which formats a node writes to its log, to its snapshots and to other nodes. A node writes a new
 //! format only when its version is in force. Until then, an older build can read everything that a newer build has written.
@@ -49,6 +50,9 @@ pub(crate) const DELETION_VERSION: u32 = 5;
 /// The version that skipped records, raised budgets and the stricter rules for SQL need.
 #[doc(hidden)]
 pub const SURVIVAL_VERSION: u32 = 6;
+
+/// The version that a [drain](super::drain) needs.
+pub(crate) const DRAIN_VERSION: u32 = 7;
 
 /// The version of the library's rules, and the version of the service's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -110,7 +114,7 @@ impl Versions {
 
     /// The newest versions that this build can follow, even if it would not switch to them.
     pub(crate) fn followed(service: u32) -> Self {
-        Versions { library: SURVIVAL_VERSION, service }
+        Versions { library: DRAIN_VERSION, service }
     }
 
     /// The newest versions that two nodes have in common. One node supports `self`, and the other node supports `others`.

@@ -97,6 +97,18 @@ impl GroupDefinition {
         }
     }
 
+    /// The model of the service.
+    #[doc(hidden)]
+    pub fn model(&self) -> Model {
+        self.model
+    }
+
+    /// Creates the service of one group.
+    #[doc(hidden)]
+    pub fn make(&self, group: &Group) -> Erased {
+        (self.make)(group)
+    }
+
     pub(super) fn is_optional(&self) -> bool {
         self.library.is_some_and(|library| library.is_optional)
     }

@@ -44,7 +44,7 @@
 //!
 //! # What is not here
 //!
-//! There is no order and no transaction between groups. The number of groups of a name never changes. A deleted name cannot be used again.
+//! There is no order and no transaction between groups. The number of groups of a name never changes within a cluster. A deleted name cannot be used again.
 
 mod definition;
 mod directory;
@@ -282,7 +282,7 @@ impl Groups {
             (*text == name.machine && ![0, name.count].contains(&definition.count)).then(|| {
                 format!(
                     "{text} was created with {} groups, but this program asks for {}: the number cannot change, because \
-                     each key would move to another group",
+                     each key would move to another group. A reshape moves the data into more groups",
                     name.count, definition.count
                 )
             })

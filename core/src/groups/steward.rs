@@ -84,7 +84,9 @@ impl Groups {
 
     /// The nodes that send pulses, including this node, and their stopped groups.
     pub(super) fn availability(&self, directory: &Directory) -> Availability {
-        let mut up = Availability::default();
+        let mut zones = self.first().history.node.zones.known();
+        zones.retain(|_, zone| !zone.is_empty());
+        let mut up = Availability { zones, ..Availability::default() };
         for (id, node) in directory.nodes.iter().filter(|(_, node)| self.parts.liveness.is_node_up(node.disk))
         {
             let stopped = self.parts.liveness.with_pulse(node.disk, |pulse| pulse.stopped.clone());
@@ -97,6 +99,15 @@ impl Groups {
             );
         }
         up
+    }
+
+    /// Asks the running nodes for their zones, unless this node has none.
+    async fn learn_zones(&self) {
+        let (first, zones) = (self.first(), &self.first().history.node.zones);
+        if zones.own().is_some() {
+            let is_up = |disk| self.parts.liveness.is_node_up(disk);
+            zones.refresh(&first.peers, &first.consensus.membership(), is_up).await;
+        }
     }
 
     /// Writes the first entry of the directory, if the rule in the module documentation allows it.
@@ -187,6 +198,7 @@ impl Groups {
         if !may_have_moves {
             return Ok(());
         }
+        self.learn_zones().await;
         let up = self.availability(&directory);
         let rebalance = directory.rebalance.or(self.rebalances.then_some(MOVES_AT_ONCE));
         let moves = Planner::new(&directory, &up).next_moves(rebalance);
@@ -283,6 +295,7 @@ impl Groups {
         if wanted(directory, DIRECTORY_GROUP).is_none() {
             return Err(Refusal::temporary("the directory does not know the nodes yet"));
         }
+        self.learn_zones().await;
         let first = directory.next_group();
         let choices = Planner::new(directory, &self.availability(directory)).place(first, count, replicas);
         let (name, machine) = (name.to_owned(), machine.to_owned());

@@ -57,6 +57,7 @@ use crate::format::directory::mix;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{ClusterId, GroupId};
 use crate::format::skip::RecordId;
+use crate::peers::zones::Zones;
 use crate::ports::budget::Account;
 use crate::ports::extension::Extension;
 use crate::ports::log_store::LogStore;
@@ -106,6 +107,7 @@ pub(crate) struct NodeHistory {
     pub(crate) expects_keys: bool,
     pub(crate) failed_records: Option<FailedRecords>,
     pub(crate) migrations: Arc<Migrations>,
+    pub(crate) zones: Zones,
 }
 
 /// The history of one replica.

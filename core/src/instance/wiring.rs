@@ -215,6 +215,8 @@ impl Foundation {
             repair::store::open(store, closed.as_ref(), replica.telemetry())
                 .await
                 .map_err(StartError::Storage)?;
+        } else if !is_directory {
+            repair::store::open_without(&*snapshots, &*log).await.map_err(StartError::Storage)?;
         }
         if let Some(upkeep) = &upkeep {
             let receipt = upkeep

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
 use super::changer::Changer;
+use crate::format::drain::Order;
 use crate::format::identity::Membership;
 use crate::format::versions::{DELETION_VERSION, Versions, unsupported_reason};
 use crate::planted::{self, Bug};
@@ -34,6 +35,8 @@ pub(crate) enum VersionChange {
     Hold(Option<u32>),
     /// Raises the budgets for keys. They are rules like the versions, but have an entry of their own.
     KeyBudgets(KeyBudgets),
+    /// Changes the stage of a drain, with an entry of the same kind.
+    Drain(Order),
 }
 
 /// Asks the leader of one term for a version entry.

@@ -23,6 +23,7 @@ use crate::ports::extension::Backlog;
 use crate::ports::runtime::{Task, join_all};
 use crate::ports::transport::{Endpoint, Health, calls};
 use crate::service::Service;
+use crate::service::on_disk::LocalStore;
 
 /// An extension's trouble shows in the node's reports for this time after it was last published.
 const ALARM_TIME: Duration = Duration::from_secs(3);
@@ -159,6 +160,16 @@ impl NodeAccess {
     /// See [`Node::health`](super::Node::health).
     pub fn health(&self) -> Health {
         self.inner().handler.health()
+    }
+
+    /// Whether a reshape has moved the service out of the first group.
+    pub fn is_vacated(&self) -> bool {
+        self.inner().handler.instance.replica.drain().is_vacated
+    }
+
+    /// The store of a group, if this node has a running replica whose state is on disk.
+    pub fn store(&self, group: GroupId) -> Option<LocalStore> {
+        self.instance(group)?.replica.store().cloned().map(LocalStore)
     }
 
     /// The address at which the other nodes reach this one.

@@ -12,6 +12,7 @@ use super::mender::Mender;
 use super::permissions::Origin;
 use crate::format::codec::{Bincode, Codec, Data};
 use crate::format::directory::DIRECTORY_GROUP;
+use crate::format::drain::{Drain, Order};
 use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
@@ -92,6 +93,37 @@ impl Handler {
             .write_key_budgets(wish)
             .await
             .map_err(|refusal| (refusal.reason, refusal.retry)))
+    }
+
+    async fn drain_status(&self, _: GroupId) -> TransportResult<(Drain, u64)> {
+        self.running()?;
+        self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::Refused)?;
+        Ok((self.instance.replica.drain(), self.instance.replica.applied_index()))
+    }
+
+    async fn drain(&self, _: GroupId, order: Order) -> TransportResult<Result<Order, (String, bool)>> {
+        self.running()?;
+        Ok(self.instance.changer.drain(order).await.map_err(|refusal| (refusal.reason, refusal.retry)))
+    }
+
+    async fn write_drain(&self, _: Route, order: Order) -> TransportResult<Result<Order, (String, bool)>> {
+        Ok(self.instance.changer.write_drain(order).await.map_err(|refusal| (refusal.reason, refusal.retry)))
+    }
+
+    async fn zone(&self, _: Route) -> TransportResult<Option<String>> {
+        Ok(self.instance.history.node.zones.own())
+    }
+
+    async fn zones(&self, first: GroupId) -> TransportResult<Vec<(NodeId, String)>> {
+        self.running()?;
+        if first != 0 {
+            return Err(TransportError::Refused("only group 0 knows the zones".to_owned()));
+        }
+        let (zones, membership) = (&self.instance.history.node.zones, self.instance.consensus.membership());
+        let groups = self.groups.upgrade();
+        let may_answer = |disk| groups.as_ref().is_none_or(|groups| groups.may_answer(disk));
+        zones.refresh(&self.instance.peers, &membership, may_answer).await;
+        Ok(zones.known().into_iter().collect())
     }
 
     async fn need_survival_version(&self, _: Route) -> TransportResult<()> {

@@ -31,4 +31,6 @@ pub struct Extras {
     pub expects_keys: bool,
     /// Whether a node's certificate is enough to add that node to the members.
     pub admits_nodes: bool,
+    /// The name of the nodes that may fail together with this one.
+    pub zone: Option<String>,
 }

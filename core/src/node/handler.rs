@@ -9,6 +9,7 @@ use futures_util::stream::BoxStream;
 
 use super::endpoint::{Reply, delegate_calls};
 use crate::format::directory::Arrangement;
+use crate::format::drain::VACATED;
 use crate::format::entry::EntryId;
 use crate::format::identity::{ClusterName, GroupId};
 use crate::groups::Groups;
@@ -357,6 +358,9 @@ impl Handler {
         self.check_cluster(request.cluster)?;
         self.check_group(request.group)?;
         self.check_incarnation(request.incarnation)?;
+        if self.instance.replica.drain().is_vacated {
+            return Err(TransportError::Denied(VACATED.to_owned()));
+        }
         Ok(subscription_server::serve(
             self.servers.source.clone(),
             self.account.clone(),

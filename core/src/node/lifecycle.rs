@@ -37,6 +37,7 @@ use crate::instance::{Foundation, GroupKind, Instance, Lifecycle, Servers};
 use crate::members::replace_lost_disk::replace_lost_disk;
 use crate::monitoring::{NodeState, metrics};
 use crate::peers::metadata::NodeMetadata;
+use crate::peers::zones::Zones;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
 use crate::ports::medium::Medium;
@@ -263,6 +264,7 @@ async fn open(
         log_bytes,
         expects_keys,
         admits_nodes,
+        zone,
     }: Extras,
 ) -> Result<UntypedNode, StartError> {
     let model = service.0.model();
@@ -302,6 +304,7 @@ async fn open(
         expects_keys,
         failed_records,
         migrations: Arc::new(Migrations::new(options.build, held_groups)),
+        zones: Zones::new(zone),
     });
     let kind = GroupKind::First { if_empty, transport: transport.clone(), members, contacts };
     let foundation = Foundation {

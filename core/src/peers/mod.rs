@@ -10,7 +10,8 @@
 //! if the member answers only there ([`Peers::look_for`]).
 //!
 //! [`cluster`] checks whether another node belongs to this cluster. [`metadata`] holds the facts that this node stores outside its log.
-//! [`liveness`] says which nodes run, and [`pace`] how long to wait for them. [`shortage`] says which lack room.
+//! [`liveness`] says which nodes run, and [`pace`] how long to wait for them. [`shortage`] says which lack room,
+//! and [`zones`] where they are.
 //! [`shares`] and [`pipeline`] hold the limits that the groups of a name have in common.
 //!
 //! The memberships of a node's further groups contain no addresses. These groups use the addresses and connections of the first group.
@@ -22,6 +23,7 @@ pub(crate) mod pace;
 pub(crate) mod pipeline;
 pub(crate) mod shares;
 pub(crate) mod shortage;
+pub(crate) mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};

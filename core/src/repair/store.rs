@@ -6,7 +6,9 @@ use std::sync::Arc;
 use super::Mend;
 use super::files::ClosedReplica;
 use crate::monitoring::Telemetry;
+use crate::ports::log_store::LogStore;
 use crate::ports::runtime;
+use crate::ports::snapshot_store::SnapshotStore;
 use crate::service::on_disk::live::LiveStore;
 
 /// `closed` is `None` if the node cannot borrow from others. A store follows from committed entries alone, and the old one moves aside.
@@ -30,4 +32,24 @@ pub(crate) async fn open(
         .mend(Mend::Store)
         .await
         .map_err(|error| io::Error::new(error.kind(), format!("{problem}. {error}")))
+}
+
+/// Keeps a state in memory and a state on disk from sharing a log before its first snapshot. Later, that snapshot
+/// does. Such a switch would work only until then, and would pass every short test.
+pub(crate) async fn open_without(snapshots: &dyn SnapshotStore, log: &dyn LogStore) -> io::Result<()> {
+    let folders = snapshots.store_folders().filter(|folders| !folders.is_simulated());
+    let Some(folders) = folders.filter(|_| snapshots.list().is_empty()) else { return Ok(()) };
+    let has_records = log.state().last_index > 0;
+    runtime::blocking(move || {
+        if has_records && !folders.is_in_memory()? && folders.current()?.is_some() {
+            let text = "the data belongs to a service with its state on disk: start the right program";
+            return Err(io::Error::new(io::ErrorKind::Unsupported, text));
+        }
+        // A node must start even on a full disk.
+        if let Err(error) = folders.set_in_memory(true) {
+            tracing::debug!(%error, "cannot note that a state is in memory");
+        }
+        Ok(())
+    })
+    .await
 }

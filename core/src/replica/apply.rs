@@ -17,6 +17,7 @@ use super::interpreter::{Effect, Interpreter};
 use super::replies::{ReplyCollector, session_time};
 use super::{AppliedState, JobSize, lock, or_halt, or_halt_on_disk};
 use crate::format::codec::{Bincode, Codec};
+use crate::format::drain::Order;
 use crate::format::entry::{Entry, EntryKind};
 use crate::format::identity::Membership;
 use crate::format::output::RawOutput;
@@ -196,13 +197,11 @@ impl Step {
                 }
                 begin(applying, machine, after, version_entry);
             }
-            Effect::Sessions => open_sessions(
-                &mut lock(&applying.sessions),
-                &entry,
-                after.time,
-                when_full,
-                &mut replies.batch,
-            ),
+            Effect::Sessions => {
+                let mut sessions = lock(&applying.sessions);
+                open_sessions(&mut sessions, &entry, after.time, when_full, &mut replies.batch);
+                *lock(&applying.drain) = sessions.sessions().drain;
+            }
             Effect::Version => {
                 or_halt(interpreter.commit(machine));
                 announce_versions(applying, version_entry);
@@ -406,6 +405,13 @@ fn open_sessions(
         if record.number == KeyBudgets::NUMBER {
             let budgets = KeyBudgets::decode(record.payload);
             table.set_budgets(budgets.unwrap_or_else(|| panic!("invalid budgets in entry {}", entry.id())));
+            continue;
+        }
+        if record.number == Order::NUMBER {
+            let order = Bincode::decode(record.payload);
+            table
+                .drain_mut()
+                .take(order.unwrap_or_else(|e| panic!("invalid order in entry {}: {e}", entry.id())));
             continue;
         }
         let opening = Bincode::decode::<Opening>(record.payload)

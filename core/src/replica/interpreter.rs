@@ -172,7 +172,7 @@ impl Interpreter {
     ) -> Result<RecordRef<'e>, Fault> {
         let record = self.take_next(entry)?;
         let (index, library) = (self.index, self.version_entry.versions.library);
-        context.set_index(index);
+        context.set_record(index, record.number);
         // Run the user's code.
         if entry.header.kind == EntryKind::Wake {
             contain(|| machine.wake(context))
@@ -196,7 +196,7 @@ impl Interpreter {
         replies: &mut BytesMut,
     ) -> Result<RecordRef<'e>, Fault> {
         let record = self.take_next(entry)?;
-        context.set_index(self.index);
+        context.set_record(self.index, record.number);
         contain(|| machine.skip(context, replies))
             .map_err(|panic| Fault::Panic { index: self.index, panic })?;
         Ok(record)

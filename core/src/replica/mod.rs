@@ -28,6 +28,7 @@ pub(crate) mod migration;
 mod timer;
 pub(crate) mod tap;
 pub(crate) mod digests;
+mod drain;
 mod jobs;
 mod snapshot_policy;
 pub(crate) mod progress;
@@ -49,6 +50,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
 use crate::error::Stopped;
+use crate::format::drain::Drain;
 use crate::format::entry::EntryId;
 use crate::format::fence::{FenceState, Token};
 use crate::format::identity::{ClusterId, GroupId, Identity, Membership};
@@ -112,6 +114,8 @@ struct AppliedState {
     /// The log time of the last applied record.
     reached_time: AtomicU64,
     sessions: Mutex<SessionTable>,
+    /// A copy of the drain in `sessions`, so that queries need not wait for their lock.
+    drain: Mutex<Drain>,
     awaited: AwaitedBarrier,
     next_wake: NextWake,
     /// Whether the state is being cloned for a primary.
@@ -142,6 +146,7 @@ impl AppliedState {
             reached: AtomicU64::new(0),
             reached_time: AtomicU64::new(0),
             sessions: Mutex::default(),
+            drain: Mutex::default(),
             awaited: AwaitedBarrier::default(),
             next_wake: NextWake::default(),
             is_cloning: AtomicBool::new(false),

@@ -193,6 +193,7 @@ impl AppliedState {
         self.gate.restored(meta.numbering.last_index, verdicts)?;
         *lock(&self.begun) = None;
         let last = meta.last_entry();
+        *lock(&self.drain) = sessions.sessions().drain;
         *lock(&self.sessions) = sessions;
         *lock(&self.position) = Position {
             last: Some(last),

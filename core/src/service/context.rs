@@ -15,6 +15,8 @@ pub use super::events::EventMark;
 use super::events::Events;
 use crate::format::codec::{CodecError, Data, Encoding};
 use crate::format::identity::ClusterId;
+use crate::format::link::LinkId;
+use crate::format::record::Number;
 use crate::format::versions::{SURVIVAL_VERSION, Versions};
 use crate::planted::{self, Bug};
 use crate::ports::runtime;
@@ -35,6 +37,7 @@ pub struct Context {
     origin: ClusterId,
     version: u32,
     library: u32,
+    is_from_link: bool,
     allowance: Option<Arc<Allowance>>,
     /// `None` where events do not count.
     events: Option<Arc<Events>>,
@@ -55,6 +58,7 @@ impl Context {
             origin,
             version: service,
             library,
+            is_from_link: false,
             allowance: None,
             events: None,
         }
@@ -142,8 +146,9 @@ impl Context {
     }
 
     /// Makes this the context of another record of the same entry.
-    pub(crate) fn set_index(&mut self, index: u64) {
+    pub(crate) fn set_record(&mut self, index: u64, number: Number) {
         self.index = index;
+        self.is_from_link = LinkId::of(number).is_some();
     }
 
     /// For a time and a term that may be wrong: `flag` tells afterwards whether the service has used them.
@@ -193,6 +198,28 @@ impl Context {
     pub fn with_version(mut self, version: u32) -> Self {
         self.version = version;
         self
+    }
+
+    /// Returns the same context for a command that a link has brought, or for one that a client has sent. For tests.
+    pub fn with_link(self, is_from_link: bool) -> Self {
+        Context { is_from_link, ..self }
+    }
+
+    /// Whether a link has brought this command from another group. It is `false` for the command of a client, for a
+    /// wake and for a query.
+    ///
+    /// Use it to refuse the commands that only your links may send, such as the second half of a transfer. No HTTP
+    /// request and no [`Client`](crate::client::Client) can set it. A program that may propose on the nodes' own
+    /// port can still run a link of its own.
+    ///
+    /// ```
+    /// # use lovebird_core::service::context::Context;
+    /// let context = Context::for_test(1, std::time::SystemTime::UNIX_EPOCH);
+    /// assert!(!context.is_from_link());
+    /// assert!(context.with_link(true).is_from_link());
+    /// ```
+    pub fn is_from_link(&self) -> bool {
+        self.is_from_link
     }
 
     /// The command's log index: 1, 2, 3, … without gaps. For a query: the log index of the last applied record.

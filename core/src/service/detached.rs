@@ -17,6 +17,7 @@ use super::events::Events;
 use super::machine::{Capture, Machine, WorkingCopy, nanos_of};
 use super::on_disk::detached::DetachedStore;
 use super::outline::{Outline, recording_events, recording_parts};
+use super::reshaping::{MemorySnapshot, OwnedKeys};
 use super::text::state_text;
 use crate::format::identity::ClusterId;
 use crate::format::reply::{Reply, replies};
@@ -48,6 +49,8 @@ pub struct Place {
     pub time_ns: u64,
     /// The versions in force.
     pub versions: Versions,
+    /// Whether a link has brought the record.
+    pub is_from_link: bool,
 }
 
 impl Place {
@@ -59,6 +62,7 @@ impl Place {
             term: context.term(),
             time_ns: nanos_of(context.time()),
             versions: Versions { library: context.library_version(), service: context.version() },
+            is_from_link: context.is_from_link(),
         }
     }
 
@@ -66,6 +70,7 @@ impl Place {
         Context::new(self.origin, self.index, self.term, Duration::from_nanos(self.time_ns))
             .with_version(self.versions.service)
             .with_library_version(self.versions.library)
+            .with_link(self.is_from_link)
     }
 }
 
@@ -118,6 +123,7 @@ pub struct Saved {
     place: Place,
     bytes: Vec<u8>,
     fingerprint: u64,
+    is_image: bool,
 }
 
 /// See the module.
@@ -130,7 +136,7 @@ pub struct Detached {
     events: Arc<Events>,
 }
 
-pub(super) fn as_text(error: impl ToString) -> String {
+pub(crate) fn as_text(error: impl ToString) -> String {
     error.to_string()
 }
 
@@ -187,7 +193,7 @@ impl Detached {
 
     /// Applies the next record.
     pub fn apply(&mut self, place: Place, content: &Content) -> Result<Outputs, String> {
-        self.place = place;
+        self.place = Place { is_from_link: false, ..place };
         let context = place.context().emitting_to(&self.events);
         let mut reply = BytesMut::new();
         let (applied, emitted) = recording_events(|| self.call(&context, content, &mut reply));
@@ -266,7 +272,7 @@ impl Detached {
             Some(store) => store.export(&mut bytes).map(|()| 0)?,
             None => (self.capture()?.0)(&mut bytes).map_err(as_text)?,
         };
-        Ok(Saved { place: self.place, bytes, fingerprint })
+        Ok(Saved { place: self.place, bytes, fingerprint, is_image: self.store.is_some() })
     }
 
     /// Reads a snapshot of this replica again, as a node does with each one that it has written.
@@ -286,6 +292,33 @@ impl Detached {
         match &mut self.store {
             Some(store) => store.open(Some(bytes)),
             None => self.machine.restore(saved.place.versions.service, bytes).map_err(as_text),
+        }
+    }
+
+    /// Begins with the state of an old group, as a new group of a reshape does.
+    pub fn inherit(&mut self, saved: &Saved, keys: Option<&OwnedKeys>) -> Result<(), String> {
+        let version = saved.place.versions.service;
+        let newest = Versions { service: self.newest_version(), ..saved.place.versions };
+        if version > newest.service {
+            return Err(format!("the old service has version {version}: set `VERSION` to at least that"));
+        }
+        let is_imported = self.store.is_some() && !saved.is_image;
+        if is_imported {
+            self.begin(saved.place.origin)?;
+            self.place = Place { versions: self.place.versions, ..saved.place };
+        } else if self.store.is_none() && saved.is_image {
+            return Err("a state cannot move from a store into memory".to_owned());
+        } else {
+            self.restore(saved)?;
+        }
+        self.switch(newest)?;
+        let snapshot = MemorySnapshot { version, input: &mut &saved.bytes[..] };
+        match (&mut self.store, keys) {
+            (Some(store), _) => store.reshape(&self.place.context(), is_imported.then_some(snapshot), keys),
+            (None, Some(keys)) => {
+                self.machine.retain_keys(keys).map_err(|error| format!("`retain_keys` has failed: {error}"))
+            }
+            (None, None) => Ok(()),
         }
     }
 }

@@ -21,8 +21,9 @@ use crate::service::encoding::{Decoded, Values};
 use crate::service::on_disk::live::LiveStore;
 use crate::service::panics::{UserValue, contain};
 use crate::service::primary_backup::PrimaryBackup;
+use crate::service::reshaping::{OwnedKeys, cannot_split};
 use crate::service::state_machine::{Snapshot, StateMachine};
-use crate::service::{Model, Service};
+use crate::service::{Model, Service, on_disk};
 
 /// Writes a captured state, and returns its fingerprint. This function does not run on the state machine's thread.
 pub(crate) type Capture = Box<dyn FnOnce(&mut dyn Write) -> io::Result<u64> + Send>;
@@ -38,11 +39,17 @@ pub(crate) type Validator = fn(&[u8]) -> Result<u32, CodecError>;
 pub(crate) struct Describer {
     pub(crate) command: fn(&[u8]) -> String,
     pub(crate) reply: fn(&[u8]) -> String,
+    /// Whether a client of this build could decode a stored reply.
+    pub(crate) check_reply: fn(&[u8]) -> Result<(), CodecError>,
 }
 
 impl Describer {
     pub(super) fn of<S: Service>() -> Self {
-        Describer { command: Values::<S>::describe::<S::Command>, reply: Values::<S>::describe::<S::Reply> }
+        Describer {
+            command: Values::<S>::describe::<S::Command>,
+            reply: Values::<S>::describe::<S::Reply>,
+            check_reply: |reply| Values::<S>::decode_response::<S::Reply>(reply).map(drop),
+        }
     }
 }
 
@@ -125,6 +132,14 @@ pub(crate) trait Machine: Send {
 
     /// Clones the state for a primary. Returns `None` in the state machine model.
     fn working_copy(&self) -> Option<Box<dyn WorkingCopy>>;
+
+    /// Calls [`StateMachine::retain_keys`]. A state on disk has [its own way](LiveStore::write_reshaped).
+    ///
+    /// # Panics
+    /// Panics if the user's code panics.
+    fn retain_keys(&mut self, _keys: &OwnedKeys) -> on_disk::Result<()> {
+        Err(cannot_split())
+    }
 
     /// The user's state machine, if the state is in memory.
     fn state(&self) -> Option<&dyn Any> {
@@ -260,6 +275,10 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
 
     fn state(&self) -> Option<&dyn Any> {
         Some(&*self.machine)
+    }
+
+    fn retain_keys(&mut self, keys: &OwnedKeys) -> on_disk::Result<()> {
+        self.machine.retain_keys(keys)
     }
 
     fn is_topic(&self) -> bool {

@@ -19,6 +19,7 @@ pub mod on_disk;
 #[doc(hidden)]
 pub mod allowance;
 pub mod context;
+pub mod reshaping;
 pub mod text;
 #[doc(hidden)]
 pub mod encoding;

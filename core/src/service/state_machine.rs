@@ -55,7 +55,8 @@ use std::time::SystemTime;
 use crate::format::codec::{self, Data, Encoding, cbor};
 use crate::service::context::Context;
 use crate::service::outline::record_part;
-use crate::service::text;
+use crate::service::reshaping::{OwnedKeys, cannot_split};
+use crate::service::{on_disk, text};
 
 /// A deterministic state machine. Each replica has one.
 ///
@@ -304,6 +305,16 @@ pub trait StateMachine: Send + 'static {
     /// - **Panic**: the node stops. At each later start, the node stops again, until its build can restore the snapshot.
     /// - **Do not** keep any part of the old state. The result must equal the state that [`StateMachine::snapshot`] captured.
     fn restore(&mut self, version: u32, snapshot: Self::Snapshot);
+
+    /// Drops everything that belongs to other keys than `keys`, **with its timers**. Implement this to move the service
+    /// into more groups (`lovebird::guide::growing`).
+    ///
+    /// - **Called** only by a reshape, once for each new group, on a copy of its old group. No node calls it.
+    /// - **Error or panic**: the reshape fails, and the old cluster continues. By default, this method returns an error.
+    /// - **Do not** keep a balance or a timer in two groups. [`OwnedKeys::keeps_the_rest`] chooses a group for what has no key.
+    fn retain_keys(&mut self, _keys: &OwnedKeys) -> on_disk::Result<()> {
+        Err(cannot_split())
+    }
 }
 
 /// A captured state that can be written and read. Every [`Data`] type already implements this trait.

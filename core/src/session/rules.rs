@@ -5,6 +5,7 @@ use std::hash::Hasher;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::format::drain::Drain;
 use crate::format::once::Once;
 use crate::format::versions::VersionEntry;
 use crate::planted::{self, Bug};
@@ -147,6 +148,9 @@ pub(crate) struct Sessions {
     /// A snapshot has these in a section.
     #[serde(skip)]
     pub(crate) budgets: KeyBudgets,
+    /// This has a section, too.
+    #[serde(skip)]
+    pub(crate) drain: Drain,
 }
 
 /// Total length of the names, and total number of remembered commands, in all sessions with a name. These totals are computed from the

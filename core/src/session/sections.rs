@@ -15,6 +15,8 @@ pub(super) enum Section {
     Keys = 2,
     /// The budgets, if they were raised.
     Budgets = 3,
+    /// The drain, if there ever was one.
+    Drain = 4,
 }
 
 impl Section {
@@ -33,6 +35,7 @@ impl Section {
             Some(1) => Section::Skips,
             Some(2) => Section::Keys,
             Some(3) => Section::Budgets,
+            Some(4) => Section::Drain,
             Some(tag) => {
                 let text = format!("the snapshot's sessions end with the unknown section {tag}");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, text));

@@ -5,7 +5,8 @@ use std::io::{self, Read, Write};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::format::codec;
+use crate::format::codec::{self, Bincode, Codec};
+use crate::format::drain::Drain;
 use crate::format::fence::Token;
 use crate::format::once::Once;
 use crate::format::versions::{VersionEntry, Versions};
@@ -70,6 +71,17 @@ impl SessionTable {
         &mut self.sessions.links
     }
 
+    pub(crate) fn drain_mut(&mut self) -> &mut Drain {
+        &mut self.sessions.drain
+    }
+
+    /// All stored replies, each in the format of [`crate::format::reply`].
+    pub(crate) fn stored_replies(&self) -> impl Iterator<Item = Bytes> {
+        let of_sessions = self.replies.iter().flat_map(|(_, replies)| replies.iter());
+        let of_sessions = of_sessions.filter_map(|reply| reply.bytes.as_ref().map(ReplyBytes::to_bytes));
+        of_sessions.chain(self.once_replies.all().map(Bytes::from))
+    }
+
     /// Applies a record with new budgets.
     pub(crate) fn set_budgets(&mut self, budgets: KeyBudgets) {
         self.sessions.budgets = budgets;
@@ -94,7 +106,7 @@ impl SessionTable {
 
     /// Writes the parts of the table that these versions allow.
     pub(crate) fn write(&self, versions: Versions, out: &mut dyn Write) -> io::Result<()> {
-        let Sessions { links, last_numbers, budgets, .. } = &self.sessions;
+        let Sessions { links, last_numbers, budgets, drain, .. } = &self.sessions;
         if !versions.allow_links() && self.is_untouched() && self.skips.is_empty() {
             return Ok(());
         }
@@ -114,6 +126,9 @@ impl SessionTable {
         }
         if !self.skips.is_empty() {
             Section::Skips.write(&self.skips, out)?;
+        }
+        if *drain != Drain::default() {
+            Section::Drain.write(&Bincode::encode(drain).map_err(io::Error::other)?, out)?;
         }
         Ok(())
     }
@@ -155,6 +170,10 @@ impl SessionTable {
             match section {
                 Section::Skips => table.skips = content,
                 Section::Keys => encoding::read_section(&content, keys.as_deref_mut())?,
+                Section::Drain => {
+                    let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+                    table.sessions.drain = Bincode::decode(&content).map_err(invalid)?;
+                }
                 Section::Budgets => {
                     let invalid =
                         || io::Error::new(io::ErrorKind::InvalidData, "the snapshot's budgets are invalid");

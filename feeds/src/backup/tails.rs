@@ -66,7 +66,7 @@ impl Carried {
     pub(crate) fn into_record(self) -> RawRecord {
         let Carried { index, term, time_ns, items } = self;
         let (kind, payload, reply) = (EntryKind::Commands, items.clone(), Bytes::new());
-        RawRecord { index, term, time_ns, kind, payload, reply, events: items }
+        RawRecord { index, term, time_ns, kind, payload, reply, events: items, is_from_link: false }
     }
 
     fn bytes(&self) -> usize {

@@ -26,6 +26,7 @@
 //! | `catalog` | the state machine that knows the live version of each job |
 //! | `host`, `control`, `switch`, `status` | a node's side: calls to many groups; beginning and deleting; switching and comparing; progress |
 //! | `flaws` | the input that a version has missed or repeated |
+//! | `reshape` | the lanes of sources that get more groups |
 //! | `operator` | an operator's side |
 
 pub(crate) mod catalog;
@@ -41,6 +42,7 @@ pub(crate) mod operator;
 mod pace;
 mod pipe;
 mod progress;
+pub(crate) mod reshape;
 mod status;
 mod switch;
 pub(crate) mod version;

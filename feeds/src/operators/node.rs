@@ -41,7 +41,7 @@ fn list(place: &Place, board: &Board, registry: &Registry, own: &[Arc<Feed>]) ->
             .collect();
         Listed {
             status: FeedStatus {
-                name: name.to_owned(),
+                name: own.iter().find(|own| own.name == name).map_or(name, |own| own.shown_name()).to_owned(),
                 source,
                 kind,
                 mode,

@@ -9,7 +9,7 @@ use lovebird_core::format::position::Position;
 use super::items::Decoder;
 use super::{Failure, Input, Outlet, Pipe, Rest, Surroundings};
 use crate::offline::Proposals;
-use crate::registry::Checkpoint;
+use crate::registry::{Checkpoint, INHERITED_MARK};
 use crate::scan::Scan;
 use crate::{Batch, Cursor, Sink, SourceId, Start};
 
@@ -23,6 +23,8 @@ struct SinkPipe<T, K> {
     lane: Surroundings,
     /// What the sink has, as far as this pump knows.
     stored: Option<Cursor>,
+    /// Whether the lane continues one that a reshape has split. Its first batch is then no beginning.
+    is_inherited: bool,
 }
 
 impl<T, K> ExactlyOnce<T, K> {
@@ -37,7 +39,7 @@ impl<T: Send + 'static, K: Sink<T>> Outlet for ExactlyOnce<T, K> {
     }
 
     fn open(self: Arc<Self>, lane: Surroundings) -> Box<dyn Pipe> {
-        Box::new(SinkPipe { outlet: self, lane, stored: None })
+        Box::new(SinkPipe { outlet: self, lane, stored: None, is_inherited: false })
     }
 }
 
@@ -64,6 +66,7 @@ impl<T: Send + 'static, K: Sink<T>> Pipe for SinkPipe<T, K> {
                     .to_owned(),
             ));
         }
+        self.is_inherited = checkpoint.is_some_and(|checkpoint| checkpoint.mark == INHERITED_MARK);
         let passed = checkpoint.filter(|checkpoint| checkpoint.mark == self.mark());
         Ok(passed.map(|checkpoint| checkpoint.position).or(self.position()))
     }
@@ -71,7 +74,7 @@ impl<T: Send + 'static, K: Sink<T>> Pipe for SinkPipe<T, K> {
     async fn deliver(&mut self, input: Input, end: Position) -> Result<Option<Rest>, Failure> {
         let (outlet, source, after) = (self.outlet.clone(), self.lane.source.clone(), self.stored);
         let cursor = Cursor { epoch: self.lane.epoch, position: end };
-        let is_first_of_epoch = self.position().is_none();
+        let is_first_of_epoch = self.position().is_none() && !self.is_inherited;
         let follows_gap = is_first_of_epoch && after.is_some() && self.lane.start == Start::Now;
         let is_beginning = (is_first_of_epoch && !follows_gap) || !matches!(input, Input::Records(_));
         let delivery = async move {
@@ -85,6 +88,7 @@ impl<T: Send + 'static, K: Sink<T>> Pipe for SinkPipe<T, K> {
 
     fn mark(&self) -> u64 {
         let in_scan = |position| Scan::of(position).map_or(0, |scan| !scan.after);
-        self.position().map_or(0, |position| (position.digest() ^ in_scan(position)).max(1))
+        let without_cursor = if self.is_inherited { INHERITED_MARK } else { 0 };
+        self.position().map_or(without_cursor, |position| (position.digest() ^ in_scan(position)).max(1))
     }
 }

@@ -1,5 +1,6 @@
 //! Turns records into the items of a feed. This runs the user's decoding, so it belongs on the feed's thread.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
@@ -15,8 +16,12 @@ use crate::{ItemId, SourceId};
 type ReadRecord<T> = fn(RawRecord, &mut dyn FnMut(T)) -> Result<(), String>;
 type ReadState<T> = Arc<dyn Fn(u32, &[u8], &mut dyn FnMut(T)) -> std::io::Result<()> + Send + Sync>;
 
+/// Reads the items of a store's view, and encodes them for [`Decoder::with_encoded_state`]. The error is a sentence.
+pub(crate) type ReadStore = Arc<dyn Fn(&dyn Any) -> Result<Bytes, String> + Send + Sync>;
+
 pub(crate) struct Decoder<T> {
     pub(crate) reads_events: bool,
+    pub(crate) reads_link_replies: bool,
     record: ReadRecord<T>,
     state: Option<ReadState<T>>,
 }
@@ -34,7 +39,7 @@ impl<T: Data> Decoder<T> {
                 .map(push)
                 .map_err(|error| format!("cannot decode its command: {error}"))
         };
-        Decoder { reads_events: false, record, state: None }
+        Decoder { reads_events: false, reads_link_replies: false, record, state: None }
     }
 
     pub(crate) fn events<S: Service>() -> Self {
@@ -44,7 +49,33 @@ impl<T: Data> Decoder<T> {
                 .try_for_each(|event| event.map(&mut *push))
                 .map_err(|error| format!("cannot decode its events: {error}"))
         };
-        Decoder { reads_events: true, record, state: None }
+        Decoder { reads_events: true, reads_link_replies: false, record, state: None }
+    }
+
+    /// Makes the decoder take a state that is a batch of encoded items.
+    pub(crate) fn with_encoded_state<S: Service>(self) -> Self {
+        let read = |_, bytes: &[u8], push: &mut dyn FnMut(T)| {
+            let mut items = replies(Bytes::copy_from_slice(bytes)).map(Values::<S>::decode_reply);
+            items.try_for_each(|item| item.map(&mut *push)).map_err(std::io::Error::other)
+        };
+        Decoder { state: Some(Arc::new(read)), ..self }
+    }
+}
+
+impl<C: Data, R: Data> Decoder<(C, R)> {
+    pub(crate) fn link_replies<S: Service>() -> Self {
+        let record: ReadRecord<(C, R)> = |record, push| {
+            let Some(reply) = replies(record.reply).next().filter(|_| record.is_from_link) else {
+                return Ok(());
+            };
+            let command = Values::<S>::decode(&record.payload);
+            let command = command.map_err(|error| format!("cannot decode its command: {error}"))?;
+            let reply =
+                Values::<S>::decode_reply(reply).map_err(|error| format!("it has no reply: {error}"))?;
+            push((command, reply));
+            Ok(())
+        };
+        Decoder { reads_events: true, reads_link_replies: true, record, state: None }
     }
 }
 
@@ -96,10 +127,10 @@ impl<T: 'static> Decoder<T> {
                 let read = read(version, &bytes, &mut |item| push(&mut id, item));
                 read.map_err(|error| Failure::Refused(format!("cannot decode the state: {error}")))?;
             }
-            (Input::Beginning, _) => {}
+            (Input::Beginning | Input::Routed { .. }, _) => {}
             (Input::State { .. }, None) => {
                 return Err(Failure::Refused(
-                    "the feed must begin with a state, but its source no longer calls `starting_with_state`"
+                    "the feed must begin with a state, but its source no longer calls `starting_with_state` or `starting_with_store`"
                         .to_owned(),
                 ));
             }

@@ -62,6 +62,12 @@ impl Link {
     ) -> Link {
         let route = move |source: &SourceId, input, count| {
             let mut routed = BTreeMap::<u32, Commands>::new();
+            if let Input::Routed { index, commands } = input {
+                commands
+                    .into_iter()
+                    .for_each(|(group, command)| routed.entry(group).or_default().push((index, command)));
+                return Ok(routed);
+            }
             for (id, item) in decoder.items(source, input)? {
                 for command in map(item) {
                     let group =

@@ -97,6 +97,11 @@ pub(crate) enum Input {
     },
     /// Comes before the rows of a table, and has no items.
     Beginning,
+    /// The commands with which a link begins, all from the state at this log index.
+    Routed {
+        index: u64,
+        commands: Proposals,
+    },
 }
 
 /// Why a pump must begin again. The texts are sentences.

@@ -3,8 +3,11 @@
 //! A batch that fails is followed by a single record, and each success doubles the size again. So the pump comes to stand at the very
 //! record that cannot be delivered, and names it.
 
+mod beginning;
+mod origins;
 mod restored;
 mod rows;
+mod state;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +25,7 @@ use crate::place::{AnyClient, Place};
 use crate::registry::{Checkpoint, Claim, Command, Lane, Trouble};
 use crate::runner::board::Board;
 use crate::scan::{Scan, passed};
-use crate::{Feed, Kind, SourceId, Start};
+use crate::{Feed, SourceId, Start};
 
 /// The pause after a failure doubles from the first time to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -70,6 +73,8 @@ struct Pump {
     starts_again: bool,
     /// The state that is not delivered yet. The items of a newer one would have other ids.
     state: Option<(Input, Position)>,
+    /// Whether a link has delivered the state with which it begins.
+    has_begun: bool,
 }
 
 impl Task {
@@ -100,6 +105,7 @@ impl Task {
             failed_at,
             starts_again: false,
             state: None,
+            has_begun: false,
         };
         let mut lost_at = None;
         while let Err(failure) = pump.attempt().await {
@@ -214,6 +220,9 @@ impl Pump {
 
     async fn follow_log(&mut self) -> Result<(), Failure> {
         self.batch = None;
+        if !self.begin_link().await? {
+            return Ok(());
+        }
         let resumed = self.pipe.resume(self.lane.checkpoint).await?.filter(|_| !self.starts_again);
         let mut after = match resumed.or(self.lane.now) {
             Some(cursor) => Some(self.cross_cut(cursor).await?),
@@ -255,32 +264,29 @@ impl Pump {
             // The sink has a batch that no pump has reported. No further record may come to do that.
             self.advance(position);
         }
+        let mut origins = self.reader_of_origins(after).await?;
         loop {
             let next = match self.pipe.quiet_max() {
                 Some(quiet_max) => runtime::timeout(quiet_max, self.next(&mut reader)).await.ok(),
                 None => Some(self.next(&mut reader).await),
             };
             let records = match next.transpose()? {
-                Some(Some(Item::Record(first))) => self.gather(first, &mut reader),
+                Some(Some(Item::Record(first))) => {
+                    let records = self.gather(first, &mut reader);
+                    let kept = match &mut origins {
+                        Some(origins) => {
+                            self.only_from_links(origins, records, position_of(&reader)?.index()).await?
+                        }
+                        None => Some(records),
+                    };
+                    let Some(kept) = kept else { return Ok(()) };
+                    kept
+                }
                 Some(_) => return Ok(()),
                 None => Vec::new(),
             };
             self.deliver(records, position_of(&reader)?).await?;
         }
-    }
-
-    /// The state with which the lane begins. `None` if the pump is stopped.
-    async fn state(&mut self) -> Result<Option<(Input, Position)>, Failure> {
-        // Only a function may have seen a part of the last state. Other destinations get a fresh one, which needs less of the log.
-        if self.state.is_none() || self.task.feed.definition.kind != Kind::AtLeastOnce {
-            self.state = None;
-            let mut reader = self.task.reader().await?.with_state();
-            if let Some(Item::State { index, version, bytes }) = self.next(&mut reader).await? {
-                reader.accept_state(index);
-                self.state = Some((Input::State { index, version, bytes }, position_of(&reader)?));
-            }
-        }
-        Ok(self.state.clone())
     }
 
     /// Returns `None` if the pump is stopped.
@@ -300,7 +306,7 @@ impl Pump {
         for record in std::iter::once(first).chain(std::iter::from_fn(more)).take(SCANNED_MAX) {
             // The records are slices of the messages, so those without items count, too.
             bytes += record.payload.len() + record.reply.len() + record.events.len();
-            if self.task.feed.definition.has_items(&record) && !self.lane.skips.contains_key(&record.index) {
+            if self.task.feed.has_items(&record) && !self.lane.skips.contains_key(&record.index) {
                 records.push(record);
             }
             if records.len() >= self.limit || bytes >= BATCH_BYTES {
@@ -354,7 +360,7 @@ impl Pump {
     }
 
     fn fail(&mut self, failure: Failure) {
-        let (name, group) = (&self.task.feed.name, self.task.group);
+        let (name, group) = (self.task.feed.shown_name(), self.task.group);
         let is_view = self.task.feed.view.is_some();
         let (text, record, is_lost) = match (failure, self.batch) {
             // The other pump is about to end. A sink that always says so would be silent, though.

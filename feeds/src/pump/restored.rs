@@ -62,7 +62,7 @@ impl Pump {
     }
 
     /// Returns when the registry has this checkpoint.
-    async fn store(&mut self, checkpoint: Option<Checkpoint>) -> Result<(), Failure> {
+    pub(super) async fn store(&mut self, checkpoint: Option<Checkpoint>) -> Result<(), Failure> {
         let mut report = self.lane.report(self.task.place.id());
         report.checkpoint = checkpoint;
         let command = Command::Reports(vec![(self.task.feed.name.clone(), self.task.group, report)]);

@@ -25,6 +25,7 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Transport;
 use lovebird_core::service::state_machine::StateMachine;
 
+use crate::beginnings::{BEGINNINGS_NAME, Beginnings};
 use crate::jobs::catalog::{Catalog, JOBS_NAME};
 use crate::jobs::host::Host;
 use crate::jobs::version::Declared;
@@ -43,10 +44,11 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub struct Plan {
     pub(crate) feeds: Vec<Arc<Feed>>,
     works: Vec<Work>,
-    jobs: Vec<Arc<Declared>>,
+    pub(crate) jobs: Vec<Arc<Declared>>,
     allows_others: bool,
     has_catalog: bool,
     keeps_registry: bool,
+    keeps_beginnings: bool,
 }
 
 /// The feeds of one node, from before its start.
@@ -106,12 +108,17 @@ impl Plan {
     /// job shows anyway, because it has groups of its own.
     pub fn adopt(&mut self, names: &BTreeSet<String>, returns: bool) {
         self.has_catalog |= names.contains(JOBS_NAME);
+        self.keeps_beginnings = names.contains(BEGINNINGS_NAME);
         self.keeps_registry = returns && names.contains(FEEDS_NAME);
     }
 
     /// Whether the node needs the registry's group.
     pub fn has_registry(&self) -> bool {
         self.allows_others || self.keeps_registry || self.feeds.iter().any(|feed| feed.view.is_none())
+    }
+
+    fn has_beginnings(&self) -> bool {
+        self.keeps_beginnings || self.feeds.iter().any(|feed| feed.is_link_with_state())
     }
 
     /// Checks the plan against a node's groups.
@@ -125,6 +132,7 @@ impl Plan {
             && hosting.definitions.iter().all(|definition| definition.name != FEEDS_NAME);
         hosting.definitions.extend(self.has_registry().then(registry));
         hosting.definitions.extend(self.has_catalog.then(catalog));
+        hosting.definitions.extend(self.has_beginnings().then(beginnings));
         // A node that has had feeds keeps their group.
         let had_groups =
             parts.metadata.load().is_ok_and(|known| known.directory_index > 0 || !known.replicas.is_empty());
@@ -152,7 +160,14 @@ impl Plan {
             let has_no_address = addresses
                 .is_empty()
                 .then(|| "the feeds have no address of a node: give at least one".to_owned());
-            if let Some(reason) = self.check().err().or(has_no_address) {
+            let needs_node = |feed: &&Arc<Feed>| feed.is_link_with_state() || feed.store.is_some();
+            let has_no_node = self.feeds.iter().find(needs_node).map(|feed| {
+                format!(
+                    "the feed {} cannot begin with a state in this process: give it to the nodes",
+                    feed.shown_name()
+                )
+            });
+            if let Some(reason) = self.check().err().or(has_no_address).or(has_no_node) {
                 return StartError::Config(reason);
             }
             let nodes = Operator::over(&*transport, addresses.clone());
@@ -175,9 +190,12 @@ impl Plan {
     fn check(&self) -> Result<(), String> {
         self.jobs.iter().try_for_each(|job| job.check(&self.jobs))?;
         let mut names = BTreeSet::new();
-        self.feeds.iter().try_for_each(|feed| match names.insert(&feed.name) {
-            true => feed.check(),
-            false => Err(format!("two feeds have the name {}: rename one", feed.name)),
+        self.feeds.iter().try_for_each(|feed| {
+            let own = BTreeSet::from([feed.name.as_str(), feed.shown_name()]);
+            match own.into_iter().find(|name| !names.insert(*name)) {
+                None => feed.check(),
+                Some(name) => Err(format!("two feeds have the name {name}: rename one")),
+            }
         })
     }
 
@@ -256,11 +274,19 @@ fn catalog() -> GroupDefinition {
     GroupDefinition::new(JOBS_NAME, 1, |_| Catalog::default())
 }
 
+fn beginnings() -> GroupDefinition {
+    GroupDefinition::new(BEGINNINGS_NAME, 1, |_| Beginnings::default())
+}
+
 impl Runner {
     /// The parts with which the node must be opened.
     pub fn extras(self: &Arc<Self>) -> Extras {
-        let spare =
-            self.has_spare.then(registry).into_iter().chain((!self.plan.has_catalog).then(catalog)).collect();
+        let spare = [
+            self.has_spare.then(registry),
+            (!self.plan.has_catalog).then(catalog),
+            (!self.plan.has_beginnings()).then(beginnings),
+        ];
+        let spare = spare.into_iter().flatten().collect();
         Extras { extension: Some(self.clone()), spare, ..Extras::default() }
     }
 
@@ -320,7 +346,7 @@ impl Extension for Runner {
     async fn change(&self, change: Bytes) -> Result<Bytes, String> {
         match change.strip_prefix(job_operator::PREFIX) {
             Some(request) => job_operator::obey(self.host()?, request).await,
-            None => operators::obey(&*self.place()?, &change).await,
+            None => operators::obey(&*self.place()?, &self.plan.feeds, &change).await,
         }
     }
 

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use lovebird_core::format::codec::{Bincode, Codec, Data, is_same_cbor};
 use lovebird_core::service::context::Context;
 use lovebird_core::service::on_disk::Result;
+use lovebird_core::service::reshaping::OwnedKeys;
 
 use super::command::{Condition, Outcome, Step, Write};
 use super::key::TableKey;
@@ -42,6 +43,12 @@ pub trait TableStore {
 
     /// Visits the entries whose keys are at least `from`, in the order of their bytes. `visit` may begin another scan.
     fn scan(view: &Self::Reader, from: &[u8], visit: Visit<'_>) -> Result<()>;
+
+    /// The first entry whose key is at least `from`, with the changes of this transaction. Only a reshape into more
+    /// groups needs this. By default, it returns an error.
+    fn first_from(_transaction: &Self::Writer, _from: &[u8]) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
+        Err("this store does not implement `TableStore::first_from`".into())
+    }
 }
 
 fn by_key(order: &[u8]) -> Vec<u8> {
@@ -111,6 +118,24 @@ pub(super) fn insert<S: TableStore, K: TableKey, V: Data>(
 ) -> Result<()> {
     S::set(map, &by_key(order), Some(&Bincode::encode(row)?))?;
     S::set(map, &by_version(row.version), Some(order))
+}
+
+/// Removes the rows of other keys.
+pub(super) fn retain<S: TableStore, K: TableKey, V: Data>(
+    map: &mut S::Writer,
+    keys: &OwnedKeys,
+) -> Result<()> {
+    let mut from = BY_KEY.to_vec();
+    while let Some((entry, row)) = S::first_from(map, &from)?.filter(|(entry, _)| entry.starts_with(BY_KEY)) {
+        let row: PackedRow<K, V> = Bincode::decode(&row)?;
+        if !keys.contains(row.key.unpack()?.route()) {
+            S::set(map, &entry, None)?;
+            S::set(map, &by_version(row.version), None)?;
+        }
+        from = entry;
+        from.push(0);
+    }
+    Ok(())
 }
 
 pub(super) fn answer<S: TableStore, K: TableKey, V: Data>(

@@ -7,6 +7,7 @@ use lovebird_core::format::codec::{Bincode, Codec, Data, Encoding, read_from};
 use lovebird_core::service::Service;
 use lovebird_core::service::context::Context;
 use lovebird_core::service::on_disk::{DiskStateMachine, OnDisk, Result, Store};
+use lovebird_core::service::reshaping::{MemorySnapshot, OwnedKeys};
 use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 
 use super::chunks::Chunks;
@@ -74,6 +75,25 @@ impl<K: TableKey, V: Data> StateMachine for Table<K, V> {
     fn restore(&mut self, _version: u32, snapshot: Self) {
         *self = snapshot;
     }
+
+    fn retain_keys(&mut self, keys: &OwnedKeys) -> Result<()> {
+        let all = std::mem::take(self);
+        all.copy_into::<Chunks>(&mut self.0, |key| keys.contains(key.route()))
+    }
+}
+
+impl<K: TableKey, V: Data> Table<K, V> {
+    /// Copies the rows whose keys are `wanted`, with their versions.
+    fn copy_into<S: TableStore>(&self, map: &mut S::Writer, wanted: impl Fn(&K) -> bool) -> Result<()> {
+        for row in self.encoded_rows() {
+            let row: PackedRow<K, V> = Bincode::decode(row)?;
+            let key = row.key.unpack()?;
+            if wanted(&key) {
+                rules::insert::<S, K, V>(map, &encoded(&key), &row)?;
+            }
+        }
+        Ok(())
+    }
 }
 
 impl<K, V> Table<K, V> {
@@ -136,6 +156,14 @@ where
 
     fn query(&self, view: &S::View, _: &Context, query: Query<K>) -> Result<Answer<K, V>> {
         rules::answer::<S, K, V>(view, query)
+    }
+
+    fn retain_keys(&self, transaction: &mut S::Transaction, keys: &OwnedKeys) -> Result<()> {
+        rules::retain::<S, K, V>(transaction, keys)
+    }
+
+    fn import_snapshot(&self, transaction: &mut S::Transaction, snapshot: MemorySnapshot<'_>) -> Result<()> {
+        snapshot.read::<Table<K, V>>()?.copy_into::<S>(transaction, |_| true)
     }
 }
 

@@ -16,8 +16,8 @@ use crate::{Source, events};
 /// The changelog of the table `name`, or of [`FIRST`](crate::FIRST), compacted by key. A new feed gets the live rows in batches of about
 /// 1 MiB, and then each change. So it needs none of the earlier log.
 ///
-/// If a row is deleted before the feed has reached it, the feed gets only the delete. A link cannot begin with the rows: give it the table's
-/// [`events`].
+/// If a row is deleted before the feed has reached it, the feed gets only the delete. For a link, the cluster keeps
+/// the commands of all rows in memory until they are delivered.
 pub fn changes<T: AnyTable>(name: impl Into<String>) -> Source<T, Change<T::Key, T::Value>> {
     events(name).compacted(|client, after, base| read_rows(client, after, base).boxed())
 }
@@ -45,5 +45,6 @@ fn record_of(rows: &[PackedRow<u8, ()>]) -> Result<RawRecord, CodecError> {
         payload: rows.iter().flat_map(|row| row.version.number.to_be_bytes()).collect(),
         reply: Bytes::new(),
         events: events.freeze(),
+        is_from_link: false,
     })
 }

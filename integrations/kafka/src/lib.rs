@@ -40,6 +40,8 @@ mod connection;
 mod wire;
 mod broker;
 mod metadata;
+#[doc(hidden)]
+pub mod reshape;
 mod seek;
 mod epochs;
 mod fetch;

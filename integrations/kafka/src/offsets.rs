@@ -37,8 +37,8 @@ impl Offsets {
 /// The offsets of one `group.id`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Consumer {
-    committed_s: u64,
-    offsets: ByPartition,
+    pub(crate) committed_s: u64,
+    pub(crate) offsets: ByPartition,
 }
 
 pub(crate) type ByPartition = BTreeMap<(String, i32), Committed>;

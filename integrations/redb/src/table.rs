@@ -30,6 +30,12 @@ impl TableStore for RedbStore {
         Ok(())
     }
 
+    fn first_from(transaction: &Transaction, from: &[u8]) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
+        let entries = transaction.open_table(ENTRIES)?;
+        let first = ReadableTable::range(&entries, from..)?.next().transpose()?;
+        Ok(first.map(|(key, value)| (key.value().to_vec(), value.value().to_vec())))
+    }
+
     fn scan(view: &View, from: &[u8], visit: Visit<'_>) -> Result<()> {
         let entries = view.open_table(ENTRIES)?;
         for entry in ReadableTable::range(&entries, from..)? {

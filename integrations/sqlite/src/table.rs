@@ -31,6 +31,11 @@ impl TableStore for SqliteStore {
         Ok(())
     }
 
+    fn first_from(transaction: &Transaction, from: &[u8]) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
+        let first = "SELECT key, value FROM entries WHERE key >= ?1 ORDER BY key LIMIT 1";
+        Ok(transaction.query_row(first, [from], |row| Ok((row.get(0)?, row.get(1)?))).optional()?)
+    }
+
     fn scan(view: &View, from: &[u8], visit: Visit<'_>) -> Result<()> {
         let mut show = |row: &Row<'_>| visit(row.get_ref(0)?.as_blob()?, row.get_ref(1)?.as_blob()?);
         let mut wants_more = Ok(true);

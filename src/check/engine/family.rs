@@ -239,6 +239,7 @@ impl Logged {
             payload,
             reply: outputs.reply.clone(),
             events: outputs.events.clone(),
+            is_from_link: place.is_from_link,
         }
     }
 

@@ -179,7 +179,7 @@ impl World<'_> {
         let (number, proposal) = self.links.queues[lane].waiting[0].clone();
         let group = self.first_target(lane).expect("only a link has proposals") + number as usize;
         let name = self.links.lanes[lane].name().to_owned();
-        let admitted = self.admit(group, &proposal, Build::Current);
+        let admitted = self.admit(group, &proposal, Build::Current, true);
         let Some(command) =
             admitted.map_err(|finding| finding.with(format!("it comes from the feed {name}")))?
         else {

@@ -133,9 +133,15 @@ impl<'a> World<'a> {
     }
 
     /// Each restore comes with a new leader.
-    fn next_place(&self, group: usize) -> Place {
+    fn next_place(&self, group: usize, is_from_link: bool) -> Place {
         let last = self.judges[group].place();
-        Place { index: last.index + 1, term: 1 + self.done.restores, time_ns: self.now_ns, ..last }
+        Place {
+            index: last.index + 1,
+            term: 1 + self.done.restores,
+            time_ns: self.now_ns,
+            is_from_link,
+            ..last
+        }
     }
 
     /// Returns the command for the group's next record, or `None` if its leader refuses the proposal.
@@ -144,8 +150,9 @@ impl<'a> World<'a> {
         group: usize,
         proposal: &[u8],
         build: Build,
+        is_from_link: bool,
     ) -> Result<Option<Bytes>, Finding> {
-        let place = self.next_place(group);
+        let place = self.next_place(group, is_from_link);
         self.judges[group].admit(place, proposal, build)
     }
 
@@ -156,8 +163,9 @@ impl<'a> World<'a> {
         content: Content,
         feed: Option<String>,
     ) -> Result<(), Finding> {
+        let place = self.next_place(group, feed.is_some());
         self.story.push(Line::Record { group, position: self.judges[group].log().len(), feed });
-        self.act(group, Action::Apply(self.next_place(group), content))
+        self.act(group, Action::Apply(place, content))
     }
 
     fn choose_family(&self, rng: &mut Rng, fits: fn(&Family) -> bool) -> Option<&'a Family> {
@@ -191,7 +199,7 @@ impl<'a> World<'a> {
             return self.append(group, Content::Skipped, None);
         }
 
-        let Some(command) = self.admit(group, &proposal.bytes, build)? else { return Ok(()) };
+        let Some(command) = self.admit(group, &proposal.bytes, build, false)? else { return Ok(()) };
         self.done.commands += 1;
         self.append(group, Content::Command(command), None)?;
         if let Some(reply) = self.judges[group].log().last().and_then(|logged| logged.reply()) {

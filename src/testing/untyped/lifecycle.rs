@@ -141,6 +141,7 @@ impl UntypedCluster {
             repairs: self.repairs,
             failed_records: self.failed_records,
             rebalances: self.rebalances,
+            zone: self.zone_of.as_ref().map(|zone_of| zone_of(id)),
             ..Config::default()
         };
         // An initial member names the initial members. A node that joins has all others as its contacts.

@@ -52,6 +52,8 @@ pub struct UntypedCluster {
     pub(super) make: MakeForNode,
     /// The number of replicas for all names, if the test has chosen one.
     pub(super) replicas: Option<u32>,
+    /// Returns the zone of a node, if the nodes have any.
+    pub(super) zone_of: Option<Box<dyn Fn(NodeId) -> String + Send + Sync>>,
     pub(super) repairs: bool,
     /// What the nodes that start from now on do at a record that fails.
     pub failed_records: Option<FailedRecords>,
@@ -84,6 +86,7 @@ impl UntypedCluster {
             feeds: Vec::new(),
             make,
             replicas: None,
+            zone_of: None,
             repairs: false,
             failed_records: None,
             model,

@@ -69,6 +69,19 @@ impl Tail {
     }
 }
 
+/// Writes a tail without entries beside a snapshot, which makes it a group of the cut at `cut_time`.
+pub fn write_empty(disk: &dyn Disk, snapshot: &Path, end: End, cut_time: u64) -> io::Result<()> {
+    // Without entries, no random number is drawn from the seed.
+    let tail = Tail {
+        start: Start::State,
+        end,
+        cut_time: Some(cut_time),
+        seed: ClusterId::default(),
+        verdicts: Verdicts::new(),
+    };
+    disk.create(&super::records::beside(snapshot))?.write_at(0, &[Tail::preamble(), tail.ending()].concat())
+}
+
 /// The older snapshot that belongs to a snapshot file.
 pub fn base_beside(snapshot: &Path) -> PathBuf {
     snapshot.with_extension("base")

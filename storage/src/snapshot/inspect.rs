@@ -102,6 +102,12 @@ pub fn inspect_file(disk: &dyn Disk, path: &Path, depth: Depth) -> io::Result<Fi
     })
 }
 
+/// Opens one snapshot file for its content, which is verified as it is read.
+#[doc(hidden)]
+pub fn open_snapshot(disk: &dyn Disk, path: &Path) -> io::Result<impl SnapshotFile + use<>> {
+    open_file(disk, path, Depth::Ends)
+}
+
 /// Opens one snapshot file. The file may have any name.
 pub(crate) fn open_file(disk: &dyn Disk, path: &Path, depth: Depth) -> io::Result<OpenSnapshot> {
     let snapshot = OpenSnapshot::open(path, disk.open(path)?)?;

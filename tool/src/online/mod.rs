@@ -5,6 +5,7 @@ mod members;
 mod change_members;
 mod transfer;
 mod versions;
+mod zones;
 mod snapshot;
 mod export;
 mod records;

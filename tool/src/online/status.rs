@@ -61,6 +61,9 @@ async fn with_groups(cluster: &Cluster, answers: &[NodeStatus], leader: Option<&
     let running: Vec<String> =
         answers.iter().filter(|(_, status)| status.is_ok()).map(|(address, _)| address.clone()).collect();
     add_troubles(cluster, &running, &mut answer).await;
+    if let Some(leader) = leader.filter(|_| cluster.target.is_none() && !running.is_empty()) {
+        add_zones(Operator::over(&cluster.transport, running.clone()), leader, &mut answer).await;
+    }
     if let Some(target) = &cluster.target {
         let is_asleep = !target.sleepers.is_empty();
         let state = if is_asleep { ", which is asleep" } else { "" };
@@ -83,6 +86,14 @@ async fn with_groups(cluster: &Cluster, answers: &[NodeStatus], leader: Option<&
         answer.json["groups"] = json;
     }
     answer
+}
+
+async fn add_zones(operator: Operator, leader: &Status, answer: &mut Answer) {
+    let zones = operator.zones().await;
+    if zones.has_zones() {
+        let directory = operator.directory().await.ok().flatten();
+        super::zones::add(answer, &zones, &leader.voters(), directory.as_ref());
+    }
 }
 
 /// Adds a line for each trouble of each node, if the caller may see the nodes' reports.

@@ -20,6 +20,8 @@ mod history;
 mod keys;
 mod repairs;
 mod skips;
+mod zones;
+mod drain;
 mod extension;
 
 use std::cmp::Reverse;
@@ -40,6 +42,7 @@ use crate::ports::transport::{
     Replies, Report, Role, Status, Transport, TransportError, TransportResult, calls,
 };
 use change::{Changing, Step};
+pub use zones::ZoneMap;
 
 /// Timeout for one node's answer.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);

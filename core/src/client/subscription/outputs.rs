@@ -184,6 +184,7 @@ impl Reader {
                 events = std::mem::take(earlier).freeze();
             }
             if !self.take_record(RawRecord {
+                is_from_link: false,
                 index,
                 term,
                 time_ns,

@@ -13,6 +13,7 @@ use crate::client::{Denials, Nodes};
 use crate::error::{Cause, SubscribeError};
 use crate::format::entry::{Entry, EntryKind};
 use crate::format::identity::{ClusterId, GroupId};
+use crate::format::link::LinkId;
 use crate::format::position::{Position, log_identity};
 use crate::format::record::{Record, records};
 use crate::format::skip::PLACEHOLDER;
@@ -60,6 +61,8 @@ pub struct RawRecord {
     pub reply: Bytes,
     /// A batch with the events. Empty unless the reader follows the outputs.
     pub events: Bytes,
+    /// Whether a link has brought the command. Always `false` if the reader follows the outputs.
+    pub is_from_link: bool,
 }
 
 /// The next item of a [`Reader`].
@@ -488,8 +491,18 @@ impl Reader {
         let (term, time_ns) = (entry.header.term, entry.header.time);
         (entry.header.first_index..).zip(records(entry.body)).all(|(index, record)| {
             let (reply, events) = (Bytes::new(), Bytes::new());
-            record.is_ok_and(|Record { payload, .. }| {
-                self.take_record(RawRecord { index, term, time_ns, kind, payload, reply, events })
+            record.is_ok_and(|Record { payload, number }| {
+                let is_from_link = LinkId::of(number).is_some();
+                self.take_record(RawRecord {
+                    index,
+                    term,
+                    time_ns,
+                    kind,
+                    payload,
+                    reply,
+                    events,
+                    is_from_link,
+                })
             })
         })
     }

@@ -1,6 +1,7 @@
 //! Decides on which nodes the groups should be, and which node should lead each. Pure functions.
 //!
 //! - A *repair* is necessary if a group has a replica on a lost disk or on a node that leaves, or if it has too few replicas.
+//!   It is also necessary if its replicas could be spread over the zones more evenly.
 //! - A *rebalance* is optional. It moves groups, and then leaders, from the nodes that have most to those that have least.
 //!
 //! Each name is spread by itself, because the names may have very different loads. The total of all names breaks ties.
@@ -44,6 +45,8 @@ impl Counts {
 pub(super) struct Availability {
     pub(super) nodes: BTreeSet<NodeId>,
     pub(super) stopped: BTreeSet<(NodeId, GroupId)>,
+    /// A node that is missing here counts as a zone of its own.
+    pub(super) zones: BTreeMap<NodeId, String>,
 }
 
 /// Plans changes of one directory.
@@ -83,13 +86,34 @@ impl<'a> Planner<'a> {
         (0..count).map(place_one).collect()
     }
 
+    /// The number of `others` in the zone of `node`, without that node itself.
+    fn neighbours<'n>(&self, node: NodeId, others: impl IntoIterator<Item = &'n NodeId>) -> usize {
+        let Some(zone) = self.up.zones.get(&node) else { return 0 };
+        others.into_iter().filter(|other| **other != node && self.up.zones.get(other) == Some(zone)).count()
+    }
+
+    /// Takes `count` of the `candidates`, each time the first one of a zone that has least. A node that is down never
+    /// takes the place of one that runs, so the loss of a zone starts no move.
+    fn across_zones(&self, mut candidates: Vec<NodeId>, count: usize, now: &Choice) -> Vec<NodeId> {
+        let mut chosen = Vec::new();
+        let is_usable = |node: &NodeId| now.voters.contains(node) || self.up.nodes.contains(node);
+        while chosen.len() < count {
+            let rank = |at: &usize| (!is_usable(&candidates[*at]), self.neighbours(candidates[*at], &chosen));
+            let Some(best) = (0..candidates.len()).min_by_key(rank) else { break };
+            chosen.push(candidates.remove(best));
+        }
+        chosen
+    }
+
     /// Keeps the voters of `now` that may stay, and adds the nodes that have least.
     fn completed(&self, name: GroupId, replicas: Option<u32>, now: &Choice) -> Choice {
         let mut best = self.voters.clone();
         best.sort_by_key(|node| {
             (!now.voters.contains(node), !self.up.nodes.contains(node), self.replicas.get(name, *node))
         });
-        best.truncate(replicas.map_or(usize::MAX, |replicas| replicas as usize));
+        if let Some(replicas) = replicas {
+            best = self.across_zones(best, replicas as usize, now);
+        }
         let learns = |id: &&NodeId| {
             replicas.is_none() && !self.voters.contains(id) && !self.directory.nodes[id].is_leaving()
         };
@@ -196,18 +220,24 @@ impl<'a> Planner<'a> {
         moves
     }
 
-    /// Replaces the voter that has most by the node that has least. No other node may have more than that voter: this keeps the number of
-    /// moves low.
+    /// Replaces the voter that has most by the node that has least. No other node of its zone may have more than that voter:
+    /// this keeps the number of moves low.
     fn better_voters(&self, name: &Name, mut choice: Choice) -> Option<Choice> {
         let load = |node: &NodeId| self.replicas.get(name.first, *node);
         let available = || self.voters.iter().copied().filter(|node| self.up.nodes.contains(node));
-        let from = available().filter(|node| choice.voters.contains(node)).max_by_key(load)?;
-        let to = available().filter(|node| !choice.voters.contains(node)).min_by_key(load)?;
-        if !self.replicas.improves(name.first, from, to)
-            || available().any(|node| load(&node).0 > load(&from).0)
-        {
-            return None;
-        }
+        let mut voters: Vec<NodeId> = available().filter(|node| choice.voters.contains(node)).collect();
+        voters.sort_by_key(load);
+        // With zones, the voter that has most may be the only node of its zone. The next one must get its turn then.
+        let turns = if self.up.zones.is_empty() { 1 } else { voters.len() };
+        let (from, to) = voters.into_iter().rev().take(turns).find_map(|from| {
+            let staying = || choice.voters.iter().filter(move |node| **node != from);
+            let fits = |node: &NodeId| self.neighbours(*node, staying()) <= self.neighbours(from, staying());
+            let to =
+                available().filter(|node| !choice.voters.contains(node) && fits(node)).min_by_key(load)?;
+            let is_rival = |node: &NodeId| self.up.zones.get(node) == self.up.zones.get(&from);
+            let has_most = available().filter(is_rival).all(|node| load(&node).0 <= load(&from).0);
+            (has_most && self.replicas.improves(name.first, from, to)).then_some((from, to))
+        })?;
         choice.voters.remove(&from);
         choice.voters.insert(to);
         Some(Choice { leader: if choice.leader == from { to } else { choice.leader }, ..choice })

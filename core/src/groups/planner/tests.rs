@@ -15,6 +15,7 @@ struct World {
     directory: Directory,
     down: BTreeSet<NodeId>,
     stopped: BTreeSet<(NodeId, GroupId)>,
+    zones: BTreeMap<NodeId, String>,
     /// Number of replicas that have moved.
     moved: usize,
 }
@@ -48,7 +49,7 @@ impl World {
 
     fn up(&self) -> Availability {
         let nodes = self.directory.nodes.keys().copied().filter(|node| !self.down.contains(node)).collect();
-        Availability { nodes, stopped: self.stopped.clone() }
+        Availability { nodes, stopped: self.stopped.clone(), zones: self.zones.clone() }
     }
 
     fn create(&mut self, count: u32, replicas: Option<u32>) {
@@ -260,4 +261,80 @@ fn stuck_moves_of_one_name_do_not_hold_up_the_repair_of_another() {
     let moving =
         |name: &Name| world.directory.unsettled().filter(|group| name.groups().contains(group)).count();
     assert_eq!(world.directory.names.values().map(moving).collect::<Vec<_>>(), [MOVES_AT_ONCE as usize, 1]);
+}
+
+impl World {
+    /// Each letter is the zone of one node.
+    fn set_zones(&mut self, letters: &str) {
+        self.zones = (1..).zip(letters.chars().map(String::from)).collect();
+    }
+
+    /// The most voters that any group has in one zone.
+    fn most_in_a_zone(&self) -> usize {
+        let in_zone = |placement: &Placement, zone: &String| {
+            placement.voting_nodes().iter().filter(|node| self.zones[node] == *zone).count()
+        };
+        let placements = self.directory.placements.values();
+        placements.flat_map(|it| self.zones.values().map(move |zone| in_zone(it, zone))).max().unwrap()
+    }
+}
+
+#[test]
+fn six_nodes_in_three_zones_hold_one_replica_in_each_zone_and_equal_shares() {
+    let mut world = World::with_nodes(6);
+    world.set_zones("aabbcc");
+    world.create(16, Some(3));
+    assert_eq!((world.most_in_a_zone(), world.spread(None, holds)), (1, (8, 8)));
+}
+
+#[test]
+fn groups_spread_when_their_nodes_get_zones() {
+    let mut world = World::with_nodes(6);
+    world.create(16, Some(3));
+    world.set_zones("aabbcc");
+    assert_eq!(world.most_in_a_zone(), 2);
+    world.run(None);
+    assert_eq!(world.most_in_a_zone(), 1);
+}
+
+#[test]
+fn a_dead_zone_starts_no_move_even_if_its_name_is_forgotten() {
+    let mut world = World::with_nodes(8);
+    world.set_zones("aabbccdd");
+    world.create(16, Some(3));
+    world.down = [1, 2].into();
+    assert!(!world.step(None));
+    world.zones.retain(|_, zone| zone != "a");
+    assert!(!world.step(None));
+}
+
+#[test]
+fn the_groups_of_a_node_that_leaves_stay_in_its_zone() {
+    let mut world = World::with_nodes(6);
+    world.set_zones("aabbcc");
+    world.create(16, Some(3));
+    world.intend(1, Some(Intent::Leave));
+    world.run(None);
+    assert_eq!((world.most_in_a_zone(), world.spread(None, holds)), (1, (0, 16)));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn a_rebalance_keeps_the_zones_apart_and_evens_out_each_of_them(
+        added in "[abcd]{0,5}",
+        count in 1..40_u32,
+    ) {
+        let mut world = World::with_nodes(3);
+        world.set_zones(&format!("abc{added}"));
+        world.create(count, Some(3));
+        world.set_disks((1..=3 + added.len() as u64).map(|node| RaftId::new(node, node)));
+        world.run(Some(3));
+        prop_assert_eq!(world.most_in_a_zone(), 1);
+        let load = |node: &NodeId| world.directory.placements.values().filter(|it| holds(it, *node)).count();
+        for (one, other) in world.zones.iter().flat_map(|one| world.zones.iter().map(move |other| (one, other))) {
+            prop_assert!(one.1 != other.1 || load(one.0) <= load(other.0) + 1);
+        }
+    }
 }

@@ -35,6 +35,7 @@ use super::refusal::Code;
 use super::skips::{FailedRecord, Inquiry, Testimony};
 use super::{Endpoint, Probe, Route, TransportError, TransportResult};
 use crate::format::codec::{Bincode, Codec, Data};
+use crate::format::drain::{Drain, Order};
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
@@ -148,6 +149,22 @@ macro_rules! table_of_calls {
                 /// The same request, on its way from a member to the leader.
                 write_key_budgets(route: Route, wish: KeyBudgets) -> Reply<Result<KeyBudgets, (String, bool)>>,
                     Replicate, REPEATABLE, "write key budgets";
+                /// The group's drain and its last log index, after all commands that were acknowledged before the call.
+                drain_status(group: GroupId) -> Reply<(Drain, u64)>,
+                    Monitor, REPEATABLE, "drain status";
+                /// Gives the group an order, and returns the one that is in force then. The error is a sentence, and
+                /// whether a later call may succeed.
+                drain(group: GroupId, order: Order) -> Reply<Result<Order, (String, bool)>>,
+                    ChangeMembers, REPEATABLE, "drain";
+                /// The same request, on its way from a member to the leader.
+                write_drain(route: Route, order: Order) -> Reply<Result<Order, (String, bool)>>,
+                    Replicate, REPEATABLE, "write drain";
+                /// The zone of a member's node, if it has one.
+                zone(route: Route) -> Reply<Option<String>>,
+                    Replicate, REPEATABLE, "zone";
+                /// The zones of all members, as far as this node knows them. An empty text stands for a member without one.
+                zones(first: GroupId) -> Reply<Vec<(NodeId, String)>>,
+                    Status, REPEATABLE, "zones";
                 /// Asks the leader to put version 6 of the library's rules into force as soon as it may.
                 need_survival_version(route: Route) -> Reply<()>,
                     Replicate, REPEATABLE, "need version";

@@ -334,6 +334,9 @@ impl Message {
 
     /// Answers the queries in `parts`. On disk, they run side by side, so that a slow one delays no other.
     async fn answer(&self, parts: Vec<Part>) -> Result<(), ClientGone> {
+        if let Some(reason) = self.server.replica.reason_not_to_read() {
+            return self.fail(parts.into_iter().map(|part| (part, reason.to_owned(), false)).collect()).await;
+        }
         if self.server.replica.store().is_none() {
             return self.answer_in_turn(parts).await;
         }

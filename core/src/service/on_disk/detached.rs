@@ -11,11 +11,13 @@ use super::CallEnd;
 use super::live::LiveStore;
 use super::machine::migrate;
 use super::notes::{Head, Stamp};
+use super::reshaped::call_methods;
 use super::untyped::{AnyStore, AnyTransaction, AnyView, Call, Failure};
 use crate::ports::store_folders::Scratch;
 use crate::service::context::Context;
 use crate::service::detached::{MakeScratch, Place, as_text};
 use crate::service::machine::Capture;
+use crate::service::reshaping::{MemorySnapshot, OwnedKeys};
 
 /// The fields are dropped in this order, as a store expects.
 pub(in crate::service) struct DetachedStore {
@@ -55,6 +57,17 @@ impl DetachedStore {
         let mut head = Head { last: Stamp::of(&place.context()), version, ..Head::default() };
         let transaction = &mut *self.pending()?.transaction;
         migrate(transaction, &mut head, place.origin, place.versions, None).map_err(Failure::into_text)?;
+        self.commit()
+    }
+
+    /// Calls the service's methods for a reshape.
+    pub(in crate::service) fn reshape<'a>(
+        &mut self,
+        context: &Context,
+        snapshot: Option<MemorySnapshot<'a>>,
+        keys: Option<&'a OwnedKeys>,
+    ) -> Result<(), String> {
+        call_methods(&mut *self.pending()?.transaction, context, snapshot, keys)?;
         self.commit()
     }
 

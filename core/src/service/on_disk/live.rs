@@ -230,8 +230,9 @@ impl LiveStore {
     }
 
     pub(super) fn other_format(&self, found: &str) -> io::Error {
+        let way = if found == "memory" { ", and move the data with a reshape" } else { "" };
         let text = format!(
-            "the data belongs to a service with its state in {found}, but this one uses {}: start the right program",
+            "the data belongs to a service with its state in {found}, but this one uses {}: start the right program{way}",
             self.service.format
         );
         io::Error::new(io::ErrorKind::Unsupported, text)

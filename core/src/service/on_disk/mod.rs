@@ -23,6 +23,8 @@
 //! | `start` | decides whether a store continues its log |
 //! | `healing` | replaces a damaged store while its replica runs |
 //! | `machine` | applies records, or repeats their stored outputs |
+//! | `reshaped` | builds the store of a new group in a reshape |
+//! | `viewing` | lets a feed read a whole store |
 //!
 //! # Invariants
 //!
@@ -41,6 +43,8 @@ mod start;
 pub(crate) mod healing;
 mod machine;
 mod dry_run;
+pub(crate) mod reshaped;
+mod viewing;
 
 pub(super) mod detached;
 
@@ -49,12 +53,15 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use super::context::Context;
+use super::reshaping::{MemorySnapshot, OwnedKeys, cannot_import, cannot_split};
 use super::state_machine::Snapshot;
 use super::{Erased, Model, Service};
 use crate::format::codec::{Data, Encoding};
 #[doc(hidden)]
 pub use notes::{Contents, contents_of, write_first_checkpoint};
 pub use store::{CallEnd, Error, Result, Store};
+#[doc(hidden)]
+pub use viewing::LocalStore;
 
 /// The reason why a service on disk has no replays.
 pub(crate) const NO_PAST: &str =
@@ -133,6 +140,29 @@ pub trait DiskStateMachine: Send + Sync + 'static {
     fn wake(&self, _transaction: &mut <Self::Store as Store>::Transaction, _context: &Context) -> Result<()> {
         Ok(())
     }
+
+    /// See [`StateMachine::retain_keys`](super::state_machine::StateMachine::retain_keys). The store has the newest
+    /// version. An error ends only the reshape.
+    fn retain_keys(
+        &self,
+        _transaction: &mut <Self::Store as Store>::Transaction,
+        _keys: &OwnedKeys,
+    ) -> Result<()> {
+        Err(cannot_split())
+    }
+
+    /// Fills a new store from the snapshot of a service that had its state in memory. Implement this to move that
+    /// service to disk (`lovebird::guide::growing`).
+    ///
+    /// Only a reshape calls it, once for each new group, after [`DiskStateMachine::migrate`] has reached the newest
+    /// version. An error ends only the reshape. By default, this method returns an error.
+    fn import_snapshot(
+        &self,
+        _transaction: &mut <Self::Store as Store>::Transaction,
+        _snapshot: MemorySnapshot<'_>,
+    ) -> Result<()> {
+        Err(cannot_import())
+    }
 }
 
 /// Makes a [`Service`] of a [`DiskStateMachine`]: `NodeBuilder::new(|| OnDisk::new(Shop))`. Its clients are `Client<OnDisk<Shop>>`.
@@ -189,7 +219,7 @@ impl Snapshot for NoSnapshot {
 
     fn read(_: u32, _: &mut dyn Read) -> io::Result<Self> {
         Err(io::Error::other(
-            "a state on disk cannot be sent to a subscriber or a feed: query it, and begin after the answer's log index",
+            "a state on disk cannot be sent to a subscriber or a feed: query it, and begin after the answer's log index, or give the feed `starting_with_store`",
         ))
     }
 }

@@ -32,7 +32,13 @@ impl LiveStore {
         let folder = match (folder, &checkpoint) {
             // The replica will import it.
             (_, Some(Checkpoint { has_image: true, .. })) => return Ok(Ok(())),
-            (None, None) if log.state().purged.is_none() => return self.begin_anew().map(Ok),
+            (None, None) if log.state().last_index > 0 && folders.is_in_memory()? => {
+                return Err(self.other_format("memory"));
+            }
+            (None, None) if log.state().purged.is_none() => {
+                folders.set_in_memory(false)?;
+                return self.begin_anew().map(Ok);
+            }
             (None, _) => return Ok(Err("the store is missing from the folder `stores`".to_owned())),
             (Some(folder), _) => folder,
         };

@@ -75,6 +75,12 @@ pub trait Store: Sized + Send + Sync + 'static {
     /// Even an empty write fails once nobody waits for the image.
     fn export(&self, view: Self::View, out: &mut dyn Write) -> io::Result<()>;
 
+    /// Like [`Store::export`] of the last commit, but leaves out the room of deleted data. Only a reshape calls it,
+    /// and it uses the store for nothing else meanwhile or afterwards.
+    fn export_compacted(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.export(self.view()?, out)
+    }
+
     /// Writes the service's data as lines of text, without the notes. Equal data gives equal text, whatever the layout of the files.
     fn describe(view: &Self::View, out: &mut dyn Write) -> io::Result<()>;
 

@@ -16,6 +16,7 @@ use crate::format::skip::SKIPPED_REPLY;
 use crate::service::context::Context;
 use crate::service::encoding::Values;
 use crate::service::machine::{Describer, Validator, nanos_of, push_answer_of, push_reply_of, validate};
+use crate::service::reshaping::{MemorySnapshot, OwnedKeys};
 
 /// The reason why a call of the service has failed.
 pub(super) enum Failure {
@@ -53,6 +54,12 @@ pub(super) enum Call {
     Migration,
 }
 
+/// A call of the service that only a reshape makes.
+pub(super) enum ReshapeStep<'a> {
+    Import(MemorySnapshot<'a>),
+    Retain(&'a OwnedKeys),
+}
+
 /// Opens the store in a folder, or imports an image there.
 type Open = dyn Fn(&Path, Option<&mut dyn Read>) -> io::Result<Box<dyn AnyStore>> + Send + Sync;
 
@@ -74,12 +81,14 @@ pub(super) trait AnyStore: Send + Sync {
     fn unused_bytes(&self) -> io::Result<u64>;
     fn scrub(&self, position: u64) -> io::Result<Option<u64>>;
     fn check(&mut self) -> io::Result<()>;
+    fn export_compacted(&self, out: &mut dyn Write) -> io::Result<()>;
 }
 
 pub(super) trait AnyTransaction: Send {
     /// The reply to a command goes to the end of `replies`.
     fn call(&mut self, context: &Context, call: &Call, replies: &mut BytesMut) -> Result<CallEnd, Failure>;
     fn next_wake(&mut self, context: &Context) -> Result<Option<u64>, Failure>;
+    fn reshape(&mut self, context: &Context, step: ReshapeStep<'_>) -> Result<CallEnd, Failure>;
     fn put_note(&mut self, key: u64, note: &[u8]) -> io::Result<()>;
     fn remove_notes(&mut self, keys: Range<u64>) -> io::Result<()>;
     fn commit(self: Box<Self>) -> io::Result<()>;
@@ -150,6 +159,10 @@ impl<S: DiskStateMachine> AnyStore for Arc<Typed<S>> {
         self.store.scrub(position)
     }
 
+    fn export_compacted(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.store.export_compacted(out)
+    }
+
     fn check(&mut self) -> io::Result<()> {
         Arc::get_mut(self).expect("a store is checked before its first view").store.check()
     }
@@ -203,6 +216,14 @@ impl<S: DiskStateMachine> AnyTransaction for Handle<S, <S::Store as Store>::Tran
                 Err(Failure::Service("`next_wake` has rolled the transaction back".to_owned()))
             }
         }
+    }
+
+    fn reshape(&mut self, context: &Context, step: ReshapeStep<'_>) -> Result<CallEnd, Failure> {
+        let ((), end) = self.within_call(context, |service, transaction| match step {
+            ReshapeStep::Import(snapshot) => service.import_snapshot(transaction, snapshot),
+            ReshapeStep::Retain(keys) => service.retain_keys(transaction, keys),
+        })?;
+        Ok(end)
     }
 
     fn put_note(&mut self, key: u64, note: &[u8]) -> io::Result<()> {

@@ -109,6 +109,11 @@ impl OnceReplies {
         reply.to_vec().map_or(Kept::Index(*index), |reply| Kept::Reply(*index, reply.into()))
     }
 
+    /// All replies that are not dropped.
+    pub(crate) fn all(&self) -> impl Iterator<Item = Vec<u8>> {
+        self.stored.iter().filter_map(|(_, stored)| stored.reply.to_vec())
+    }
+
     /// Beyond the budget, the keys that end first lose their replies.
     pub(crate) fn keep(&mut self, place: Place, index: u64, reply: &[u8], budget: u64) {
         let size = reply.len() as u64;

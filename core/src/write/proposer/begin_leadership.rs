@@ -53,6 +53,7 @@ impl Proposer {
                             term,
                             start,
                         )
+                        .in_cluster(self.replica.cluster())
                         .behind(self.door.clone(), self.replica.need.clone()),
                     );
                 }

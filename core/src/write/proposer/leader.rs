@@ -196,6 +196,11 @@ impl Leader<'_> {
                 self.submit(plan).await?;
                 return self.drain().await.map(|()| request.answer(Ok(())));
             }
+            VersionChange::Drain(order) => {
+                let plan = working.order_drain(order);
+                self.submit(plan).await?;
+                return self.drain().await.map(|()| request.answer(Ok(())));
+            }
         };
         // An entry that changes nothing must not be written: nodes of release 0.1 cannot read any version entry.
         if let Ok(mut after) = changed

@@ -54,6 +54,9 @@ impl Leader<'_> {
     /// The log time of the service's next wake, as far as this node has applied the log.
     pub(super) fn next_wake(&self) -> Option<u64> {
         let wake = self.proposer.replica.next_wake()?;
+        if !self.working().ok()?.is_open() {
+            return None;
+        }
         if !self.working().ok()?.version_entry().versions.allow_wakes() {
             crate::throttled!(
                 warn,

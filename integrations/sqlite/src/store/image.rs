@@ -9,8 +9,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use rusqlite::Connection;
 use rusqlite::backup::{Backup, StepResult};
+use rusqlite::{Connection, OpenFlags};
 use tempfile::NamedTempFile;
 
 use super::checksums::{Checksums, PAGE};
@@ -93,6 +93,25 @@ pub(super) fn send(copy: Duplicate, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&piece)?;
     }
     Ok(())
+}
+
+/// Writes an image without free pages. Unlike a plain `VACUUM`, `VACUUM INTO` keeps the rowids.
+pub(super) fn send_compacted(database: &Database, out: &mut dyn Write) -> io::Result<()> {
+    let mut copy = NamedTempFile::with_prefix_in(temporary::PREFIX, database.folder())?;
+    let path = copy.path().to_str().ok_or_else(|| io::Error::other("the folder's path is not UTF-8"))?;
+    // The store's own connections would apply its checksums to the copy.
+    let source =
+        Connection::open_with_flags(&database.path, OpenFlags::SQLITE_OPEN_READ_WRITE).map_err(to_io)?;
+    source.execute_batch("PRAGMA synchronous = OFF").map_err(to_io)?;
+    source.execute("VACUUM INTO ?1", [path]).map_err(to_io)?;
+    let check = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(to_io)?;
+    match check.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0)).map_err(to_io)? {
+        verdict if verdict == "ok" => {
+            io::copy(&mut io::BufReader::with_capacity(PIECE_BYTES as usize, copy.as_file_mut()), out)
+                .map(drop)
+        }
+        verdict => Err(damaged(format!("the compacted copy is damaged: {verdict}"))),
+    }
 }
 
 pub(super) fn receive(image: &mut dyn Read, folder: &Path) -> io::Result<()> {

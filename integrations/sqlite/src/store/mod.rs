@@ -9,6 +9,7 @@ mod growth;
 mod image;
 mod pace;
 mod inspect;
+mod retain;
 
 use std::fmt;
 use std::fs::File;
@@ -102,6 +103,14 @@ fn connect_writer(database: &Database) -> rusqlite::Result<Connection> {
 }
 
 impl SqliteStore {
+    fn scrub_all(&self) -> io::Result<()> {
+        let mut position = 0;
+        while let Some(next) = self.scrub(position)? {
+            position = next;
+        }
+        Ok(())
+    }
+
     /// Turns the checksums off for all stores that this process opens later. Their data must be thrown away afterwards.
     #[doc(hidden)]
     pub fn omit_checksums_for_benchmark() {
@@ -196,15 +205,19 @@ impl Store for SqliteStore {
         image::send(copy?, out)
     }
 
+    fn export_compacted(&self, out: &mut dyn Write) -> io::Result<()> {
+        // The copy reads without checksums, so all pages are verified first.
+        self.sync()?;
+        self.scrub_all()?;
+        image::send_compacted(&self.0.database, out)
+    }
+
     fn describe(view: &View, out: &mut dyn Write) -> io::Result<()> {
         inspect::describe(&view.0.raw, out)
     }
 
     fn check(&mut self) -> io::Result<()> {
-        let mut position = 0;
-        while let Some(next) = self.scrub(position)? {
-            position = next;
-        }
+        self.scrub_all()?;
         inspect::check(&self.0.database, "integrity_check", None)
     }
 

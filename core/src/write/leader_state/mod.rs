@@ -7,6 +7,8 @@
 //! batch and the time. After the first failed entry, the proposer drops the working state. See [`crate::format::fence`] and
 //! [`crate::service::primary_backup`].
 
+mod drain;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,6 +63,7 @@ const NO_LINKS_YET: &str = "links need version 3 of Lovebird's rules: every node
 /// The leader's working state; see the module documentation.
 pub(crate) struct LeaderState {
     origin: ClusterId,
+    cluster: ClusterId,
     group: GroupId,
     model: Model,
     term: u64,
@@ -137,6 +140,7 @@ impl LeaderState {
         crate::sometimes!(copy.is_some(), "a primary's working copy is made anew");
         LeaderState {
             origin,
+            cluster: origin,
             group,
             model,
             term,
@@ -459,10 +463,14 @@ impl LeaderState {
         // command would cost a round trip of its own.
         let is_new =
             matches!(admitted, Ok(()) | Err(Decision::Refused(Outcome::NotCommitted { retry: true, .. })));
+        if is_new {
+            self.check_drain(number)?;
+        }
         if let Some(allowance) = allowance.as_mut().filter(|_| is_new) {
             allowance.check().map_err(Decision::Refused)?;
         }
-        let context = self.copy.is_some().then(|| self.context(index));
+        let is_from_link = LinkId::of(number).is_some();
+        let context = self.copy.is_some().then(|| self.context(index).with_link(is_from_link));
         let (Some(copy), Some(context)) = (&mut self.copy, context) else {
             if is_new {
                 self.validate(record.payload)?;

@@ -1,0 +1,37 @@
+//! `cargo run` builds this program as a server. `cargo sim` builds it as a simulator.
+
+use std::process::ExitCode;
+
+use lovebird::OnDisk;
+use wallet::on_sqlite;
+
+#[cfg(not(madsim))]
+fn main() -> ExitCode {
+    use lovebird::serve::{CommandLine, Server, clap};
+    use wallet::AnyWallet;
+
+    #[derive(clap::Args)]
+    struct Flags {
+        /// Run the first version of the wallet, which has its state in memory.
+        #[arg(long)]
+        in_memory: bool,
+    }
+
+    fn server<S: AnyWallet>(make: fn() -> S) -> Server<S> {
+        let [credits, refunds] = wallet::links::<S>();
+        let server = Server::new(make).groups(wallet::WALLETS, 1).feed(credits).feed(refunds);
+        server.events::<wallet::Payment>().failed_records(lovebird::FailedRecords::skip())
+    }
+
+    let (command_line, flags) = CommandLine::parse::<Flags>("wallet");
+    if flags.in_memory {
+        server(wallet::in_memory::Wallet::default).run(command_line)
+    } else {
+        server(|| OnDisk::new(on_sqlite::Wallet)).run(command_line)
+    }
+}
+
+#[cfg(madsim)]
+fn main() -> ExitCode {
+    lovebird_simulation::main(|| wallet::workload::workload(|| OnDisk::new(on_sqlite::Wallet)))
+}

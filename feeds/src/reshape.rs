@@ -1,0 +1,245 @@
+//! Carries feeds and jobs into a reshaped cluster. `lovebird` uses this module; programs do not.
+//!
+//! A reshaped group loses its log. So each feed that reads it, or sends to it, must have delivered everything first.
+//! Each new group then gets a copy of its parent's lane:
+//!
+//! | feed | the first child | its siblings |
+//! |---|---|---|
+//! | at least once | continues | continue at the same position |
+//! | exactly once | continues at the sink's cursor | likewise, and their first batch is no beginning |
+//! | link | continues at the targets' cursors | begin new cursors |
+//! | input of a job | continues | get the parent's position and watermark, in each group of the job |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read, Write};
+
+use lovebird_core::service::state_machine::Snapshot;
+
+use crate::jobs::reshape::{check_catalog, rename_inputs, rewrite_catalog, rewrite_progress};
+use crate::registry::{Definition, Entry, INHERITED_MARK, Lane, Registry, Stored};
+use crate::runner::Plan;
+use crate::scan::Scan;
+use crate::{FIRST, Kind, Mode, Start};
+
+/// What a reshape does to one name, or to [`FIRST`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// The name in the old cluster.
+    pub old: String,
+    /// The name in the new one. Only the first state machine gets another name.
+    pub new: String,
+    /// The number of groups in the old cluster.
+    pub old_count: u32,
+    /// A multiple of that.
+    pub count: u32,
+}
+
+impl Move {
+    /// Whether the lanes that read these groups get other ids, or become more.
+    pub fn changes_lanes(&self) -> bool {
+        self.old != self.new || self.old_count != self.count
+    }
+
+    /// The numbers of the new groups that begin with a copy of the group `parent`.
+    pub fn children(&self, parent: u32) -> impl Iterator<Item = u32> + use<> {
+        (parent..self.count).step_by(self.old_count as usize)
+    }
+}
+
+/// The feeds and jobs of the new program, and the changes of their groups.
+#[derive(Clone, Debug)]
+pub struct Feeds {
+    plan: Plan,
+    moves: Vec<Move>,
+}
+
+/// The registry of the old cluster.
+#[derive(Debug, Default)]
+pub struct OldRegistry(Registry);
+
+impl OldRegistry {
+    /// Reads the state of a snapshot.
+    pub fn read(version: u32, state: &mut dyn Read) -> io::Result<OldRegistry> {
+        Stored::read(version, state).map(|Stored(registry)| OldRegistry(registry))
+    }
+}
+
+/// Whether these are the groups of a job's version.
+pub fn is_job(plan: &Plan, name: &str) -> bool {
+    plan.jobs.iter().any(|job| job.name() == name)
+}
+
+fn label(name: &str) -> &str {
+    if name == FIRST { "the first state machine" } else { name }
+}
+
+impl Feeds {
+    /// `moves` has the names whose groups get another store, name or number.
+    pub fn new(plan: Plan, moves: Vec<Move>) -> Feeds {
+        Feeds { plan, moves }
+    }
+
+    fn move_of(&self, old: &str) -> Option<&Move> {
+        self.moves.iter().find(|one| one.old == old)
+    }
+
+    /// Whether these are the groups of a job that must learn of new lanes.
+    pub fn rewrites_job(&self, name: &str) -> bool {
+        let is_changed = |source: &str| self.moves.iter().any(|one| one.new == source && one.changes_lanes());
+        self.plan.jobs.iter().any(|job| job.name() == name && job.sources().any(is_changed))
+    }
+
+    /// The feeds that read or feed a group which loses its log.
+    fn affected<'a>(&self, registry: &'a Registry) -> impl Iterator<Item = (&'a String, &'a Entry)> {
+        registry.feeds.iter().filter(|(_, entry)| {
+            let loses_log = |name: &str| self.move_of(name).is_some() || self.rewrites_job(name);
+            entry.mode != Mode::Removed && entry.definition.names().any(loses_log)
+        })
+    }
+
+    /// The names whose log indexes [`Feeds::behind`] needs.
+    pub fn sources(&self, OldRegistry(registry): &OldRegistry) -> BTreeSet<String> {
+        self.affected(registry).map(|(_, entry)| entry.definition.source.clone()).collect()
+    }
+
+    /// Checks that all feeds can come along. The error is a sentence.
+    pub fn check(&self, OldRegistry(registry): &OldRegistry) -> Result<(), String> {
+        for (name, entry) in self.affected(registry) {
+            let Definition { source, only_group, .. } = &entry.definition;
+            if entry.mode == Mode::Paused {
+                return Err(format!(
+                    "the feed {name} is paused, so it cannot deliver its last records: resume or remove it"
+                ));
+            }
+            let mut troubles = entry.lanes.values().filter_map(|lane| lane.trouble.as_ref());
+            if let Some(trouble) = troubles.find(|trouble| trouble.is_lost || trouble.record.is_some()) {
+                return Err(format!("the feed {name} cannot deliver its last records: {}", trouble.text));
+            }
+            if only_group.is_some() && self.move_of(source).is_some_and(|one| one.old_count != one.count) {
+                return Err(format!(
+                    "the feed {name} reads only one group of {}, so it would miss the keys that move: remove it",
+                    label(source)
+                ));
+            }
+        }
+        let registry = self.rewritten(registry.clone());
+        for feed in &self.plan.feeds {
+            let (name, definition) = (feed.shown_name(), &feed.definition);
+            if let Some(one) = self
+                .moves
+                .iter()
+                .find(|one| one.old != one.new && definition.names().any(|used| used == one.old))
+            {
+                return Err(format!(
+                    "the feed {name} still uses {}, which moves: let it use {:?}",
+                    label(&one.old),
+                    one.new
+                ));
+            }
+            let loses_log = self.moves.iter().any(|one| one.new == definition.source);
+            match registry.feeds.get(&feed.name).filter(|_| feed.view.is_none()) {
+                Some(entry) if entry.mode != Mode::Removed && entry.definition != *definition => {
+                    return Err(format!(
+                        "the cluster has a feed {name} with another source or kind than this program"
+                    ));
+                }
+                None if loses_log
+                    && feed.start == Start::First
+                    && feed.job.is_none()
+                    && feed.view.is_none() =>
+                {
+                    return Err(format!(
+                        "the feed {name} is new, and would begin with records that a reshape drops: run it in the old \
+                         cluster first, or let it begin now or with a state"
+                    ));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that no job is in the middle of a change. Reads the catalog's state. The error is a sentence.
+    pub fn check_jobs(&self, version: u32, catalog: &mut dyn Read) -> Result<(), String> {
+        check_catalog(version, catalog, |name| self.rewrites_job(name))
+    }
+
+    /// Names the first feed that has records left, and counts those of all feeds. `ends` has the last log index of each
+    /// group of the [sources](Feeds::sources).
+    pub fn behind(
+        &self,
+        OldRegistry(registry): &OldRegistry,
+        ends: &BTreeMap<String, Vec<u64>>,
+    ) -> Option<(String, u64)> {
+        let (mut first, mut records) = (None, 0);
+        for (name, entry) in self.affected(registry) {
+            let ends = (0..).zip(ends.get(&entry.definition.source).into_iter().flatten());
+            for (group, end) in ends.filter(|(group, _)| entry.definition.reads(*group)) {
+                let lane = entry.lane(group);
+                if !has_reached(lane, *end) {
+                    records += end.saturating_sub(lane.index()).max(1);
+                    let trouble = lane.trouble.as_ref().map(|trouble| format!(" ({})", trouble.text));
+                    first.get_or_insert(format!(
+                        "the feed {name} in group {group}{}",
+                        trouble.unwrap_or_default()
+                    ));
+                }
+            }
+        }
+        first.map(|first| (first, records))
+    }
+
+    /// Writes the new state of the registry.
+    pub fn rewrite_registry(&self, version: u32, old: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
+        Stored(self.rewritten(OldRegistry::read(version, old)?.0)).write(out)
+    }
+
+    /// Writes the new state of the jobs' catalog.
+    pub fn rewrite_catalog(&self, version: u32, old: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
+        rewrite_catalog(&self.moves, version, old, out)
+    }
+
+    /// Writes the new state of one group of a job.
+    pub fn rewrite_job(&self, old: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
+        rewrite_progress(&self.moves, old, out)
+    }
+
+    fn rewritten(&self, mut registry: Registry) -> Registry {
+        for entry in registry.feeds.values_mut() {
+            if let Some(one) = self.move_of(&entry.definition.source) {
+                entry.definition.source.clone_from(&one.new);
+                for (parent, lane) in entry.lanes.clone() {
+                    let siblings = one.children(parent).skip(1);
+                    entry
+                        .lanes
+                        .extend(siblings.map(|child| (child, sibling_of(&lane, &entry.definition.kind))));
+                }
+            }
+            if let Kind::Link(target) = &mut entry.definition.kind
+                && let Some(one) = self.move_of(target)
+            {
+                target.clone_from(&one.new);
+            }
+        }
+        rename_inputs(&self.plan.jobs, &self.moves, &mut registry.feeds);
+        registry
+    }
+}
+
+/// Whether a lane has delivered a log that ends at this index.
+fn has_reached(lane: &Lane, end: u64) -> bool {
+    match lane.position() {
+        Some(position) => position.index() >= end && Scan::of(position).is_none(),
+        None => end == 0 && lane.start != Start::State,
+    }
+}
+
+/// The lane of a group of which the destination has never heard.
+fn sibling_of(parent: &Lane, kind: &Kind) -> Lane {
+    let mut lane = Lane { trouble: None, last_error: None, skips: BTreeMap::new(), ..parent.clone() };
+    if let Some(checkpoint) = &mut lane.checkpoint {
+        let has_items = *kind == Kind::ExactlyOnce && checkpoint.mark != 0;
+        checkpoint.mark = if has_items { INHERITED_MARK } else { 0 };
+    }
+    lane
+}

@@ -1,0 +1,114 @@
+//! The snapshot files that a reshape reads, and the temporary folder in which it works. The errors are sentences.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use lovebird_core::format::directory::DIRECTORY_GROUP;
+use lovebird_core::ports::snapshot_store::SnapshotFile;
+use lovebird_core::reshape::{open_state, read_directory};
+use lovebird_storage::disk::DiskLock;
+use lovebird_storage::snapshot::inspect::open_snapshot;
+use lovebird_storage::{Disk, ReadOnlyDisk, RealDisk};
+
+use crate::{Directory, GroupId};
+
+const FOLDER: &str = "lovebird-reshape";
+
+pub(super) fn cannot(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
+    move |error| format!("cannot {verb} {}: {error}", path.display())
+}
+
+/// Snapshots by their groups: those of a whole backup, or the first one of each name.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Snapshots(pub(super) BTreeMap<GroupId, PathBuf>);
+
+impl Snapshots {
+    /// The files of a backup that is a folder, or a single file.
+    pub(super) fn of_backup(backup: &Path) -> Result<Snapshots, String> {
+        if !backup.is_dir() {
+            return Ok(Snapshots([(0, backup.to_owned())].into()));
+        }
+        let group = |name: &str| name.strip_prefix("group-")?.strip_suffix(".snapshot")?.parse().ok();
+        let names = ReadOnlyDisk.list(backup).map_err(cannot("read", backup))?;
+        let files =
+            Snapshots(names.iter().filter_map(|name| Some((group(name)?, backup.join(name)))).collect());
+        if !files.0.contains_key(&0) {
+            return Err(format!(
+                "{} is no backup: name a folder or a file that `lovebird export --out` has written into it",
+                backup.display()
+            ));
+        }
+        Ok(files)
+    }
+
+    pub(super) fn open(&self, group: GroupId) -> Result<impl SnapshotFile + use<>, String> {
+        let path = self.0.get(&group).ok_or_else(|| {
+            format!(
+                "there is no snapshot of group {group}: if the group is lost, recreate it or delete its name"
+            )
+        })?;
+        let file = open_snapshot(&ReadOnlyDisk, path).map_err(cannot("read", path))?;
+        match file.meta().group {
+            found if found == group => Ok(file),
+            found => {
+                Err(format!("{} holds only group {found}: name the folder of the backup", path.display()))
+            }
+        }
+    }
+
+    /// The directory. That of a cluster with one group is empty.
+    pub(super) fn directory(&self) -> Result<Directory, String> {
+        match self.0.get(&DIRECTORY_GROUP) {
+            Some(path) => read_directory(&self.open(DIRECTORY_GROUP)?).map_err(cannot("read", path)),
+            None => Ok(Directory::default()),
+        }
+    }
+
+    /// Opens the state of a group, and returns it with its service's version.
+    pub(super) fn state(&self, group: GroupId) -> Result<(u32, Box<dyn Read + Send>), String> {
+        let file = self.open(group)?;
+        Ok((file.meta().service_version(), open_state(&file).map_err(cannot("read", &self.0[&group]))?))
+    }
+}
+
+/// The temporary folder. Dropping it deletes the folder.
+pub(super) struct Workspace {
+    path: PathBuf,
+    _lock: DiskLock,
+}
+
+impl Workspace {
+    /// Takes the folder within `parent`. It may hold the files of a reshape that was killed.
+    pub(super) fn create(parent: &Path) -> Result<Arc<Workspace>, String> {
+        let path = parent.join(FOLDER);
+        let advice = |reason: String| format!("{reason}; choose another folder for temporary files");
+        RealDisk.create_dir(&path).map_err(cannot("create", &path)).map_err(advice)?;
+        let lock = RealDisk.lock(&path.join("lock")).map_err(|error| {
+            format!("cannot lock {}: {error}; wait for the other reshape that uses it", path.display())
+        })?;
+        Ok(Arc::new(Workspace { path, _lock: lock }))
+    }
+
+    /// An empty folder with this name.
+    pub(super) fn fresh(&self, name: &str) -> Result<PathBuf, String> {
+        let path = self.path.join(name);
+        self.remove(&path)?;
+        RealDisk.create_dir(&path).map_err(cannot("create", &path))?;
+        Ok(path)
+    }
+
+    pub(super) fn remove(&self, path: &Path) -> Result<(), String> {
+        let exists = RealDisk.exists(path).map_err(cannot("read", path))?;
+        if exists { RealDisk.remove_dir(path).map_err(cannot("delete", path)) } else { Ok(()) }
+    }
+}
+
+impl Drop for Workspace {
+    fn drop(&mut self) {
+        if let Err(reason) = self.remove(&self.path) {
+            tracing::warn!("{reason}");
+        }
+    }
+}

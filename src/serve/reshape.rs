@@ -1,0 +1,134 @@
+//! The command `reshape`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, value_parser};
+
+use super::discovery::Place;
+use super::flags::GroupFlags;
+use super::signals::shutdown_signal;
+use super::{Outcome, Server};
+use crate::reshape::Reshape;
+use crate::security::Identities;
+use crate::{NodeId, Service, Tls};
+
+#[derive(Args)]
+pub(super) struct ReshapeFlags {
+    /// The --raft address of a node of the running cluster. Repeat the option to name several nodes.
+    #[arg(long = "node", value_name = "ADDRESS", required_unless_present = "rehearse")]
+    nodes: Vec<String>,
+    /// An empty directory. It becomes the data directory of the new cluster's first node.
+    #[arg(long, value_name = "DIR", required_unless_present_any = ["rehearse", "abort", "go_back"])]
+    pub(super) data: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) groups: GroupFlags,
+    /// The id of that node. The default is the lowest id in the old cluster.
+    #[arg(long, value_parser = value_parser!(u64).range(1..))]
+    id: Option<NodeId>,
+    /// The address at which the other nodes will reach that node. The default is its address in the old cluster.
+    #[arg(long, value_name = "ADDRESS", requires = "id")]
+    address: Option<String>,
+    /// Name of the cluster. It stays the same.
+    #[arg(long, value_name = "NAME", required = false)]
+    cluster: String,
+    /// Only convert this backup of `lovebird export`, and delete the result. No cluster is asked.
+    #[arg(long, value_name = "BACKUP", conflicts_with_all = ["abort", "go_back"])]
+    rehearse: Option<PathBuf>,
+    /// Let the old cluster continue after a reshape that was interrupted.
+    #[arg(long, conflicts_with = "go_back")]
+    abort: bool,
+    /// Let the old cluster continue after a finished reshape. First stop the new cluster and delete its data.
+    /// All commands that it has taken are lost.
+    #[arg(long)]
+    go_back: bool,
+    /// Folder for temporary files, with room for about four times the data. The default is the folder around --data.
+    #[arg(long, value_name = "DIR")]
+    scratch: Option<PathBuf>,
+    /// Time in seconds for which a step waits without progress, for example for a node or a feed.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = value_parser!(u32).range(1..))]
+    patience: u32,
+    /// PEM file with the CAs of the cluster.
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    tls_ca: Option<PathBuf>,
+    /// PEM file with the certificate of an operator.
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    tls_cert: Option<PathBuf>,
+    /// PEM file with the private key of that certificate.
+    #[arg(long, value_name = "FILE", requires = "tls_ca")]
+    tls_key: Option<PathBuf>,
+    /// File that maps SPIFFE ids or DNS names in certificates to Lovebird's roles.
+    #[arg(long, value_name = "FILE", requires = "tls_ca")]
+    tls_identities: Option<PathBuf>,
+}
+
+impl ReshapeFlags {
+    fn tls(&self) -> Outcome<Option<Tls>> {
+        let (Some(ca), Some(certificate), Some(key)) = (&self.tls_ca, &self.tls_cert, &self.tls_key) else {
+            return Ok(None);
+        };
+        let identities = self.tls_identities.as_ref().map(Identities::from_file).transpose()?;
+        Ok(Some(Tls::from_files_with(ca, certificate, key, identities.unwrap_or_default())?))
+    }
+}
+
+impl<S: Service> Server<S> {
+    /// The reshape into this server's services and groups.
+    pub(super) fn reshape(mut self, flags: &ReshapeFlags) -> Reshape {
+        let id = flags.id.unwrap_or(0);
+        let members = flags.address.iter().map(|address| (id, address.clone())).collect();
+        let place = Place { id, members, contacts: Vec::new(), is_discovered: false, auto_join: None };
+        let mut builder =
+            self.builder(&place).cluster(&flags.cluster).data_dir(flags.data.clone().unwrap_or_default());
+        if let Some(count) = flags.groups.replicas {
+            builder = builder.replicas(count);
+        }
+        let reshape = self.finish(builder).reshape().kafka(self.kafka_port());
+        match self.routing.groups() {
+            // Such a program keeps its keys in the first state machine, which will refuse them.
+            Some(name) => reshape
+                .first_into(name)
+                .with_keys_group(self.routing.no_effect.map(|_| self.routing.name_of_keys())),
+            None => reshape,
+        }
+    }
+}
+
+pub(super) async fn run(mut reshape: Reshape, flags: ReshapeFlags) -> Outcome {
+    reshape =
+        reshape.patience(Duration::from_secs(flags.patience.into())).on_progress(|line| eprintln!("{line}"));
+    if let Some(tls) = flags.tls()? {
+        reshape = reshape.tls(tls);
+    }
+    if let Some(folder) = &flags.scratch {
+        reshape = reshape.scratch(folder);
+    }
+    let interrupted = shutdown_signal(false)?;
+    tokio::select! {
+        biased;
+        () = interrupted => Err("interrupted. The old cluster may be stopped: repeat this command, or add --abort".into()),
+        outcome = obey(reshape, &flags) => outcome,
+    }
+}
+
+async fn obey(reshape: Reshape, flags: &ReshapeFlags) -> Outcome {
+    if let Some(backup) = &flags.rehearse {
+        println!("{}", reshape.rehearse(backup).await?);
+    } else if flags.abort || flags.go_back {
+        if flags.abort {
+            reshape.abort(&flags.nodes).await?
+        } else {
+            reshape.go_back(&flags.nodes).await?
+        }
+        println!("The cluster takes commands.");
+    } else {
+        println!("{}", reshape.run(&flags.nodes).await?);
+        let groups = flags.groups.groups.map(|count| format!("--groups {count} and ")).unwrap_or_default();
+        println!(
+            "Stop all old nodes, and keep their data until the new cluster works. Then start this program on all nodes \
+             with {groups}--auto-join: that node on {}, the others on empty data directories.",
+            flags.data.clone().unwrap_or_default().display()
+        );
+    }
+    Ok(())
+}

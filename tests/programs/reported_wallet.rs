@@ -1,0 +1,62 @@
+//! The example's wallet with a sink and a job. `tests/library/reshapes` lets it grow.
+#![allow(missing_docs, unreachable_pub)]
+
+use std::process::ExitCode;
+
+use lovebird::OnDisk;
+use lovebird::feeds::events;
+use lovebird::jobs::{JobClient, JobVersion};
+use lovebird::serve::axum::extract::State;
+use lovebird::serve::axum::routing::post;
+use lovebird::serve::axum::{Json, Router};
+use lovebird::serve::{App, CommandLine, Failure, Server};
+use lovebird_postgres::{Postgres, params};
+use lovebird_sqlite::Sqlite;
+use lovebird_tests::turnover::Turnover;
+use wallet::AnyWallet;
+use wallet::{Payment, WALLETS};
+
+const SCHEMA: &str = "CREATE TABLE IF NOT EXISTS payments (cents bigint)";
+
+#[derive(clap::Args)]
+struct Flags {
+    #[arg(long)]
+    in_memory: bool,
+    /// The URL of a PostgreSQL database, or the path of a SQLite file.
+    #[arg(long)]
+    sink: String,
+}
+
+async fn turnover<S: AnyWallet>(app: State<App<S>>) -> Result<Json<u64>, Failure> {
+    let sums = JobClient::<Turnover>::new(app.node().lazy_groups("turnover")).query_all(()).await?;
+    Ok(Json(sums.iter().sum()))
+}
+
+fn server<S: AnyWallet>(make: fn() -> S, sink: &str) -> Server<S> {
+    let payments = events::<S, Payment>(WALLETS);
+    let job = JobVersion::new("turnover", 1, 2, Turnover::default)
+        .stream_by_log_time(payments.clone(), |_, payment| Some((payment.from, payment.cents).into()));
+    let report = if sink.starts_with("postgres:") {
+        let sink = Postgres::new(sink, |db, _, payment: Payment| {
+            db.execute("INSERT INTO payments VALUES ($1)", params![i64::from(payment.cents)])
+        });
+        payments.exactly_once("report", sink.schema(SCHEMA))
+    } else {
+        let sink = Sqlite::new(sink, |db, _, payment: Payment| {
+            db.execute("INSERT INTO payments VALUES (?1)", [payment.cents])
+        });
+        payments.exactly_once("report", sink.schema(SCHEMA))
+    };
+    let [credits, refunds] = wallet::links::<S>();
+    let server = Server::new(make).groups(WALLETS, 1).feed(credits).feed(refunds).feed(report).job(job);
+    server.routes(Router::new().route("/turnover", post(turnover::<S>)))
+}
+
+fn main() -> ExitCode {
+    let (command_line, flags) = CommandLine::parse::<Flags>("wallet");
+    if flags.in_memory {
+        server(wallet::in_memory::Wallet::default, &flags.sink).run(command_line)
+    } else {
+        server(|| OnDisk::new(wallet::on_sqlite::Wallet), &flags.sink).run(command_line)
+    }
+}

@@ -1,0 +1,58 @@
+//! The lines of `status` about zones.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lovebird::{Directory, NodeId, ZoneMap};
+use serde_json::json;
+
+use crate::output::Answer;
+use crate::render;
+
+/// Adds the zones of the members, and a warning for each zone that a group needs. `voters` are those of group 0.
+pub(super) fn add(
+    answer: &mut Answer,
+    zones: &ZoneMap,
+    voters: &BTreeSet<NodeId>,
+    directory: Option<&Directory>,
+) {
+    let mut members = BTreeMap::<&str, Vec<NodeId>>::new();
+    let nodes = directory.into_iter().flat_map(|directory| directory.nodes.keys());
+    for node in nodes.chain(voters).collect::<BTreeSet<_>>() {
+        zones.of(*node).into_iter().for_each(|zone| members.entry(zone).or_default().push(*node));
+    }
+    let listed: Vec<String> = members
+        .iter()
+        .map(|(zone, nodes)| format!("{zone} has {}", render::nodes(nodes.iter().copied())))
+        .collect();
+    answer.text += &format!("\nZones: {}.", listed.join("; "));
+
+    let mut warnings = Vec::new();
+    let without: Vec<NodeId> = zones.without_zone().collect();
+    if !without.is_empty() {
+        warnings.push(format!("no zone is set for {}: start each node with --zone", render::nodes(without)));
+    }
+    // The directory has the voters of group 0. Without these two, the cluster cannot move or repair any group.
+    for zone in zones.needed_by(voters) {
+        warnings.push(format!(
+            "the loss of zone {zone} would stop group 0: the other zones need a majority of the voters"
+        ));
+    }
+    let mut stopped = BTreeMap::<&str, Vec<String>>::new();
+    for (directory, (group, placement)) in
+        directory.iter().flat_map(|it| it.placements.iter().map(move |one| (it, one)))
+    {
+        for zone in zones.needed_by(&placement.voting_nodes()) {
+            stopped.entry(zone).or_default().push(directory.label(*group));
+        }
+    }
+    for (zone, labels) in stopped {
+        let groups = render::first_few(&labels);
+        warnings.push(format!(
+            "the loss of zone {zone} would stop {groups}: each needs three or more replicas, in three zones"
+        ));
+    }
+    for warning in &warnings {
+        answer.text += &format!("\nWARNING: {warning}.");
+    }
+    answer.json["zones"] = json!({ "members": members, "warnings": warnings });
+}
