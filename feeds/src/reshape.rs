@@ -112,7 +112,7 @@ impl Feeds {
                 ));
             }
             let mut troubles = entry.lanes.values().filter_map(|lane| lane.trouble.as_ref());
-            if let Some(trouble) = troubles.find(|trouble| trouble.is_lost || trouble.record.is_some()) {
+            if let Some(trouble) = troubles.find(|trouble| trouble.is_lost) {
                 return Err(format!("the feed {name} cannot deliver its last records: {}", trouble.text));
             }
             if only_group.is_some() && self.move_of(source).is_some_and(|one| one.old_count != one.count) {

@@ -35,10 +35,7 @@ impl Snapshots {
         let files =
             Snapshots(names.iter().filter_map(|name| Some((group(name)?, backup.join(name)))).collect());
         if !files.0.contains_key(&0) {
-            return Err(format!(
-                "{} is no backup: name a folder or a file that `lovebird export --out` has written into it",
-                backup.display()
-            ));
+            return Err(format!("{} is no backup: name one in it", backup.display()));
         }
         Ok(files)
     }

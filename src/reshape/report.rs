@@ -73,7 +73,9 @@ impl fmt::Display for Error {
             Aftermath::Untouched => "Nothing was changed",
             Aftermath::Continued => "The old cluster takes commands again",
             Aftermath::Stopped => "The old cluster may still be stopped: repeat the reshape, or abort it",
-            Aftermath::Retired => "The old cluster is retired, and has all its data: repeat the reshape",
+            Aftermath::Retired => {
+                "The old cluster is retired, and has all its data: repeat the reshape, unless an earlier one has finished"
+            }
         };
         write!(f, "{}. {aftermath}.", self.reason.trim_end_matches('.'))
     }

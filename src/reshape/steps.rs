@@ -11,6 +11,7 @@ use lovebird_core::format::drain::Stage;
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::snapshot_store::SnapshotFile;
+use lovebird_feeds::reshape::OldRegistry;
 use lovebird_storage::rescue::{Import, check_import, import_groups, verify_groups};
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 
@@ -29,6 +30,9 @@ const SHOW_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Kafka's running consumers get this time to commit. By default, they do so every five seconds.
 const COMMIT_TIME: Duration = Duration::from_secs(10);
+
+/// The last log index in each group of the names that feeds read.
+type Ends = BTreeMap<String, Vec<u64>>;
 
 /// A reshape of a running cluster. The errors of its steps are sentences.
 struct Run {
@@ -86,7 +90,9 @@ pub(super) fn run(settings: Reshape, addresses: Vec<String>) -> BoxFuture<'stati
             run.write_data_directory(files, import.clone()).await.map(|()| warnings)
         };
         match finished.await {
-            Ok(warnings) => {
+            Ok(mut warnings) => {
+                let twice = "An earlier reshape had retired the cluster. If it has finished, too, only one result may ever run.";
+                warnings.extend((before == Aftermath::Retired).then(|| twice.to_owned()));
                 let duration = stopped.until(Instant::now());
                 Ok(Report {
                     changes: plan.changes.clone(),
@@ -127,6 +133,8 @@ impl Run {
         if let Some((group, _)) = plan.old.placements.iter().find(|(_, placement)| placement.is_lost()) {
             return Err(format!("group {} is lost: recreate it, or delete its name", plan.old.label(*group)));
         }
+        // A backlog is delivered before the stop, and a feed that fails causes none.
+        self.wait_for_feeds(&plan, Some(&self.ends(&plan, &plan.registry(&sample)?).await?)).await?;
         plan.changes.iter().for_each(|change| self.show(change));
         Conversion { plan: plan.clone(), old: sample, workspace: self.workspace.clone(), cut_time: 0 }
             .try_out()
@@ -212,20 +220,21 @@ impl Run {
         let mut first_rest = None;
         loop {
             self.enter(plan, Stage::Draining).await?;
-            self.wait_for_feeds(plan).await?;
+            self.wait_for_feeds(plan, None).await?;
             self.wait_for_consumers(plan, began + COMMIT_TIME).await?;
             self.enter(plan, Stage::Frozen).await?;
             // A link or a job may have written a record since the last look.
-            let Some((feed, _)) = self.behind(plan).await? else { return Ok(()) };
+            let Some((feed, _)) = self.behind(plan, None).await? else { return Ok(()) };
             if first_rest.get_or_insert(Instant::now()).until(Instant::now()) > self.settings.patience {
                 return Err(format!("{feed} keeps getting new records"));
             }
         }
     }
 
-    async fn wait_for_feeds(&self, plan: &Plan) -> Result<(), String> {
+    /// Waits until the feeds have reached `ends`, or else the present ends of their sources.
+    async fn wait_for_feeds(&self, plan: &Plan, ends: Option<&Ends>) -> Result<(), String> {
         let (mut least, mut progressed, mut shown) = (u64::MAX, Instant::now(), Instant::now());
-        while let Some((feed, records)) = self.behind(plan).await? {
+        while let Some((feed, records)) = self.behind(plan, ends).await? {
             let now = Instant::now();
             if records < least {
                 (least, progressed) = (records, now);
@@ -244,7 +253,7 @@ impl Run {
     async fn wait_for_consumers(&self, plan: &Plan, deadline: Instant) -> Result<(), String> {
         let Some(offsets) = plan.group_of(KAFKA_NAME) else { return Ok(()) };
         while Instant::now() < deadline {
-            let files = self.old.copy(self.workspace.fresh("old")?, |group, _| group == offsets).await?;
+            let files = self.old.copy(self.workspace.fresh("look")?, |group, _| group == offsets).await?;
             if !self.settings.kafka.carry(&self.old, plan, &files).await?.is_worth_waiting {
                 break;
             }
@@ -255,15 +264,22 @@ impl Run {
     }
 
     /// Names a feed that has records left, and counts those of all feeds.
-    async fn behind(&self, plan: &Plan) -> Result<Option<(String, u64)>, String> {
+    async fn behind(&self, plan: &Plan, ends: Option<&Ends>) -> Result<Option<(String, u64)>, String> {
         let Some(registry) = plan.group_of(FEEDS_NAME) else { return Ok(None) };
-        let registry =
-            plan.registry(&self.old.copy(self.workspace.fresh("old")?, |group, _| group == registry).await?)?;
-        let mut ends = BTreeMap::new();
-        for source in plan.feeds.sources(&registry) {
+        let registry = plan
+            .registry(&self.old.copy(self.workspace.fresh("look")?, |group, _| group == registry).await?)?;
+        Ok(match ends {
+            Some(ends) => plan.feeds.behind(&registry, ends),
+            None => plan.feeds.behind(&registry, &self.ends(plan, &registry).await?),
+        })
+    }
+
+    async fn ends(&self, plan: &Plan, registry: &OldRegistry) -> Result<Ends, String> {
+        let mut ends = Ends::new();
+        for source in plan.feeds.sources(registry) {
             ends.insert(source.clone(), self.old.ends(plan.groups_of(&source)).await?);
         }
-        Ok(plan.feeds.behind(&registry, &ends))
+        Ok(ends)
     }
 
     async fn retire(&mut self, plan: &Plan) -> Result<(), String> {

@@ -7,6 +7,7 @@ use bytes::BytesMut;
 
 use crate::client::callers::{CallerId, Callers, Delivery};
 use crate::client::payload::Payload;
+use crate::format::drain::{DRAINED, RETIRED};
 use crate::format::record::{Number, RECORD_HEADER_BYTES, push_record};
 use crate::monitoring::spans::ProposeSpan;
 use crate::planted::{self, Bug};
@@ -46,7 +47,7 @@ pub(crate) struct Command {
     pub(crate) caller: CallerId,
     /// Whether an earlier attempt may have put the command into the log.
     pub(crate) in_doubt: bool,
-    /// The reason why the client's last attempt to reach a node failed.
+    /// The reason why the client's last attempt failed.
     pub(crate) failure: Option<Arc<str>>,
     pub(crate) span: Option<Box<ProposeSpan>>,
 }
@@ -55,6 +56,13 @@ impl Command {
     /// Whether it is safe to send the command again, even if the log already holds it.
     pub(crate) fn is_repeatable(&self) -> bool {
         self.numbering.is_repeatable(self.kind)
+    }
+
+    /// Keeps the reason of a refusal that may outlast the deadline, so that the caller learns it then.
+    pub(crate) fn note_refusal(&mut self, reason: &str) {
+        if [DRAINED, RETIRED].contains(&reason) {
+            self.failure = Some(reason.into());
+        }
     }
 
     /// Sends the outcome to the caller.

@@ -345,6 +345,10 @@ impl Replicas {
         let opened = self.make_and_open(new, directory).await.map_err(|error| {
             let (reason, is_damage) = match error {
                 StartError::Stopped(reason) => (reason, false),
+                // The disk is fine, but the data needs another program.
+                StartError::Storage(error) if error.kind() == io::ErrorKind::Unsupported => {
+                    (Stopped::Refused(format!("in the group {label}: {error}")), false)
+                }
                 StartError::Storage(error) => {
                     let is_damage =
                         matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof);

@@ -386,7 +386,11 @@ impl CommandSender {
         delivery: Delivery,
     ) -> Option<(CallerId, Delivery)> {
         match delivery {
-            Delivery::Outcome(Outcome::NotCommitted { retry: true, .. }) => {}
+            Delivery::Outcome(Outcome::NotCommitted { retry: true, reason }) => {
+                if let Some(command) = self.in_flight.get_mut(sequence) {
+                    command.note_refusal(&reason);
+                }
+            }
             Delivery::Outcome(Outcome::Unknown { .. }) => {
                 if let Some(command) = self.in_flight.get_mut(sequence) {
                     command.in_doubt = true;
@@ -412,8 +416,11 @@ impl CommandSender {
         mut command: Command,
         delivery: Delivery,
     ) -> Option<(CallerId, Delivery)> {
-        let again = match delivery {
-            Delivery::Outcome(Outcome::NotCommitted { retry: true, .. }) => true,
+        let again = match &delivery {
+            Delivery::Outcome(Outcome::NotCommitted { retry: true, reason }) => {
+                command.note_refusal(reason);
+                true
+            }
             Delivery::Outcome(Outcome::Unknown { .. }) if command.is_repeatable() => {
                 command.in_doubt = true;
                 true

@@ -5,13 +5,10 @@ use lovebird_core::service::reshaping::OwnedKeys;
 use rusqlite::types::ValueRef;
 
 use super::Transaction;
+use crate::sql::quoted;
 
 /// So many keys are in memory at a time.
 const KEYS_AT_ONCE: usize = 1024;
-
-fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
 
 /// A key as its column has it.
 struct Key {
@@ -86,7 +83,8 @@ impl Transaction {
 
     /// Whether an index gives the rows of a query in their order.
     fn is_sorted(&self, query: &str) -> Result<bool> {
-        let mut plan = self.prepare(&format!("EXPLAIN QUERY PLAN {query}"))?;
+        // Replicas may not ask this. But all of them get the result of this one call.
+        let mut plan = self.0.raw.prepare(&format!("EXPLAIN QUERY PLAN {query}"))?;
         let steps: Vec<String> = plan.query_map([], |row| row.get(3))?.collect::<rusqlite::Result<_>>()?;
         Ok(!steps.iter().any(|step| step.contains("TEMP B-TREE")))
     }
