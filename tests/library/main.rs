@@ -21,6 +21,7 @@ mod on_disk;
 #[path = "../promises/mod.rs"]
 mod promises;
 mod replication;
+mod reshapes;
 mod restarts;
 mod services;
 mod subscriptions;

@@ -25,6 +25,9 @@ struct Flags {
     /// The URL of a PostgreSQL database, or the path of a SQLite file.
     #[arg(long)]
     sink: String,
+    /// The name of the groups behind the routes.
+    #[arg(long, default_value = WALLETS)]
+    served: String,
 }
 
 async fn turnover<S: AnyWallet>(app: State<App<S>>) -> Result<Json<u64>, Failure> {
@@ -32,7 +35,7 @@ async fn turnover<S: AnyWallet>(app: State<App<S>>) -> Result<Json<u64>, Failure
     Ok(Json(sums.iter().sum()))
 }
 
-fn server<S: AnyWallet>(make: fn() -> S, sink: &str) -> Server<S> {
+fn server<S: AnyWallet>(make: fn() -> S, Flags { sink, served, .. }: &Flags) -> Server<S> {
     let payments = events::<S, Payment>(WALLETS);
     let job = JobVersion::new("turnover", 1, 2, Turnover::default)
         .stream_by_log_time(payments.clone(), |_, payment| Some((payment.from, payment.cents).into()));
@@ -47,16 +50,18 @@ fn server<S: AnyWallet>(make: fn() -> S, sink: &str) -> Server<S> {
         });
         payments.exactly_once("report", sink.schema(SCHEMA))
     };
+    let server = Server::new(make).groups(served, 1);
+    let server = if served == WALLETS { server } else { server.other_groups(WALLETS, 1, move |_| make()) };
     let [credits, refunds] = wallet::links::<S>();
-    let server = Server::new(make).groups(WALLETS, 1).feed(credits).feed(refunds).feed(report).job(job);
+    let server = server.feed(credits).feed(refunds).feed(report).job(job);
     server.routes(Router::new().route("/turnover", post(turnover::<S>)))
 }
 
 fn main() -> ExitCode {
     let (command_line, flags) = CommandLine::parse::<Flags>("wallet");
     if flags.in_memory {
-        server(wallet::in_memory::Wallet::default, &flags.sink).run(command_line)
+        server(wallet::in_memory::Wallet::default, &flags).run(command_line)
     } else {
-        server(|| OnDisk::new(wallet::on_sqlite::Wallet), &flags.sink).run(command_line)
+        server(|| OnDisk::new(wallet::on_sqlite::Wallet), &flags).run(command_line)
     }
 }

@@ -23,7 +23,7 @@ async fn a_node_refuses_to_start_with_a_feed_that_cannot_work() {
         (vec![feed("x", sales("A"))], "the feed x uses \"A\", but the node has no such groups"),
         (vec![feed("x", sales("a").only_group(2))], "the groups of its source are 0 to 1"),
         (vec![link(sales("a"), "b")], "the feed x uses \"b\""),
-        (vec![link(sales(FIRST).starting_with_state(|sold| sold), "a")], "cannot begin with a state"),
+        (vec![feed("x", sales("a")), feed("y", sales("a")).formerly("x")], "two feeds have the name x"),
         (vec![sales("a").starting_now().view("x", Ledger::new()).feed()], "cannot begin now"),
     ];
     for (feeds, text) in cases {

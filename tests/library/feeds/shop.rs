@@ -55,6 +55,12 @@ impl StateMachine for Shop {
     fn restore(&mut self, _: u32, numbers: Vec<u64>) {
         self.0 = numbers;
     }
+
+    /// Each number must have been sold alone.
+    fn retain_keys(&mut self, keys: &lovebird::OwnedKeys) -> lovebird::store::Result<()> {
+        self.0.retain(|number| keys.contains(sell([*number]).key));
+        Ok(())
+    }
 }
 
 impl PrimaryBackup for Shop {

@@ -1,6 +1,6 @@
 //! The Kafka port, on virtual time: what real clients cannot show.
 
-mod wire;
+pub mod wire;
 
 use std::time::Duration;
 

@@ -76,7 +76,19 @@ impl Consumer {
     }
 
     pub async fn committed(&mut self, id: &str) -> i64 {
-        self.call((9, 3), text(id), &[Vec::new()]).await.split_off(4).get_i64()
+        self.all_committed(id, 1).await[0]
+    }
+
+    /// The offsets of the first partitions.
+    pub async fn all_committed(&mut self, id: &str, partitions: usize) -> Vec<i64> {
+        let mut response = self.call((9, 3), text(id), &vec![Vec::new(); partitions]).await;
+        let take = |_| {
+            let (_number, offset, metadata_bytes) =
+                (response.get_i32(), response.get_i64(), response.get_i16());
+            response.advance(metadata_bytes.max(0) as usize + 2);
+            offset
+        };
+        (0..partitions).map(take).collect()
     }
 }
 

@@ -1,0 +1,82 @@
+//! `check::Reshaping` finds the mistakes in a user's two methods.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::{Duration, SystemTime};
+
+use lovebird::check::Reshaping;
+use lovebird::{Context, OwnedKeys, StateMachine, store};
+use wallet::in_memory::Wallet;
+use wallet::workload::NAMES;
+use wallet::{Balance, Command, Reply};
+
+use super::site::{deposit, pay};
+
+type Retain = fn(&mut Wallet, &OwnedKeys);
+
+struct Splitting(Wallet, Retain);
+
+impl StateMachine for Splitting {
+    type Command = Command;
+    type Reply = Reply;
+    type Query = String;
+    type Answer = Option<Balance>;
+    type Snapshot = Wallet;
+
+    fn apply(&mut self, context: &Context, command: Command) -> Reply {
+        self.0.apply(context, command)
+    }
+
+    fn next_wake(&self) -> Option<SystemTime> {
+        self.0.next_wake()
+    }
+
+    fn wake(&mut self, context: &Context) {
+        self.0.wake(context);
+    }
+
+    fn query(&self, context: &Context, account: String) -> Option<Balance> {
+        self.0.query(context, account)
+    }
+
+    fn snapshot(&self, _: u32) -> Wallet {
+        self.0.clone()
+    }
+
+    fn restore(&mut self, _: u32, wallet: Wallet) {
+        self.0 = wallet;
+    }
+
+    fn retain_keys(&mut self, keys: &OwnedKeys) -> store::Result<()> {
+        (self.1)(&mut self.0, keys);
+        Ok(())
+    }
+}
+
+fn mistake(retain: Retain) -> Option<String> {
+    let commands =
+        NAMES.iter().flat_map(|name| [deposit(name, 9), pay(name, "ada", 1, Duration::from_secs(60))]);
+    let check = Reshaping::new(Wallet::default, move || Splitting(Wallet::default(), retain), 4);
+    let check = check.commands(commands).queries(NAMES.map(String::from));
+    catch_unwind(AssertUnwindSafe(|| check.check())).err().map(|panic| *panic.downcast::<String>().unwrap())
+}
+
+#[test]
+fn copied_balances_lost_balances_and_copied_timers_are_found() {
+    let correct: Retain = |wallet, keys| {
+        wallet.accounts.retain(|name, _| keys.contains(name));
+        wallet.waiting.retain(|_, payment| keys.contains(&payment.from));
+    };
+    assert_eq!(mistake(correct), None);
+    let cases: [(Retain, &str); 3] = [
+        (|_, _| (), "although another group owns that key"),
+        (|wallet, _| wallet.accounts.clear(), "must keep all data of the group's own keys"),
+        (
+            |wallet, keys| wallet.accounts.retain(|name, _| keys.contains(name)),
+            "4 times, but those of the old group 1",
+        ),
+    ];
+    for (retain, text) in cases {
+        let mistake = mistake(retain).unwrap();
+        assert!(mistake.contains(text), "{mistake}");
+    }
+}

@@ -1,0 +1,11 @@
+//! Reshapes: from memory to disk, and into more groups.
+
+mod checks;
+mod growing;
+mod kafka;
+mod moves;
+mod refusals;
+mod rows;
+mod servers;
+pub mod site;
+mod stops;
