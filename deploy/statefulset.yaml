@@ -52,6 +52,11 @@ spec:
       enableServiceLinks: false
       securityContext: { runAsNonRoot: true, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch }
       topologySpreadConstraints:
+        # If all machines have a zone, use DoNotSchedule: a pod's volume ties it to its first zone.
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: { matchLabels: { app: seats } }
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
@@ -62,6 +67,8 @@ spec:
           imagePullPolicy: IfNotPresent
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            # Kubernetes 1.35 and later copy this label from the machine. Without it, the node has no zone.
+            - { name: LOVEBIRD_ZONE, valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } } }
             - { name: LOVEBIRD_AUTO_JOIN, value: "true" }
             - { name: LOVEBIRD_DNS, value: "seats-nodes.default.svc.cluster.local" }
             - { name: LOVEBIRD_DATA, value: "/data/node" }

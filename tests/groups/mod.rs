@@ -18,3 +18,4 @@ mod revivals;
 mod sleep;
 mod storms;
 mod unread_replies;
+mod zones;

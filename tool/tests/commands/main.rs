@@ -28,6 +28,8 @@ mod groups;
 mod history;
 mod keys;
 mod repairs;
+mod reshape;
 mod skip;
 mod serve;
 mod topics;
+mod zones;

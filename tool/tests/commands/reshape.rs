@@ -1,0 +1,74 @@
+//! The command `reshape` of the arithmetic example, in both models and with TLS.
+
+use std::process::Command;
+
+use lovebird_tests::harness::{Cluster, program, until};
+
+use crate::support::{ToolOutput, finish, run};
+use crate::tls::Certificates;
+
+const VARIABLES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+
+fn reshape(arguments: &str) -> ToolOutput {
+    let mut command = Command::new(program::arithmetic());
+    command.arg("reshape").args(arguments.split_whitespace());
+    finish(command)
+}
+
+/// Returns the reply to an addition with an idempotency key.
+fn add(cluster: &Cluster, key: &str, variable: &str) -> (u64, i64) {
+    let send = || cluster.http(1).post_keyed("/", &format!("{key:?}"), &format!("{variable}+=5")).ok();
+    until("the node answers", || send().filter(|reply| ![503, 504].contains(&reply.status))).ok()
+}
+
+fn grow(mode: &str, has_tls: bool) {
+    let mut cluster = Cluster::stopped(1, &[]);
+    let folder = cluster.directory().to_owned();
+    let certificates = has_tls.then(|| Certificates::create_in(folder.join("certs")));
+    let tls = |owner| certificates.as_ref().map(|it| it.flags(owner)).unwrap_or_default();
+    let start = |cluster: &mut Cluster, flags: &str| {
+        let flags = format!("--mode {mode} {} {flags}", tls("node-1"));
+        cluster.node(1).flags = flags.split_whitespace().map(str::to_owned).collect();
+        cluster.node(1).start();
+    };
+    start(&mut cluster, "");
+    let first = VARIABLES.map(|variable| add(&cluster, variable, variable));
+
+    let (node, admin) = (cluster.node(1).raft.clone(), tls("operator-admin"));
+    for (round, groups) in [(2, 2), (3, 4)] {
+        let (backup, data) = (folder.join(format!("backup-{groups}")), folder.join(format!("new-{groups}")));
+        run(&format!("export --node {node} {admin} --out {}", backup.display())).done();
+        let backup = backup.read_dir().unwrap().next().unwrap().unwrap().path();
+        let shape = format!("--cluster test --mode {mode} --groups {groups} --data {}", data.display());
+        let rehearsal = reshape(&format!("{shape} --rehearse {}", backup.display())).done();
+        assert!(rehearsal.contains("The rehearsal has passed") && !data.exists(), "{rehearsal}");
+
+        let output = reshape(&format!("{shape} --node {node} {admin}"));
+        assert!(output.err.contains(&format!(": {} of", groups)), "no progress: {output:?}");
+        assert!(output.done().contains(&format!("with --groups {groups} and --auto-join")));
+        assert!(cluster.node(1).terminate().success());
+        cluster.node(1).data = data;
+        start(&mut cluster, &format!("--groups {groups} --auto-join"));
+        for (variable, first) in VARIABLES.into_iter().zip(first) {
+            assert_eq!(add(&cluster, variable, variable), first);
+            assert_eq!(add(&cluster, &format!("{variable}-{round}"), variable).1, 5 * round);
+        }
+    }
+
+    // Without the flag, the node would serve the empty first group.
+    assert!(cluster.node(1).terminate().success());
+    cluster.node(1).flags.retain(|flag| !["--groups", "4"].contains(&flag.as_str()));
+    assert!(cluster.node(1).refusal().contains("groups"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_arithmetic_service_moves_into_two_and_four_groups_with_tls() {
+    grow("state-machine", true);
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_arithmetic_service_grows_as_a_primary_with_backups() {
+    grow("primary-backup", false);
+}

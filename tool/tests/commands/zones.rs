@@ -1,0 +1,32 @@
+//! `status` shows the zones, and warns if the cluster needs one of them.
+
+use lovebird_tests::harness::{Cluster, until};
+use serde_json::json;
+
+use crate::support::{json_lines, run};
+
+#[test]
+#[ignore = "slow"]
+fn status_warns_until_no_zone_has_a_majority() {
+    let mut cluster = Cluster::stopped(3, &["--groups", "2"]);
+    for (id, zone) in (1..).zip(["east", "east", "west"]) {
+        cluster.node(id).flags.push(format!("--zone={zone}"));
+    }
+    cluster.start_all();
+    (1..=3).for_each(|id| cluster.node(id).wait_for_readiness(200));
+    let status = format!("status --node {}", cluster.node(1).raft);
+    let text =
+        until("the groups exist", || Some(run(&status).out).filter(|text| text.contains("variables/1")));
+    assert!(text.contains("Zones: east has nodes 1 and 2; west has node 3."), "{text}");
+    assert!(text.contains("WARNING: the loss of zone east would stop group 0"), "{text}");
+    assert!(!text.contains("the loss of zone west"), "{text}");
+
+    let node = cluster.node(2);
+    node.kill();
+    *node.flags.last_mut().unwrap() = "--zone=north".to_owned();
+    node.start();
+    let expected = json!({ "members": { "east": [1], "north": [2], "west": [3] }, "warnings": [] });
+    until("the warning is gone", || {
+        json_lines(&run(&format!("{status} --json")).out).pop().filter(|status| status["zones"] == expected)
+    });
+}
