@@ -69,6 +69,8 @@ struct Environment {
     /// Whether an operator asks to remove or to replace a member.
     removes_members: bool,
     groups: Option<Groups>,
+    /// The nodes of each zone.
+    zones: Vec<Vec<u64>>,
     feeds: Option<Setup>,
     checker: Checker,
 }
@@ -140,6 +142,7 @@ impl Cluster {
             contacts,
             removes_members: plan.steps.iter().any(|step| removes_a_member(&step.fault)),
             groups: plan.groups,
+            zones: plan.zones(),
             feeds,
             checker,
         });

@@ -28,6 +28,7 @@ pub(super) fn config(env: &Environment, state: &NodeState, run: u64) -> Config {
     let mut config = Config {
         options: options(env, state.id, run),
         rebalances: env.groups.is_some_and(|groups| groups.rebalances),
+        zone: env.zones.iter().position(|zone| zone.contains(&state.id)).map(|zone| format!("zone-{zone}")),
         ..state.machine.config()
     };
     if matches!(env.software, Software::Shipped(_)) {

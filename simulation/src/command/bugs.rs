@@ -128,6 +128,7 @@ fn search(scenarios: &[Scenario], bug: Bug, sample: u64, seeds: u64) -> Result<S
         }
         let kind = PlanKind {
             beyond: false,
+            zones: false,
             groups: IN_GROUPS.contains(&bug),
             feeds: WITH_FEEDS.contains(&bug),
             marks: AT_MARKS.contains(&bug),

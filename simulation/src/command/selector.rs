@@ -18,6 +18,9 @@ pub(super) struct PlanKind {
     /// Runs several shards (Raft groups) of the service on the same nodes and disks.
     #[arg(long, conflicts_with = "beyond")]
     pub(super) groups: bool,
+    /// Runs such shards on six nodes in three zones, and lets whole zones fail.
+    #[arg(long, conflicts_with_all = ["beyond", "groups", "feeds"])]
+    pub(super) zones: bool,
     /// Runs feeds, links and views, with sinks that fail.
     #[arg(long, conflicts_with = "beyond")]
     pub(super) feeds: bool,
@@ -45,7 +48,7 @@ pub(super) struct PlanSelector {
     #[arg(long, requires = "at_mark", default_value_t = 0)]
     pub(super) from_ms: u64,
     /// A file with a saved plan, which is used instead of a seed.
-    #[arg(long, conflicts_with_all = ["seed", "scenario", "beyond", "groups", "feeds", "marks"])]
+    #[arg(long, conflicts_with_all = ["seed", "scenario", "beyond", "groups", "zones", "feeds", "marks"])]
     pub(super) plan: Option<PathBuf>,
 }
 
@@ -68,8 +71,14 @@ impl PlanSelector {
 /// Writes the arguments for a shell.
 impl fmt::Display for PlanSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let PlanKind { beyond, groups, feeds, marks } = self.kind;
-        let flags = [(beyond, "--beyond"), (groups, "--groups"), (feeds, "--feeds"), (marks, "--marks")];
+        let PlanKind { beyond, groups, zones, feeds, marks } = self.kind;
+        let flags = [
+            (beyond, "--beyond"),
+            (groups, "--groups"),
+            (zones, "--zones"),
+            (feeds, "--feeds"),
+            (marks, "--marks"),
+        ];
         let mut words = Vec::from_iter(self.seed.map(|seed| seed.to_string()));
         words.extend(self.plan.iter().map(|path| format!("--plan {}", path.display())));
         words.extend(self.scenario.iter().map(|name| format!("--scenario {name}")));
@@ -85,6 +94,7 @@ impl fmt::Display for PlanSelector {
 pub(super) fn generate_plan(seed: u64, scenario: &Scenario, kind: PlanKind) -> Plan {
     let generate = match (kind.groups, kind.feeds) {
         _ if scenario.is_shipped() => Plan::of,
+        _ if kind.zones => Plan::with_zones,
         (false, false) => Plan::of,
         (true, false) => Plan::with_groups,
         (false, true) => Plan::with_feeds,

@@ -74,7 +74,7 @@ impl Plan {
     }
 
     /// The first client and the subscriber that knows only one node stay in group 0.
-    fn spread_clients(&mut self, groups: Groups, rng: &mut Rng) {
+    pub(super) fn spread_clients(&mut self, groups: Groups, rng: &mut Rng) {
         let mut used_group = || FIRST_NAMED_GROUP + rng.below(u64::from(groups.count) - 1) as u32;
         self.clients.iter_mut().skip(1).for_each(|client| client.group = used_group());
         self.subscribers[0].group = self.clients[1].group;
@@ -133,7 +133,7 @@ impl Plan {
     }
 
     /// An operator begins and ends rebalances, and chooses leaders.
-    fn arrange(&mut self, groups: Groups, rng: &mut Rng) {
+    pub(super) fn arrange(&mut self, groups: Groups, rng: &mut Rng) {
         let mut at = rng.below(4000);
         while at < self.length_ms {
             let group = FIRST_NAMED_GROUP + rng.below(groups.count.into()) as u32;

@@ -12,6 +12,7 @@ mod members;
 mod rare_faults;
 mod operations;
 mod groups;
+mod zones;
 mod feeds;
 #[cfg(madsim)]
 mod shipped;

@@ -1,8 +1,9 @@
-//! Keeps the faults at marks within a [`Plan`].
+//! Keeps the faults at marks and the zones within a [`Plan`].
 //!
 //! Programs construct plans, steps and saved plans field by field, and match all faults. So none of these types can
-//! grow. A list beside the plan would get lost in a program that reads a saved plan and runs it. So the list is
-//! encoded in [`Plan::scenario`], behind the name. Only this file knows that: in JSON, it is the field `at_marks`.
+//! grow. A list beside the plan would get lost in a program that reads a saved plan and runs it. So both are
+//! encoded in [`Plan::scenario`], behind the name. Only this file knows that: in JSON, they are the fields `at_marks`
+//! and `zones`.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -16,20 +17,23 @@ struct Fields {
     scenario: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     at_marks: Vec<MarkFault>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    zones: Vec<Vec<u64>>,
 }
 
 impl Fields {
     fn decode(text: &str) -> serde_json::Result<Fields> {
-        let (scenario, faults) = text.split_once(SEPARATOR).unwrap_or((text, "[]"));
-        Ok(Fields { scenario: scenario.to_owned(), at_marks: serde_json::from_str(faults)? })
+        let (scenario, lists) = text.split_once(SEPARATOR).unwrap_or((text, "[[], []]"));
+        let (at_marks, zones) = serde_json::from_str(lists)?;
+        Ok(Fields { scenario: scenario.to_owned(), at_marks, zones })
     }
 
     fn encode(self) -> String {
-        if self.at_marks.is_empty() {
+        if self.at_marks.is_empty() && self.zones.is_empty() {
             return self.scenario;
         }
-        let faults = serde_json::to_string(&self.at_marks).expect("faults are plain data");
-        format!("{}{SEPARATOR}{faults}", self.scenario)
+        let lists = serde_json::to_string(&(self.at_marks, self.zones)).expect("they are plain data");
+        format!("{}{SEPARATOR}{lists}", self.scenario)
     }
 }
 
@@ -51,12 +55,29 @@ impl Plan {
     /// # Panics
     /// If the part of [`Plan::scenario`] that holds these faults was edited.
     pub fn faults_at_marks(&self) -> Vec<MarkFault> {
-        Fields::decode(&self.scenario).expect("only `Plan::set_faults_at_marks` may change them").at_marks
+        self.fields().at_marks
+    }
+
+    fn fields(&self) -> Fields {
+        Fields::decode(&self.scenario).expect("only the methods of `Plan` may change what follows the name")
+    }
+
+    /// The nodes of each zone. Empty if the nodes have no zones.
+    ///
+    /// # Panics
+    /// If the part of [`Plan::scenario`] that holds the zones was edited.
+    pub fn zones(&self) -> Vec<Vec<u64>> {
+        self.fields().zones
+    }
+
+    /// Puts the nodes into zones. After the faults, the run then checks that all groups serve without any one zone.
+    pub fn set_zones(&mut self, zones: Vec<Vec<u64>>) {
+        self.scenario = Fields { zones, ..self.fields() }.encode();
     }
 
     /// Replaces the faults at marks. If several of them wait for the same mark, each visit triggers the next one.
     pub fn set_faults_at_marks(&mut self, faults: Vec<MarkFault>) {
-        self.scenario = Fields { scenario: self.label().to_owned(), at_marks: faults }.encode();
+        self.scenario = Fields { at_marks: faults, ..self.fields() }.encode();
     }
 
     /// Adds a fault at a mark.

@@ -13,7 +13,7 @@ use super::liveness_probe::Probe;
 use super::subject::AnySubject;
 use crate::check::{Checker, Invariant};
 use crate::cluster::Cluster;
-use crate::plan::{Direction, Fault, Plan, Rng, Target};
+use crate::plan::{Direction, Fault, Plan, Rng, Target, UnsyncedData};
 
 /// Time limit for all groups to reach their placements. They may take longer to return to their intended leaders: the pause between
 /// two attempts doubles, so it can be as long as all earlier pauses together.
@@ -37,6 +37,8 @@ pub(super) struct GroupProbe {
     /// Turns false, and `probes` empty, after a wait has failed, because all later checks would fail for the same reason.
     is_on: bool,
     survive_a_loss: bool,
+    /// The nodes of each zone.
+    zones: Vec<Vec<u64>>,
     /// The duration of the faults.
     faults: Duration,
     rng: Rng,
@@ -58,6 +60,7 @@ impl GroupProbe {
             probes,
             is_on: plan.groups.is_some(),
             survive_a_loss: plan.groups.is_some_and(|groups| groups.survive_a_loss()),
+            zones: plan.zones(),
             faults: Duration::from_millis(plan.length_ms),
             rng: Rng::new(plan.seed, 12),
         }
@@ -97,6 +100,20 @@ impl GroupProbe {
         self.wait(FAILOVER_TIMEOUT, &format!("node {node} was killed"), all_have_leaders).await;
         self.cluster.inject(&Fault::Restart { node });
         self.wait_for_rest(&format!("node {node} was restarted")).await;
+    }
+
+    /// Lets each zone lose its power in turn. All groups must serve without it.
+    pub(super) async fn check_zone_losses(&mut self) {
+        for zone in self.zones.clone() {
+            self.wait(REST_TIMEOUT, "the last fault", |cluster| survives_without(cluster, &zone)).await;
+            self.wait_for_rest("the groups were spread").await;
+            let since = format!("the zone of the nodes {zone:?} lost its power");
+            self.cluster.inject(&Fault::PowerLoss { nodes: zone.clone(), unsynced: UnsyncedData::Nothing });
+            self.probes.iter_mut().for_each(|probe| probe.required.retain(|id| !zone.contains(id)));
+            join_all(self.probes.iter_mut().map(|probe| probe.check_each_node(&since))).await;
+            self.cluster.inject(&Fault::RestartAll);
+            self.wait_for_rest("a zone has returned").await;
+        }
     }
 
     /// Lets a sleeping leader receive nothing, while its node still sends pulses. Only a request can make its group replace it.
@@ -163,6 +180,17 @@ impl GroupProbe {
             }
         }
     }
+}
+
+/// Fails unless each group has a majority without the nodes of `zone`.
+fn survives_without(cluster: &Cluster, zone: &[u64]) -> Result<(), Missing> {
+    for (group, placement) in &cluster.settled_directory()?.placements {
+        let voters = placement.voting_nodes();
+        if 2 * voters.iter().filter(|node| zone.contains(node)).count() >= voters.len() {
+            return Err((*group, format!("the voters {voters:?} need the zone of the nodes {zone:?}")));
+        }
+    }
+    Ok(())
 }
 
 fn directory_at_rest(cluster: &Cluster) -> Result<Directory, Missing> {

@@ -183,6 +183,7 @@ async fn simulate(plan: Plan, subject: &'static dyn AnySubject, checker: Checker
     }
     groups.check_failover().await;
     groups.check_deaf_leader().await;
+    groups.check_zone_losses().await;
     groups.check_convergence().await;
     probe.check_convergence().await;
     if let Some(feeds) = &feeds {
