@@ -79,6 +79,7 @@ async fn begin() -> ExitCode {
         Some(Child::Node(node)) => systems::run_node(node).await,
         Some(Child::GroupNode(node)) => systems::run_group_node(node).await,
         Some(Child::DiskNode(node)) => systems::on_disk::run(node).await,
+        Some(Child::Rows(rows)) => systems::rows::run(rows).await,
         Some(Child::Feed(feed)) => systems::feeds::run(feed).await,
         Some(Child::Echo(echo)) => limits::run_echo(echo).await,
         Some(Child::Probe(probe)) => limits::run_probe(probe).await,
@@ -142,6 +143,7 @@ async fn alone(part: PartName, options: &Options, scale: &Scale, dir: &Path, rep
         PartName::Feeds => parts::feeds::measure(dir, scale, &options.feed_rows).boxed_local(),
         PartName::Streams => parts::streams::measure(dir, scale, &options.stream_rows).boxed_local(),
         PartName::Archive => parts::archive::measure(dir, scale, &options.archive_rows).boxed_local(),
+        PartName::Growing => parts::growing::measure(dir, scale).boxed_local(),
         PartName::OnDisk => {
             parts::on_disk::measure(dir, scale, &options.disk_rows, options.wants_library("hiqlite"))
                 .boxed_local()

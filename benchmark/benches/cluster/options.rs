@@ -71,6 +71,8 @@ pub(crate) enum PartName {
     OnDisk,
     /// What `lovebird export --follow` costs and saves. Needs 4 GB of memory and 8 GB of free disk space.
     Archive,
+    /// A reshape of 1 GB, and the loss of a zone. Needs 8 GB of free disk space.
+    Growing,
 }
 
 /// Measures a cluster of three nodes, compares it with other systems and with the machine's limits, and prints Markdown.
@@ -163,6 +165,10 @@ pub(crate) enum Child {
     /// A Lovebird node that follows orders.
     #[command(hide = true)]
     DiskNode(DiskNodeOptions),
+
+    /// A Lovebird node with rows in SQLite, or its reshape.
+    #[command(hide = true)]
+    Rows(crate::systems::rows::RowsOptions),
 
     /// A feed in a process that is no node.
     #[command(hide = true)]

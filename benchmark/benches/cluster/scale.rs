@@ -61,6 +61,16 @@ pub(crate) struct Scale {
     pub(crate) streams: StreamsScale,
     pub(crate) on_disk: DiskScale,
     pub(crate) archive: ArchiveScale,
+    pub(crate) growing: GrowingScale,
+}
+
+/// The sizes of the part `growing`.
+#[derive(Clone, Debug)]
+pub(crate) struct GrowingScale {
+    pub(crate) small_mb: u64,
+    pub(crate) large_mb: u64,
+    /// Number of groups in the three zones.
+    pub(crate) groups: u32,
 }
 
 /// The sizes of the part `archive`.
@@ -162,6 +172,7 @@ impl Scale {
             first_warm_up: Duration::from_secs(15),
             warm_up: Duration::from_millis(200),
             slice: Duration::from_millis(700),
+            growing: GrowingScale { small_mb: 100, large_mb: 1_000, groups: 64 },
             archive: ArchiveScale {
                 every: None,
                 warm_up: Duration::from_secs(1),
@@ -229,6 +240,7 @@ impl Scale {
             first_warm_up: Duration::from_millis(20),
             warm_up: Duration::from_millis(20),
             slice: Duration::from_millis(50),
+            growing: GrowingScale { small_mb: 1, large_mb: 2, groups: 6 },
             archive: ArchiveScale {
                 every: Some(Duration::from_millis(100)),
                 warm_up: Duration::from_millis(20),

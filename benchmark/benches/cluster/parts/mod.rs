@@ -7,6 +7,7 @@ pub(crate) mod connections;
 pub(crate) mod failover;
 pub(crate) mod feeds;
 pub(crate) mod groups;
+pub(crate) mod growing;
 pub(crate) mod history;
 pub(crate) mod scrub;
 pub(crate) mod encoding;

@@ -58,6 +58,8 @@ pub(crate) struct GroupNodeOptions {
     /// The address for Kafka's clients.
     #[arg(long)]
     kafka: Option<String>,
+    #[arg(long)]
+    zone: Option<String>,
 }
 
 /// Three nodes or more. Each group is on three of them.
@@ -68,6 +70,8 @@ pub(crate) struct GroupCluster {
     groups: u32,
     feeds: Vec<String>,
     setup: Option<Setup>,
+    /// The nodes of each zone.
+    zones: &'static [[NodeId; 2]],
     addresses: Vec<String>,
     /// Empty without [`Setup::Kafka`].
     pub(crate) kafka_addresses: Vec<String>,
@@ -83,18 +87,27 @@ impl GroupCluster {
 
     /// Like [`GroupCluster::start`], with this number of nodes.
     pub(crate) async fn start_with_nodes(dir: &Path, groups: u32, nodes: NodeId) -> Outcome<Self> {
-        Self::start_with(dir, nodes, groups, &[], None).await
+        Self::start_with(dir, nodes, groups, &[], None, &[]).await
+    }
+
+    /// Like [`GroupCluster::start`], with the nodes of these zones.
+    pub(crate) async fn start_in_zones(
+        dir: &Path,
+        groups: u32,
+        zones: &'static [[NodeId; 2]],
+    ) -> Outcome<Self> {
+        Self::start_with(dir, 2 * zones.len() as NodeId, groups, &[], None, zones).await
     }
 
     /// Like [`GroupCluster::start`], with the [`feeds`] of these names on each node.
     pub(crate) async fn start_with_feeds(dir: &Path, groups: u32, feeds: &[&str]) -> Outcome<Self> {
-        Self::start_with(dir, FOUNDERS, groups, feeds, None).await
+        Self::start_with(dir, FOUNDERS, groups, feeds, None, &[]).await
     }
 
     /// Like [`GroupCluster::start`], with the topics, tables or jobs of `setup`.
     pub(crate) async fn start_with_setup(dir: &Path, setup: Setup) -> Outcome<Self> {
         let (mut cluster, names) =
-            (Self::start_with(dir, FOUNDERS, 1, &[], Some(setup)).await?, setup.names());
+            (Self::start_with(dir, FOUNDERS, 1, &[], Some(setup), &[]).await?, setup.names());
         let has_names = |report: &GroupsReport| {
             report
                 .directory
@@ -113,6 +126,7 @@ impl GroupCluster {
         groups: u32,
         feeds: &[&str],
         setup: Option<Setup>,
+        zones: &'static [[NodeId; 2]],
     ) -> Outcome<Self> {
         fs::create_dir_all(dir)?;
         let feeds = feeds.iter().map(ToString::to_string).collect();
@@ -124,6 +138,7 @@ impl GroupCluster {
             groups,
             feeds,
             setup,
+            zones,
             addresses,
             kafka_addresses: Vec::new(),
             nodes: BTreeMap::new(),
@@ -142,6 +157,8 @@ impl GroupCluster {
         command.args(self.addresses.iter().flat_map(|address| ["--address", address]));
         command.args(self.feeds.iter().flat_map(|feed| ["--feed", feed]));
         command.args(self.setup.map(|setup| format!("--setup={setup:?}")));
+        command
+            .args(self.zones.iter().position(|zone| zone.contains(&id)).map(|zone| format!("--zone={zone}")));
         if self.setup == Some(Setup::Kafka) {
             let [kafka] = free_ports()?.map(address);
             command.args(["--kafka", &kafka]);
@@ -318,6 +335,9 @@ pub(crate) async fn run(options: GroupNodeOptions) -> Outcome<()> {
     builder = options.feeds.iter().fold(builder, |builder, name| feeds::add(builder, name, dir, options.id));
     if let Some(setup) = options.setup {
         builder = setup.add(builder);
+    }
+    if let Some(zone) = &options.zone {
+        builder = builder.zone(zone);
     }
     if options.id > options.founders {
         builder = builder.join(founders);

@@ -5,6 +5,7 @@ mod groups;
 pub(crate) mod feeds;
 pub(crate) mod streams;
 pub(crate) mod on_disk;
+pub(crate) mod rows;
 pub(crate) mod tool;
 
 // The other measured systems, and the code that starts their processes.

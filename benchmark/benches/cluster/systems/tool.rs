@@ -59,6 +59,26 @@ impl Tool {
         Tool::start(command, data)?.read(|line| line["last_index"].as_u64()).await
     }
 
+    /// Writes a backup of several groups into the folder `backup`, and restores it into `data`.
+    pub(crate) async fn back_up_and_restore(node: &str, backup: &Path, data: &Path) -> Outcome<()> {
+        let mut export = Command::new(env::current_exe()?);
+        export.args(["export", "--node", node, "--out"]).arg(backup);
+        Tool::start(export, backup)?.finish().await?;
+
+        let mut import = Command::new(env::current_exe()?);
+        import.arg("import").arg(backup).arg("--data").arg(data);
+        import.args(["--cluster=restored", "--id=1", "--address=127.0.0.1:1"]);
+        Tool::start(import, data)?.finish().await
+    }
+
+    /// Waits until the command has succeeded.
+    async fn finish(mut self) -> Outcome<()> {
+        while timeout(LINE_MAX, self.lines.next_line()).await??.is_some() {}
+        self.process
+            .stop()
+            .map_err(|error| format!("{error}: {}", fs::read_to_string(&self.log).unwrap_or_default()).into())
+    }
+
     fn start(mut command: Command, target: &Path) -> Outcome<Tool> {
         command.arg0(NAME).arg("--json");
         let log = target.with_extension("log");
