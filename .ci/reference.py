@@ -147,10 +147,14 @@ def variable(program: Path, flag: str) -> str:
 
 
 def server(program: Path) -> Iterator[str]:
-    def with_variable(option: Entry) -> dict[str, str]:
+    def described(option: Entry) -> dict[str, str]:
         row = cells(option)
         if row["default"] == f"`{program.name}`":
             row["default"] = "set by the program"
+        return row
+
+    def with_variable(option: Entry) -> dict[str, str]:
+        row = described(option)
         return {"option": row.pop("option"), "variable": variable(program, option.flag), **row}
 
     node = parse(help_text(program, ["PROGRAM", "node"]))
@@ -163,6 +167,12 @@ def server(program: Path) -> Iterator[str]:
     yield "Nodes with `--auto-join` [wait for this command](../operations.md#join-automatically)."
     yield code(init.usage[0])
     yield table([with_variable(option) for option in init.options])
+    reshape = parse(help_text(program, ["PROGRAM", "reshape"]))
+    yield "## Reshape a cluster"
+    yield "[Growing a service](../guide/growing.md) explains this command."
+    yield code(reshape.usage[0])
+    options = [option for option in reshape.options if option.flag not in FLAGS_OF_THE_EXAMPLE]
+    yield table([described(option) for option in options])
     yield "## Run three local nodes"
     yield code(launcher.usage[0])
     yield table([cells(option) for option in launcher.options if option.flag not in FLAGS_OF_THE_EXAMPLE])

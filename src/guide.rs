@@ -40,6 +40,7 @@ macro_rules! page {
             "[jobs]: crate::guide::jobs\n",
             "[reprocessing]: crate::guide::reprocessing\n",
             "[kafka]: crate::guide::kafka\n",
+            "[growing]: crate::guide::growing\n",
             "[members]: crate::guide::members\n",
             "[monitoring]: crate::guide::monitoring\n",
             "[history]: crate::guide::history\n",

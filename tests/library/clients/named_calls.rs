@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use lovebird::security::{Caller, CallerRole};
+use lovebird_core::format::drain::{Order, Stage};
 use lovebird_core::format::identity::{ClusterId, RaftId};
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::transport::refusal::Code;
@@ -45,4 +46,22 @@ async fn a_named_call_between_members_gets_the_checks_of_a_vote() {
         matches!(&error, Some(TransportError::Refused(reason)) if Code::of(reason) == Code::UnknownCall),
         "{error:?}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_operator_can_stop_a_group_for_a_reshape() {
+    let mut cluster = three_nodes::<Sum>(quick()).await;
+    let id = cluster.node(1).status().cluster.id;
+    let order = Order { cluster: id, turn: 1, sender: 1, stage: Stage::Retired };
+    cluster.network.certify("shop", Caller::new(CallerRole::Client, "shop"));
+    let answer =
+        calls::drain(&*cluster.network.transport("shop").endpoint(&cluster.address(1)), 0, order).await;
+    assert!(matches!(answer, Err(TransportError::Denied(_))), "{answer:?}");
+    cluster.client().propose(1).await.unwrap();
+
+    // The order survives the loss of its leader.
+    assert_eq!(cluster.operator().order_drain(order).await.unwrap(), order);
+    cluster.kill(cluster.leader().await).await;
+    let error = cluster.client().propose(1).await.unwrap_err().to_string();
+    assert!(error.contains("a reshape has replaced this cluster"), "{error}");
 }
