@@ -29,7 +29,7 @@ impl Feed {
                     records.iter_mut().for_each(|it| it.payload = command(&it.payload))
                 }
                 Input::State { version, bytes, .. } => (*version, *bytes) = state(*version, bytes),
-                Input::Beginning => {}
+                Input::Beginning | Input::Routed { .. } => {}
             }
             input
         };
