@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird::feeds::{Batch, Cursor, FIRST, Sink, SinkError, SourceId};
+use lovebird::feeds::{Batch, Cursor, FIRST, FeedOperator, Sink, SinkError, SourceId, Start};
 use lovebird::{NodeBuilder, Read};
 use lovebird_tests::in_memory::LONG;
 
@@ -42,7 +42,9 @@ fn program(source: &str, ledger: &Arc<Ledger>) -> NodeBuilder<Shop> {
         .starting_with_state(|sold| sold)
         .link::<Shop, _>("copy", "copy", |number| [sell([number])]);
     let builder = NodeBuilder::new(Shop::default).groups("copy", 1, |_| Shop::default());
-    let builder = builder.feed(link).feed(sales(source).exactly_once("report", Continued(ledger.clone())));
+    let builder = builder.feed(link).feed(
+        sales(source).starting_with_state(|sold| sold).exactly_once("report", Continued(ledger.clone())),
+    );
     if source == FIRST { builder } else { builder.groups(SHOPS, 2, |_| Shop::default()) }
 }
 
@@ -99,6 +101,8 @@ async fn the_reshaped_cluster_of_the_fixture_continues() {
     assert_eq!(sorted(numbers_in(&shops).await), Vec::from_iter(SOLD));
     let refusal = site.node.client().with_timeout(LONG).propose(sell([99])).await.unwrap_err().to_string();
     assert!(refusal.contains("has moved this service into groups"), "{refusal}");
+    let reset = FeedOperator::new(&site.operator()).reset("report", Some(1), Start::State).await;
+    assert!(reset.unwrap_err().to_string().contains("before a reshape"));
     for number in 10..20 {
         shops.propose(sell([number])).await.unwrap();
     }
