@@ -113,8 +113,11 @@ pub(crate) struct Registry {
     pub(crate) tails: Tails,
 }
 
-/// The registry in a snapshot. Each tail follows it, after one byte.
+/// The registry in a snapshot. Each tail and the name of each split feed follow it, after a tag.
 pub(crate) struct Stored(pub(crate) Registry);
+
+const TAIL_TAG: u8 = 1;
+const SPLIT_TAG: u8 = 2;
 
 /// The first two variants have the bytes of an `Option`, and so have those of [`Answer`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -149,6 +152,9 @@ pub(crate) struct Entry {
     /// Stands for each lane that is missing in `lanes`.
     unbegun: Lane,
     pub(crate) lanes: BTreeMap<u32, Lane>,
+    /// Whether the sink has items from before a reshape, under the numbers of the old groups. Answers leave it out.
+    #[serde(skip)]
+    pub(crate) is_split: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -278,7 +284,14 @@ impl Entry {
                     "{name} cannot begin with a state: its source does not call `starting_with_state`"
                 ));
             }
+            Order::Reset { group: Some(_), start: Start::State } if self.is_split => {
+                return Err(format!(
+                    "the sink of {name} has items from before a reshape, under the numbers of the old groups: reset \
+                     all its groups"
+                ));
+            }
             Order::Reset { group: None, start } => {
+                self.is_split &= start == Start::Now;
                 (self.unbegun, self.lanes) =
                     (Lane { epoch: stamp, start, ..Lane::default() }, BTreeMap::new());
                 self.mode = if self.mode == Mode::Paused { Mode::Paused } else { Mode::Running };
@@ -361,6 +374,7 @@ impl Registry {
                 last_order: 0,
                 unbegun,
                 lanes,
+                is_split: false,
             };
             self.feeds.insert(feed.clone(), entry);
         }
@@ -450,13 +464,21 @@ impl StateMachine for Registry {
 impl Snapshot for Stored {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         codec::write_to(&self.0, out)?;
-        self.0.tails.0.iter().try_for_each(|tail| codec::write_to(&(1_u8, &**tail), out))
+        let mut split = self.0.feeds.iter().filter(|(_, entry)| entry.is_split);
+        split.try_for_each(|(name, _)| codec::write_to(&(SPLIT_TAG, name), out))?;
+        self.0.tails.0.iter().try_for_each(|tail| codec::write_to(&(TAIL_TAG, &**tail), out))
     }
 
     fn read(_: u32, input: &mut dyn Read) -> io::Result<Stored> {
         let mut registry: Registry = codec::read_from(input)?;
-        while io::copy(&mut input.take(1), &mut io::sink())? > 0 {
-            registry.tails.0.push(Arc::new(codec::read_from(input)?));
+        let mut tag = [0];
+        while io::copy(&mut input.take(1), &mut &mut tag[..])? > 0 {
+            if tag == [SPLIT_TAG] {
+                let name: String = codec::read_from(input)?;
+                registry.feeds.entry(name).and_modify(|entry| entry.is_split = true);
+            } else {
+                registry.tails.0.push(Arc::new(codec::read_from(input)?));
+            }
         }
         Ok(Stored(registry))
     }

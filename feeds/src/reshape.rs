@@ -70,7 +70,7 @@ pub fn is_job(plan: &Plan, name: &str) -> bool {
 }
 
 fn label(name: &str) -> &str {
-    if name == FIRST { "the first state machine" } else { name }
+    if name == FIRST { "the unsharded service" } else { name }
 }
 
 impl Feeds {
@@ -137,17 +137,18 @@ impl Feeds {
                 ));
             }
             let loses_log = self.moves.iter().any(|one| one.new == definition.source);
+            if loses_log && feed.view.is_some() && feed.start != Start::State {
+                return Err(format!(
+                    "the view {name} could not rebuild: give it `starting_with_state` or `starting_with_store`"
+                ));
+            }
             match registry.feeds.get(&feed.name).filter(|_| feed.view.is_none()) {
                 Some(entry) if entry.mode != Mode::Removed && entry.definition != *definition => {
                     return Err(format!(
                         "the cluster has a feed {name} with another source or kind than this program"
                     ));
                 }
-                None if loses_log
-                    && feed.start == Start::First
-                    && feed.job.is_none()
-                    && feed.view.is_none() =>
-                {
+                None if loses_log && feed.start == Start::First && feed.job.is_none() => {
                     return Err(format!(
                         "the feed {name} is new, and would begin with records that a reshape drops: run it in the old \
                          cluster first, or let it begin now or with a state"
@@ -208,6 +209,7 @@ impl Feeds {
         for entry in registry.feeds.values_mut() {
             if let Some(one) = self.move_of(&entry.definition.source) {
                 entry.definition.source.clone_from(&one.new);
+                entry.is_split |= entry.definition.kind == Kind::ExactlyOnce && one.count > one.old_count;
                 for (parent, lane) in entry.lanes.clone() {
                     let siblings = one.children(parent).skip(1);
                     entry

@@ -15,6 +15,9 @@ use crate::{Keyed, OwnedKeys, Service, Versions, group_of};
 /// The log time of the first command: the beginning of 2026.
 const BEGINNING: Duration = Duration::from_secs(1_767_225_600);
 
+/// A store may round a deadline by this much.
+const ROUNDING_MAX: Duration = Duration::from_secs(1);
+
 /// The old group fires at most so many wakes, in case its timers repeat for ever.
 const WAKES_MAX: usize = 1_000;
 
@@ -25,7 +28,7 @@ const WAKES_MAX: usize = 1_000;
 ///
 /// - The group that owns a query's key answers as the old group does.
 /// - Each other group answers as an empty service does. So no balance exists twice.
-/// - The timers of all groups together emit the same events as those of the old group, and the answers still agree afterwards.
+/// - The timers of all groups together emit the same events as those of the old group, within a second of their times, and the answers still agree afterwards.
 ///
 /// So choose commands that fill each part of the state, timers too, and queries that read each part.
 #[must_use = "nothing is checked before `check`"]
@@ -152,38 +155,60 @@ fn split(old: &Detached, count: u32, make: &dyn Fn() -> Erased) -> Result<Vec<De
     (0..count).map(child).collect()
 }
 
-/// Fires the timers up to the log time `until`, and adds their events. Returns the time of the next one.
+/// Fires the timers up to the log time `until`, and adds their events with their deadlines. Returns the time of the next one.
 fn fire(
     replica: &mut Detached,
     until: u64,
     wakes_max: usize,
-    events: &mut Vec<String>,
+    events: &mut Vec<(String, u64)>,
 ) -> Result<Option<u64>, String> {
     for _ in 0..wakes_max {
         let Some(due) = replica.next_wake()?.filter(|due| *due <= until) else { break };
         let outputs = replica.apply(next_place(replica, due), &Content::Wake)?;
-        events.extend(outputs.outlines.iter().map(|event| format!("{event:?}")));
+        events.extend(outputs.outlines.iter().map(|event| (format!("{event:?}"), due)));
     }
     replica.next_wake()
 }
 
 fn compare_timers(old: &mut Detached, groups: &mut [Detached]) -> Result<(), String> {
+    let firsts: Vec<Option<u64>> =
+        groups.iter_mut().map(|group| group.next_wake()).collect::<Result<_, _>>()?;
+    if let Some((expected, found)) = old.next_wake()?.zip(firsts.into_iter().flatten().min()) {
+        compare_deadlines("the first timer", expected, found)?;
+    }
+
     let (mut expected, mut found) = (Vec::new(), Vec::new());
     let until =
         fire(old, u64::MAX, WAKES_MAX, &mut expected)?.map_or(u64::MAX, |next| next.saturating_sub(1));
     for group in groups {
         fire(group, until, WAKES_MAX, &mut found)?;
     }
-    let count = |events: &[String], event: &String| events.iter().filter(|other| *other == event).count();
-    match expected.iter().chain(&found).find(|event| count(&expected, event) != count(&found, event)) {
-        None => Ok(()),
-        Some(event) => Err(format!(
+    let count =
+        |events: &[(String, u64)], event: &str| events.iter().filter(|(other, _)| other == event).count();
+    let mut events = expected.iter().chain(&found).map(|(event, _)| event);
+    if let Some(event) = events.find(|event| count(&expected, event) != count(&found, event)) {
+        return Err(format!(
             "the timers of the new groups emit {event} {} times, but those of the old group {} times. Each timer must \
              stay in exactly one group",
             count(&found, event),
             count(&expected, event)
-        )),
+        ));
     }
+    expected.sort();
+    found.sort();
+    let mut pairs = expected.iter().zip(&found);
+    pairs.try_for_each(|((event, expected), (_, found))| {
+        compare_deadlines(&format!("the timer that emits {event}"), *expected, *found)
+    })
+}
+
+fn compare_deadlines(timer: &str, expected_ns: u64, found_ns: u64) -> Result<(), String> {
+    let difference = Duration::from_nanos(expected_ns.abs_diff(found_ns));
+    if difference <= ROUNDING_MAX {
+        return Ok(());
+    }
+    let way = if found_ns < expected_ns { "earlier" } else { "later" };
+    Err(format!("{timer} is due {difference:?} {way} than in the old group. Check the unit of its deadline"))
 }
 
 impl<Old: Service, New> Debug for Reshaping<Old, New> {

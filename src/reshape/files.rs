@@ -20,6 +20,20 @@ pub(super) fn cannot(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Strin
     move |error| format!("cannot {verb} {}: {error}", path.display())
 }
 
+/// Checks that the data directory can be written, and that it will outlast the temporary folder.
+pub(super) fn check_writable(data: &Path) -> Result<(), String> {
+    let data = std::path::absolute(data).map_err(cannot("use", data))?;
+    if data.iter().any(|name| name == FOLDER) {
+        return Err(format!("the folder {FOLDER} is temporary: choose a data directory outside of it"));
+    }
+    let existing = data.ancestors().find(|folder| folder.is_dir()).unwrap_or(&data);
+    let probe = existing.join(format!(".{FOLDER}-probe"));
+    RealDisk
+        .create_dir(&probe)
+        .and_then(|()| RealDisk.remove_dir(&probe))
+        .map_err(cannot("write into", existing))
+}
+
 /// Snapshots by their groups: those of a whole backup, or the first one of each name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Snapshots(pub(super) BTreeMap<GroupId, PathBuf>);

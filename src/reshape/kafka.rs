@@ -1,5 +1,7 @@
 //! Carries the committed offsets of Kafka's clients, if the program has named its topics.
 
+use std::collections::BTreeSet;
+
 use lovebird_core::format::directory::KAFKA_NAME;
 
 use super::files::Snapshots;
@@ -16,8 +18,23 @@ pub(super) struct Offsets {
     /// The new state of their group. `None` if it stays as it is.
     pub(super) state: Option<Vec<u8>>,
     pub(super) warnings: Vec<String>,
+    /// The `group.id` of each consumer that would miss messages.
+    pub(super) behind: BTreeSet<String>,
     /// Whether a running consumer has not committed its last messages yet.
     pub(super) is_worth_waiting: bool,
+}
+
+impl Offsets {
+    pub(super) fn check_nobody_is_behind(&self) -> Result<(), String> {
+        if self.behind.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "Kafka's consumer groups {:?} have not read all messages, and would miss them: let them catch up, or accept \
+             that with --skip-kafka-messages",
+            self.behind
+        ))
+    }
 }
 
 impl Topics {
@@ -74,5 +91,6 @@ async fn carry(
         state: Some(state),
         warnings: carried.behind.iter().map(warn).collect(),
         is_worth_waiting: carried.is_worth_waiting,
+        behind: carried.behind,
     })
 }

@@ -28,10 +28,12 @@
 //! and an abort makes that step fail. So the two clusters never both take commands.
 
 mod convert;
+mod draining;
 mod files;
 mod kafka;
 mod old_cluster;
 mod plan;
+mod preflight;
 mod report;
 mod steps;
 
@@ -54,6 +56,9 @@ pub struct Reshape {
     first_into: Option<String>,
     /// A spare group of the program that the new cluster gets if the first state machine moves.
     keys_group: Option<String>,
+    /// Why the first state machine cannot move into groups.
+    first_must_stay: Option<&'static str>,
+    skips_kafka_messages: bool,
     tls: Option<Tls>,
     patience: Duration,
     scratch: Option<PathBuf>,
@@ -68,6 +73,8 @@ impl Reshape {
             program,
             first_into: None,
             keys_group: None,
+            first_must_stay: None,
+            skips_kafka_messages: false,
             tls: None,
             patience: Duration::from_secs(60),
             scratch: None,
@@ -85,6 +92,17 @@ impl Reshape {
     #[cfg(feature = "serve")]
     pub(crate) fn with_keys_group(self, keys_group: Option<String>) -> Reshape {
         Reshape { keys_group, ..self }
+    }
+
+    #[cfg(feature = "serve")]
+    pub(crate) fn unless(self, first_must_stay: Option<&'static str>) -> Reshape {
+        Reshape { first_must_stay, ..self }
+    }
+
+    /// Goes on even if a consumer group of Kafka's has not read all messages. It then never gets those, and its offset is
+    /// out of range. By default, the reshape fails.
+    pub fn skip_kafka_messages(self) -> Reshape {
+        Reshape { skips_kafka_messages: true, ..self }
     }
 
     /// Names the topics of the new program, so that the committed offsets of Kafka's clients move with their groups.
@@ -143,7 +161,8 @@ impl Reshape {
     }
 
     /// Like [`Reshape::abort`], but also for a retired cluster. **First stop the new cluster, and delete its data. All
-    /// commands that it has taken are lost.** Sinks that it has written to then need a reset.
+    /// commands that it has taken are lost.** If it has written to a sink, keep the clients away until you have
+    /// cleaned that sink, and have reset its feed.
     ///
     /// # Errors
     /// Fails if a group does not answer.

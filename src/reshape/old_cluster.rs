@@ -9,20 +9,26 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lovebird_backup::{Backup, Cluster, Folder};
-use lovebird_core::format::drain::{Order, Stage};
+use lovebird_core::format::drain::{Drain, Order, Stage};
+use lovebird_core::format::versions::DRAIN_VERSION;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::{Transport, TransportError};
 use lovebird_storage::RealDisk;
 use lovebird_transport::{GrpcTransport, Security};
 
 use super::files::Snapshots;
-use crate::{Client, ClientOptions, GroupId, NoService, Operator, Status, Tls};
+use crate::{Client, ClientOptions, Directory, GroupId, NoService, Operator, Status, Tls};
 
 /// So many groups are asked at the same time.
 const GROUPS_AT_ONCE: usize = 32;
 
 /// Pause between two attempts to find a node.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Timeout for a look at a cluster whose nodes may have been stopped.
+const GLANCE_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) const OVERTAKEN: &str = "somebody has aborted this reshape, or has begun another one";
 
 pub(super) struct OldCluster {
     pub(super) status: Status,
@@ -34,6 +40,8 @@ pub(super) struct OldCluster {
     /// The last order that the first group has taken, as far as this process knows.
     order: Order,
     sender: u64,
+    /// Whether this cluster has had no order. The turns continue those of the cluster that it was made from.
+    was_never_drained: bool,
 }
 
 impl OldCluster {
@@ -52,7 +60,7 @@ impl OldCluster {
         let status = first_status(&Operator::over(&*transport, addresses.clone()), patience).await?;
         if !name.is_empty() && status.cluster.name != name {
             return Err(format!(
-                "the nodes belong to the cluster {:?}, not to {name:?}",
+                "the nodes belong to the cluster {:?}, not to {name:?}: keep the old name in the new program (`Server::name`)",
                 status.cluster.name
             ));
         }
@@ -64,7 +72,9 @@ impl OldCluster {
         }
         let operator = Operator::over(&*transport, addresses.clone()).with_timeout(patience);
         let (drain, _) = operator.drain_status().await.map_err(|error| {
-            format!("cannot ask the cluster: {error}. All its nodes must run a release that can reshape")
+            let advice =
+                if error.is_retryable() { "" } else { ". All its nodes must run a release that can reshape" };
+            format!("cannot ask the cluster: {error}{advice}")
         })?;
         let cluster = status.cluster.id;
         let order = Order { cluster, stage: drain.stage_in(cluster), ..drain.order };
@@ -76,6 +86,7 @@ impl OldCluster {
             backups,
             order,
             sender: runtime::random_u64(),
+            was_never_drained: drain.order.cluster != cluster,
         })
     }
 
@@ -86,7 +97,41 @@ impl OldCluster {
 
     /// Such a cluster needs no abort, which would raise its version.
     pub(super) fn was_never_drained(&self) -> bool {
-        self.order.turn == 0
+        self.was_never_drained
+    }
+
+    /// Whether somebody else has given a later order than this process knows. Without an answer, this is `false`.
+    pub(super) async fn is_overtaken(&self) -> bool {
+        let Ok((Drain { order, .. }, _)) =
+            self.operator.clone().with_timeout(GLANCE_TIMEOUT).drain_status().await
+        else {
+            return false;
+        };
+        order.cluster == self.order.cluster && order.turn > self.order.turn && order.sender != self.sender
+    }
+
+    /// Checks that each group can switch to the version that a drain needs.
+    pub(super) async fn check_versions(&self, directory: &Directory) -> Result<(), String> {
+        let check = |group: GroupId| async move {
+            let (label, replies) = (directory.label(group), self.operator.for_group(group).statuses().await);
+            let statuses: Vec<Status> = replies.into_iter().filter_map(|(_, status)| status.ok()).collect();
+            if statuses.iter().any(|status| status.hold.is_some()) {
+                return Err(format!(
+                    "group {label} has a version pin: end it with `lovebird versions --all --release`"
+                ));
+            }
+            let is_due = statuses.iter().all(|status| status.versions.library < DRAIN_VERSION);
+            let mut members = statuses.iter().flat_map(|status| &status.members);
+            match members.find(|member| is_due && statuses.iter().all(|status| status.id != member.id)) {
+                Some(absent) => Err(format!(
+                    "node {} does not answer for group {label}, but its first reshape needs all members: start or remove it",
+                    absent.id
+                )),
+                None => Ok(()),
+            }
+        };
+        let groups: Vec<GroupId> = [0].into_iter().chain(directory.placements.keys().copied()).collect();
+        stream::iter(groups).map(check).buffered(GROUPS_AT_ONCE).try_collect().await
     }
 
     /// The first group and those of all names.
@@ -101,7 +146,7 @@ impl OldCluster {
     pub(super) async fn enter(&mut self, stage: Stage, others: Vec<(GroupId, Stage)>) -> Result<(), String> {
         let order = Order { turn: self.order.turn + 1, sender: self.sender, stage, ..self.order };
         give(self.operator.clone(), 0, order).await?;
-        self.order = order;
+        (self.order, self.was_never_drained) = (order, false);
         let operator = &self.operator;
         let others = stream::iter(others).filter(|(group, _)| std::future::ready(*group != 0));
         let giving =
@@ -154,7 +199,7 @@ impl OldCluster {
 async fn give(operator: Operator, group: GroupId, order: Order) -> Result<(), String> {
     match operator.order_drain(order).await {
         Ok(taken) if taken == order => Ok(()),
-        Ok(_) => Err("somebody has aborted this reshape, or has begun another one".to_owned()),
+        Ok(_) => Err(OVERTAKEN.to_owned()),
         Err(error) => Err(format!("group {group} has not taken its order: {error}")),
     }
 }

@@ -23,6 +23,8 @@ pub(super) struct Wish {
     pub(super) program: Program,
     pub(super) first_into: Option<String>,
     pub(super) keys_group: Option<String>,
+    /// Why the first state machine cannot move into groups.
+    pub(super) first_must_stay: Option<&'static str>,
 }
 
 /// A new group that the user's code makes from an old one.
@@ -136,9 +138,8 @@ impl Draft<'_> {
             is_first: true,
         };
         let Some(text) = self.wish.first_into.as_ref().filter(|text| !old.names.contains_key(*text)) else {
-            let advice = |reason| {
-                format!("the first state machine: {reason}. If its service moves into groups, name them")
-            };
+            let advice =
+                |reason| format!("the unsharded service: {reason}. If it moves into groups, name them");
             if let Some(kinds) = self.change_of_kind(0..1, &*make).map_err(advice)? {
                 self.children.push(first(Share::All));
                 self.note(
@@ -148,6 +149,9 @@ impl Draft<'_> {
             }
             return Ok(());
         };
+        if let Some(reason) = self.wish.first_must_stay {
+            return Err(reason.to_owned());
+        }
         let definition =
             self.definition(text).filter(|definition| definition.count > 0 && !old.is_deleted(text));
         let definition = definition.ok_or_else(|| {
@@ -191,7 +195,7 @@ impl Draft<'_> {
                 return Ok(());
             }
         } else if count.is_multiple_of(name.count) {
-            reshape::regroup(&mut self.new, text, count)?;
+            reshape::regroup(&mut self.new, text, &definition)?;
         } else {
             let old = name.count;
             return Err(format!(
@@ -258,7 +262,7 @@ impl Draft<'_> {
 
     fn note(&mut self, one: Move, (old, new): (StateKind, StateKind)) {
         let shape = |name: &str, count: u32, kind: StateKind| match (name, count) {
-            (FIRST, _) => format!("the first state machine in {kind}"),
+            (FIRST, _) => format!("the unsharded service in {kind}"),
             (_, 1) => format!("1 group of {name} in {kind}"),
             _ => format!("{count} groups of {name} in {kind}"),
         };

@@ -54,6 +54,8 @@ pub(super) enum Aftermath {
     /// Or unknown.
     Stopped,
     Retired,
+    /// The cluster follows the orders of somebody else.
+    Overtaken,
 }
 
 impl Error {
@@ -71,6 +73,7 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let aftermath = match self.aftermath {
             Aftermath::Untouched => "Nothing was changed",
+            Aftermath::Overtaken => "This reshape has no result, and leaves the old cluster to them",
             Aftermath::Continued => "The old cluster takes commands again",
             Aftermath::Stopped => "The old cluster may still be stopped: repeat the reshape, or abort it",
             Aftermath::Retired => {

@@ -1,45 +1,29 @@
 //! The steps of a reshape, of a rehearsal and of an abort. The [module](super) lists them.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use futures_util::future::BoxFuture;
-use lovebird_core::format::directory::{FEEDS_NAME, KAFKA_NAME};
 use lovebird_core::format::drain::Stage;
-use lovebird_core::format::identity::ClusterId;
-use lovebird_core::ports::runtime::{self, Instant};
-use lovebird_core::ports::snapshot_store::SnapshotFile;
-use lovebird_feeds::reshape::OldRegistry;
-use lovebird_storage::rescue::{Import, check_import, import_groups, verify_groups};
+use lovebird_core::ports::runtime::Instant;
+use lovebird_storage::rescue::{Import, import_groups, verify_groups};
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 
 use super::convert::{Conversion, on_worker};
-use super::files::{Snapshots, Workspace};
-use super::old_cluster::OldCluster;
+use super::draining::check_at_rest;
+use super::files::{Snapshots, Workspace, cannot};
+use super::old_cluster::{OVERTAKEN, OldCluster};
 use super::plan::{Plan, Wish};
 use super::report::Aftermath;
 use super::{Error, Report, Reshape};
 
-/// Pause between two looks at the feeds.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The progress of the feeds is shown this often.
-const SHOW_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Kafka's running consumers get this time to commit. By default, they do so every five seconds.
-const COMMIT_TIME: Duration = Duration::from_secs(10);
-
-/// The last log index in each group of the names that feeds read.
-type Ends = BTreeMap<String, Vec<u64>>;
-
 /// A reshape of a running cluster. The errors of its steps are sentences.
-struct Run {
-    settings: Reshape,
-    wish: Wish,
-    old: OldCluster,
-    workspace: Arc<Workspace>,
+pub(super) struct Run {
+    pub(super) settings: Reshape,
+    pub(super) wish: Wish,
+    pub(super) old: OldCluster,
+    pub(super) workspace: Arc<Workspace>,
 }
 
 fn untouched(reason: String) -> Error {
@@ -52,11 +36,13 @@ impl Reshape {
             program: self.program.clone()?,
             first_into: self.first_into.clone(),
             keys_group: self.keys_group.clone(),
+            first_must_stay: self.first_must_stay,
         })
     }
 
     fn workspace(&self) -> Result<Arc<Workspace>, String> {
-        let around_data = self.config.data_dir.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let data = path::absolute(&self.config.data_dir).ok();
+        let around_data = data.as_deref().and_then(Path::parent);
         Workspace::create(self.scratch.as_deref().or(around_data).unwrap_or(Path::new(".")))
     }
 
@@ -65,7 +51,7 @@ impl Reshape {
     }
 }
 
-async fn make_plan(wish: &Wish, files: &Arc<Snapshots>) -> Result<Arc<Plan>, String> {
+pub(super) async fn make_plan(wish: &Wish, files: &Arc<Snapshots>) -> Result<Arc<Plan>, String> {
     let (wish, files) = (wish.clone(), files.clone());
     on_worker(move || Plan::new(&wish, &files).map(Arc::new)).await
 }
@@ -82,6 +68,11 @@ pub(super) fn run(settings: Reshape, addresses: Vec<String>) -> BoxFuture<'stati
             Stage::Retired => Aftermath::Retired,
         };
         let (plan, import) = run.check().await.map_err(|reason| Error::new(reason, before))?;
+
+        if before == Aftermath::Untouched {
+            // This order changes nothing but the version.
+            run.enter(&plan, Stage::Open).await.map_err(untouched)?;
+        }
 
         let stopped = Instant::now();
         let finished = async {
@@ -101,8 +92,10 @@ pub(super) fn run(settings: Reshape, addresses: Vec<String>) -> BoxFuture<'stati
                     node: Some((import.node, import.address)),
                 })
             }
+            Err(_) if run.old.is_overtaken().await => {
+                Err(Error::new(OVERTAKEN.to_owned(), Aftermath::Overtaken))
+            }
             Err(reason) if run.old.stage() == Stage::Retired => Err(Error::new(reason, Aftermath::Retired)),
-            Err(reason) if run.old.was_never_drained() => Err(untouched(reason)),
             Err(reason) => match reopen(&mut run.old).await {
                 Ok(()) => Err(Error::new(reason, Aftermath::Continued)),
                 Err(_) => Err(Error::new(reason, Aftermath::Stopped)),
@@ -112,56 +105,8 @@ pub(super) fn run(settings: Reshape, addresses: Vec<String>) -> BoxFuture<'stati
 }
 
 impl Run {
-    fn show(&self, line: &str) {
+    pub(super) fn show(&self, line: &str) {
         (self.settings.progress)(line);
-    }
-
-    /// Finds all that cannot work, while the old cluster serves.
-    async fn check(&self) -> Result<(Arc<Plan>, Import), String> {
-        self.show("Step 1 of 5: checking this program against the cluster, which keeps serving.");
-        let import = self.import()?;
-        check_import(&RealDisk, &self.settings.config.data_dir, &import)
-            .map_err(|error| error.to_string())?;
-        let folder = self.workspace.fresh("old")?;
-        let is_first = |_, label: &str| !label.contains('/') || label.ends_with("/0");
-        let sample = Arc::new(self.old.copy(folder.clone(), is_first).await?);
-        let plan = make_plan(&self.wish, &sample).await?;
-        let model = self.old.status.cluster.model;
-        if model != import.model && plan.children.iter().all(|child| child.group != 0) {
-            return Err(format!("the first state machine uses the {model} model: define it in this model"));
-        }
-        if let Some((group, _)) = plan.old.placements.iter().find(|(_, placement)| placement.is_lost()) {
-            return Err(format!("group {} is lost: recreate it, or delete its name", plan.old.label(*group)));
-        }
-        // A backlog is delivered before the stop, and a feed that fails causes none.
-        self.wait_for_feeds(&plan, Some(&self.ends(&plan, &plan.registry(&sample)?).await?)).await?;
-        plan.changes.iter().for_each(|change| self.show(change));
-        Conversion { plan: plan.clone(), old: sample, workspace: self.workspace.clone(), cut_time: 0 }
-            .try_out()
-            .await?;
-        self.workspace.remove(&folder).map(|()| (plan, import))
-    }
-
-    /// Describes the first node of the new cluster.
-    fn import(&self) -> Result<Import, String> {
-        let (config, status) = (&self.settings.config, &self.old.status);
-        if config.data_dir.as_os_str().is_empty() {
-            return Err("the new cluster has no data directory: set one".to_owned());
-        }
-        let node =
-            Some(config.id).filter(|id| *id > 0).or(status.members.iter().map(|member| member.id).min());
-        let node = node.unwrap_or(1);
-        let old_address =
-            status.members.iter().find(|member| member.id == node).map(|member| &member.address);
-        let address = config.members.get(&node).or(old_address).unwrap_or(&config.listen).clone();
-        Ok(Import {
-            cluster: ClusterId(runtime::random_u64()),
-            cluster_name: status.cluster.name.clone(),
-            node,
-            incarnation: runtime::random_u64(),
-            address,
-            model: self.wish.program.model,
-        })
     }
 
     /// Returns the snapshots of the new cluster, and the warnings.
@@ -189,6 +134,9 @@ impl Run {
         check_at_rest(plan, &conversion, &ends)?;
 
         let offsets = self.settings.kafka.carry(&self.old, plan, &conversion.old).await?;
+        if !self.settings.skips_kafka_messages {
+            offsets.check_nobody_is_behind()?;
+        }
         let files = conversion.run(offsets.state, &*self.settings.progress).await?;
         let left_out = |name| {
             format!(
@@ -199,87 +147,6 @@ impl Run {
             files,
             offsets.warnings.into_iter().chain(backup.records_left_out.iter().map(left_out)).collect(),
         ))
-    }
-
-    /// Takes all groups into `stage`. While the others drain, the groups of feeds and jobs must go on.
-    async fn enter(&mut self, plan: &Plan, stage: Stage) -> Result<(), String> {
-        let stage_of = |group| {
-            if stage == Stage::Draining && plan.fed_groups.contains(group) { Stage::Open } else { stage }
-        };
-        self.old
-            .enter(stage, plan.old.placements.keys().map(|group| (*group, stage_of(group))).collect())
-            .await
-    }
-
-    /// Stops all groups at a moment when the feeds have nothing left.
-    async fn freeze(&mut self, plan: &Plan) -> Result<(), String> {
-        // This order changes nothing but the version, which needs all members.
-        self.enter(plan, Stage::Open).await?;
-        self.show("Step 2 of 5: the service now refuses new commands. Its links and feeds finish.");
-        let began = Instant::now();
-        let mut first_rest = None;
-        loop {
-            self.enter(plan, Stage::Draining).await?;
-            self.wait_for_feeds(plan, None).await?;
-            self.wait_for_consumers(plan, began + COMMIT_TIME).await?;
-            self.enter(plan, Stage::Frozen).await?;
-            // A link or a job may have written a record since the last look.
-            let Some((feed, _)) = self.behind(plan, None).await? else { return Ok(()) };
-            if first_rest.get_or_insert(Instant::now()).until(Instant::now()) > self.settings.patience {
-                return Err(format!("{feed} keeps getting new records"));
-            }
-        }
-    }
-
-    /// Waits until the feeds have reached `ends`, or else the present ends of their sources.
-    async fn wait_for_feeds(&self, plan: &Plan, ends: Option<&Ends>) -> Result<(), String> {
-        let (mut least, mut progressed, mut shown) = (u64::MAX, Instant::now(), Instant::now());
-        while let Some((feed, records)) = self.behind(plan, ends).await? {
-            let now = Instant::now();
-            if records < least {
-                (least, progressed) = (records, now);
-            } else if progressed.until(now) > self.settings.patience {
-                return Err(format!("{feed} does not deliver its last records"));
-            }
-            if shown.until(now) >= SHOW_INTERVAL {
-                shown = now;
-                self.show(&format!("Waiting for {feed}. The feeds have {records} records left."));
-            }
-            runtime::sleep(POLL_INTERVAL).await;
-        }
-        Ok(())
-    }
-
-    async fn wait_for_consumers(&self, plan: &Plan, deadline: Instant) -> Result<(), String> {
-        let Some(offsets) = plan.group_of(KAFKA_NAME) else { return Ok(()) };
-        while Instant::now() < deadline {
-            let files = self.old.copy(self.workspace.fresh("look")?, |group, _| group == offsets).await?;
-            if !self.settings.kafka.carry(&self.old, plan, &files).await?.is_worth_waiting {
-                break;
-            }
-            self.show("Waiting for Kafka's consumers to commit their offsets.");
-            runtime::sleep(10 * POLL_INTERVAL).await;
-        }
-        Ok(())
-    }
-
-    /// Names a feed that has records left, and counts those of all feeds.
-    async fn behind(&self, plan: &Plan, ends: Option<&Ends>) -> Result<Option<(String, u64)>, String> {
-        let Some(registry) = plan.group_of(FEEDS_NAME) else { return Ok(None) };
-        let registry = plan
-            .registry(&self.old.copy(self.workspace.fresh("look")?, |group, _| group == registry).await?)?;
-        Ok(match ends {
-            Some(ends) => plan.feeds.behind(&registry, ends),
-            None => plan.feeds.behind(&registry, &self.ends(plan, &registry).await?),
-        })
-    }
-
-    async fn ends(&self, plan: &Plan, registry: &OldRegistry) -> Result<Ends, String> {
-        let mut ends = Ends::new();
-        for source in plan.feeds.sources(registry) {
-            ends.insert(source.clone(), self.old.ends(plan.groups_of(&source)).await?);
-        }
-        Ok(ends)
     }
 
     async fn retire(&mut self, plan: &Plan) -> Result<(), String> {
@@ -297,30 +164,15 @@ impl Run {
                 .map(drop)
                 .map_err(|error| error.to_string())
         })
-        .await
-    }
-}
+        .await?;
 
-/// Proves from the backup alone that no record is left behind. `ends` has the last log index of each of its groups.
-fn check_at_rest(drained: &Plan, conversion: &Conversion, ends: &BTreeMap<u32, u64>) -> Result<(), String> {
-    let Conversion { plan, old: files, .. } = conversion;
-    let named = ends.keys().filter(|group| **group > crate::directory::DIRECTORY_GROUP);
-    if !named.eq(drained.old.placements.keys()) || plan.old.names.keys().ne(drained.old.names.keys()) {
-        return Err("the cluster's groups have changed during the reshape".to_owned());
-    }
-    for group in conversion.replaced() {
-        if Some(&files.open(group)?.meta().numbering.last_index) != ends.get(&group) {
-            return Err(format!("group {} has taken commands during the backup", plan.old.label(group)));
+        // After somebody has gone back, the old cluster takes commands, so this data is out of date.
+        if self.old.is_overtaken().await {
+            let data = &self.settings.config.data_dir;
+            crate::remove_data(data).map_err(cannot("delete", data))?;
+            return Err(OVERTAKEN.to_owned());
         }
-    }
-    let registry = plan.registry(files)?;
-    let ends_of = |source: String| {
-        let ends = plan.groups_of(&source).filter_map(|group| ends.get(&group).copied()).collect();
-        (source, ends)
-    };
-    match plan.feeds.behind(&registry, &plan.feeds.sources(&registry).into_iter().map(ends_of).collect()) {
-        Some((feed, _)) => Err(format!("{feed} has not delivered its last records")),
-        None => Ok(()),
+        Ok(())
     }
 }
 
@@ -344,7 +196,9 @@ pub(super) fn abort(
             ));
         }
         if old.was_never_drained() {
-            return Ok(());
+            let reason =
+                "no reshape has retired this cluster: if it is the new one, stop it, and start the old nodes";
+            return if even_if_retired { Err(untouched(reason.to_owned())) } else { Ok(()) };
         }
         reopen(&mut old).await.map_err(|reason| Error::new(reason, Aftermath::Stopped))
     })

@@ -131,6 +131,13 @@ async fn run(options: Launcher, groups: Option<&str>, suggestions: &[&str]) -> O
     let stop_request = shutdown_signal(false)?;
     tokio::pin!(stop_request);
     check_ports(&options)?;
+    if DataDirectory::read_identity(&RealDisk, &options.data).is_ok() {
+        let data = options.data.display();
+        return Err(format!(
+            "{data} is the data directory of one node: move it to a subdirectory `1` of --data, or use the command `node`"
+        )
+        .into());
+    }
     if options.fresh {
         remove_data(&options)?;
     }

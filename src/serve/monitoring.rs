@@ -69,7 +69,7 @@ pub(super) fn routes<S: Service>() -> Router<App<S>> {
             }),
         )
         .route("/health", route(|app| check(app.health(), |health| health != Health::Stopped)))
-        .route("/ready", route(|app| check(app.health(), |health| health == Health::Ready)))
+        .route("/ready", route(|app| ready(app.health(), app.node().access().is_retired())))
         .route(
             "/status",
             route(|app| {
@@ -84,6 +84,14 @@ pub(super) fn routes<S: Service>() -> Router<App<S>> {
 fn check(health: Health, is_good: fn(Health) -> bool) -> Response {
     let status = if is_good(health) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(json!({ "health": health.to_string() }))).into_response()
+}
+
+fn ready(health: Health, is_retired: bool) -> Response {
+    if is_retired {
+        return (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "health": "retired by a reshape" })))
+            .into_response();
+    }
+    check(health, |health| health == Health::Ready)
 }
 
 fn status(status: Status, groups: Option<Vec<Value>>) -> Response {

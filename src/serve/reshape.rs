@@ -13,6 +13,10 @@ use crate::reshape::Reshape;
 use crate::security::Identities;
 use crate::{NodeId, Service, Tls};
 
+/// A client would have to add a parameter to its retry, which makes that another request.
+const NO_KEYS: &str = "the server could not find the group of a retried command: implement `Keyed` for the commands and \
+                       queries, and call `Server::groups`";
+
 #[derive(Args)]
 pub(super) struct ReshapeFlags {
     /// The --raft address of a node of the running cluster. Repeat the option to name several nodes.
@@ -39,9 +43,12 @@ pub(super) struct ReshapeFlags {
     #[arg(long, conflicts_with = "go_back")]
     abort: bool,
     /// Let the old cluster continue after a finished reshape. First stop the new cluster and delete its data.
-    /// All commands that it has taken are lost.
+    /// All commands that it has taken are lost. Keep the clients away until `lovebird feeds` shows no lost feed.
     #[arg(long)]
     go_back: bool,
+    /// Go on even if a Kafka consumer group has not read all messages. It then never gets those.
+    #[arg(long)]
+    skip_kafka_messages: bool,
     /// Folder for temporary files, with room for about four times the data. The default is the folder around --data.
     #[arg(long, value_name = "DIR")]
     scratch: Option<PathBuf>,
@@ -83,7 +90,9 @@ impl<S: Service> Server<S> {
         if let Some(count) = flags.groups.replicas {
             builder = builder.replicas(count);
         }
-        let reshape = self.finish(builder).reshape().kafka(self.kafka_port());
+        let has_keys = self.routing.is_keyed || self.is_compatible;
+        let reshape =
+            self.finish(builder).reshape().kafka(self.kafka_port()).unless((!has_keys).then_some(NO_KEYS));
         match self.routing.groups() {
             // Such a program keeps its keys in the first state machine, which will refuse them.
             Some(name) => reshape
@@ -99,6 +108,9 @@ pub(super) async fn run(mut reshape: Reshape, flags: ReshapeFlags) -> Outcome {
         reshape.patience(Duration::from_secs(flags.patience.into())).on_progress(|line| eprintln!("{line}"));
     if let Some(tls) = flags.tls()? {
         reshape = reshape.tls(tls);
+    }
+    if flags.skip_kafka_messages {
+        reshape = reshape.skip_kafka_messages();
     }
     if let Some(folder) = &flags.scratch {
         reshape = reshape.scratch(folder);
@@ -121,11 +133,17 @@ async fn obey(reshape: Reshape, flags: &ReshapeFlags) -> Outcome {
             reshape.go_back(&flags.nodes).await?
         }
         println!("The cluster takes commands.");
+        if flags.go_back {
+            println!(
+                "If the new cluster has written to a sink, its feed is lost now. Before the clients return, remove those \
+                 items from the sink, and run `lovebird feeds reset FEED --from now`. Also empty the sinks of views."
+            );
+        }
     } else {
         println!("{}", reshape.run(&flags.nodes).await?);
         let groups = flags.groups.groups.map(|count| format!("--groups {count} and ")).unwrap_or_default();
         println!(
-            "Stop all old nodes, and keep their data until the new cluster works. Then start this program on all nodes \
+            "Stop all old nodes before you start a new one, and keep their data until the new cluster works. Then start this program on all nodes \
              with {groups}--auto-join: that node on {}, the others on empty data directories.",
             flags.data.clone().unwrap_or_default().display()
         );

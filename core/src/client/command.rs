@@ -7,7 +7,7 @@ use bytes::BytesMut;
 
 use crate::client::callers::{CallerId, Callers, Delivery};
 use crate::client::payload::Payload;
-use crate::format::drain::{DRAINED, RETIRED};
+use crate::format::drain;
 use crate::format::record::{Number, RECORD_HEADER_BYTES, push_record};
 use crate::monitoring::spans::ProposeSpan;
 use crate::planted::{self, Bug};
@@ -60,7 +60,7 @@ impl Command {
 
     /// Keeps the reason of a refusal that may outlast the deadline, so that the caller learns it then.
     pub(crate) fn note_refusal(&mut self, reason: &str) {
-        if [DRAINED, RETIRED].contains(&reason) {
+        if drain::is_named_in(reason) {
             self.failure = Some(reason.into());
         }
     }

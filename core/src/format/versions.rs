@@ -52,7 +52,7 @@ pub(crate) const DELETION_VERSION: u32 = 5;
 pub const SURVIVAL_VERSION: u32 = 6;
 
 /// The version that a [drain](super::drain) needs.
-pub(crate) const DRAIN_VERSION: u32 = 7;
+pub const DRAIN_VERSION: u32 = 7;
 
 /// The version of the library's rules, and the version of the service's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

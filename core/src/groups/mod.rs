@@ -96,7 +96,7 @@ pub struct Hosting {
 }
 
 const NEEDS_GROUPS: &str =
-    "this node belongs to a cluster with many groups: start it with `NodeBuilder::groups`";
+    "this node belongs to a cluster with many groups: start it with `NodeBuilder::groups`, or with --groups";
 
 /// Checks the definitions. A node that has had groups must not start without them.
 pub(crate) fn check(

@@ -14,6 +14,7 @@ use super::catch_up::{LearnerProgress, Rounds, remaining};
 use super::goal::{Goal, Step, goal, next};
 use super::hand_over::HandOver;
 use super::version_upgrade::{UPGRADE_DESCRIPTION, VersionChange, VersionUpgrade};
+use crate::format::drain::Stage;
 use crate::format::identity::{Membership, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
@@ -198,6 +199,14 @@ impl Changer {
         }
         if let Change::Add { node: 0, .. } | Change::Replace { node: 0, .. } = change {
             return Err(Refusal::permanent("invalid node id 0: ids begin at 1"));
+        }
+        if matches!(change, Change::Add { .. } | Change::Replace { .. })
+            && self.replica.stage() == Stage::Retired
+        {
+            // The node is meant for the new cluster. Here, it would take the place of a disk with the old data.
+            return Err(Refusal::permanent(
+                "a reshape has retired this cluster, so it admits no node: stop all its nodes, and start the new ones",
+            ));
         }
         let candidate = self.candidate(&change).await?;
         if let Some(id) = candidate

@@ -57,6 +57,10 @@ pub(crate) const DISK_RESERVED_BYTES: Metric =
     Metric("lovebird_disk_reserved_bytes", "Free space that running jobs have reserved");
 pub(crate) const DISK_SHORTAGE: Metric =
     Metric("lovebird_disk_shortage", "0 with room for commands, 1 or 2 without, and 3 if the disk is full");
+pub(crate) const RESHAPE_STAGE: Metric = Metric(
+    "lovebird_reshape_stage",
+    "0 without a reshape, 1 or 2 during its stop, and 3 in a retired cluster",
+);
 pub(crate) const SESSIONS: Metric =
     Metric("lovebird_sessions", "Open sessions, including the names of idempotency keys");
 pub(crate) const KEYS: Metric =

@@ -167,6 +167,11 @@ impl NodeAccess {
         self.inner().handler.instance.replica.drain().is_vacated
     }
 
+    /// Whether a reshape has replaced this cluster.
+    pub fn is_retired(&self) -> bool {
+        self.inner().handler.instance.replica.stage() == crate::format::drain::Stage::Retired
+    }
+
     /// The store of a group, if this node has a running replica whose state is on disk.
     pub fn store(&self, group: GroupId) -> Option<LocalStore> {
         self.instance(group)?.replica.store().cloned().map(LocalStore)

@@ -132,6 +132,7 @@ impl Monitor {
         };
         self.publish(&state);
         self.announce_changes(&state, &status);
+        self.instance.replica.report_stage();
         let measurements = self.measure(now);
         let wall_s = status.clock.map_or(0, |clock| clock.wall_ns / 1_000_000_000);
         let sample = Sample {

@@ -14,11 +14,12 @@ pub fn read_directory(file: &dyn SnapshotFile) -> io::Result<Directory> {
     codec::read_from(&mut open_state(file)?)
 }
 
-/// Gives a name `count` groups with new ids. So a client that knows the old groups is refused. The error is a sentence.
-pub fn regroup(directory: &mut Directory, text: &str, count: u32) -> Result<(), String> {
+/// Gives a name the groups of a definition, with new ids. So a client that knows the old groups is refused. The error is a sentence.
+pub fn regroup(directory: &mut Directory, text: &str, definition: &GroupDefinition) -> Result<(), String> {
     let old = directory.names.get(text).ok_or_else(|| format!("the cluster has no name {text}"))?.clone();
     directory.placements.retain(|group, _| !old.groups().contains(group));
-    place(directory, text, Name { first: directory.next_group(), count, ..old })
+    let (count, replicas) = (definition.count, definition.replicas.or(old.replicas));
+    place(directory, text, Name { first: directory.next_group(), count, replicas, ..old })
 }
 
 /// Adds the groups of a definition. The error is a sentence.

@@ -93,8 +93,8 @@ pub(super) fn next_change(disk: RaftId, address: String, leader: &Answer) -> Opt
 pub(super) fn rival_cluster(own: ClusterId, leader: &Answer) -> String {
     format!(
         "node {} at {} leads another cluster with the name {:?} (its id is {}, and this node's is {own}). After a \
-         restore or a rescue, only one node may keep its data: give empty data directories to all nodes of the \
-         cluster that you do not want",
+         reshape, stop all old nodes first. After a restore or a rescue, only one node may keep its data: give \
+         empty data directories to all nodes of the cluster that you do not want",
         leader.node, leader.address, leader.cluster.name, leader.cluster.id
     )
 }

@@ -67,7 +67,15 @@ fn copied_balances_lost_balances_and_copied_timers_are_found() {
         wallet.waiting.retain(|_, payment| keys.contains(&payment.from));
     };
     assert_eq!(mistake(correct), None);
-    let cases: [(Retain, &str); 3] = [
+    let in_seconds: Retain = |wallet, keys| {
+        wallet.accounts.retain(|name, _| keys.contains(name));
+        let own = std::mem::take(&mut wallet.waiting)
+            .into_iter()
+            .filter(|(_, payment)| keys.contains(&payment.from));
+        wallet.waiting = own.map(|((due_ms, index), payment)| ((due_ms / 1000, index), payment)).collect();
+    };
+    let cases: [(Retain, &str); 4] = [
+        (in_seconds, "earlier than in the old group"),
         (|_, _| (), "although another group owns that key"),
         (|wallet, _| wallet.accounts.clear(), "must keep all data of the group's own keys"),
         (

@@ -41,7 +41,12 @@ async fn a_consumer_continues_in_all_new_partitions_or_learns_that_it_has_missed
     assert_eq!(reader.commit("late", 1, first, "").await, 0);
 
     let successor = Successor::new(program(2));
-    let report = successor.reshape().kafka(port()).run([&site.address]).await.unwrap();
+    let error = successor.reshape().kafka(port()).run([&site.address]).await.unwrap_err().to_string();
+    assert!(
+        error.contains("{\"late\"} have not read all") && error.ends_with("takes commands again."),
+        "{error}"
+    );
+    let report = successor.reshape().kafka(port()).skip_kafka_messages().run([&site.address]).await.unwrap();
     assert!(matches!(&report.warnings[..], [warning] if warning.contains("\"late\"")), "{report}");
     site.stop().await;
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::feeds::{FIRST, events};
+use lovebird::directory::FEEDS_NAME;
+use lovebird::feeds::{FIRST, FeedOperator, InMemory, Start, events};
 use lovebird::tables::{DiskTable, Table, TableClient};
 use lovebird::{NodeBuilder, OnDisk, OnceKey, Read, Service};
 use lovebird_redb::RedbStore;
@@ -12,6 +13,7 @@ use wallet::AnyWallet;
 use wallet::{Balance, Command, Payment, WALLETS, in_memory, on_sqlite};
 
 use super::site::*;
+use crate::feeds::shop::{Numbers, Shop, numbers_in, sales, sell};
 
 const NAMES: [&str; 8] = ["ada", "bob", "cyd", "dan", "eve", "fay", "gus", "hal"];
 const NOW: Duration = Duration::ZERO;
@@ -123,7 +125,7 @@ async fn the_first_state_machine_moves_into_groups_and_then_refuses_calls() {
     let new = NodeBuilder::new(on_disk).groups(WALLETS, 4, |_| on_disk()).feed(credits).feed(report);
     let successor = Successor::new(new);
     let report = successor.reshape().first_into(WALLETS).run([&site.address]).await.unwrap();
-    assert_eq!(report.changes, ["From the first state machine in memory to 4 groups of wallets in sqlite."]);
+    assert_eq!(report.changes, ["From the unsharded service in memory to 4 groups of wallets in sqlite."]);
     site.stop().await;
 
     let site = successor.start().await;
@@ -207,4 +209,30 @@ async fn a_table_needs_no_methods() {
     }
     grow!(Redb);
     grow!(Sqlite);
+}
+
+#[tokio::test]
+async fn after_a_split_a_sink_is_first_reset_as_a_whole() {
+    let sink = InMemory::new(|numbers: &mut Vec<u64>, _, number: u64| numbers.push(number));
+    let program = |count| {
+        let report = sales("shops").starting_with_state(|sold| sold).exactly_once("report", sink.clone());
+        NodeBuilder::only_groups().groups("shops", count, |_| Shop::default()).feed(report)
+    };
+    let site = Site::new(program(1), 1).await;
+    for number in 0..10 {
+        site.groups::<Shop>("shops").await.propose(sell([number])).await.unwrap();
+    }
+    let site = site.reshape(program(2)).await;
+    let registry = site.groups::<Shop>("shops").await.directory().names[FEEDS_NAME].first;
+    site.operator().for_group(registry).take_snapshot().await.unwrap();
+    let site = site.restart(program(2)).await;
+    let (shops, operator) = (site.groups::<Shop>("shops").await, site.operator());
+
+    let error = FeedOperator::new(&operator).reset("report", Some(1), Start::State).await.unwrap_err();
+    assert!(error.to_string().contains("reset all its groups"), "{error}");
+    FeedOperator::new(&operator).reset("report", None, Start::State).await.unwrap();
+    let reported = async || Numbers::from([0, 1].map(|group| (group, sink.read(group, Vec::clone))));
+    becomes(numbers_in(&shops).await, reported).await;
+    FeedOperator::new(&operator).reset("report", Some(1), Start::State).await.unwrap();
+    site.stop().await;
 }

@@ -2,7 +2,7 @@
 
 use lovebird::feeds::{FeedOperator, events};
 use lovebird::topics::Retention;
-use lovebird::{NoService, NodeBuilder};
+use lovebird::{Change, NoService, NodeBuilder};
 use wallet::{Payment, WALLETS, in_memory};
 
 use super::site::*;
@@ -28,6 +28,7 @@ async fn a_reshape_that_cannot_work_stops_nothing() {
     site.groups::<NoService>("news").await;
 
     let late = events::<Memory, Payment>(WALLETS).exactly_once("late", sent());
+    let view = events::<Memory, Payment>(WALLETS).view("cache", sent()).feed();
     let cases = [
         (with_news(wallets(Memory::default, 2), 1), "has the shape of this program already"),
         (with_news(wallets(on_disk, 3), 1), "2 groups cannot become 3"),
@@ -36,10 +37,17 @@ async fn a_reshape_that_cannot_work_stops_nothing() {
         (with_news(wallets(on_disk, 4), 2), "news: its records are data"),
         (wallets(on_disk, 4), "the program does not define news"),
         (with_news(wallets(on_disk, 4), 1).feed(late), "the feed late is new"),
+        (with_news(wallets(on_disk, 4), 1).feed(view), "the view cache could not rebuild"),
     ];
     for (program, text) in cases {
         assert_refused(&site, program, text).await;
     }
+
+    let pinned =
+        site.operator().for_group(site.groups::<Memory>(WALLETS).await.directory().names[WALLETS].first + 1);
+    pinned.change(Change::Hold { version: 1 }, None, drop).await.unwrap();
+    assert_refused(&site, with_news(wallets(on_disk, 4), 1), "group wallets/1 has a version pin").await;
+    pinned.change(Change::Release, None, drop).await.unwrap();
 
     FeedOperator::new(&site.operator()).pause("credits").await.unwrap();
     assert_refused(&site, with_news(wallets(on_disk, 4), 1), "the feed credits is paused").await;
@@ -47,12 +55,21 @@ async fn a_reshape_that_cannot_work_stops_nothing() {
 }
 
 #[tokio::test]
-async fn a_reshape_never_writes_into_a_directory_with_data() {
+async fn an_unfit_data_directory_is_refused_before_the_stop() {
     let site = Site::new(wallets(Memory::default, 1), 2).await;
     done(&site.groups::<Memory>(WALLETS).await, deposit("ada", 1)).await;
-    let reshape = wallets(on_disk, 2).data_dir(site.folder.path().join("data")).reshape();
-    let error = reshape.run([&site.address]).await.unwrap_err();
-    assert!(!error.leaves_cluster_stopped(), "{error}");
+    // Not even root can write into `/proc`.
+    let cases = [
+        ("data", "choose an empty one"),
+        ("lovebird-reshape/1", "is temporary"),
+        ("/proc/new", "cannot write into"),
+    ];
+    for (path, text) in cases {
+        let reshape =
+            wallets(on_disk, 2).data_dir(site.folder.path().join(path)).reshape().scratch(site.folder.path());
+        let error = reshape.run([&site.address]).await.unwrap_err();
+        assert!(error.to_string().contains(text) && !error.leaves_cluster_stopped(), "{error}");
+    }
     done(&site.groups::<Memory>(WALLETS).await, deposit("ada", 1)).await;
     site.stop().await;
 }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird::feeds::events;
-use lovebird::{NoService, OnDisk, OnceKey, Read};
+use lovebird::{Change, NoService, OnDisk, OnceKey, Read, Standing};
 use lovebird_backup::{Cluster, back_up};
+use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::LONG;
 use lovebird_transport::GrpcTransport;
 use tokio::sync::Notify;
@@ -153,4 +154,51 @@ async fn a_rehearsal_needs_only_a_backup_and_leaves_nothing() {
     assert_eq!(successor.folder.path().read_dir().unwrap().count(), 0);
     let error = Successor::new(wallets(on_disk, 3)).reshape().rehearse(backup.path()).await.unwrap_err();
     assert!(error.to_string().contains("choose a multiple"), "{error}");
+}
+
+#[tokio::test]
+async fn a_retired_cluster_says_so_and_admits_no_node() {
+    let site = with_ada(wallets(on_disk, 1), 2).await;
+    let successor = Successor::new(wallets(on_disk, 2));
+    successor.reshape().run([&site.address]).await.unwrap();
+    let troubles = async || site.operator().reports().await.remove(0).1.unwrap().troubles.concat();
+    becomes(true, async || troubles().await.contains("a reshape has replaced this cluster")).await;
+
+    let (address, folder) = (ports::free_address(), temporary());
+    let newcomer = wallets(on_disk, 2).cluster(CLUSTER).id(2).listen(&address).join([&site.address]);
+    let newcomer = newcomer.data_dir(folder.path()).start().await.unwrap();
+    let change = Change::Add { node: 2, address, standing: Standing::Learner };
+    let error = site.operator().change(change, None, drop).await.unwrap_err().to_string();
+    assert!(error.contains("it admits no node"), "{error}");
+    newcomer.shutdown().await;
+
+    successor.reshape().go_back([&site.address]).await.unwrap();
+    becomes(false, async || troubles().await.contains("reshape")).await;
+    site.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reshape_has_no_result_if_somebody_goes_back_before_it_ends() {
+    let site = with_ada(wallets(on_disk, 1), 2).await;
+    let successor = Successor::new(wallets(on_disk, 2));
+    let (other, address) = (Successor::new(wallets(on_disk, 2)), site.address.clone());
+    let reshape = successor.reshape().on_progress(move |line| {
+        if line.starts_with("Step 5") {
+            block_on(other.reshape().go_back([&address])).unwrap();
+        }
+    });
+    let error = reshape.run([&site.address]).await.unwrap_err();
+    assert!(error.to_string().contains("has no result") && !error.leaves_cluster_stopped(), "{error}");
+    assert!(!successor.folder.path().join("data/identity").exists());
+    assert_serves(&site).await;
+    site.stop().await;
+}
+
+#[tokio::test]
+async fn the_new_cluster_has_the_new_replication_factor_and_cannot_go_back() {
+    let site = with_ada(wallets(on_disk, 1), 2).await.reshape(wallets(on_disk, 2).replicas(3)).await;
+    assert_eq!(site.groups::<Disk>(WALLETS).await.directory().names[WALLETS].replicas, Some(3));
+    let error = Successor::new(wallets(on_disk, 2)).reshape().go_back([&site.address]).await.unwrap_err();
+    assert!(error.to_string().contains("if it is the new one"), "{error}");
+    site.stop().await;
 }

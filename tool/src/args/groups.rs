@@ -17,7 +17,7 @@ pub(crate) struct GroupOption {
 /// Changes of the directory.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupsCommand {
-    /// Creates a sharded service. You cannot change its number of shards later.
+    /// Creates a sharded service. Its number of shards is fixed.
     Create(NewName),
     /// Deletes a sharded service with all its shards and ALL THEIR DATA. Its name can never be used again.
     Delete {

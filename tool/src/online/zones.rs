@@ -17,7 +17,8 @@ pub(super) fn add(
 ) {
     let mut members = BTreeMap::<&str, Vec<NodeId>>::new();
     let nodes = directory.into_iter().flat_map(|directory| directory.nodes.keys());
-    for node in nodes.chain(voters).collect::<BTreeSet<_>>() {
+    let nodes: BTreeSet<&NodeId> = nodes.chain(voters).collect();
+    for &node in &nodes {
         zones.of(*node).into_iter().for_each(|zone| members.entry(zone).or_default().push(*node));
     }
     let listed: Vec<String> = members
@@ -28,6 +29,14 @@ pub(super) fn add(
 
     let mut warnings = Vec::new();
     let without: Vec<NodeId> = zones.without_zone().collect();
+    let unknown: Vec<NodeId> = nodes
+        .into_iter()
+        .copied()
+        .filter(|node| zones.of(*node).is_none() && !without.contains(node))
+        .collect();
+    if !unknown.is_empty() {
+        warnings.push(format!("no running node knows the zone of {}", render::nodes(unknown)));
+    }
     if !without.is_empty() {
         warnings.push(format!("no zone is set for {}: start each node with --zone", render::nodes(without)));
     }

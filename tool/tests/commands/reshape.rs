@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use lovebird_tests::harness::{Cluster, program, until};
+use lovebird_tests::harness::{Cluster, ports, program, until};
 
 use crate::support::{ToolOutput, finish, run};
 use crate::tls::Certificates;
@@ -46,7 +46,18 @@ fn grow(mode: &str, has_tls: bool) {
         let output = reshape(&format!("{shape} --node {node} {admin}"));
         assert!(output.err.contains(&format!(": {} of", groups)), "no progress: {output:?}");
         assert!(output.done().contains(&format!("with --groups {groups} and --auto-join")));
+        cluster.node(1).wait_for_readiness(503);
+        let status = || run(&format!("status --node {node} {admin}")).out;
+        until("the status names the reshape", || {
+            status().contains("a reshape has replaced this cluster").then_some(())
+        });
         assert!(cluster.node(1).terminate().success());
+
+        // The three local nodes would form an empty cluster within that directory.
+        let mut launcher = Command::new(program::arithmetic());
+        let [http, raft] = [(); 2].map(|()| ports::free_range(3).to_string());
+        launcher.args(["--http-port", &http, "--raft-port", &raft, "--data"]).arg(&data);
+        assert!(finish(launcher).refused().contains("is the data directory of one node"));
         cluster.node(1).data = data;
         start(&mut cluster, &format!("--groups {groups} --auto-join"));
         for (variable, first) in VARIABLES.into_iter().zip(first) {
@@ -71,4 +82,27 @@ fn the_arithmetic_service_moves_into_two_and_four_groups_with_tls() {
 #[ignore = "slow"]
 fn the_arithmetic_service_grows_as_a_primary_with_backups() {
     grow("primary-backup", false);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_server_without_keyed_commands_stays_unsharded() {
+    let mut cluster = Cluster::stopped_shared(1, &[]);
+    cluster.node(1).program = program::example("noisy");
+    cluster.start_all();
+    cluster.node(1).wait_for_readiness(200);
+    let mut command = Command::new(program::example("noisy"));
+    command.args([
+        "reshape",
+        "--cluster",
+        "test",
+        "--groups",
+        "2",
+        "--node",
+        &cluster.node(1).raft,
+        "--data",
+    ]);
+    command.arg(cluster.directory().join("new"));
+    let error = finish(command).refused();
+    assert!(error.contains("call `Server::groups`. Nothing was changed."), "{error}");
 }
