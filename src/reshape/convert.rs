@@ -25,6 +25,9 @@ use crate::GroupId;
 /// So many stores are built at the same time, at most. Each takes the room of its parent.
 const STORES_AT_ONCE: usize = 4;
 
+/// Reads a state of the given version, and writes the new one.
+type Rewrite<'a> = &'a dyn Fn(u32, &mut dyn Read, &mut dyn Write) -> io::Result<()>;
+
 /// Runs the user's code on a thread whose stack is as large as on a node.
 pub(super) async fn on_worker<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
@@ -132,15 +135,14 @@ impl Conversion {
     fn write_others(&self, folder: &Path, offsets: Option<Vec<u8>>) -> Result<Snapshots, String> {
         let Plan { feeds, new, moves, .. } = &*self.plan;
         let mut written = Snapshots::default();
-        let mut rewrite =
-            |group: GroupId, change: &dyn Fn(u32, &mut dyn Read, &mut dyn Write) -> io::Result<()>| {
-                let (old, label) = (self.old.open(group)?, self.plan.old.label(group));
-                let failed = |error| format!("cannot convert group {label}: {error}");
-                let path =
-                    self.write(folder, group, |store| reshape::rewrite(&old, store, change).map_err(failed))?;
-                written.0.insert(group, path);
-                Ok::<(), String>(())
-            };
+        let mut rewrite = |group: GroupId, change: Rewrite<'_>| {
+            let (old, label) = (self.old.open(group)?, self.plan.old.label(group));
+            let failed = |error| format!("cannot convert group {label}: {error}");
+            let path =
+                self.write(folder, group, |store| reshape::rewrite(&old, store, change).map_err(failed))?;
+            written.0.insert(group, path);
+            Ok::<(), String>(())
+        };
         for group in self.jobs() {
             rewrite(group, &|_, old, out| feeds.rewrite_job(old, out))?;
         }
