@@ -54,8 +54,8 @@ fn backups_continue_without_their_node_and_restore_the_cluster() {
     assert_eq!(files(&directory).len(), 4);
 
     // The node is idle, so it has no other reason to replace a damaged snapshot.
-    let only_entry = |directory| fs::read_dir(directory).unwrap().next().unwrap().unwrap().path();
-    let snapshot = only_entry(only_entry(cluster.node(1).data.join("snapshots")));
+    let snapshots = cluster.node(1).data.join("snapshots/group-0");
+    let snapshot = fs::read_dir(snapshots).unwrap().next().unwrap().unwrap().path();
     let mut bytes = fs::read(&snapshot).unwrap();
     *bytes.iter_mut().nth_back(50).unwrap() ^= 1;
     fs::write(snapshot, bytes).unwrap();

@@ -160,7 +160,8 @@ fn export_state(scenario: &mut Scenario) {
     );
     // Compares the export with the node's own snapshot file. Each group of a node has its own directory.
     let snapshots = scenario.cluster.node(5).data.join("snapshots");
-    let groups = fs::read_dir(snapshots).unwrap().map(|group| group.unwrap().path());
+    let groups =
+        fs::read_dir(snapshots).unwrap().map(|group| group.unwrap().path()).filter(|path| path.is_dir());
     let mut files_of = groups.flat_map(|group| fs::read_dir(group).unwrap()).map(|file| file.unwrap().path());
     let exported = fs::read(&path).unwrap();
     assert!(files_of.any(|snapshot| fs::read(snapshot).unwrap() == exported));

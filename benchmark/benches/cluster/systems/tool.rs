@@ -66,7 +66,8 @@ impl Tool {
         Tool::start(export, backup)?.finish().await?;
 
         let mut import = Command::new(env::current_exe()?);
-        import.arg("import").arg(backup).arg("--data").arg(data);
+        let folder = fs::read_dir(backup)?.next().ok_or("the export has written nothing")??.path();
+        import.arg("import").arg(folder).arg("--data").arg(data);
         import.args(["--cluster=restored", "--id=1", "--address=127.0.0.1:1"]);
         Tool::start(import, data)?.finish().await
     }
