@@ -61,7 +61,10 @@ async fn only_an_operator_can_stop_a_group_for_a_reshape() {
 
     // The order survives the loss of its leader.
     assert_eq!(cluster.operator().order_drain(order).await.unwrap(), order);
-    cluster.kill(cluster.leader().await).await;
+    let leader = cluster.leader().await;
+    cluster.kill(leader).await;
+    cluster.restart(leader).await;
+    cluster.leader().await;
     let error = cluster.client().propose(1).await.unwrap_err().to_string();
     assert!(error.contains("a reshape has replaced this cluster"), "{error}");
 }

@@ -115,15 +115,23 @@ impl Drop for Alarm<'_> {
     }
 }
 
+/// Returns when the reshape has printed `line`, or has ended. Some steps take only milliseconds, so this polls quickly.
+fn run_until(mut reshape: Process, line: &str) -> Process {
+    let deadline = Instant::now() + Duration::from_secs(180);
+    while !reshape.output().contains(line) && reshape.ended().is_none() && Instant::now() < deadline {
+        thread::sleep(Duration::from_millis(1));
+    }
+    reshape
+}
+
 /// Kills the reshape in each of its steps, together with a node. Then lets it finish while a further node dies.
 fn reshape_with_kills(deployment: &Deployment, shape: usize, nodes: &mut [Process; 3]) {
     for step in 1..=6 {
-        let mut reshape = deployment.reshape(shape, step);
         let line = format!("Step {} of 5", if step == 6 { 3 } else { step });
-        // Some steps take only milliseconds.
-        let deadline = Instant::now() + Duration::from_secs(180);
-        while !reshape.output().contains(&line) && reshape.ended().is_none() && Instant::now() < deadline {
-            thread::sleep(Duration::from_millis(1));
+        let mut reshape = run_until(deployment.reshape(shape, step), &line);
+        if reshape.output().contains("or has begun another one") {
+            // The last order of the killed reshape has arrived late.
+            reshape = run_until(deployment.reshape(shape, 10 + step), &line);
         }
         if step > 1 && reshape.output().contains("choose an empty one") {
             // The last kill has come too late.
@@ -136,7 +144,11 @@ fn reshape_with_kills(deployment: &Deployment, shape: usize, nodes: &mut [Proces
         }
         nodes[victim].kill();
         nodes[victim] = deployment.node(shape - 1, victim + 1);
-        if step == 6 {
+        if step == 1 {
+            // The first stop needs all members.
+            let is_ready = || deployment.http[victim].get("/ready").is_ok_and(|reply| reply.status == 200);
+            until("the node is back", || is_ready().then_some(()));
+        } else if step == 6 {
             let status = within(Duration::from_secs(180), || reshape.ended()).unwrap();
             assert!(status.success(), "{}", reshape.output());
         }

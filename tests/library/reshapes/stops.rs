@@ -30,8 +30,10 @@ async fn assert_refuses_commands(site: &Site<NoService>, text: &str) {
     let wallets = site.groups::<Disk>(WALLETS).await;
     let repeat = wallets.propose_once(&OnceKey::plain("first"), deposit("ada", 10)).await.unwrap();
     assert_eq!(repeat.index, 1);
-    let error = wallets.with_timeout(BRIEFLY).propose(deposit("ada", 1)).await.unwrap_err().to_string();
-    assert!(error.contains(text), "{error}");
+    // If a deadline passes before the first refusal arrives, the error cannot name it.
+    let refusal =
+        async || wallets.with_timeout(BRIEFLY).propose(deposit("ada", 1)).await.unwrap_err().to_string();
+    becomes(true, async || refusal().await.contains(text)).await;
 }
 
 async fn assert_serves(site: &Site<NoService>) {
@@ -106,8 +108,8 @@ async fn a_retired_cluster_continues_only_when_the_operator_goes_back() {
     assert_refuses_commands(&site, "has replaced this cluster").await;
     let old = site.groups::<Disk>(WALLETS).await.with_timeout(BRIEFLY);
     for read in [Read::Linearizable, Read::Stale] {
-        let error = old.query("ada".into(), read).await.unwrap_err().to_string();
-        assert!(error.contains("has replaced this cluster"), "{error}");
+        let refusal = async || old.query("ada".into(), read).await.unwrap_err().to_string();
+        becomes(true, async || refusal().await.contains("has replaced this cluster")).await;
     }
 
     let error = successor.reshape().abort([&site.address]).await.unwrap_err().to_string();

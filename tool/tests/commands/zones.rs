@@ -15,9 +15,10 @@ fn status_warns_until_no_zone_has_a_majority() {
     cluster.start_all();
     (1..=3).for_each(|id| cluster.node(id).wait_for_readiness(200));
     let status = format!("status --node {}", cluster.node(1).raft);
-    let text =
-        until("the groups exist", || Some(run(&status).out).filter(|text| text.contains("variables/1")));
-    assert!(text.contains("Zones: east has nodes 1 and 2; west has node 3."), "{text}");
+    let is_complete = |text: &String| {
+        text.contains("Zones: east has nodes 1 and 2; west has node 3.") && text.contains("variables/1")
+    };
+    let text = until("the status has all zones and groups", || Some(run(&status).out).filter(is_complete));
     assert!(text.contains("WARNING: the loss of zone east would stop group 0"), "{text}");
     assert!(!text.contains("the loss of zone west"), "{text}");
 
