@@ -44,8 +44,10 @@ impl Timeline {
                 results.last().map(|before| before.last + 1).filter(|first| *first < numbers[0])
             {
                 let last = numbers[0] - 1;
-                let problem =
-                    Some(format!("the restore points {first} to {last} of {} are missing", self.shelf));
+                let problem = Some(match first == last {
+                    true => format!("the restore point {first} of {} is missing", self.shelf),
+                    false => format!("the restore points {first} to {last} of {} are missing", self.shelf),
+                });
                 results.push(Checked { first, last, problem });
             }
             let (sound, problem) = self.count_sound(&numbers, scratch).await?;

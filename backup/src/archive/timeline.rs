@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use super::layout::{POINTS, Point, is_timeline};
-use super::shelf::Shelf;
+use super::shelf::{Shelf, is_loss};
 use crate::{Error, Place, RestorePoint, clock, rfc3339};
 
 /// The restore points of one cluster. It has at least one.
@@ -47,7 +47,7 @@ pub async fn timelines(place: Arc<dyn Place>) -> Result<Vec<Timeline>, Error> {
 /// Chooses a restore point. If clusters have followed each other, it belongs to the one that was archived at that time.
 ///
 /// # Errors
-/// [`Error::Refused`] if there is no such point, if it may have expired, or if several clusters were archived side by side.
+/// [`Error::Refused`] if there is no such point, if it may have expired or been lost, or if several clusters were archived side by side.
 pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, Error> {
     let time = if let Until::Time(time) = until { clock::unix_nanos(time) } else { u64::MAX };
     let mut candidates = Vec::new();
@@ -109,7 +109,7 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
     }
     let Candidate { timeline, number, .. } = chosen;
     match until {
-        Until::Time(_) => timeline.point(number).await,
+        Until::Time(_) => timeline.at_time(time, number).await,
         // An operator must choose an earlier point knowingly. So a damaged last point is an error.
         Until::Last => timeline.point(timeline.numbers.last().copied().unwrap_or(number)).await,
         Until::Index(index) => timeline.at_index(index, &timeline.shelf.point(number).await?).await,
@@ -141,6 +141,14 @@ impl Timeline {
         &self.numbers
     }
 
+    /// Leaves out the points that a restore to `time` or later cannot need. The last point always stays.
+    pub async fn since(mut self, time: SystemTime) -> Result<Timeline, Error> {
+        let time = clock::unix_nanos(time);
+        let (before, _) = self.shelf.bisect(&self.numbers, |point| point.time <= time).await?;
+        self.numbers.retain(|number| Some(*number) >= before);
+        Ok(self)
+    }
+
     /// Reads the description of a point.
     pub async fn point(&self, number: u64) -> Result<RestorePoint, Error> {
         Ok(RestorePoint::read(&self.shelf, number).await?)
@@ -158,7 +166,30 @@ impl Timeline {
     async fn began(&self) -> Result<Option<SystemTime>, Error> {
         let (_, first) = self.shelf.bisect(&self.numbers, |_| false).await?;
         let Some(first) = first.or(self.numbers.first().copied()) else { return Ok(None) };
-        Ok(Some(clock::system_time(self.shelf.point(first).await?.time)))
+        match self.shelf.point(first).await {
+            Err(error) if is_loss(&error) => Err(Error::Refused(format!(
+                "{error}. No point of {} can be read: to restore another cluster, name its folder as the place",
+                self.shelf
+            ))),
+            point => Ok(Some(clock::system_time(point?.time))),
+        }
+    }
+
+    /// `number` is the last readable point at or before `time`. A lost point after it may have been the right one.
+    async fn at_time(&self, time: u64, number: u64) -> Result<RestorePoint, Error> {
+        let point = self.point(number).await?;
+        let is_named = time == point.point.time;
+        if is_named || self.numbers.last() == Some(&number) {
+            return Ok(point);
+        }
+        match self.shelf.point(number + 1).await {
+            Err(error) if is_loss(&error) => Err(Error::Refused(format!(
+                "the restore point for that time may be lost: {error}. To restore the one before it, give its own time, {}. \
+                 `lovebird backups --check` lists the points that are whole",
+                rfc3339(point.time())
+            ))),
+            next => Ok(next.map(|_| point)?),
+        }
     }
 
     async fn at_index(&self, index: u64, last: &Point) -> Result<RestorePoint, Error> {

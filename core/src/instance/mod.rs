@@ -47,6 +47,7 @@ use crate::read::round::RoundRunner;
 use crate::read::subscription_server::Source;
 use crate::repair::Upkeep;
 use crate::replica::Replica;
+use crate::replica::guard::Obstacle;
 use crate::replica::stop::Stop;
 use crate::write::proposal::Proposal;
 pub(crate) use lifecycle::Lifecycle;
@@ -184,8 +185,14 @@ impl Instance {
             self.replica.wait_applied(raft_index).await;
             Ok(())
         };
-        runtime::timeout(timeout, caught_up)
-            .await
-            .unwrap_or_else(|_| Err("no leader has answered in time".to_owned()))
+        runtime::timeout(timeout, caught_up).await.unwrap_or_else(|_| {
+            Err(self.parked_notice().unwrap_or_else(|| "no leader has answered in time".to_owned()))
+        })
+    }
+
+    /// Says why the replica does not catch up, if it waits before a record that has failed.
+    pub(crate) fn parked_notice(&self) -> Option<String> {
+        let index = self.replica.gate().stall().filter(|stall| stall.obstacle != Obstacle::Uncleared)?.index;
+        Some(format!("the replica waits before record {index}, which cannot be applied: see `lovebird skip`"))
     }
 }

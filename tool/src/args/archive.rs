@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use super::interval;
 
@@ -65,7 +65,18 @@ pub(crate) struct Backups {
     /// Read every byte, with the checks of an import. The command fails if anything cannot be restored.
     #[arg(long)]
     pub(crate) check: bool,
+    /// Leave out the restore points of an archive before this time, such as 2026-12-30T14:05:00Z. Use it after a
+    /// repair, so that --check fails only for new damage.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    pub(crate) since: Option<SystemTime>,
     /// The folder for the downloads of --check. The default is $TMPDIR or /var/tmp.
     #[arg(long, value_name = "DIR", requires = "check")]
     pub(crate) scratch: Option<PathBuf>,
+}
+
+fn time(text: &str) -> Result<SystemTime, String> {
+    match super::until::parse(text) {
+        Ok(lovebird_backup::Until::Time(time)) => Ok(time),
+        _ => Err("expected a time with its zone, such as 2026-12-30T14:05:00Z".to_owned()),
+    }
 }

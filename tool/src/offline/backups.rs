@@ -63,6 +63,10 @@ async fn rows(arguments: &Backups) -> Result<Vec<Row>, Failure> {
     for timeline in
         lovebird_backup::timelines(location.open()?).await.map_err(|error| offline(TASK, error))?
     {
+        let timeline = match arguments.since {
+            Some(time) => timeline.since(time).await.map_err(|error| offline(TASK, error))?,
+            None => timeline,
+        };
         let mut own = Vec::new();
         if arguments.check {
             let scratch = Scratch::new(&arguments.scratch.clone().unwrap_or_else(Scratch::default_parent))?;
@@ -147,6 +151,13 @@ fn answer(rows: &[Row], arguments: &Backups) -> Answer {
     let heading = ["name", "kind", "points", "from", "until", "groups", "state"];
     let mut lines = vec![render::table(&heading, &Vec::from_iter(rows.iter().map(cells)))];
     lines.extend(rows.iter().filter_map(|row| Some(format!("{}: {}", row.name, row.problem.as_ref()?))));
+    if rows.iter().any(|row| row.kind == "archive" && row.problem.is_some()) {
+        lines.push(
+            "If the newest points are damaged, delete the named object, and restart `lovebird export --follow`. \
+             --since leaves older points out of this check."
+                .to_owned(),
+        );
+    }
     if !arguments.check {
         lines.push(format!("Check: lovebird backups {} --check", arguments.place.display()));
     }

@@ -121,7 +121,15 @@ impl Backups<'_> {
             let addresses: Vec<String> = ready.iter().map(|(address, _)| (*address).clone()).collect();
             let reason = match GroupMap::of(self.cluster, &addresses).await {
                 _ if ready.is_empty() => {
-                    format!("no node has a leader and is caught up ({})", self.poller.describe())
+                    let mut reason =
+                        format!("no node has a leader and is caught up ({})", self.poller.describe());
+                    // The troubles name the cause, such as a record that cannot be applied.
+                    if let Some((address, report)) =
+                        self.poller.reports().find(|(_, it)| !it.troubles.is_empty())
+                    {
+                        reason += &format!(". {address} reports: {}", report.troubles.join("; "));
+                    }
+                    reason
                 }
                 Ok(Some(_)) => return self.make_folder(&addresses, &ready[0].1.status.cluster, output).await,
                 Ok(None) => return self.make_of_one_group(&ready, output).await,

@@ -71,7 +71,7 @@ pub(super) enum Hindrance {
     #[error("no majority of the members answers")]
     NoMajority,
     #[error(
-        "node {0} does not answer or has lost its disk, and may have applied it. Start that node, or add --accept-risk"
+        "node {0} does not answer or has lost its disk, and may have applied it. Start that node if it is still a member, or add --accept-risk"
     )]
     Absent(NodeId),
     #[error(
@@ -79,7 +79,7 @@ pub(super) enum Hindrance {
     )]
     PassedEarlier,
     #[error(
-        "node {0} cannot prove that it has never applied it, because it has lost power or has run without \
+        "node {0} cannot prove that it has never applied it, because it has lost power, was rescued, or has run without \
          `failed_records`. If no caller can have got a reply, add --accept-risk"
     )]
     Unproven(NodeId),

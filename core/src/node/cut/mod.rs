@@ -131,7 +131,11 @@ impl Handler {
     fn obstacle(&self, scope: &Scope, look: &Answers) -> Option<Obstacle> {
         let reason = if scope.directory.is_some() {
             let stuck = scope.groups.iter().find(|group| !look.can_settle(**group))?;
-            format!("{} has no leader, or does not apply its records", scope.label(*stuck))
+            let local = self.groups.upgrade().and_then(|groups| groups.replicas.servers_of(*stuck).ok());
+            match local.and_then(|servers| servers.instance.parked_notice()) {
+                Some(notice) => format!("in {}, {notice}", scope.label(*stuck)),
+                None => format!("{} has no leader, or does not apply its records", scope.label(*stuck)),
+            }
         } else if look.knows_directory {
             "the node does not know the cluster's groups yet".to_owned()
         } else if look.end_of(0).is_none() || (self.groups.strong_count() > 0 && !look.has_majority(0)) {

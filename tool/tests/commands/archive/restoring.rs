@@ -137,6 +137,41 @@ fn each_missing_or_damaged_piece_is_noticed() {
 
 #[test]
 #[ignore = "slow"]
+fn a_restore_to_a_time_never_passes_over_a_lost_point() {
+    let mut cluster = Cluster::start_shared(1, &[]);
+    let tool = follow(&cluster, "");
+    let times = ["x+=1"; 3].map(|statement| {
+        cluster.propose(1, statement);
+        catch_up(&tool)
+    });
+    stop(tool);
+    destroy(&mut cluster);
+    let import = import(&cluster, &place(&cluster));
+    let check = format!("backups {} --check", place(&cluster));
+    let try_import = |time: &str| {
+        let answer = json(&format!("{import} --until {time}"));
+        fs::remove_dir_all(&cluster.nodes[0].data).unwrap();
+        answer
+    };
+    let wanted = try_import(&times[1]);
+    assert_eq!(wanted["last_index"], 2);
+    let points = objects(format!("{}/{}/points", place(&cluster), wanted["archive"].as_str().unwrap()));
+    let file = &points[wanted["point"].as_u64().unwrap() as usize - 1];
+
+    for is_deleted in [false, true] {
+        if is_deleted { fs::remove_file(file) } else { fs::write(file, "damaged") }.unwrap();
+        let refused = run(&format!("{import} --until {}", times[1])).refused();
+        let advised =
+            refused.split_once("give its own time, ").expect(&refused).1.split(". ").next().unwrap();
+        assert_eq!(try_import(advised)["time"], advised);
+        assert_eq!(try_import(&times[2])["last_index"], 3);
+        assert_eq!(run(&format!("{check} --since {}", times[1])).code, 1);
+        assert_eq!(run(&format!("{check} --since {}", times[2])).code, 0);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_primary_backup_service_is_restored_into_the_only_writable_volume() {
     with_own_mounts(|| {
         let mut cluster = archived(&["--mode", "primary-backup"]);
