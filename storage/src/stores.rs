@@ -8,8 +8,6 @@
 //! | `unchecked`, `rescued` or `unusable`, in a store | an empty file for a [`Doubt`] |
 //! | `only-copy`, in a store | an empty file from an operator: starts and rescues use this store in spite of its damage |
 //!
-//! A group whose state is in memory has the empty file `snapshots/.in-memory-group-N` instead.
-//!
 //! No name is used twice. So a replaced database that is still open cannot touch the files of its successor.
 
 mod verify;
@@ -27,7 +25,7 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::store_folders::{Doubt, Scratch, StoreFolders};
 use lovebird_core::service::on_disk::{Contents, contents_of};
 
-use crate::directory::{SNAPSHOTS, STORES, aside};
+use crate::directory::{STORES, aside};
 use crate::disk::{Disk, ScratchFolder, list_own, read_exact_at};
 use crate::snapshot::inspect::{Depth, SnapshotView, State, directory_of, open_file};
 
@@ -44,14 +42,6 @@ const IMAGE: &str = "image";
 pub(crate) struct GroupStore {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dir: PathBuf,
-}
-
-impl GroupStore {
-    /// It lies among the snapshots, because releases without stores allow no further name in a data directory.
-    fn memory_mark(&self) -> PathBuf {
-        let group = self.dir.file_name().unwrap_or_default().display();
-        data_of(&self.dir).join(SNAPSHOTS).join(format!(".in-memory-{group}"))
-    }
 }
 
 /// `DATA/stores/group-N` for `DATA/snapshots/group-N`.
@@ -238,19 +228,6 @@ impl StoreFolders for GroupStore {
             }
         }
         Ok(())
-    }
-
-    fn set_in_memory(&self, is_in_memory: bool) -> io::Result<()> {
-        // No sync is needed, because each start sets the mark again.
-        match (is_in_memory, self.is_in_memory()?) {
-            (true, false) => self.disk.create(&self.memory_mark()).map(drop),
-            (false, true) => self.disk.remove(&self.memory_mark()),
-            _ => Ok(()),
-        }
-    }
-
-    fn is_in_memory(&self) -> io::Result<bool> {
-        Ok(!self.is_simulated() && self.disk.exists(&self.memory_mark())?)
     }
 
     fn doubt(&self, folder: &Path) -> io::Result<Doubt> {

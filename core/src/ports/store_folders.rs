@@ -48,17 +48,6 @@ pub trait StoreFolders: Send + Sync + 'static {
         false
     }
 
-    /// Notes whether a service with its state in memory runs on this group's log. Until its first snapshot, nothing
-    /// else shows that.
-    fn set_in_memory(&self, _is_in_memory: bool) -> io::Result<()> {
-        Ok(())
-    }
-
-    /// The last argument of [`StoreFolders::set_in_memory`].
-    fn is_in_memory(&self) -> io::Result<bool> {
-        Ok(false)
-    }
-
     /// The free space of the disk, if it tells.
     fn free_bytes(&self) -> Option<u64>;
 

@@ -34,22 +34,16 @@ pub(crate) async fn open(
         .map_err(|error| io::Error::new(error.kind(), format!("{problem}. {error}")))
 }
 
-/// Keeps a state in memory and a state on disk from sharing a log before its first snapshot. Later, that snapshot
-/// does. Such a switch would work only until then, and would pass every short test.
+/// Warns if a state in memory takes over the log of a state on disk. Such a switch works only until the first snapshot,
+/// and so passes every short test.
 pub(crate) async fn open_without(snapshots: &dyn SnapshotStore, log: &dyn LogStore) -> io::Result<()> {
     let folders = snapshots.store_folders().filter(|folders| !folders.is_simulated());
     let Some(folders) = folders.filter(|_| snapshots.list().is_empty()) else { return Ok(()) };
-    let has_records = log.state().last_index > 0;
-    runtime::blocking(move || {
-        if has_records && !folders.is_in_memory()? && folders.current()?.is_some() {
-            let text = "the data belongs to a service with its state on disk: start the right program";
-            return Err(io::Error::new(io::ErrorKind::Unsupported, text));
-        }
-        // A node must start even on a full disk.
-        if let Err(error) = folders.set_in_memory(true) {
-            tracing::debug!(%error, "cannot note that a state is in memory");
-        }
-        Ok(())
-    })
-    .await
+    if log.state().last_index > 0 && runtime::blocking(move || folders.current()).await?.is_some() {
+        tracing::warn!(
+            target: "lovebird",
+            "the data has a store, but this program keeps its state in memory. Such a switch works only until the first snapshot"
+        );
+    }
+    Ok(())
 }

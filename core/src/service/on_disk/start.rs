@@ -18,6 +18,9 @@ use crate::ports::store_folders::Doubt;
 const LAST_RESORT: &str =
     "if there is no other copy, an empty file `only-copy` in its folder lets the node use it";
 
+const BUILT_FROM_THE_LOG: &str = "the log has records but no store, so a new store is built from them. If the state \
+     was in memory, such a switch works only until the first snapshot: use a reshape to move a state to disk";
+
 impl LiveStore {
     /// Opens the store, or creates the first one. The inner error says why the replica needs another store.
     pub(crate) fn open(&self) -> io::Result<Result<(), String>> {
@@ -32,11 +35,10 @@ impl LiveStore {
         let folder = match (folder, &checkpoint) {
             // The replica will import it.
             (_, Some(Checkpoint { has_image: true, .. })) => return Ok(Ok(())),
-            (None, None) if log.state().last_index > 0 && folders.is_in_memory()? => {
-                return Err(self.other_format("memory"));
-            }
             (None, None) if log.state().purged.is_none() => {
-                folders.set_in_memory(false)?;
+                if log.state().last_index > 0 {
+                    tracing::warn!(target: "lovebird", "{BUILT_FROM_THE_LOG}");
+                }
                 return self.begin_anew().map(Ok);
             }
             (None, _) => return Ok(Err("the store is missing from the folder `stores`".to_owned())),
