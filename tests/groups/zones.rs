@@ -60,3 +60,18 @@ async fn a_running_cluster_gets_zones_in_a_rolling_restart() {
     cluster.until_in_place().await;
     assert_eq!(cluster.operator().zones().await.of(4), Some("zone-1"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_zone_of_failed_nodes_stays_known() {
+    for zone in ZONES {
+        let mut cluster = six_nodes().with_zones(zone_of).in_place().await;
+        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+        for id in zone {
+            cluster.kill(id).await;
+        }
+        let zones = cluster.operator().zones().await;
+        for id in zone {
+            assert_eq!(zones.of(id), Some(zone_of(id).as_str()), "node {id}");
+        }
+    }
+}

@@ -38,6 +38,7 @@ impl Groups {
         let (mut members, election) = (self.first().consensus.watch(), self.parts.options.election);
         // Planning looks at every group. So the steward plans again only after the directory or the running nodes have changed.
         let mut planned = None;
+        let mut learned = None;
         while !members.has_ended() {
             let news = self.parts.liveness.changes.count() + self.parts.not_running.changes.count();
             let changes = self.local.changes.count();
@@ -48,7 +49,13 @@ impl Groups {
                 true if self.replicas.directory.instance.leads() => {
                     self.update_directory(planned != Some((changes, news))).await
                 }
-                true => Err(Refusal::temporary("another node leads the directory")),
+                true => {
+                    // A node cannot ask for the zone of a node that has failed, but may need it then.
+                    if learned.replace((changes, news)) != Some((changes, news)) {
+                        self.learn_zones().await;
+                    }
+                    Err(Refusal::temporary("another node leads the directory"))
+                }
             };
             planned = outcome
                 .inspect_err(|refusal| tracing::trace!(reason = refusal.reason, "the steward waits"))
