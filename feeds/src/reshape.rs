@@ -160,6 +160,20 @@ impl Feeds {
         Ok(())
     }
 
+    /// A warning for each feed of the cluster that the new program lacks.
+    pub fn undefined(&self, OldRegistry(registry): &OldRegistry) -> Vec<String> {
+        let is_defined = |name: &String| self.plan.feeds.iter().any(|feed| feed.name == *name);
+        let in_use = registry.feeds.iter().filter(|(_, entry)| entry.mode != Mode::Removed);
+        in_use
+            .filter(|(name, _)| !is_defined(name))
+            .map(|(name, _)| {
+                format!(
+                    "The program does not define the feed {name}. It delivers nothing until a program does."
+                )
+            })
+            .collect()
+    }
+
     /// Checks that no job is in the middle of a change. Reads the catalog's state. The error is a sentence.
     pub fn check_jobs(&self, version: u32, catalog: &mut dyn Read) -> Result<(), String> {
         check_catalog(version, catalog, |name| self.rewrites_job(name))

@@ -155,17 +155,19 @@ fn split(old: &Detached, count: u32, make: &dyn Fn() -> Erased) -> Result<Vec<De
     (0..count).map(child).collect()
 }
 
-/// Fires the timers up to the log time `until`, and adds their events with their deadlines. Returns the time of the next one.
+/// Fires the timers up to the log time `until`, and adds their events and deadlines. Returns the time of the next one.
 fn fire(
     replica: &mut Detached,
     until: u64,
     wakes_max: usize,
     events: &mut Vec<(String, u64)>,
+    wakes: &mut Vec<u64>,
 ) -> Result<Option<u64>, String> {
     for _ in 0..wakes_max {
         let Some(due) = replica.next_wake()?.filter(|due| *due <= until) else { break };
         let outputs = replica.apply(next_place(replica, due), &Content::Wake)?;
         events.extend(outputs.outlines.iter().map(|event| (format!("{event:?}"), due)));
+        wakes.push(due);
     }
     replica.next_wake()
 }
@@ -178,10 +180,11 @@ fn compare_timers(old: &mut Detached, groups: &mut [Detached]) -> Result<(), Str
     }
 
     let (mut expected, mut found) = (Vec::new(), Vec::new());
-    let until =
-        fire(old, u64::MAX, WAKES_MAX, &mut expected)?.map_or(u64::MAX, |next| next.saturating_sub(1));
+    let (mut old_wakes, mut new_wakes) = (Vec::new(), Vec::new());
+    let until = fire(old, u64::MAX, WAKES_MAX, &mut expected, &mut old_wakes)?
+        .map_or(u64::MAX, |next| next.saturating_sub(1));
     for group in groups {
-        fire(group, until, WAKES_MAX, &mut found)?;
+        fire(group, until, WAKES_MAX, &mut found, &mut new_wakes)?;
     }
     let count =
         |events: &[(String, u64)], event: &str| events.iter().filter(|(other, _)| other == event).count();
@@ -199,6 +202,15 @@ fn compare_timers(old: &mut Detached, groups: &mut [Detached]) -> Result<(), Str
     let mut pairs = expected.iter().zip(&found);
     pairs.try_for_each(|((event, expected), (_, found))| {
         compare_deadlines(&format!("the timer that emits {event}"), *expected, *found)
+    })?;
+
+    // A timer need not emit an event, and one wake can serve the timers of several new groups.
+    new_wakes.into_iter().try_for_each(|found| {
+        let nearest = old_wakes.iter().chain([&until]).min_by_key(|expected| expected.abs_diff(found));
+        match nearest.filter(|_| !old_wakes.is_empty()) {
+            Some(expected) => compare_deadlines("a timer", *expected, found),
+            None => Ok(()),
+        }
     })
 }
 

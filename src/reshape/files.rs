@@ -10,7 +10,7 @@ use lovebird_core::ports::snapshot_store::SnapshotFile;
 use lovebird_core::reshape::{open_state, read_directory};
 use lovebird_storage::disk::DiskLock;
 use lovebird_storage::snapshot::inspect::open_snapshot;
-use lovebird_storage::{Disk, ReadOnlyDisk, RealDisk};
+use lovebird_storage::{DataDirectory, Disk, ReadOnlyDisk, RealDisk};
 
 use crate::{Directory, GroupId};
 
@@ -25,6 +25,10 @@ pub(super) fn check_writable(data: &Path) -> Result<(), String> {
     let data = std::path::absolute(data).map_err(cannot("use", data))?;
     if data.iter().any(|name| name == FOLDER) {
         return Err(format!("the folder {FOLDER} is temporary: choose a data directory outside of it"));
+    }
+    let is_data = |folder: &&Path| DataDirectory::read_identity(&RealDisk, folder).is_ok();
+    if let Some(outer) = data.ancestors().skip(1).find(is_data) {
+        return Err(format!("{} is a data directory: choose a folder outside of it", outer.display()));
     }
     let existing = data.ancestors().find(|folder| folder.is_dir()).unwrap_or(&data);
     let probe = existing.join(format!(".{FOLDER}-probe"));

@@ -48,6 +48,8 @@ pub(super) struct Plan {
     pub(super) feeds: Feeds,
     /// A sentence for each move.
     pub(super) changes: Vec<String>,
+    /// A sentence for each feed that the new program lacks.
+    pub(super) warnings: Vec<String>,
     /// The groups whose commands come from feeds, and not from clients.
     pub(super) fed_groups: BTreeSet<GroupId>,
 }
@@ -94,8 +96,10 @@ impl Plan {
             );
         }
         let feeds = Feeds::new(feeds.clone(), moves.clone());
-        let plan = Plan { old, new, moves, children, feeds, changes, fed_groups };
-        plan.feeds.check(&plan.registry(files)?)?;
+        let mut plan = Plan { old, new, moves, children, feeds, changes, fed_groups, warnings: Vec::new() };
+        let registry = plan.registry(files)?;
+        plan.feeds.check(&registry)?;
+        plan.warnings = plan.feeds.undefined(&registry);
         if let Some(catalog) = plan.group_of(JOBS_NAME) {
             let (version, mut state) = files.state(catalog)?;
             plan.feeds.check_jobs(version, &mut state)?;

@@ -68,6 +68,7 @@ pub(super) fn run(settings: Reshape, addresses: Vec<String>) -> BoxFuture<'stati
             Stage::Retired => Aftermath::Retired,
         };
         let (plan, import) = run.check().await.map_err(|reason| Error::new(reason, before))?;
+        plan.warnings.iter().for_each(|warning| run.show(&format!("WARNING: {warning}")));
 
         if before == Aftermath::Untouched {
             // This order changes nothing but the version.
@@ -82,6 +83,7 @@ pub(super) fn run(settings: Reshape, addresses: Vec<String>) -> BoxFuture<'stati
         };
         match finished.await {
             Ok(mut warnings) => {
+                warnings.extend(plan.warnings.iter().cloned());
                 let twice = "An earlier reshape had retired the cluster. If it has finished, too, only one result may ever run.";
                 warnings.extend((before == Aftermath::Retired).then(|| twice.to_owned()));
                 let duration = stopped.until(Instant::now());
@@ -213,7 +215,7 @@ pub(super) fn rehearse(settings: Reshape, backup: PathBuf) -> BoxFuture<'static,
         let new: Vec<PathBuf> = conversion.run(None, &*settings.progress).await?.0.into_values().collect();
         let duration = began.until(Instant::now());
         on_worker(move || verify_groups(&ReadOnlyDisk, &new).map_err(|error| error.to_string())).await?;
-        Ok(Report { changes: plan.changes.clone(), duration, ..Report::default() })
+        Ok(Report { changes: plan.changes.clone(), warnings: plan.warnings.clone(), duration, node: None })
     };
     Box::pin(async move { rehearsal.await.map_err(untouched) })
 }

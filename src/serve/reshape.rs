@@ -135,8 +135,8 @@ async fn obey(reshape: Reshape, flags: &ReshapeFlags) -> Outcome {
         println!("The cluster takes commands.");
         if flags.go_back {
             println!(
-                "If the new cluster has written to a sink, its feed is lost now. Before the clients return, remove those \
-                 items from the sink, and run `lovebird feeds reset FEED --from now`. Also empty the sinks of views."
+                "Before the clients return, remove the new cluster's items from the sink of each exactly-once feed, and run \
+                 `lovebird feeds reset FEED --from now`, even if the feed is not lost. Also empty the sinks of views."
             );
         }
     } else {

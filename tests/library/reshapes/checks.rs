@@ -88,3 +88,64 @@ fn copied_balances_lost_balances_and_copied_timers_are_found() {
         assert!(mistake.contains(text), "{mistake}");
     }
 }
+
+/// Deadlines in seconds, whose wakes emit nothing. A split adds `delay` to each but the first.
+#[derive(Default)]
+struct Silent {
+    deadlines: Vec<u64>,
+    delay: u64,
+}
+
+impl StateMachine for Silent {
+    type Command = Command;
+    type Reply = ();
+    type Query = String;
+    type Answer = bool;
+    type Snapshot = Vec<u64>;
+
+    fn apply(&mut self, _: &Context, _: Command) {
+        self.deadlines = vec![4_000_000_600, 4_000_000_000];
+    }
+
+    fn next_wake(&self) -> Option<SystemTime> {
+        self.deadlines.last().map(|seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(*seconds))
+    }
+
+    fn wake(&mut self, _: &Context) {
+        self.deadlines.pop();
+    }
+
+    fn query(&self, _: &Context, account: String) -> bool {
+        account == NAMES[0] && !self.deadlines.is_empty()
+    }
+
+    fn snapshot(&self, _: u32) -> Vec<u64> {
+        self.deadlines.clone()
+    }
+
+    fn restore(&mut self, _: u32, deadlines: Vec<u64>) {
+        self.deadlines = deadlines;
+    }
+
+    fn retain_keys(&mut self, keys: &OwnedKeys) -> store::Result<()> {
+        self.deadlines.retain(|_| keys.contains(NAMES[0]));
+        if let Some(latest) = self.deadlines.first_mut() {
+            *latest += self.delay;
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn a_wrong_deadline_is_found_even_if_its_timer_emits_nothing() {
+    let mistake = |delay| {
+        let check = Reshaping::new(Silent::default, move || Silent { delay, ..Silent::default() }, 2);
+        let check = check.commands([deposit("ada", 1)]).queries(NAMES.map(String::from));
+        catch_unwind(AssertUnwindSafe(|| check.check()))
+            .err()
+            .map(|panic| *panic.downcast::<String>().unwrap())
+    };
+    assert_eq!(mistake(0), None);
+    let late = mistake(60).unwrap();
+    assert!(late.contains("a timer is due 60s later"), "{late}");
+}

@@ -55,12 +55,22 @@ async fn a_reshape_that_cannot_work_stops_nothing() {
 }
 
 #[tokio::test]
+async fn a_reshape_warns_of_a_feed_that_the_new_program_lacks() {
+    let report = events::<Memory, Payment>(WALLETS).exactly_once("report", sent());
+    let site = Site::new(wallets(Memory::default, 1).feed(report), 3).await;
+    let warnings = site.try_reshape(wallets(on_disk, 2)).await.unwrap().warnings;
+    assert!(matches!(&warnings[..], [warning] if warning.contains("the feed report")), "{warnings:?}");
+    site.stop().await;
+}
+
+#[tokio::test]
 async fn an_unfit_data_directory_is_refused_before_the_stop() {
     let site = Site::new(wallets(Memory::default, 1), 2).await;
     done(&site.groups::<Memory>(WALLETS).await, deposit("ada", 1)).await;
     // Not even root can write into `/proc`.
     let cases = [
         ("data", "choose an empty one"),
+        ("data/four", "is a data directory"),
         ("lovebird-reshape/1", "is temporary"),
         ("/proc/new", "cannot write into"),
     ];
@@ -83,12 +93,14 @@ async fn a_state_does_not_move_back_into_memory() {
 }
 
 #[tokio::test]
-async fn a_start_on_a_store_is_refused_for_data_from_memory_even_before_the_first_snapshot() {
+async fn a_switch_between_memory_and_a_store_works_before_the_first_snapshot() {
     let site = Site::new(NodeBuilder::new(Memory::default), 0).await;
     site.node.client().propose(deposit("ada", 1)).await.unwrap();
+
+    let site = site.stop().await.run(NodeBuilder::new(on_disk)).start().await;
+    let answer = site.node.client().query("ada".into(), lovebird::Read::Linearizable).await.unwrap().answer;
+    assert_eq!(answer.unwrap().cents, 1);
     let stopped = site.stop().await;
-    let refusal = stopped.run(NodeBuilder::new(on_disk)).refusal().await;
-    assert!(refusal.contains("reshape"), "{refusal}");
 
     let site = stopped.run(NodeBuilder::new(Memory::default)).start().await;
     let answer = site.node.client().query("ada".into(), lovebird::Read::Linearizable).await.unwrap().answer;
