@@ -92,7 +92,9 @@ impl Resets {
         let reset = links.clone();
         let mut cluster = three_nodes().with_fast_failover();
         cluster.network = faulty_network(move |message| {
-            let is_on = |link: &[String; 2]| *link == [message.from, message.to] || *link == [message.to, message.from];
+            let is_on = |link: &[String; 2]| {
+                *link == [message.from, message.to] || *link == [message.to, message.from]
+            };
             reset.lock().unwrap().iter().any(is_on).then_some(Fault::Reset)
         });
         let cluster = cluster.started().await;
