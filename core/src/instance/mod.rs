@@ -15,7 +15,6 @@ mod options;
 mod lifecycle;
 mod wiring;
 mod rebuild;
-mod failover;
 mod healer;
 mod heirs;
 pub(crate) mod skips;

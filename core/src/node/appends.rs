@@ -68,12 +68,6 @@ struct Admission {
     unread: Arc<Semaphore>,
 }
 
-impl Drop for Admission {
-    fn drop(&mut self) {
-        self.consensus.succession.closed_streams.raise();
-    }
-}
-
 impl Admission {
     /// Returns the requests that come before the first refused request.
     fn filter(self, requests: BoxStream<'static, AppendRequest>) -> BoxStream<'static, AppendRequest> {
@@ -91,8 +85,6 @@ impl Admission {
                 }
                 // A former leader needs a reply, to learn the new term.
                 request.committed = None;
-            } else {
-                admission.consensus.renew_promise().await;
             }
             Some((request, (admission, requests, Some(entering))))
         });

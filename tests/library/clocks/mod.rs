@@ -3,7 +3,6 @@
 #[path = "../../../examples/leases/service.rs"]
 mod service;
 
-mod failover;
 mod leader_lease;
 mod log_time;
 mod slow_nodes;
