@@ -180,7 +180,8 @@ fn compare_timers(old: &mut Detached, groups: &mut [Detached]) -> Result<(), Str
     }
 
     let (mut expected, mut found) = (Vec::new(), Vec::new());
-    let (mut old_wakes, mut new_wakes) = (Vec::new(), Vec::new());
+    let mut old_wakes: Vec<u64> = Vec::new();
+    let mut new_wakes: Vec<u64> = Vec::new();
     let until = fire(old, u64::MAX, WAKES_MAX, &mut expected, &mut old_wakes)?
         .map_or(u64::MAX, |next| next.saturating_sub(1));
     for group in groups {
