@@ -20,8 +20,6 @@ mod workload;
 mod latencies;
 #[path = "../benchmark/src/machine.rs"]
 mod machine;
-#[path = "../benchmark/src/memory.rs"]
-mod memory;
 #[path = "../benchmark/src/number.rs"]
 mod number;
 #[path = "../benchmark/src/rng.rs"]

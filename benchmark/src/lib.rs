@@ -1,14 +1,4 @@
-//! Benchmarks of Lovebird and of comparable systems. This crate contains the code that all benchmarks share.
-//!
-//! The benchmarks are below `benches/`, each in its own folder. Run them one at a time:
-//!
-//! ```sh
-//! cargo bench -p lovebird-benchmark --bench log
-//! cargo bench -p lovebird-benchmark --bench cluster
-//! cargo bench -p lovebird-benchmark --bench cluster --features peers
-//! ```
-//!
-//! The last command also measures etcd, ZooKeeper, NATS, Redis and hashicorp/raft, if they are installed, and builds and measures hiqlite.
+//! Statistics and tables for the benchmark in `benches/cluster`. `docs/benchmarks.md` says how to run it.
 //!
 //! # Method
 //!
@@ -39,7 +29,6 @@ mod rng;
 mod latencies;
 mod lock;
 mod machine;
-mod memory;
 mod spread;
 
 // Output.
@@ -51,7 +40,6 @@ pub use goal::{Goal, goals};
 pub use latencies::Latencies;
 pub use lock::lock;
 pub use machine::{cores, file_system, load};
-pub use memory::{peak_bytes, resident_bytes};
 pub use number::{duration, grouped, mebibytes, short, times};
 pub use rng::Rng;
 pub use spread::Spread;

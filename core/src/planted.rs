@@ -262,6 +262,10 @@ bugs! {
     CutInOneRound = "cut-in-one-round",
     /// A restored cluster applies the records of its backup with its own random numbers.
     NewSeedForRestoredRecords = "new-seed-for-restored-records",
+    /// A leader with fast failover answers reads for the whole lease, although its followers may waive most of it.
+    TrustWholeLease = "trust-whole-lease",
+    /// A follower that has waived a lease keeps none for the rest of the term, even if the leader returns.
+    WaiveForGood = "waive-for-good",
 }
 
 #[cfg(not(feature = "planted"))]

@@ -81,8 +81,11 @@ fn run<S: http::Calculator>(
     webhook: Option<Webhook>,
 ) -> ExitCode {
     let no_effect = || Command { name: "_".to_owned(), operator: Operator::Multiply, operand: 1 };
-    let mut server =
-        Server::new(service).groups(GROUPS, 0).routes(http::routes()).compatible(no_effect, SUGGESTIONS);
+    let mut server = Server::new(service)
+        .groups(GROUPS, 0)
+        .routes(http::routes())
+        .fast_failover()
+        .compatible(no_effect, SUGGESTIONS);
     if let Some(webhook) = webhook {
         server = server.feed(log::feed::<S>(webhook, command_line.groups().map_or(feeds::FIRST, |_| GROUPS)));
     }

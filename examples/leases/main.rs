@@ -27,6 +27,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     for (id, address) in (1..).zip(&addresses) {
         let mut builder = NodeBuilder::new(Leases::default)
             .failed_records(lovebird::FailedRecords::skip())
+            .fast_failover()
             .repair_automatically()
             .follow_clock_jumps(std::time::Duration::from_hours(24))
             .cluster("leases")

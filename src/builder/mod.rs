@@ -212,6 +212,16 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
+    /// Replaces a leader whose process has died after about a quarter of the election timeout, instead of a whole one. It is
+    /// off by default. Use it on all nodes; nodes without it, and older releases, only make a failover take the usual time.
+    ///
+    /// The price is a lease of a fifth of the election timeout. A [lease read](crate::Read::Lease) asks a quorum if no
+    /// message has renewed the lease within that time. A machine that fails in silence is replaced no sooner.
+    pub fn fast_failover(mut self) -> Self {
+        self.settings.config.has_fast_failover = true;
+        self
+    }
+
     /// Runs `apply` and `query` for small batches directly on the async runtime, instead of on the replica's thread. This saves two thread
     /// wake-ups for each batch on each node. It is off by default.
     ///

@@ -52,6 +52,8 @@ pub struct Config {
     pub admits_nodes: bool,
     /// The name of the nodes that may fail together with this one.
     pub zone: Option<String>,
+    /// Whether leases are short, so that a dead leader is replaced sooner.
+    pub has_fast_failover: bool,
 }
 
 impl Config {

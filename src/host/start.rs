@@ -190,6 +190,7 @@ impl Host {
             expects_keys: config.expects_keys,
             admits_nodes: config.admits_nodes,
             zone: config.zone.clone(),
+            has_fast_failover: config.has_fast_failover,
             ..feeds.extras()
         };
         let is_defined = |name: &str| hosting.iter().flat_map(|it| &it.definitions).any(|it| it.name == name);

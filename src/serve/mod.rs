@@ -198,6 +198,11 @@ impl<S: Service> Server<S> {
         self.node(|builder| builder.feed(feed))
     }
 
+    /// See [`NodeBuilder::fast_failover`].
+    pub fn fast_failover(self) -> Self {
+        self.node(NodeBuilder::fast_failover)
+    }
+
     /// Changes any setting of the node, after the flags, and within its runtime. [Your rules](NodeBuilder::authorize) also guard the HTTP
     /// port.
     pub fn node(mut self, change: impl FnOnce(NodeBuilder<S>) -> NodeBuilder<S> + 'static) -> Self {

@@ -166,6 +166,13 @@ impl<S: Service> Cluster<S> {
         self
     }
 
+    /// Like [`NodeBuilder::fast_failover`](crate::NodeBuilder::fast_failover), for all nodes that start from now on.
+    #[must_use]
+    pub fn with_fast_failover(mut self) -> Self {
+        self.has_fast_failover = true;
+        self
+    }
+
     /// Starts the nodes of a [new](Cluster::new) cluster, and waits until they have formed it and created its groups.
     pub async fn started(mut self) -> Self {
         NodesChange(&mut self).untyped().start_nodes().await;

@@ -1,4 +1,4 @@
-//! Measures a whole cluster and compares it with other systems and with the limits of the machine.
+//! Measures a whole cluster and compares it with other systems and with a probe of the machine.
 //!
 //! ```sh
 //! cargo bench -p lovebird-benchmark --bench cluster
@@ -13,13 +13,13 @@
 mod options;
 mod scale;
 
-// Measured systems and limits.
+// Measured systems.
 mod process;
 mod service;
 mod system;
 mod systems;
 mod subject;
-mod limits;
+mod probe;
 
 // Load and measurements.
 mod load;
@@ -57,7 +57,7 @@ fn worker_threads() -> usize {
 }
 
 fn main() -> ExitCode {
-    if let Some(code) = systems::tool::run_if_named() {
+    if let Some(code) = systems::tool::run_if_named().or_else(systems::server::run_if_asked) {
         return code;
     }
     let mut runtime = match worker_threads() {
@@ -81,8 +81,7 @@ async fn begin() -> ExitCode {
         Some(Child::DiskNode(node)) => systems::on_disk::run(node).await,
         Some(Child::Rows(rows)) => systems::rows::run(rows).await,
         Some(Child::Feed(feed)) => systems::feeds::run(feed).await,
-        Some(Child::Echo(echo)) => limits::run_echo(echo).await,
-        Some(Child::Probe(probe)) => limits::run_probe(probe).await,
+        Some(Child::Probe(probe)) => probe::run(probe).await,
         None => run(&options).await,
     };
     match outcome {
@@ -118,12 +117,10 @@ async fn run(options: &Options) -> Outcome<()> {
 async fn alone(part: PartName, options: &Options, scale: &Scale, dir: &Path, report: &Report) -> Outcome<()> {
     let dir = &dir.join(format!("{part:?}"));
     let measuring = match part {
-        PartName::Limits
-        | PartName::Writes
-        | PartName::Connections
-        | PartName::Payloads
-        | PartName::Paced
-        | PartName::Reads => return Ok(()),
+        PartName::Writes | PartName::Connections | PartName::Reads => return Ok(()),
+        PartName::Instructions => {
+            parts::instructions::measure(dir, scale, options.profiles.as_deref()).boxed_local()
+        }
         PartName::Libraries => parts::libraries::measure(dir, scale, options).boxed_local(),
         PartName::Round => parts::round::measure(dir, scale).boxed_local(),
         PartName::Nodes => parts::nodes::measure(dir, scale).boxed_local(),
@@ -169,7 +166,7 @@ async fn subjects(dir: &Path, options: &Options) -> Outcome<Vec<Box<dyn Subject>
     if options.wants_system("probe") {
         let probe = dir.join("probe");
         fs::create_dir(&probe)?;
-        subjects.push(Box::new(RunningSystem::new(limits::Probe::start(&probe).await?, dir)));
+        subjects.push(Box::new(RunningSystem::new(probe::Probe::start(&probe).await?, dir)));
     }
     #[cfg(feature = "peers")]
     for kind in systems::PeerKind::ALL {
@@ -206,11 +203,6 @@ async fn beside(options: &Options, scale: &Scale, dir: &Path, report: &Report) -
     for subject in subjects {
         warm_up(subject.as_ref(), scale).await?;
     }
-    // The limits are measured while the other systems run. So the heartbeats of these systems affect the limits in the same way as they
-    // affect the following parts.
-    if options.wants(PartName::Limits) {
-        report.add(parts::limits::measure(dir, scale).await?)?;
-    }
     // Reads are measured before the parts with many large writes. After such writes, etcd reads at only half the rate.
     if options.wants(PartName::Reads) {
         report.add(parts::reads::measure(subjects, scale).await?)?;
@@ -223,13 +215,8 @@ async fn beside(options: &Options, scale: &Scale, dir: &Path, report: &Report) -
         }
     }
     if options.wants(PartName::Connections) {
-        report.add(parts::connections::measure(subjects, scale).await?)?;
-    }
-    if options.wants(PartName::Payloads) {
-        report.add(parts::payloads::measure(subjects, scale).await?)?;
-    }
-    if options.wants(PartName::Paced) {
-        report.add(parts::paced::measure(subjects, scale).await?)?;
+        let http = options.wants_system("lovebird-http").then(|| dir.join("http"));
+        report.add(parts::connections::measure(subjects, http.as_deref(), scale).await?)?;
     }
     Ok(())
 }

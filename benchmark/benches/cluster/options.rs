@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand, ValueEnum};
 
-use crate::limits::{EchoOptions, ProbeOptions};
 use crate::parts::archive::ArchiveRow;
 use crate::parts::feeds::FeedsRow;
 use crate::parts::groups::GroupsRow;
 use crate::parts::on_disk::DiskRow;
 use crate::parts::streams::StreamsRow;
+use crate::probe::ProbeOptions;
 use crate::scale::Scale;
 use crate::system::is_named;
 use crate::systems::feeds::FeedOptions;
@@ -19,22 +19,18 @@ use crate::systems::{GroupNodeOptions, NodeOptions};
 /// A part of the benchmark that can be selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum PartName {
-    /// Limits of the machine: disk, sockets, gRPC, consensus in memory.
-    Limits,
     /// 100-byte writes by 1 to 4,096 callers that share one client.
     Writes,
     /// 100-byte writes by callers that each have their own client and connection.
     Connections,
-    /// Values of 16 and of 1,024 bytes.
-    Payloads,
-    /// Writes at a fixed rate. The latency of a write counts from its planned start.
-    Paced,
     /// Reads of every freshness. They go to the leader or to all nodes. Some measurements mix them with writes.
     Reads,
     /// Writes from inside the leader's process, beside hashicorp/raft and hiqlite.
     Libraries,
     /// What a round of consensus costs each node. Some counts need `ss`, `perf`, or the feature `allocations`.
     Round,
+    /// The instructions for a round and for a command. Needs `valgrind`, and the feature `instructions`.
+    Instructions,
     /// What a write costs on 3, 6 and 12 nodes. Some counts need `ss` or `perf`.
     Nodes,
     /// Appends batches of records to the log and reads them back.
@@ -75,7 +71,7 @@ pub(crate) enum PartName {
     Growing,
 }
 
-/// Measures a cluster of three nodes, compares it with other systems and with the machine's limits, and prints Markdown.
+/// Measures a cluster of three nodes, compares it with other systems and with a probe of the machine, and prints Markdown.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "cluster")]
 pub(crate) struct Options {
@@ -123,7 +119,7 @@ pub(crate) struct Options {
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: Option<u32>,
 
-    /// Seconds for each measurement in a round [default: 0.7].
+    /// Seconds for each measurement in a round [default: 1].
     #[arg(long)]
     seconds: Option<f64>,
 
@@ -138,6 +134,10 @@ pub(crate) struct Options {
     /// Draws the rates and latencies of writes into this file, as SVG.
     #[arg(long)]
     pub(crate) plot: Option<PathBuf>,
+
+    /// Keeps the profiles of the part `instructions` in this folder, for `callgrind_annotate`.
+    #[arg(long)]
+    pub(crate) profiles: Option<PathBuf>,
 
     /// Parent directory for the nodes' data [default: the build's target directory].
     #[arg(long)]
@@ -174,10 +174,6 @@ pub(crate) enum Child {
     #[command(hide = true)]
     Feed(FeedOptions),
 
-    /// The echo process.
-    #[command(hide = true)]
-    Echo(EchoOptions),
-
     /// A node of the probe.
     #[command(hide = true)]
     Probe(ProbeOptions),
@@ -190,19 +186,13 @@ impl Options {
     }
 
     pub(crate) fn wants(&self, part: PartName) -> bool {
-        self.only.is_empty() || self.only.contains(&part)
+        let is_default = part != PartName::Instructions || (cfg!(feature = "instructions") && !self.smoke);
+        (self.only.is_empty() && is_default) || self.only.contains(&part)
     }
 
     /// Whether any selected part compares systems with each other.
     pub(crate) fn wants_comparison(&self) -> bool {
-        let beside = [
-            PartName::Limits,
-            PartName::Writes,
-            PartName::Connections,
-            PartName::Payloads,
-            PartName::Paced,
-            PartName::Reads,
-        ];
+        let beside = [PartName::Writes, PartName::Connections, PartName::Reads];
         beside.into_iter().any(|part| self.wants(part))
     }
 
@@ -233,7 +223,6 @@ impl Options {
             let all = [
                 &mut scale.callers,
                 &mut scale.connections,
-                &mut scale.payload_callers,
                 &mut scale.read_callers,
                 &mut scale.library_callers,
             ];

@@ -10,8 +10,6 @@ pub(crate) struct Scale {
     pub(crate) callers: Vec<usize>,
     /// Numbers of callers with their own connections.
     pub(crate) connections: Vec<usize>,
-    /// Numbers of callers that write values of other sizes.
-    pub(crate) payload_callers: Vec<usize>,
     /// Number of callers for the peak rate. With more callers, the latency grows, but the rate hardly changes.
     pub(crate) peak_callers: usize,
     /// Numbers of callers inside the leader's process.
@@ -24,22 +22,18 @@ pub(crate) struct Scale {
     pub(crate) ballast_mib: usize,
     /// Number of idempotency keys that the cluster remembers.
     pub(crate) keys: u64,
-    /// Numbers of commands in flight when consensus alone is measured.
-    pub(crate) consensus_callers: Vec<usize>,
     /// Number of records that are appended to the log and read back.
     pub(crate) log_records: u64,
     /// Numbers of commands after which memory is measured.
     pub(crate) memory_commands: Vec<u64>,
     /// Number of times that a node is killed.
     pub(crate) kills: usize,
-    /// Number of groups for writes and for limits.
+    /// Number of groups for writes.
     pub(crate) few_groups: u32,
-    /// Number of groups for writes and for a node that joins.
+    /// A higher number of groups for writes.
     pub(crate) more_groups: u32,
     /// Number of groups that are idle, or lose a node.
     pub(crate) many_groups: u32,
-    /// Commands a second that a limited name may write.
-    pub(crate) group_limit: u64,
     /// The sizes of the clusters of the part `nodes`, the smallest first.
     pub(crate) nodes: Vec<u32>,
     pub(crate) groups_per_node: u32,
@@ -47,8 +41,6 @@ pub(crate) struct Scale {
     pub(crate) uses_perf: bool,
     /// Number of parts that run at once. With tiny sizes, a part mostly waits: each new cluster listens for seconds before it forms.
     pub(crate) parts_at_once: usize,
-    /// Pause between two writes of a group while a node joins.
-    pub(crate) join_pause: Duration,
     /// Time for which an idle cluster is measured.
     pub(crate) idle: Duration,
     /// Each of the two warm-ups of ZooKeeper, whose Java virtual machine needs time to compile hot code. Other systems get a tenth of it.
@@ -148,30 +140,26 @@ impl Scale {
             rounds: 5,
             callers: vec![1, 64, 256, 1_024, 4_096],
             connections: vec![64, 256],
-            payload_callers: vec![1, 64, 256, 1_024],
             peak_callers: 1_024,
             library_callers: vec![1, 64, 1_024],
             read_callers: vec![1, 256],
             snapshot_callers: 64,
             ballast_mib: 256,
             keys: 10_000_000,
-            consensus_callers: vec![1, 64, 256, 1_024],
             log_records: 3_000_000,
             memory_commands: vec![1_000_000, 3_000_000, 10_000_000],
             kills: 7,
             few_groups: 8,
             more_groups: 64,
             many_groups: 1_000,
-            group_limit: 500,
             nodes: vec![3, 6, 12],
             groups_per_node: 4,
             uses_perf: true,
             parts_at_once: 1,
-            join_pause: Duration::ZERO,
             idle: Duration::from_secs(15),
             first_warm_up: Duration::from_secs(15),
             warm_up: Duration::from_millis(200),
-            slice: Duration::from_millis(700),
+            slice: Duration::from_secs(1),
             growing: GrowingScale { small_mb: 100, large_mb: 1_000, groups: 64 },
             archive: ArchiveScale {
                 every: None,
@@ -216,26 +204,22 @@ impl Scale {
             rounds: 1,
             callers: vec![1, 64],
             connections: vec![8],
-            payload_callers: vec![8],
             peak_callers: 8,
             library_callers: vec![8],
             read_callers: vec![8],
             snapshot_callers: 8,
             ballast_mib: 1,
             keys: 500,
-            consensus_callers: vec![16],
             log_records: 3_000,
             memory_commands: vec![2_000, 5_000],
             kills: 1,
             few_groups: 2,
             more_groups: 3,
             many_groups: 3,
-            group_limit: 50,
             nodes: vec![3, 4],
             groups_per_node: 1,
             uses_perf: false,
             parts_at_once: 4,
-            join_pause: Duration::from_millis(500),
             idle: Duration::from_millis(300),
             first_warm_up: Duration::from_millis(20),
             warm_up: Duration::from_millis(20),

@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lovebird_benchmark::Latencies;
 use tokio::sync::Mutex;
 
-use crate::load::{ClosedLoop, Measurement, OpenLoop, Value, closed, paced};
+use crate::load::{ClosedLoop, Measurement, Value, closed};
 use crate::system::{Facts, Outcome, System, Target};
 
 /// Assignment of the callers to clients.
@@ -30,9 +29,6 @@ pub(crate) trait Subject: Send + Sync {
 
     /// Runs a closed loop and checks that no acknowledged write is lost.
     async fn closed(&self, clients: Clients, load: ClosedLoop) -> Outcome<Measurement>;
-
-    /// Runs an open loop with one client that talks to the leader. Checks that no acknowledged write is lost.
-    async fn paced(&self, load: OpenLoop) -> Outcome<Latencies>;
 }
 
 /// A running system and its acknowledged writes.
@@ -86,12 +82,5 @@ impl<S: System> Subject for RunningSystem<S> {
         let longest = load.warm_up + load.time + Duration::from_secs(60);
         let running = closed(&connected, &processes, &self.dir, load, &mut acknowledged);
         self.within(longest, running).await
-    }
-
-    async fn paced(&self, load: OpenLoop) -> Outcome<Latencies> {
-        let client = self.system.connect(Target::Leader).await?;
-        let mut acknowledged = self.acknowledged.lock().await;
-        let longest = load.warm_up + load.time + Duration::from_secs(60);
-        self.within(longest, paced(&client, load, &mut acknowledged)).await
     }
 }

@@ -4,7 +4,7 @@
 //! members, and news in the pulses of another node.
 //!
 //! - **A leader** sends heartbeats only while a member that seems to run lacks the latest commit index.
-//! - **A follower** runs its election timer only if it doubts its leader. If the leader's node is down, it does so at once. If that node
+//! - **A follower** runs its election timer only if it doubts its leader. If the leader's node is down, it stands when the lease has ended. If that node
 //!   has restarted, or if a request has arrived, it waits for a message from the leader. If none comes, it asks the leader.
 //!
 //! So a group needs no pulses to find a new leader: the next request is enough. The pulses only let it do so before that request.
@@ -154,6 +154,10 @@ impl Sleeper {
         self.instance.consensus.membership().is_majority(|id| self.up_since(id).is_some())
     }
 
+    fn may_win(&self) -> bool {
+        self.instance.consensus.leadership().role != Role::Learner && self.has_majority()
+    }
+
     async fn wait_for_earlier_founders(&self) {
         if let Some(founding) = self.founding.as_ref().filter(|founding| founding.rank > 0) {
             self.patience().sleep(self.election * 4 * founding.rank).await;
@@ -233,7 +237,7 @@ impl Sleeper {
         loop {
             let news = self.liveness.changes.count();
             let Some(up_since) = self.up_since(leader) else {
-                self.replace(leader).await;
+                self.replace(leader, term).await;
                 continue;
             };
             let has_demand = self.on_demand().take_demand();
@@ -272,14 +276,23 @@ impl Sleeper {
     }
 
     /// Stands for election as long as the leader's node is down.
-    async fn replace(&self, leader: RaftId) {
-        // The election timers of all followers have expired long ago. If they all stood at once, they would split the vote.
+    async fn replace(&self, leader: RaftId, term: u64) {
         let Instance { consensus, identity, group, .. } = &*self.instance;
+        let lagging_candidates = &consensus.succession.lagging_candidates;
+        let lagging = lagging_candidates.count();
+        if !consensus.outlast_lease(term).await {
+            return;
+        }
+        // If all followers stood at once, they would split the vote. But an earlier one with a shorter log cannot win.
         let order = |id: &RaftId| mix(id.node ^ (u64::from(*group) << 32));
         let goes_first = |id: &&RaftId| self.up_since(**id).is_some() && order(id) < order(&identity.id);
         let rank =
             consensus.membership().voters.last().map_or(0, |voters| voters.iter().filter(goes_first).count());
-        self.patience().sleep(self.election * rank as u32).await;
+        let _ = self.patience().timeout(self.election * rank as u32, lagging_candidates.after(lagging)).await;
+        if self.up_since(leader).is_none() && self.may_win() {
+            self.take_turn().await;
+            consensus.stand_against(term).await;
+        }
         while self.up_since(leader).is_none() {
             crate::sometimes!("a sleeping group elects a leader after a node has failed");
             self.campaign().await;
@@ -290,7 +303,7 @@ impl Sleeper {
     /// Runs the election timer for a while. If this replica cannot win and nobody needs it, sleeps instead.
     async fn campaign(&self) {
         let (consensus, news) = (&self.instance.consensus, self.liveness.changes.count());
-        let may_win = consensus.leadership().role != Role::Learner && self.has_majority();
+        let may_win = self.may_win();
         let stands = self.on_demand().take_demand() || may_win;
         if may_win {
             let end = self.take_turn().await;

@@ -108,6 +108,7 @@ pub(crate) struct NodeHistory {
     pub(crate) failed_records: Option<FailedRecords>,
     pub(crate) migrations: Arc<Migrations>,
     pub(crate) zones: Zones,
+    pub(crate) has_fast_failover: bool,
 }
 
 /// The history of one replica.

@@ -15,6 +15,7 @@ mod options;
 mod lifecycle;
 mod wiring;
 mod rebuild;
+mod failover;
 mod healer;
 mod heirs;
 pub(crate) mod skips;

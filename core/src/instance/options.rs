@@ -50,6 +50,8 @@ pub struct Options {
     /// and a half and two election timeouts. Should be several heartbeat intervals. While a disk, a link or the processor is slow, the
     /// node makes this and its other timeouts up to 64 times as long. A lease does not grow.
     ///
+    /// If the leader's process dies, its connections close. Its followers then stand as soon as its lease has ended.
+    ///
     /// A leader's lease lasts one election timeout. A node may have granted such a lease before it was restarted. So a restarted node
     /// neither votes nor stands for election until that lease has ended. If the whole cluster restarts, its former leader can be elected at
     /// once. Without the former leader, the cluster takes up to one election timeout longer to start.

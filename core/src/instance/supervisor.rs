@@ -7,11 +7,12 @@
 //! - If this node leads and its state machine is stuck or suspended, it hands leadership over to another node.
 //! - It does the same if another node can give a follower more of the history ([`heirs`]).
 //! - It gets a parked replica going again ([`skips`]).
+//! - It replaces a leader whose process has died ([`failover`]).
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::{Instance, heirs, skips};
+use super::{Instance, failover, heirs, skips};
 use crate::error::Stopped;
 use crate::format::entry::EntryId;
 use crate::members::replace_lost_disk::{is_replacing, replace_lost_disk};
@@ -109,6 +110,7 @@ impl Supervisor {
             () = self.watch() => {}
             () = heirs::serve(&self.instance, self.election) => {}
             () = skips::attend(&self.instance, &self.provenance) => {}
+            () = failover::attend(&self.instance, self.election) => {}
         }
     }
 

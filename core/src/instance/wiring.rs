@@ -249,10 +249,10 @@ impl Foundation {
             wall_clock,
         };
         let history = Arc::new(History::new(shared_history, past, keep));
-        let (name, config) = (
-            identity.cluster_name.clone(),
-            ConsensusConfig { heartbeat, election, wall_clock, may_sleep: is_further },
-        );
+        let name = identity.cluster_name.clone();
+        let has_fast_failover = history.node.has_fast_failover;
+        let config =
+            ConsensusConfig { heartbeat, election, wall_clock, may_sleep: is_further, has_fast_failover };
         let starting = Consensus::start(
             (name, group),
             scrub,

@@ -68,6 +68,12 @@ struct Admission {
     unread: Arc<Semaphore>,
 }
 
+impl Drop for Admission {
+    fn drop(&mut self) {
+        self.consensus.succession.closed_streams.raise();
+    }
+}
+
 impl Admission {
     /// Returns the requests that come before the first refused request.
     fn filter(self, requests: BoxStream<'static, AppendRequest>) -> BoxStream<'static, AppendRequest> {
@@ -85,6 +91,8 @@ impl Admission {
                 }
                 // A former leader needs a reply, to learn the new term.
                 request.committed = None;
+            } else {
+                admission.consensus.renew_promise().await;
             }
             Some((request, (admission, requests, Some(entering))))
         });

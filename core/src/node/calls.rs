@@ -229,6 +229,11 @@ impl Handler {
         })
     }
 
+    async fn lease_ns(&self, _: Route, term: u64) -> TransportResult<Option<u64>> {
+        let lease = self.instance.consensus.read_lease_in(term);
+        Ok(lease.and_then(|lease| lease.as_nanos().try_into().ok()))
+    }
+
     async fn disk_delay(&self, _: Route) -> TransportResult<u32> {
         lock(&self.instance.peers.pace.answers_since_probed).clear();
         Ok(lock(&self.instance.replica.telemetry().load.disk_delay)

@@ -33,4 +33,6 @@ pub struct Extras {
     pub admits_nodes: bool,
     /// The name of the nodes that may fail together with this one.
     pub zone: Option<String>,
+    /// Whether leases are short, so that a dead leader is replaced sooner.
+    pub has_fast_failover: bool,
 }

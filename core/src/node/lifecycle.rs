@@ -265,6 +265,7 @@ async fn open(
         expects_keys,
         admits_nodes,
         zone,
+        has_fast_failover,
     }: Extras,
 ) -> Result<UntypedNode, StartError> {
     let model = service.0.model();
@@ -305,6 +306,7 @@ async fn open(
         failed_records,
         migrations: Arc::new(Migrations::new(options.build, held_groups)),
         zones: Zones::new(zone),
+        has_fast_failover,
     });
     let kind = GroupKind::First { if_empty, transport: transport.clone(), members, contacts };
     let foundation = Foundation {

@@ -22,6 +22,7 @@ use openraft::{Config, Raft, SnapshotPolicy};
 use super::failed_reads::FailedReads;
 use super::leadership::elections::Timer;
 use super::leadership::followers::Followers;
+use super::leadership::promise::{SHORT_LEASES_PER_ELECTION, Succession};
 use super::leadership::{Leadership, LeadershipWatch, leadership_of};
 use super::log::LogAdapter;
 use super::machine::{MachineAdapter, SnapshotHandle, to_raft_snapshot};
@@ -71,6 +72,8 @@ pub(crate) struct ConsensusConfig {
     pub(crate) wall_clock: fn() -> u64,
     /// Whether the group runs without regular heartbeats ([`super::on_demand`]).
     pub(crate) may_sleep: bool,
+    /// Whether leases are short, so that followers can waive them ([`super::leadership::promise`]).
+    pub(crate) has_fast_failover: bool,
 }
 
 impl ConsensusConfig {
@@ -159,6 +162,9 @@ pub(crate) struct Consensus {
     pub(super) followers: Followers,
     /// Duration of a leader's lease. It never grows: the leader cannot know how patient its followers are.
     pub(super) lease: Duration,
+    /// The part of the lease on which this node's reads rely.
+    pub(super) read_lease: Duration,
+    pub(crate) succession: Arc<Succession>,
     pub(super) patience: Arc<Patience>,
     pub(super) on_demand: Option<Arc<OnDemand>>,
     pub(super) probes: Arc<Mutex<Probes>>,
@@ -231,6 +237,8 @@ impl Consensus {
             clock,
             followers,
             lease,
+            read_lease: if config.has_fast_failover { lease / SHORT_LEASES_PER_ELECTION } else { lease },
+            succession: Arc::new(Succession::new(config.election, patience.now())),
             patience,
             on_demand,
             probes: Arc::default(),
@@ -287,6 +295,11 @@ impl Consensus {
 
     pub(crate) fn leadership(&self) -> Leadership {
         leadership_of(&self.raft.server_metrics().borrow_watched())
+    }
+
+    /// This node's vote, even if it is not durable yet.
+    pub(super) fn latest_vote(&self) -> Option<Vote> {
+        self.machine.reader.log.state().vote
     }
 
     /// Whether this node follows the leader that was elected with `vote`.

@@ -27,6 +27,7 @@
 //!   the log which log index, log time and fence are at the end of the snapshot.
 //! - openraft reads committed entries ahead without a limit in bytes. So [`log`] leaves their bodies out, and [`machine`] loads them.
 //! - A lease must hold by the node's own clock. So we check the replies ourselves before a read is answered ([`leadership::confirm`]).
+//! - A lease that a follower has cleared stays cleared for the whole term. [`leadership::promise`] keeps it if the leader returns.
 //! - openraft's `change_membership` makes two changes in one call. If the caller crashes between the two changes, the group keeps the
 //!   intermediate membership. So we write each membership with a separate call to `append_membership`. [`crate::members::goal`] decides on
 //!   the order of the memberships, and [`members`] writes them.

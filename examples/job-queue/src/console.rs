@@ -18,6 +18,7 @@ pub fn main() -> ExitCode {
     Server::new(Queue::default)
         .name("job-queue")
         .failed_records(lovebird::FailedRecords::skip())
+        .fast_failover()
         .main_with_console(7201, console)
 }
 

@@ -17,6 +17,7 @@ pub fn main() -> ExitCode {
     Server::new(Locks::default)
         .name("locks")
         .failed_records(lovebird::FailedRecords::skip())
+        .fast_failover()
         .main_with_console(7101, console)
 }
 

@@ -17,6 +17,7 @@ pub fn main() -> ExitCode {
     Server::new(Book::default)
         .name("order-book")
         .failed_records(lovebird::FailedRecords::skip())
+        .fast_failover()
         .main_with_console(7301, console)
 }
 

@@ -8,6 +8,7 @@ fn main() -> std::process::ExitCode {
     Server::new(|| OnDisk::new(Database))
         .name("sql")
         .failed_records(FailedRecords::skip())
+        .fast_failover()
         .routes(http::routes())
         .query_path("/db/query")
         .main()

@@ -29,6 +29,7 @@ pub(super) fn config(env: &Environment, state: &NodeState, run: u64) -> Config {
         options: options(env, state.id, run),
         rebalances: env.groups.is_some_and(|groups| groups.rebalances),
         zone: env.zones.iter().position(|zone| zone.contains(&state.id)).map(|zone| format!("zone-{zone}")),
+        has_fast_failover: has_fast_failover(env.seed, state.id, run),
         ..state.machine.config()
     };
     if matches!(env.software, Software::Shipped(_)) {
@@ -50,6 +51,11 @@ pub(super) fn config(env: &Environment, state: &NodeState, run: u64) -> Config {
         config.members = env.members.clone();
     }
     config
+}
+
+/// A third of the clusters have fast failover, but some of their starts lack it.
+fn has_fast_failover(seed: u64, node: u64, run: u64) -> bool {
+    Rng::new(seed, 40).once_in(3) && !Rng::new(seed, 1_000_000 * node + 700_000 + run).once_in(5)
 }
 
 /// Whether the first group's log has entries. This opens a copy of the disk, so that it changes nothing.

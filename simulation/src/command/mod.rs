@@ -60,6 +60,8 @@ enum Command {
     Stores(disasters::Options),
     /// Send commands that fail on one, two or all nodes, while nodes crash. This tests the library with a service of its own.
     Poison(disasters::Options),
+    /// Kill leaders and reset their connections, beside lease reads. This tests the library with a service of its own.
+    Failover(disasters::Options),
     /// Run a topic, a table and a job through faults, while operators switch its versions. This tests the library with a job of its own.
     Jobs(disasters::Options),
     /// Archive a cluster through faults, and restore it to random points. This tests the library with a service of its own.
@@ -99,6 +101,7 @@ pub fn main(scenarios: &[Scenario]) -> ExitCode {
         Command::Disasters(options) => disasters::run(crate::disasters::Kind::Disasters, &options),
         Command::Slow(options) => disasters::run(crate::disasters::Kind::Slow, &options),
         Command::Poison(options) => disasters::run(crate::disasters::Kind::Poison, &options),
+        Command::Failover(options) => disasters::run(crate::disasters::Kind::Failover, &options),
         Command::Stores(options) => disasters::run(crate::disasters::Kind::Stores, &options),
         Command::Archives(options) => disasters::run(crate::disasters::Kind::Archives, &options),
         Command::Jobs(options) => disasters::run(crate::disasters::Kind::Jobs, &options),

@@ -6,7 +6,7 @@
 //!
 //! `slow` tells another story with the same nodes and clients: nothing is damaged, but everything is slow. `stores` gives the same nodes a
 //! state on disk, and `jobs` a topic, a table and a job. `poison` sends them commands that fail. `archives`
-//! restores them to points of an archive. These stories list their own invariants.
+//! restores them to points of an archive. `failover` kills leaders and resets their connections. These stories list their own invariants.
 //!
 //! # Invariants
 //!
@@ -26,6 +26,7 @@ mod stores;
 mod jobs;
 mod poison;
 mod archives;
+mod failover;
 mod world;
 mod faults;
 mod supervision;
@@ -63,6 +64,7 @@ pub(crate) enum Kind {
     Jobs,
     Poison,
     Archives,
+    Failover,
 }
 
 impl Kind {
@@ -75,6 +77,7 @@ impl Kind {
             Kind::Jobs => "jobs",
             Kind::Poison => "poison",
             Kind::Archives => "archives",
+            Kind::Failover => "failover",
         }
     }
 }
@@ -95,6 +98,7 @@ async fn play(kind: Kind, seed: u64, journal: Journal) {
         _ if let Some(setup) = &world.poison => poison::play(&world, setup).await,
         _ if let Some(setup) = &world.archives => archives::play(&world, setup).await,
         _ if kind == Kind::Slow => slow::play(&world).await,
+        _ if kind == Kind::Failover => failover::play(&world).await,
         _ => story::play(&world).await,
     };
     if let Err(broken) = played {

@@ -59,6 +59,7 @@ fn config(world: &StoryWorld, machine: &StoryMachine) -> Config {
         failed_records: world.poison.as_ref().map(|setup| setup.settings()),
         clock_jump_max: Duration::from_hours(if follows_clock_jumps { 24 } else { 0 }),
         log_bytes: has_small_log.then_some(8 << 10),
+        has_fast_failover: super::failover::is_fast(world.seed, machine.id),
         ..machine.config()
     };
     let with_address = |id: &u64| (*id, address(*id));
@@ -84,6 +85,7 @@ fn options(world: &StoryWorld) -> Options {
             Options { heartbeat: Duration::from_millis(150), election: Duration::from_millis(600), ..options }
         }
         Kind::Slow => options,
+        Kind::Failover => Options::default(),
         // With a long log, a new member meets the skipped records.
         Kind::Poison if world.seed.is_multiple_of(2) => {
             Options { applies_in_place: true, ..Options::default() }

@@ -140,6 +140,7 @@ impl UntypedCluster {
             options: Options { wall_clock, ..self.options },
             repairs: self.repairs,
             failed_records: self.failed_records,
+            has_fast_failover: self.has_fast_failover,
             rebalances: self.rebalances,
             zone: self.zone_of.as_ref().map(|zone_of| zone_of(id)),
             ..Config::default()

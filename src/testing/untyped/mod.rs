@@ -57,6 +57,8 @@ pub struct UntypedCluster {
     pub(super) repairs: bool,
     /// What the nodes that start from now on do at a record that fails.
     pub failed_records: Option<FailedRecords>,
+    /// Whether the nodes have short leases.
+    pub has_fast_failover: bool,
     model: Model,
     /// The names from [`Cluster::with_groups`](super::Cluster::with_groups).
     names: Vec<(String, StateReader)>,
@@ -89,6 +91,7 @@ impl UntypedCluster {
             zone_of: None,
             repairs: false,
             failed_records: None,
+            has_fast_failover: false,
             model,
             names: Vec::new(),
             machines: (1..=size).map(|id| (id, Machine::new(format!("node-{id}"), id))).collect(),

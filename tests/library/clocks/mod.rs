@@ -3,6 +3,7 @@
 #[path = "../../../examples/leases/service.rs"]
 mod service;
 
+mod failover;
 mod leader_lease;
 mod log_time;
 mod slow_nodes;

@@ -9,6 +9,7 @@
 //!
 //! A count whose source is missing is absent, never zero. `perf` slows each system call, so it gets a turn of its own.
 
+mod callgrind;
 mod inside;
 mod perf;
 mod sockets;
@@ -24,6 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::process::{Process, Usage};
 use crate::system::Outcome;
+pub(crate) use callgrind::Callgrind;
 pub(crate) use inside::count_until_input_ends;
 use perf::Perf;
 use sockets::Sockets;

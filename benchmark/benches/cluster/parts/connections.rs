@@ -1,19 +1,34 @@
 //! Writes by clients with their own connections.
 
+use std::path::Path;
+use std::process::Command;
+
 use super::goals::at_least;
 use super::writes::{figures, rate, rows, table};
 use crate::load::Mix;
 use crate::parts::Part;
 use crate::scale::Scale;
-use crate::subject::{Clients, Subject};
+use crate::subject::{Clients, RunningSystem, Subject};
 use crate::system::Outcome;
+use crate::systems::server::Servers;
 
 /// Each goal names another system and a ratio. Our rate must be at least this ratio times the rate of that system.
 const GOALS: [(&str, f64); 1] = [("probe", 0.9)];
 
-/// Measures writes of 100 bytes by clients with their own connections.
-pub(crate) async fn measure(subjects: &[Box<dyn Subject>], scale: &Scale) -> Outcome<Part> {
-    let subjects: Vec<&dyn Subject> = subjects.iter().map(AsRef::as_ref).collect();
+/// Measures writes of 100 bytes by clients with their own connections. With `http_dir`, three HTTP servers take part.
+pub(crate) async fn measure(
+    subjects: &[Box<dyn Subject>],
+    http_dir: Option<&Path>,
+    scale: &Scale,
+) -> Outcome<Part> {
+    let mut subjects: Vec<&dyn Subject> = subjects.iter().map(AsRef::as_ref).collect();
+    let http;
+    if let Some(dir) = http_dir {
+        let servers =
+            Servers::start(dir, |program| Command::new(program), &["--http-connections=512"]).await?;
+        http = RunningSystem::new(servers, dir);
+        subjects.insert(subjects.len().min(1), &http);
+    }
     let rows = rows(&subjects, Clients::Each, Mix::writes(100), &scale.connections, scale).await?;
     let mut goals = Vec::new();
     for (other, ratio) in GOALS {

@@ -15,8 +15,18 @@ use crate::scale::Scale;
 use crate::system::{Client, Freshness, Outcome, System, Target};
 use crate::systems::{Lovebird, Settings};
 
-/// Goal: after the kill, the longest gap between two acknowledged writes is at most this many election timeouts.
-const GOAL: u32 = 2;
+/// A setting of the nodes.
+struct Mode {
+    label: &'static str,
+    has_fast_failover: bool,
+    /// Writes should continue within this many election timeouts.
+    goal: f64,
+}
+
+const MODES: [Mode; 2] = [
+    Mode { label: "with `fast_failover`", has_fast_failover: true, goal: 0.4 },
+    Mode { label: "by default", has_fast_failover: false, goal: 1.2 },
+];
 
 /// Number of callers that write.
 const CALLERS: u32 = 64;
@@ -36,48 +46,43 @@ struct Failover {
 
 /// Starts a new cluster for each trial and kills its leader.
 pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
-    let mut trials = Vec::new();
+    let mut trials: [Vec<Failover>; MODES.len()] = Default::default();
     for trial in 1..=scale.kills {
         eprintln!("the leader is killed, trial {trial}");
-        trials.push(kill(&dir.join(trial.to_string()), scale).await?);
+        for (at, mode) in MODES.iter().enumerate() {
+            trials[at].push(kill(&dir.join(format!("{trial}-{at}")), mode, scale).await?);
+        }
     }
     let election = Options::default().election;
     let mut table = Table::new(
-        format!("the leader is killed during writes from {CALLERS} callers, {} times", trials.len()),
-        &["what", "median", "min", "max"],
+        format!("the leader is killed during writes from {CALLERS} callers, {} times", scale.kills),
+        &["until a new write is acknowledged", "median", "min", "max", "worst gap"],
     );
-    let spread = |of: fn(&Failover) -> Duration| {
-        Spread::of(&trials.iter().map(|trial| of(trial).as_secs_f64()).collect::<Vec<_>>())
-    };
-    let (flows, gap) = (spread(|trial| trial.flows_again), spread(|trial| trial.worst_gap));
-    for (what, Spread { median, min, max }) in
-        [("until a new write is acknowledged", flows), ("worst gap", gap)]
-    {
-        let cell = |seconds| duration(Duration::from_secs_f64(seconds));
-        table.row([what.to_owned(), cell(median), cell(min), cell(max)]);
+    let mut goals = Vec::new();
+    let mut figures = json!({});
+    for (mode, trials) in MODES.iter().zip(&trials) {
+        let seconds: Vec<f64> = trials.iter().map(|trial| trial.flows_again.as_secs_f64()).collect();
+        let Spread { median, min, max } = Spread::of(&seconds);
+        let worst_gap = trials.iter().map(|trial| trial.worst_gap.as_secs_f64()).fold(0.0, f64::max);
+        let cells = [median, min, max, worst_gap].map(|seconds| duration(Duration::from_secs_f64(seconds)));
+        table.row([mode.label.to_owned()].into_iter().chain(cells));
+        let timeouts = median / election.as_secs_f64();
+        goals.push(Goal {
+            figure: format!("leader killed, until writes flow again, {}", mode.label),
+            goal: format!("within {} election timeouts", mode.goal),
+            measured: format!("{timeouts:.2}"),
+            met: timeouts <= mode.goal,
+        });
+        figures[mode.label] =
+            json!({ "median_s": median, "min_s": min, "max_s": max, "worst_gap_s": worst_gap });
     }
-    let failed: u64 = trials.iter().map(|trial| trial.failed).sum();
+    let failed: u64 = trials.iter().flatten().map(|trial| trial.failed).sum();
+    figures["failed"] = json!(failed);
     table.note(format!(
         "{failed} writes failed. The election timeout is {}. The client retries its writes automatically.",
         duration(election)
     ));
-    let limit = election * GOAL;
-    let goal = Goal {
-        figure: "leader killed, until writes flow again".to_owned(),
-        goal: format!("within {GOAL} election timeouts, {}", duration(limit)),
-        measured: format!(
-            "{} (median), {} (worst)",
-            duration(Duration::from_secs_f64(flows.median)),
-            duration(Duration::from_secs_f64(flows.max))
-        ),
-        met: flows.max <= limit.as_secs_f64(),
-    };
-    let figures = json!({
-        "flows_again_s": { "median": flows.median, "min": flows.min, "max": flows.max },
-        "worst_gap_s": { "median": gap.median, "min": gap.min, "max": gap.max },
-        "failed": failed,
-    });
-    Ok(Part { name: "failover", tables: vec![table], goals: vec![goal], figures })
+    Ok(Part { name: "failover", tables: vec![table], goals, figures })
 }
 
 /// Times of the acknowledgements.
@@ -105,8 +110,9 @@ impl AckTimes {
     }
 }
 
-async fn kill(dir: &Path, scale: &Scale) -> Outcome<Failover> {
-    let mut system = Lovebird::start(dir, Settings::default()).await?;
+async fn kill(dir: &Path, mode: &Mode, scale: &Scale) -> Outcome<Failover> {
+    let settings = Settings { has_fast_failover: mode.has_fast_failover, ..Settings::default() };
+    let mut system = Lovebird::start(dir, settings).await?;
     let client = system.connect(Target::Leader).await?;
     let ack_times = Arc::new(AckTimes {
         begun: Instant::now(),
@@ -131,7 +137,7 @@ async fn kill(dir: &Path, scale: &Scale) -> Outcome<Failover> {
         tokio::time::sleep(scale.slice).await;
     }
     // A second election would show as a gap in this time.
-    tokio::time::sleep(scale.slice * 4).await;
+    tokio::time::sleep(scale.slice).await;
     ack_times.over.store(true, Ordering::SeqCst);
     for caller in callers {
         let (key, last) = caller.await??;

@@ -12,9 +12,9 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::goals::at_least;
-use crate::limits::Probe;
 use crate::load::Value;
 use crate::parts::Part;
+use crate::probe::Probe;
 use crate::process::Usage;
 use crate::scale::Scale;
 use crate::service::{Put, Values};

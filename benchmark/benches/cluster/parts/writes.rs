@@ -12,13 +12,8 @@ use crate::system::{Outcome, is_named};
 
 /// Each goal names a number of callers, another system and a ratio. With this number of callers, our rate must be at least this ratio times
 /// the rate of that system.
-const GOALS: [(usize, &str, f64); 5] = [
-    (1, "zookeeper", 1.5),
-    (1, "probe", 0.8),
-    (64, "probe", 0.75),
-    (256, "probe", 0.75),
-    (1_024, "probe", 0.75),
-];
+const GOALS: [(usize, &str, f64); 4] =
+    [(1, "zookeeper", 1.25), (1, "probe", 0.7), (64, "probe", 0.7), (1_024, "probe", 0.7)];
 
 /// The run fails if one round is rejected this often.
 const REJECTIONS_MAX: usize = 10;

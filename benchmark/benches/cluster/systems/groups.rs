@@ -1,4 +1,4 @@
-//! Lovebird with many groups: nodes in their own processes, which can be killed, started again and added.
+//! Lovebird with many groups: nodes in their own processes, which can be killed and started again.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lovebird::{
-    Change, GroupClient, GroupId, GroupsReport, NodeBuilder, NodeId, Operator, Read, ReplicaActivity,
-    ReplicaStatus, Role, Service, Standing,
+    GroupClient, GroupId, GroupsReport, NodeBuilder, NodeId, Operator, Read, ReplicaActivity, ReplicaStatus,
+    Role, Service,
 };
 
 use super::feeds;
@@ -44,9 +44,6 @@ pub(crate) struct GroupNodeOptions {
     /// The addresses of all nodes, in the order of their ids.
     #[arg(long = "address")]
     addresses: Vec<String>,
-    /// Number of nodes at the start.
-    #[arg(long)]
-    founders: NodeId,
     /// Number of groups of the name `values`.
     #[arg(long)]
     groups: u32,
@@ -66,7 +63,6 @@ pub(crate) struct GroupNodeOptions {
 #[derive(Debug)]
 pub(crate) struct GroupCluster {
     dir: PathBuf,
-    founders: NodeId,
     groups: u32,
     feeds: Vec<String>,
     setup: Option<Setup>,
@@ -134,7 +130,6 @@ impl GroupCluster {
             (0..founders).map(|_| free_ports().map(|[port]| address(port))).collect::<Outcome<_>>()?;
         let mut cluster = GroupCluster {
             dir: dir.to_owned(),
-            founders,
             groups,
             feeds,
             setup,
@@ -152,7 +147,6 @@ impl GroupCluster {
     pub(crate) fn start_node(&mut self, id: NodeId) -> Outcome<()> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["group-node", "--id", &id.to_string(), "--groups", &self.groups.to_string()]);
-        command.args(["--founders", &self.founders.to_string()]);
         command.arg("--data").arg(self.dir.join(id.to_string()));
         command.args(self.addresses.iter().flat_map(|address| ["--address", address]));
         command.args(self.feeds.iter().flat_map(|feed| ["--feed", feed]));
@@ -175,18 +169,6 @@ impl GroupCluster {
     /// Kills a node with SIGKILL.
     pub(crate) fn kill(&mut self, id: NodeId) -> Outcome<()> {
         self.nodes.remove(&id).ok_or("the node does not run")?.kill()
-    }
-
-    /// Starts another node and makes it a voter.
-    pub(crate) async fn add_node(&mut self) -> Outcome<()> {
-        let (operator, [port]) = (self.operator(), free_ports()?);
-        self.addresses.push(address(port));
-        let node = self.addresses.len() as NodeId;
-        self.start_node(node)?;
-        self.until("the new node answers", |_| true).await?;
-        let change = Change::Add { node, address: address(port), standing: Standing::Voter };
-        operator.change(change, None, |_| {}).await?;
-        Ok(())
     }
 
     /// An operator's handle for the running nodes.
@@ -323,7 +305,6 @@ impl Client for GroupHandle {
 
 /// Runs in a node's process until its standard input ends.
 pub(crate) async fn run(options: GroupNodeOptions) -> Outcome<()> {
-    let founders = &options.addresses[..options.founders as usize];
     let mut builder = NodeBuilder::new(<Values>::default)
         .groups(VALUES, options.groups, |_| <Values>::default())
         .replicas(3)
@@ -339,11 +320,8 @@ pub(crate) async fn run(options: GroupNodeOptions) -> Outcome<()> {
     if let Some(zone) = &options.zone {
         builder = builder.zone(zone);
     }
-    if options.id > options.founders {
-        builder = builder.join(founders);
-    } else {
-        builder = (1..).zip(founders).fold(builder, |builder, (id, address)| builder.member(id, address));
-    }
+    builder =
+        (1..).zip(&options.addresses).fold(builder, |builder, (id, address)| builder.member(id, address));
     let kafka = match &options.kafka {
         Some(address) => Some(bind_kafka(address).await?),
         None => None,

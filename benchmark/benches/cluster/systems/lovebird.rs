@@ -66,6 +66,9 @@ pub(crate) struct NodeOptions {
     /// Applies small batches on the async runtime.
     #[arg(long)]
     apply_in_place: bool,
+    /// Replaces a dead leader sooner.
+    #[arg(long)]
+    fast_failover: bool,
     /// Uses TLS, with the files in this directory.
     #[arg(long)]
     certificates: Option<PathBuf>,
@@ -93,6 +96,8 @@ pub(crate) struct Settings {
     pub(crate) describes: bool,
     /// Whether nodes call `NodeBuilder::apply_in_place`.
     pub(crate) applies_in_place: bool,
+    /// Whether nodes call `NodeBuilder::fast_failover`.
+    pub(crate) has_fast_failover: bool,
     /// Whether nodes record a trace.
     pub(crate) is_traced: bool,
 }
@@ -119,6 +124,7 @@ impl Lovebird {
             }
             command.args(settings.describes.then_some("--describe"));
             command.args(settings.skips.then_some("--skip"));
+            command.args(settings.has_fast_failover.then_some("--fast-failover"));
             if settings.scrubs {
                 command.arg("--scrub");
             }
@@ -324,6 +330,9 @@ async fn run_with<const DESCRIBES: bool>(options: NodeOptions) -> Outcome<()> {
     }
     if options.scrub {
         builder = builder.repair_automatically();
+    }
+    if options.fast_failover {
+        builder = builder.fast_failover();
     }
     if options.apply_in_place {
         builder = builder.apply_in_place();

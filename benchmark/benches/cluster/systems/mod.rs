@@ -6,6 +6,7 @@ pub(crate) mod feeds;
 pub(crate) mod streams;
 pub(crate) mod on_disk;
 pub(crate) mod rows;
+pub(crate) mod server;
 pub(crate) mod tool;
 
 // The other measured systems, and the code that starts their processes.
@@ -19,8 +20,6 @@ mod nats;
 mod nodes;
 #[cfg(feature = "peers")]
 mod peer;
-#[cfg(feature = "peers")]
-mod redis;
 #[cfg(feature = "peers")]
 mod zookeeper;
 

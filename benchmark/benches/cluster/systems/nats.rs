@@ -23,7 +23,7 @@ const STREAM: &str = "benchmark";
 /// Maximum number of writes in flight for each client. No run has more callers than this.
 const WRITES_MAX: usize = 1 << 14;
 
-/// Three servers with default settings: each syncs its files only every two minutes.
+/// Three servers that sync each write. By default, they would sync only every two minutes. This needs NATS 2.10 or later.
 #[derive(Debug)]
 pub(crate) struct Nats {
     nodes: Nodes,
@@ -50,7 +50,7 @@ impl Nats {
             let store = dir.join(&name);
             let file = dir.join(format!("{name}.conf"));
             let configuration = format!(
-                "server_name: {name}\nlisten: \"{address}\"\njetstream {{ store_dir: \"{}\" }}\n\
+                "server_name: {name}\nlisten: \"{address}\"\njetstream {{ store_dir: \"{}\", sync_interval: always }}\n\
                  cluster {{ name: benchmark, listen: \"{peer}\", routes: [{routes}] }}\n",
                 store.display()
             );
@@ -112,7 +112,7 @@ impl System for Nats {
     fn facts(&self) -> Facts {
         Facts {
             name: format!("NATS JetStream {}", self.version),
-            acknowledges: "three, acknowledged before it is synced",
+            acknowledges: "three, with `sync_interval: always`",
         }
     }
 

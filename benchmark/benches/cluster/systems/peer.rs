@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{etcd, nats, redis, zookeeper};
+use super::{etcd, nats, zookeeper};
 use crate::subject::{RunningSystem, Subject};
 use crate::system::Outcome;
 
@@ -12,13 +12,11 @@ pub(crate) enum PeerKind {
     Etcd,
     ZooKeeper,
     Nats,
-    Redis,
 }
 
 impl PeerKind {
     /// All other systems.
-    pub(crate) const ALL: [PeerKind; 4] =
-        [PeerKind::Etcd, PeerKind::ZooKeeper, PeerKind::Nats, PeerKind::Redis];
+    pub(crate) const ALL: [PeerKind; 3] = [PeerKind::Etcd, PeerKind::ZooKeeper, PeerKind::Nats];
 
     /// Name in small letters.
     pub(crate) fn name(self) -> &'static str {
@@ -26,7 +24,6 @@ impl PeerKind {
             PeerKind::Etcd => "etcd",
             PeerKind::ZooKeeper => "zookeeper",
             PeerKind::Nats => "nats",
-            PeerKind::Redis => "redis",
         }
     }
 
@@ -36,7 +33,6 @@ impl PeerKind {
             PeerKind::Etcd => etcd::Etcd::installed(),
             PeerKind::ZooKeeper => zookeeper::ZooKeeper::installed(),
             PeerKind::Nats => nats::Nats::installed(),
-            PeerKind::Redis => redis::Redis::installed(),
         }
     }
 
@@ -46,7 +42,6 @@ impl PeerKind {
             PeerKind::Etcd => Box::new(RunningSystem::new(etcd::Etcd::start(dir).await?, dir)),
             PeerKind::ZooKeeper => Box::new(RunningSystem::new(zookeeper::ZooKeeper::start(dir).await?, dir)),
             PeerKind::Nats => Box::new(RunningSystem::new(nats::Nats::start(dir).await?, dir)),
-            PeerKind::Redis => Box::new(RunningSystem::new(redis::Redis::start(dir).await?, dir)),
         })
     }
 }

@@ -208,6 +208,9 @@ macro_rules! table_of_calls {
                 /// The skipped records, and the record before which this replica waits.
                 failed_records(group: GroupId) -> Reply<Vec<FailedRecord>>,
                     Monitor, REPEATABLE, "failed records";
+                /// The lease on which the leader of `term` relies, in nanoseconds. `None` if this member is not that leader.
+                lease_ns(route: Route, term: u64) -> Reply<Option<u64>>,
+                    Replicate, REPEATABLE, "lease";
                 /// How long a write to the member's log takes at present, in milliseconds.
                 disk_delay(route: Route) -> Reply<u32>,
                     Replicate, REPEATABLE, "probe";

@@ -53,9 +53,11 @@ impl Consensus {
         }
         self.wake();
         let (begun, term) = (Instant::now(), self.leadership().term);
-        // In a slow world, a lease may end before the answers that grant it have arrived.
-        let confirm =
-            if self.patience.factor() > 1 && !self.has_lease(term) { Confirm::Quorum } else { confirm };
+        // A short lease ends between two heartbeats. In a slow world, any lease may end before the answers that grant it
+        // have arrived. The margin lets the lease last until the check below.
+        let may_lapse = self.has_fast_failover() || self.patience.factor() > 1;
+        let is_lapsing = may_lapse && !self.has_lease(term, self.read_lease * 9 / 10);
+        let confirm = if is_lapsing { Confirm::Quorum } else { confirm };
         let policy = match confirm {
             Confirm::Quorum if !self.may_probe() => return Err("no majority answers this leader".to_owned()),
             Confirm::Quorum => ReadPolicy::ReadIndex,
@@ -81,8 +83,20 @@ impl Consensus {
         }
     }
 
-    fn has_lease(&self, term: u64) -> bool {
-        let counts = self.followers.within_lease(self.lease, runtime::time_suspended());
+    pub(crate) fn has_fast_failover(&self) -> bool {
+        self.read_lease < self.lease
+    }
+
+    /// The lease on which this node relies as the leader of `term`. A leadership never outlasts a restart, so the answer
+    /// holds for the whole term.
+    pub(crate) fn read_lease_in(&self, term: u64) -> Option<Duration> {
+        let now = self.leadership();
+        (now.role == Role::Leader && now.term == term).then_some(self.read_lease)
+    }
+
+    fn has_lease(&self, term: u64, length: Duration) -> bool {
+        let length = if planted::is(Bug::TrustWholeLease) { self.lease } else { length };
+        let counts = self.followers.within_lease(length, runtime::time_suspended());
         self.followers.confirm(&self.membership(), *self.raft().node_id(), term, counts)
     }
 
@@ -94,7 +108,7 @@ impl Consensus {
     ///   lease length ago.
     async fn is_confirmed_by_quorum(&self, confirm: Confirm, begun: Instant, term: u64) -> bool {
         if confirm == Confirm::Lease {
-            return self.has_lease(term);
+            return self.has_lease(term, self.read_lease);
         }
         let (own, membership) = (*self.raft().node_id(), self.membership());
         let confirmed = async {

@@ -3,6 +3,7 @@
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{VoteRequest as RaftVoteRequest, VoteResponse};
 
+use super::promise::{Promise, SHORT_LEASES_PER_ELECTION};
 use crate::ports::runtime::lock;
 use crate::ports::transport::{TransportResult, VoteReply, VoteRequest};
 use crate::raft::consensus::{Consensus, stopped};
@@ -33,7 +34,35 @@ impl Consensus {
         self.raft().runtime_config().elect(timer.takes_part && (timer.campaigns || self.on_demand.is_none()));
     }
 
+    /// Begins a pre-vote now, unless the leader of `term` has a lease or a successor.
+    pub(crate) async fn stand_against(&self, term: u64) {
+        let promise = self.succession.promise.lock().await;
+        let is_free =
+            self.vote_for_leader_of(term).is_some() && !promise.is_renewed(term, self.patience.now());
+        if is_free && lock(&self.election_timer).takes_part {
+            crate::sometimes!("a follower stands as soon as a dead leader's lease has ended");
+            // An error means that consensus has stopped.
+            let _ = self.raft().trigger().elect(true).await;
+        }
+    }
+
+    /// The refusal that openraft would give, if this follower had not waived its lease earlier in the term.
+    fn refusal_by(&self, promise: &Promise, request: &VoteRequest) -> Option<VoteReply> {
+        let vote = self.latest_vote()?;
+        let has_leaders_consent = request.leadership_transfer || request.vote.node == vote.node;
+        if has_leaders_consent || !promise.is_renewed(vote.term, self.patience.now()) {
+            return None;
+        }
+        crate::sometimes!("a follower keeps the lease of a leader that it had given up");
+        Some(VoteReply { vote, granted: false, last: None, runs: Vec::new() })
+    }
+
     pub(crate) async fn vote(&self, request: VoteRequest) -> TransportResult<VoteReply> {
+        // Appends wait for this lock until openraft has decided.
+        let promise = self.succession.promise.lock().await;
+        if let Some(refusal) = self.refusal_by(&promise, &request) {
+            return Ok(refusal);
+        }
         let mut converted = to_raft_request(&request);
         // openraft wants the vote of the leader that hands over, but our message has only a flag. That is enough, because a term has one
         // leader, and its successor stands in the next term. A node that follows a newer leader refuses that term.
@@ -46,11 +75,20 @@ impl Consensus {
     }
 
     pub(crate) async fn pre_vote(&self, request: VoteRequest) -> TransportResult<VoteReply> {
+        // A dead leader's lease may end a moment later here than at the candidate, which would not ask again soon.
+        let moment = self.lease / SHORT_LEASES_PER_ELECTION;
+        drop(self.patience.timeout(moment, self.succession.outlasting.lock()).await);
+        if let Some(refusal) = self.refusal_by(&*self.succession.promise.lock().await, &request) {
+            return Ok(refusal);
+        }
         let mut reply =
             self.raft().pre_vote(to_raft_request(&request)).await.map(to_reply).map_err(stopped)?;
         // A leader that stands again no longer uses its lease, so it need not wait after a restart. openraft knows this only in the real vote.
         let (own, asked) = (reply.vote, request.vote);
         reply.granted |= own.node == asked.node && own.term < asked.term && reply.last <= request.last;
+        if reply.last > request.last {
+            self.succession.lagging_candidates.raise();
+        }
         crate::sometimes!(!reply.granted, "a pre-vote is refused");
         Ok(reply)
     }

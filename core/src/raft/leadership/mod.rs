@@ -3,6 +3,7 @@
 pub(super) mod confirm;
 pub(super) mod elections;
 pub(super) mod followers;
+pub(super) mod promise;
 
 use futures_util::FutureExt;
 use openraft::ServerState;

@@ -1,10 +1,8 @@
-//! Many groups on one cluster. Each row starts its own clusters, so `--only groups --rows kill,join` measures some rows alone.
+//! Many groups on one cluster. Each row starts its own clusters, so `--only groups --rows idle,kill` measures some rows alone.
 
 mod idle;
 mod kill;
 mod writes;
-mod join;
-mod limit;
 
 use std::path::Path;
 
@@ -33,10 +31,6 @@ pub(crate) enum GroupsRow {
     Kill,
     /// Writes that are spread over 8 and 64 groups.
     Writes,
-    /// A fourth node joins under load, and the cluster rebalances.
-    Join,
-    /// One name offers 20 times its limit.
-    Limit,
 }
 
 /// Measures these rows, or all rows if `rows` is empty.
@@ -49,8 +43,6 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale, rows: &[GroupsRow]) -> Ou
             GroupsRow::Idle => idle::measure(&dir, scale).await,
             GroupsRow::Kill => kill::measure(&dir, scale).await,
             GroupsRow::Writes => writes::measure(&dir, scale).await,
-            GroupsRow::Join => join::measure(&dir, scale).await,
-            GroupsRow::Limit => limit::measure(&dir, scale).await,
         };
         part.map_err(|error| format!("groups, {row:?}: {error}"))
     });

@@ -11,6 +11,8 @@
 //!
 //! No sender uses a timer to collect more data. A sender lets other tasks run once, and then sends everything that has arrived.
 
+mod raw_grpc;
+mod ring_file;
 mod wire;
 mod client;
 mod leader;
@@ -22,8 +24,7 @@ use std::process::Command;
 use tokio::sync::mpsc;
 
 pub(crate) use self::client::Handle;
-use super::raw_grpc;
-use super::ring_file::RingFile;
+use self::ring_file::RingFile;
 use crate::process::{Process, free_ports};
 use crate::system::{Facts, Outcome, System, Target};
 use crate::systems::until_input_ends;

@@ -13,7 +13,7 @@ use tonic::client::Grpc as Calling;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder, Streaming};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::codegen::{BoxFuture, Service, http};
-use tonic::server::{Grpc as Serving, StreamingService, UnaryService};
+use tonic::server::{Grpc as Serving, StreamingService};
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Request, Response, Status};
@@ -23,7 +23,6 @@ use crate::system::Outcome;
 /// Time limit for a new process to start accepting connections.
 pub(super) const START_MAX: Duration = Duration::from_secs(20);
 
-const UNARY: &str = "/benchmark.Link/Unary";
 const STREAM: &str = "/benchmark.Link/Stream";
 
 /// The HTTP/2 windows are larger than any load here, so flow control never delays a sender. Most messages fit into one frame.
@@ -73,19 +72,9 @@ impl Decoder for RawCodec {
     }
 }
 
-/// The gRPC server. For a unary call, it sends the received message back. For a stream, it sends the messages that the function `A`
-/// returns.
+/// The gRPC server. On each stream, it sends the messages that the function `A` returns.
 #[derive(Clone)]
 struct Handler<A>(A);
-
-impl<A> UnaryService<Bytes> for Handler<A> {
-    type Response = Bytes;
-    type Future = Ready<Result<Response<Bytes>, Status>>;
-
-    fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        ready(Ok(Response::new(request.into_inner())))
-    }
-}
 
 impl<A: Fn(Streaming<Bytes>) -> Messages> StreamingService<Bytes> for Handler<A> {
     type Response = Bytes;
@@ -114,7 +103,6 @@ where
         Box::pin(async move {
             let mut serving = Serving::new(RawCodec).max_decoding_message_size(MESSAGE_BYTES_MAX);
             Ok(match request.uri().path() {
-                UNARY => serving.unary(answering, request).await,
                 STREAM => serving.streaming(answering, request).await,
                 _ => Status::unimplemented("there is no such call").into_http(),
             })
@@ -150,14 +138,6 @@ pub(super) async fn connect(port: u16) -> Outcome<Channel> {
             Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
         }
     }
-}
-
-/// Sends one unary call.
-pub(super) async fn unary(channel: &Channel, message: Bytes) -> Outcome<Bytes> {
-    let mut calling = Calling::new(channel.clone());
-    calling.ready().await?;
-    let path = PathAndQuery::from_static(UNARY);
-    Ok(calling.unary(Request::new(message), path, RawCodec).await?.into_inner())
 }
 
 /// Opens a stream and sends `messages` on it.

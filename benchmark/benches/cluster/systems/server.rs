@@ -1,0 +1,183 @@
+//! Lovebird's built-in server, with JSON over HTTP. This program becomes such a server if [`VARIABLE`] is set.
+
+use std::path::Path;
+use std::process::{Command, ExitCode};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{env, fs};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper_util::rt::TokioIo;
+use lovebird::serve::{Server, axum};
+use lovebird::{Context, Role, StateMachine};
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpStream;
+use tokio::sync::Mutex;
+
+use super::groups::WAIT_MAX;
+use crate::process::{Process, free_ports};
+use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
+
+const VARIABLE: &str = "BENCHMARK_IS_SERVER";
+
+/// The name of the cluster, and of its groups.
+pub(crate) const NAME: &str = "texts";
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Stores a text under a key.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PutText {
+    pub(crate) key: u16,
+    pub(crate) text: String,
+}
+
+/// Like [`Values`](crate::service::Values), but with values that JSON can carry.
+#[derive(Default)]
+pub(crate) struct Texts(Vec<Option<String>>);
+
+impl StateMachine for Texts {
+    type Command = PutText;
+    type Reply = ();
+    type Query = u16;
+    type Answer = Option<String>;
+    type Snapshot = Vec<Option<String>>;
+
+    fn apply(&mut self, _: &Context, PutText { key, text }: PutText) {
+        let place = usize::from(key);
+        if place >= self.0.len() {
+            self.0.resize(place + 1, None);
+        }
+        self.0[place] = Some(text);
+    }
+
+    fn query(&self, _: &Context, key: u16) -> Option<String> {
+        self.0.get(usize::from(key)).cloned().flatten()
+    }
+
+    fn snapshot(&self, _version: u32) -> Self::Snapshot {
+        self.0.clone()
+    }
+
+    fn restore(&mut self, _version: u32, texts: Self::Snapshot) {
+        self.0 = texts;
+    }
+}
+
+/// Runs a server, if this process is meant to.
+pub(crate) fn run_if_asked() -> Option<ExitCode> {
+    env::var_os(VARIABLE).map(|_| Server::new(Texts::default).name(NAME).main())
+}
+
+/// Three servers.
+pub(crate) struct Servers {
+    nodes: Vec<Process>,
+    pub(crate) grpc_addresses: [String; 3],
+    http_addresses: [String; 3],
+}
+
+impl Servers {
+    /// Starts the nodes below `dir`, and waits until one leads. `launch` returns the command that runs a program.
+    pub(crate) async fn start(
+        dir: &Path,
+        launch: impl Fn(&Path) -> Command,
+        flags: &[&str],
+    ) -> Outcome<Servers> {
+        fs::create_dir_all(dir)?;
+        let grpc_addresses = free_ports()?.map(|port| format!("127.0.0.1:{port}"));
+        let http_addresses = free_ports()?.map(|port| format!("127.0.0.1:{port}"));
+        let mut nodes = Vec::new();
+        for (id, (grpc, http)) in (1..).zip(grpc_addresses.iter().zip(&http_addresses)) {
+            let mut command = launch(&env::current_exe()?);
+            command.env(VARIABLE, "1").env("TOKIO_WORKER_THREADS", crate::worker_threads().to_string());
+            command.args([
+                "node",
+                "--until-stdin-ends",
+                "--id",
+                &id.to_string(),
+                "--raft",
+                grpc,
+                "--http",
+                http,
+            ]);
+            command
+                .args((1..).zip(&grpc_addresses).map(|(peer, address)| format!("--peer={peer}={address}")));
+            command.arg("--data").arg(dir.join(id.to_string())).args(flags);
+            nodes.push(Process::start(&format!("server {id}"), command, &dir.join(format!("{id}.log")))?);
+        }
+        let mut servers = Servers { nodes, grpc_addresses, http_addresses };
+        let found = servers.await_leader().await;
+        servers.nodes.iter_mut().try_for_each(Process::check)?;
+        found.map(|_| servers)
+    }
+
+    /// The position of the leader.
+    pub(crate) async fn await_leader(&self) -> Outcome<usize> {
+        let begun = Instant::now();
+        while begun.elapsed() < WAIT_MAX {
+            let statuses = lovebird::operate(&self.grpc_addresses).statuses().await;
+            let mut roles = statuses.iter().map(|(_, status)| status.as_ref().ok().map(|status| status.role));
+            if let Some(leader) = roles.position(|role| role == Some(Role::Leader)) {
+                return Ok(leader);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Err("no server leads".into())
+    }
+}
+
+impl System for Servers {
+    type Client = HttpClient;
+
+    fn facts(&self) -> Facts {
+        Facts { name: "lovebird-http".to_owned(), acknowledges: "synced by two of three" }
+    }
+
+    fn processes(&self) -> Vec<u32> {
+        self.nodes.iter().map(Process::id).collect()
+    }
+
+    async fn connect(&self, place: Target) -> Outcome<HttpClient> {
+        let place = place.among(self.nodes.len(), self.await_leader()).await?;
+        let socket = TcpStream::connect(&self.http_addresses[place]).await?;
+        socket.set_nodelay(true)?;
+        let (sender, connection) = http1::handshake(TokioIo::new(socket)).await?;
+        tokio::spawn(connection);
+        Ok(HttpClient(Arc::new(Mutex::new(sender))))
+    }
+}
+
+/// One connection of HTTP/1.1. It carries one request at a time, so each caller needs its own.
+#[derive(Clone)]
+pub(crate) struct HttpClient(Arc<Mutex<SendRequest<String>>>);
+
+impl HttpClient {
+    async fn post(&self, path: &'static str, json: String) -> Outcome<Bytes> {
+        let request = hyper::Request::post(path).header("host", "127.0.0.1").body(json)?;
+        let mut sender = self.0.lock().await;
+        sender.ready().await?;
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        let body = axum::body::to_bytes(axum::body::Body::new(body), usize::MAX).await?;
+        if !head.status.is_success() {
+            return Err(format!("{path} answers {}: {}", head.status, body.escape_ascii()).into());
+        }
+        Ok(body)
+    }
+}
+
+impl Client for HttpClient {
+    async fn write(&self, key: u32, value: Bytes) -> Outcome<()> {
+        let command = PutText { key: key.try_into()?, text: BASE64_STANDARD.encode(value) };
+        self.post("/commands", serde_json::to_string(&command)?).await.map(drop)
+    }
+
+    /// All reads are linearizable.
+    async fn read(&self, key: u32, _: Freshness) -> Outcome<Option<Bytes>> {
+        let reply: serde_json::Value =
+            serde_json::from_slice(&self.post("/queries", key.to_string()).await?)?;
+        let Some(text) = reply["answer"].as_str() else { return Ok(None) };
+        Ok(Some(BASE64_STANDARD.decode(text)?.into()))
+    }
+}

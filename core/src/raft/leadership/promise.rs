@@ -1,0 +1,178 @@
+//! A follower's side of the lease: with each append, it promises to elect nobody else for a while.
+//!
+//! openraft keeps that promise for one election timeout. With fast failover, a leader relies on only a fifth of it, for
+//! its whole term. A follower that has heard this from the leader may *waive* the rest once the leader seems dead.
+//!
+//! # Invariants
+//!
+//! - A follower waives only after the short lease of its last append has ended. So a wrong suspicion is harmless.
+//! - After a waiver, openraft keeps no lease for the rest of the term. If the leader returns, this module keeps it.
+//! - No append reaches openraft between a check of the promise and the vote that relies on it.
+//! - openraft's own timer waits for half an election timeout after each append, which outlasts a short lease. An append
+//!   also cancels a pre-vote in progress.
+
+use std::time::Duration;
+
+use openraft::raft::TransferLeaderRequest;
+use tokio::sync::Mutex;
+
+use crate::planted::{self, Bug};
+use crate::ports::log_store::Vote;
+use crate::ports::runtime::{Reading, Signal};
+use crate::raft::consensus::Consensus;
+use crate::raft::types::{Types, to_raft_vote};
+
+/// With fast failover, a leader's lease is the election timeout divided by this number.
+pub(in crate::raft) const SHORT_LEASES_PER_ELECTION: u32 = 5;
+
+/// What the tasks of one replica share about the end of a leadership.
+#[derive(Debug)]
+pub(crate) struct Succession {
+    pub(super) promise: Mutex<Promise>,
+    /// Held while this replica waits for the lease of a dead leader to end.
+    pub(super) outlasting: Mutex<()>,
+    /// Raised when a stream of appends has ended.
+    pub(crate) closed_streams: Signal,
+    /// Raised when a candidate cannot get this replica's vote, because its log is shorter.
+    pub(crate) lagging_candidates: Signal,
+}
+
+impl Succession {
+    /// An earlier run of this node may have answered an append just before `start`.
+    pub(in crate::raft) fn new(election: Duration, start: Reading) -> Succession {
+        Succession {
+            promise: Mutex::new(Promise::new(election, start)),
+            outlasting: Mutex::default(),
+            closed_streams: Signal::default(),
+            lagging_candidates: Signal::default(),
+        }
+    }
+}
+
+/// See the module. This type reads no clock.
+#[derive(Debug)]
+pub(super) struct Promise {
+    election: Duration,
+    last_append: Reading,
+    /// A term, and the shortened length of the promise to its leader.
+    shortened: Option<(u64, Duration)>,
+    /// The term and the time of the last waiver.
+    waived: Option<(u64, Reading)>,
+}
+
+impl Promise {
+    fn new(election: Duration, start: Reading) -> Promise {
+        Promise { election, last_append: start, shortened: None, waived: None }
+    }
+
+    fn shorten(&mut self, term: u64, leaders_lease: Duration) {
+        // The margin allows for clocks that run at different rates.
+        let length = leaders_lease.saturating_add(leaders_lease / 5);
+        if length < self.election / 2 {
+            self.shortened = Some((term, length));
+        }
+    }
+
+    /// The time at which openraft's own lease has ended. openraft takes each append a moment after this type.
+    fn whole_end(&self) -> Reading {
+        self.last_append + self.election + self.election / 50
+    }
+
+    /// The time from which the leader of `term` no longer relies on this follower.
+    fn end(&self, term: u64) -> Reading {
+        match self.shortened {
+            Some((of_term, length)) if of_term == term => self.last_append + length,
+            _ => self.whole_end(),
+        }
+    }
+
+    /// Whether the leader of `term` holds a lease that openraft does not know of.
+    pub(super) fn is_renewed(&self, term: u64, now: Reading) -> bool {
+        let has_returned = self.waived.is_some_and(|(of_term, at)| of_term == term && self.last_append >= at);
+        has_returned && now < self.whole_end() && !planted::is(Bug::WaiveForGood)
+    }
+}
+
+impl Consensus {
+    /// Call this before consensus gets an append.
+    pub(crate) async fn renew_promise(&self) {
+        let mut promise = self.succession.promise.lock().await;
+        promise.last_append = self.patience.now();
+    }
+
+    /// Notes that the leader of `term` relies on no more than this lease.
+    pub(crate) async fn shorten_promise(&self, term: u64, leaders_lease: Duration) {
+        self.succession.promise.lock().await.shorten(term, leaders_lease);
+    }
+
+    /// Waits until this follower may replace the leader of `term`, which seems dead. Returns `false` if an append has
+    /// arrived meanwhile.
+    pub(crate) async fn outlast_lease(&self, term: u64) -> bool {
+        let _outlasting = self.succession.outlasting.lock().await;
+        let end = self.succession.promise.lock().await.end(term);
+        self.patience.sleep_until(end).await;
+
+        let mut promise = self.succession.promise.lock().await;
+        let now = self.patience.now();
+        if now < promise.end(term) {
+            return false;
+        }
+        if now < promise.whole_end()
+            && let Some(vote) = self.vote_for_leader_of(term)
+        {
+            crate::sometimes!("a follower waives the rest of a lease");
+            promise.waived = Some((term, now));
+            // A transfer from the leader to itself only clears the lease. An error means that consensus has stopped.
+            let transfer = TransferLeaderRequest::<Types>::new(to_raft_vote(vote), vote.node, None);
+            let _ = self.raft().handle_transfer_leader(transfer).await;
+        }
+        true
+    }
+
+    /// This node's vote, if it still follows the leader of `term`.
+    pub(super) fn vote_for_leader_of(&self, term: u64) -> Option<Vote> {
+        let own = *self.raft().node_id();
+        self.latest_vote().filter(|vote| vote.term == term && vote.committed && vote.node != own)
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use openraft_rt::Instant;
+
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn only_the_term_with_a_short_lease_ends_early() {
+        let start = Reading::now();
+        let mut promise = Promise::new(500 * MS, start);
+        assert_eq!(promise.end(7), start + 510 * MS);
+        promise.shorten(7, 100 * MS);
+        assert_eq!(promise.end(7), start + 120 * MS);
+        assert_eq!(promise.end(8), start + 510 * MS);
+    }
+
+    #[test]
+    fn a_lease_that_the_election_timer_would_cut_short_is_never_waived() {
+        let start = Reading::now();
+        for lease in [210 * MS, 500 * MS, Duration::MAX] {
+            let mut promise = Promise::new(500 * MS, start);
+            promise.shorten(7, lease);
+            assert_eq!(promise.end(7), promise.whole_end());
+        }
+    }
+
+    #[test]
+    fn a_leader_that_returns_after_a_waiver_gets_its_lease_back() {
+        let start = Reading::now();
+        let mut promise = Promise::new(500 * MS, start);
+        promise.waived = Some((7, start + 120 * MS));
+        assert!(!promise.is_renewed(7, start + 120 * MS));
+        promise.last_append = start + 120 * MS;
+        assert!(promise.is_renewed(7, start + 600 * MS));
+        assert!(!promise.is_renewed(8, start + 600 * MS));
+        assert!(!promise.is_renewed(7, start + 630 * MS));
+    }
+}
