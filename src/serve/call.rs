@@ -162,7 +162,7 @@ impl Call {
         Box::pin(async move {
             let (parameters, key) =
                 (Query::<Parameters>::try_from_uri(request.uri()), key(request.headers()));
-            let target = format!("{} {}", request.method(), request.uri().path());
+            let target = [request.method().as_str(), request.uri().path()].join(" ");
             let bound_parameters = bound_parameters(request.uri());
             let visitor = request.extensions().get::<ConnectInfo<Visitor>>().cloned();
             let body = body(request).await?;
@@ -185,7 +185,7 @@ impl Call {
                 key: key.map_err(|expected| {
                     Failure::invalid(format!("invalid Idempotency-Key: expected {expected}"))
                 })?,
-                target: format!("{target} {}\n", group.unwrap_or_default()),
+                target: [&target, " ", &group.unwrap_or_default(), "\n"].concat(),
                 parameters: bound_parameters?,
                 group: parameters.group,
                 group_key: parameters.key,

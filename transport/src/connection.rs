@@ -7,8 +7,9 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
@@ -21,8 +22,9 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Socket for S {}
 pub(crate) struct Connection<Info> {
     stream: Box<dyn Socket>,
     info: Info,
-    /// Resolves when this connection must close. After that, the field is `None`.
-    close_signal: Option<BoxFuture<'static, ()>>,
+    /// Resolves when this connection must close. After that, the set is empty. Each read and write asks for the signal,
+    /// but the set polls it only after a wake.
+    close_signal: FuturesUnordered<BoxFuture<'static, ()>>,
 }
 
 impl<Info> Connection<Info> {
@@ -31,14 +33,13 @@ impl<Info> Connection<Info> {
         info: Info,
         close_signal: impl Future<Output = ()> + Send + 'static,
     ) -> Self {
-        Connection { stream, info, close_signal: Some(close_signal.boxed()) }
+        Connection { stream, info, close_signal: [close_signal.boxed()].into_iter().collect() }
     }
 
     /// Returns an error if the connection must close. Otherwise returns the socket, and wakes the current task as soon as the
     /// connection must close.
     fn open_stream(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut Box<dyn Socket>>> {
-        if self.close_signal.as_mut().is_none_or(|close_signal| close_signal.poll_unpin(cx).is_ready()) {
-            self.close_signal = None;
+        if self.close_signal.poll_next_unpin(cx).is_ready() {
             return Err(io::Error::new(
                 io::ErrorKind::ConnectionAborted,
                 "this process has closed the connection",

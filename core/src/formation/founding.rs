@@ -135,7 +135,8 @@ impl Formation {
     /// Whether `peer` is a founder that has lost against another founder. Such a founder has committed nothing, so it has no cluster key.
     fn is_outbid(&self, consensus: &Consensus, peer: RaftId, cluster_key: u64) -> bool {
         let is_unknown = || cluster_key == 0 && !consensus.membership().members.contains_key(&peer);
-        (!self.is_formed() || is_unknown()) && self.followed(peer) != peer
+        // This runs for each append, so the copy of the membership comes last.
+        self.followed(peer) != peer && (!self.is_formed() || is_unknown())
     }
 
     /// Refuses a peer's message if it is not meant for this node, or comes from the wrong cluster or founder.

@@ -77,7 +77,9 @@ impl Drop for Admission {
 impl Admission {
     /// Returns the requests that come before the first refused request.
     fn filter(self, requests: BoxStream<'static, AppendRequest>) -> BoxStream<'static, AppendRequest> {
-        let admitted = stream::unfold((self, requests, None), async |(admission, mut requests, entering)| {
+        // The stream moves its state for each request.
+        let state = (Box::new(self), requests, None);
+        let admitted = stream::unfold(state, async |(admission, mut requests, entering)| {
             // Consensus asks for the next request only after it has taken the previous request. So the lock for the previous request is no
             // longer needed.
             drop(entering);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::LogId;
@@ -36,22 +37,22 @@ openraft::declare_raft_types!(
 /// openraft's type for a membership, with the ids and addresses of this crate.
 pub(crate) type RaftMembership = openraft::Membership<RaftId, MemberNode>;
 
-/// The data that openraft stores about a member for us.
+/// The data that openraft stores about a member for us. A follower clones that of its leader ten times for each append.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemberNode {
     /// The member's address.
-    pub(super) address: String,
+    pub(super) address: Arc<str>,
     /// This member replaces earlier incarnations of the same node. This field contains the ids of those incarnations.
-    replaces: BTreeSet<RaftId>,
+    replaces: Arc<BTreeSet<RaftId>>,
 }
 
 impl MemberNode {
     pub(super) fn at(address: String) -> Self {
-        MemberNode { address, ..MemberNode::default() }
+        MemberNode::default().moved_to(address)
     }
 
     pub(super) fn moved_to(self, address: String) -> Self {
-        MemberNode { address, ..self }
+        MemberNode { address: address.into(), ..self }
     }
 }
 
@@ -168,14 +169,11 @@ impl RaftEntry for LogEntry {
 }
 
 pub(crate) fn from_raft_membership(membership: &RaftMembership) -> Membership {
-    let places = || membership.nodes().map(|(id, place)| (*id, place.clone()));
+    let replacing = membership.nodes().filter(|(_, place)| !place.replaces.is_empty());
     Membership {
         voters: membership.get_joint_config().clone(),
-        members: places().map(|(id, place)| (id, place.address)).collect_map(),
-        replaces: places()
-            .map(|(id, place)| (id, place.replaces))
-            .filter(|(_, earlier)| !earlier.is_empty())
-            .collect_map(),
+        members: membership.nodes().map(|(id, place)| (*id, place.address.to_string())).collect_map(),
+        replaces: replacing.map(|(id, place)| (*id, BTreeSet::clone(&place.replaces))).collect_map(),
     }
 }
 
@@ -187,7 +185,7 @@ pub(crate) fn to_raft_membership(membership: &Membership) -> RaftMembership {
     }
     let place = |(id, address): (&RaftId, &String)| {
         let replaces = membership.replaces.get(id).cloned().unwrap_or_default();
-        (*id, MemberNode { address: address.clone(), replaces })
+        (*id, MemberNode { address: address.as_str().into(), replaces: Arc::new(replaces) })
     };
     let members: BTreeMap<_, _> = membership.members.iter().map(place).collect_map();
     match RaftMembership::new(membership.voters.clone(), members) {

@@ -9,6 +9,7 @@ mod patience;
 mod signal;
 mod sync;
 mod time_limit;
+mod waiters;
 #[doc(hidden)]
 pub mod watch;
 pub mod trace;

@@ -5,13 +5,16 @@
 //! their seed includes a counter of the process, so they differ between two runs of one simulated seed.
 
 use std::fmt;
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::task::Poll;
 
 use openraft_rt::watch::{RecvError, SendError, Watch};
 pub use openraft_rt::watch::{WatchReceiver, WatchSender};
 use openraft_rt::{OptionalSend, OptionalSync};
-use tokio::sync::Notify;
+
+use super::waiters::{Place, Waiters};
 
 /// Creates channels.
 #[derive(Debug)]
@@ -24,13 +27,25 @@ struct Shared<T> {
     changes: AtomicUsize,
     senders: AtomicUsize,
     receivers: AtomicUsize,
-    changed: Notify,
+    changed: Waiters,
 }
 
 impl<T> Shared<T> {
     fn read(&self) -> RwLockReadGuard<'_, T> {
         // The node still shows its status after a panic in consensus.
         self.value.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What a receiver has missed, if anything.
+    #[inline]
+    fn news(&self, seen: &mut usize) -> Poll<Result<(), RecvError>> {
+        // In this order, the receiver gets the last change of a sender that has gone.
+        let is_closed = self.senders.load(SeqCst) == 0;
+        let changes = self.changes.load(SeqCst);
+        if std::mem::replace(seen, changes) != changes {
+            return Poll::Ready(Ok(()));
+        }
+        if is_closed { Poll::Ready(Err(RecvError(()))) } else { Poll::Pending }
     }
 
     fn receiver(self: &Arc<Self>, seen: usize) -> Receiver<T> {
@@ -139,7 +154,7 @@ impl<T: OptionalSend + OptionalSync> WatchSender<Channels, T> for Sender<T> {
         }
         self.0.changes.fetch_add(1, SeqCst);
         drop(value);
-        self.0.changed.notify_waiters();
+        self.0.changed.wake_all();
         true
     }
 
@@ -153,20 +168,18 @@ impl<T: OptionalSend + OptionalSync> WatchSender<Channels, T> for Sender<T> {
 }
 
 impl<T: OptionalSend + OptionalSync> WatchReceiver<Channels, T> for Receiver<T> {
-    async fn changed(&mut self) -> Result<(), RecvError> {
-        loop {
-            // In this order, the receiver misses neither a wake, nor the last change of a sender that has gone.
-            let woken = self.shared.changed.notified();
-            let is_closed = self.shared.senders.load(SeqCst) == 0;
-            let changes = self.shared.changes.load(SeqCst);
-            if std::mem::replace(&mut self.seen, changes) != changes {
-                return Ok(());
+    fn changed(&mut self) -> impl Future<Output = Result<(), RecvError>> + Send {
+        let shared = &*self.shared;
+        let seen = &mut self.seen;
+        let mut place: Option<Place<'_>> = None;
+        poll_fn(move |context| {
+            let news = shared.news(seen);
+            if news.is_ready() || place.as_ref().is_some_and(|place| place.will_wake(context.waker())) {
+                return news;
             }
-            if is_closed {
-                return Err(RecvError(()));
-            }
-            woken.await;
-        }
+            place = Some(shared.changed.join(context.waker()));
+            shared.news(seen)
+        })
     }
 
     fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
@@ -208,7 +221,7 @@ impl<T> Clone for Sender<T> {
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
         if self.0.senders.fetch_sub(1, SeqCst) == 1 {
-            self.0.changed.notify_waiters();
+            self.0.changed.wake_all();
         }
     }
 }

@@ -130,7 +130,7 @@ impl RaftNetworkFactory<Types> for Network {
             clock: self.clock.clone(),
             durable: self.durable.clone(),
             target,
-            recorded: recorded.address.clone(),
+            recorded: recorded.address.to_string(),
             stall: self.config.stall(),
             heartbeat: self.config.heartbeat,
             follower: self.followers.get(target),
