@@ -195,6 +195,7 @@ impl Consensus {
         if machine.replica.gate().settings.is_some() {
             raft_config.state_machine_channel_size = Some(PARKED_COMMITS_MAX);
         }
+        let succession = Arc::new(Succession::new(config.election, peers.patience().now()));
         let start = |log: LogAdapter| {
             let network = Network::new(
                 peers.clone(),
@@ -203,6 +204,7 @@ impl Consensus {
                 log.durable(),
                 config,
                 followers.clone(),
+                succession.clone(),
             );
             let starting = Raft::new(id, Arc::new(raft_config.clone()), network, log, machine.clone());
             on_clock(patience.clone(), Box::pin(starting))
@@ -238,7 +240,7 @@ impl Consensus {
             followers,
             lease,
             read_lease: if config.has_fast_failover { lease / SHORT_LEASES_PER_ELECTION } else { lease },
-            succession: Arc::new(Succession::new(config.election, patience.now())),
+            succession,
             patience,
             on_demand,
             probes: Arc::default(),

@@ -84,21 +84,29 @@ struct Resets {
     cluster: Cluster<Sum>,
     leader: u64,
     links: Arc<Mutex<Vec<[String; 2]>>>,
+    /// Until then, all messages to and from this address wait.
+    pause: Arc<Mutex<(String, Instant)>>,
 }
 
 impl Resets {
     async fn start() -> Resets {
         let links = Arc::<Mutex<Vec<[String; 2]>>>::default();
         let reset = links.clone();
+        let pause = Arc::new(Mutex::new((String::new(), Instant::now())));
+        let paused = pause.clone();
         let mut cluster = three_nodes().with_fast_failover();
         cluster.network = faulty_network(move |message| {
+            let (address, until) = paused.lock().unwrap().clone();
+            if Instant::now() < until && (address == message.from || address == message.to) {
+                return Some(Fault::Delay(until - Instant::now()));
+            }
             let is_on = |link: &[String; 2]| {
                 *link == [message.from, message.to] || *link == [message.to, message.from]
             };
             reset.lock().unwrap().iter().any(is_on).then_some(Fault::Reset)
         });
         let cluster = cluster.started().await;
-        Resets { leader: settled_leader(&cluster).await, cluster, links }
+        Resets { leader: settled_leader(&cluster).await, cluster, links, pause }
     }
 
     fn reset_only(&self, followers: &[u64]) {
@@ -135,6 +143,25 @@ async fn a_follower_that_had_given_its_leader_up_keeps_the_lease_again() {
         sleep(ELECTION * 2).await;
     }
     assert_eq!(resets.cluster.node(resets.leader).status().term, term);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_pause_after_a_false_alarm_causes_no_election() {
+    for _ in 0..8 {
+        let resets = Resets::start().await;
+        let term = resets.cluster.node(resets.leader).status().term;
+        for follower in resets.cluster.others(resets.leader) {
+            resets.reset_only(&[follower]);
+            sleep(ELECTION).await;
+            resets.reset_only(&[]);
+            sleep(ELECTION * 4).await;
+        }
+        resets.cluster.client().propose(1).await.unwrap();
+        *resets.pause.lock().unwrap() =
+            (resets.cluster.address(resets.leader), Instant::now() + ELECTION * 14 / 10);
+        sleep(ELECTION * 4).await;
+        assert_eq!(resets.cluster.node(resets.leader).status().term, term);
+    }
 }
 
 #[tokio::test(start_paused = true)]

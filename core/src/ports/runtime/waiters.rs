@@ -79,6 +79,7 @@ impl Drop for Place<'_> {
             if let Some(at) = queue.wakers.iter().rposition(|(number, _)| *number == self.number) {
                 // `self.waker` keeps the task alive, so none of its code runs under the lock.
                 queue.wakers.remove(at);
+                self.waiters.has_any.store(!queue.wakers.is_empty(), SeqCst);
             }
         }
     }

@@ -8,8 +8,8 @@
 //! - A follower waives only after the short lease of its last append has ended. So a wrong suspicion is harmless.
 //! - After a waiver, openraft keeps no lease for the rest of the term. If the leader returns, this module keeps it.
 //! - No append reaches openraft between a check of the promise and the vote that relies on it.
-//! - openraft's own timer waits for half an election timeout after each append, which outlasts a short lease. An append
-//!   also cancels a pre-vote in progress.
+//! - Without its lease, openraft's timer fires half an election timeout after an append, which outlasts a short lease. Such
+//!   a pre-vote is held back until the usual time. An append cancels a pre-vote in progress.
 
 use std::time::Duration;
 
@@ -46,6 +46,14 @@ impl Succession {
             closed_streams: Signal::default(),
             lagging_candidates: Signal::default(),
         }
+    }
+
+    /// Whether openraft's timer has begun a pre-vote against the leader of `term` too early, because of a waiver.
+    pub(in crate::raft) async fn is_premature(&self, term: u64, now: Reading) -> bool {
+        let promise = self.promise.lock().await;
+        promise.has_returned(term)
+            && now < promise.last_append + promise.election * 3 / 2
+            && !planted::is(Bug::WaiveForGood)
     }
 }
 
@@ -86,10 +94,14 @@ impl Promise {
         }
     }
 
+    /// Whether the leader of `term` has sent an append since a waiver.
+    fn has_returned(&self, term: u64) -> bool {
+        self.waived.is_some_and(|(of_term, at)| of_term == term && self.last_append >= at)
+    }
+
     /// Whether the leader of `term` holds a lease that openraft does not know of.
     pub(super) fn is_renewed(&self, term: u64, now: Reading) -> bool {
-        let has_returned = self.waived.is_some_and(|(of_term, at)| of_term == term && self.last_append >= at);
-        has_returned && now < self.whole_end() && !planted::is(Bug::WaiveForGood)
+        self.has_returned(term) && now < self.whole_end() && !planted::is(Bug::WaiveForGood)
     }
 }
 

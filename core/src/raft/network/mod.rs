@@ -52,6 +52,7 @@ use loan::lend;
 
 use super::consensus::ConsensusConfig;
 use super::leadership::followers::{Follower, Followers};
+use super::leadership::promise::Succession;
 use super::log::LastDurable;
 use super::machine::{MachineAdapter, SnapshotHandle};
 use super::patient_runtime::stream_on_clock;
@@ -82,6 +83,7 @@ pub(crate) struct Network {
     durable: LastDurable,
     config: ConsensusConfig,
     followers: Followers,
+    succession: Arc<Succession>,
 }
 
 impl Network {
@@ -92,8 +94,9 @@ impl Network {
         durable: LastDurable,
         config: ConsensusConfig,
         followers: Followers,
+        succession: Arc<Succession>,
     ) -> Self {
-        Network { peers, machine, clock, durable, config, followers }
+        Network { peers, machine, clock, durable, config, followers, succession }
     }
 }
 
@@ -109,6 +112,7 @@ pub(crate) struct Connection {
     stall: Duration,
     heartbeat: Duration,
     follower: Arc<Follower>,
+    succession: Arc<Succession>,
     link: Arc<LinkPace>,
     is_for_heartbeats: bool,
     /// Whether the last stream could not be opened.
@@ -134,6 +138,7 @@ impl RaftNetworkFactory<Types> for Network {
             stall: self.config.stall(),
             heartbeat: self.config.heartbeat,
             follower: self.followers.get(target),
+            succession: self.succession.clone(),
             link: self.peers.pace.link(target.node),
             is_for_heartbeats: false,
             is_unopened: false,
@@ -362,6 +367,9 @@ impl RaftNetworkV2<Types> for Connection {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let route = self.peers.route(self.target);
         let asked = from_raft_vote(&request.vote);
+        if self.succession.is_premature(asked.term.saturating_sub(1), self.peers.patience().now()).await {
+            return Err(self.error(TransportError::Refused("the leader may only have paused".to_owned())));
+        }
         let endpoint = self.endpoint();
         let call = endpoint.pre_vote(route, self.to_vote_request(request));
         let reply = self.call(RPCTypes::Vote, option.hard_ttl(), call).await;
