@@ -220,7 +220,13 @@ impl RaftStateMachine<Types> for MachineAdapter {
         // After this call, openraft tells the log to purge the entries that the snapshot covers. Before this purge, the log must get the
         // snapshot's numbering: the log index, log time and fence at the end of the snapshot.
         self.log.install(meta.last_entry(), meta.numbering)?;
-        let Err(error) = self.replica.restore(snapshot.clone()).await else { return Ok(()) };
+        let Err(error) = self.replica.restore(snapshot.clone()).await else {
+            if self.replica.store().is_some() {
+                // The image has lost its name, so closing it frees its room. That takes time.
+                runtime::blocking(|| drop(snapshot)).await;
+            }
+            return Ok(());
+        };
         // A file that matches its checksums needs another build, not a repair.
         let error = match runtime::blocking(move || io::copy(&mut snapshot.open()?, &mut io::sink())).await {
             Ok(_) => io::Error::other(format!("the state machine cannot read its snapshot: {error}")),

@@ -23,12 +23,15 @@ use crate::service::on_disk::live::{LiveStore, Unanswered, View};
 /// A store is synced this long after a commit. A restart applies again what was not synced.
 const SYNC_DELAY: Duration = Duration::from_secs(1);
 
+/// The same during an export. Its view keeps the store from reusing pages, so far more of them wait for each sync.
+const SYNC_DELAY_IN_EXPORT: Duration = Duration::from_millis(100);
+
 /// Pause before a query tries again to open a view.
 const VIEW_PAUSE: Duration = Duration::from_millis(20);
 
 /// Under load, an image rests this many times as long as it works. That is less than a snapshot does, because a store grows while a view
 /// is open.
-const IMAGE_REST_FACTOR: u32 = 2;
+const IMAGE_REST_FACTOR: u32 = 1;
 
 /// The memory that a store may allocate for one query.
 const QUERY_MEMORY_BYTES: u64 = 256 << 20;
@@ -122,7 +125,7 @@ impl Replica {
                 size.set(bytes, unused);
             }
             store.committed.notified().await;
-            runtime::sleep(SYNC_DELAY).await;
+            runtime::sleep(if store.is_exporting() { SYNC_DELAY_IN_EXPORT } else { SYNC_DELAY }).await;
             if runtime::blocking(move || synced.sync()).await.is_err() && self.has_stopped() {
                 return;
             }

@@ -172,7 +172,12 @@ unsafe extern "C" fn write(
         let admitted = own
             .resize(own.length.get().max(offset + i64::from(count)))
             .and_then(|()| own.observer.before_write(own.role, offset as u64, bytes));
-        match admitted.map_or_else(code_of, |()| call!(file.xWrite(buffer, count, offset))) {
+        let code = match admitted {
+            Err(error) => code_of(error),
+            Ok(()) if own.observer.discards_writes(own.role) => SQLITE_OK,
+            Ok(()) => call!(file.xWrite(buffer, count, offset)),
+        };
+        match code {
             SQLITE_OK => {
                 own.observer.after_write(own.role, offset as u64, bytes).map_or_else(code_of, |()| SQLITE_OK)
             }

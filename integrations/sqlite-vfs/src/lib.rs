@@ -5,12 +5,14 @@
 //! | [`open`] | see and refuse the reads and writes of a connection, and place its temporary files |
 //! | [`watch_memory`] | see and refuse the allocations of a statement |
 //! | [`has_deferred_violations`] | check deferred foreign keys without a commit |
+//! | [`start_writeback`] | send written pages to the disk before their sync |
 //!
 //! SQLite calls the hooks from C, so a panic in one of them aborts the process.
 
 mod file;
 mod memory;
 mod vfs;
+mod writeback;
 
 use std::io;
 use std::path::PathBuf;
@@ -18,6 +20,7 @@ use std::path::PathBuf;
 pub use memory::watch_memory;
 use rusqlite::{Connection, ffi};
 pub use vfs::open;
+pub use writeback::start_writeback;
 
 /// What SQLite uses a file for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +54,11 @@ pub trait Observer: Send + Sync + 'static {
     /// Called before each write.
     fn before_write(&self, _role: Role, _offset: u64, _bytes: &[u8]) -> io::Result<()> {
         Ok(())
+    }
+
+    /// Whether writes reach only this observer, and not the file.
+    fn discards_writes(&self, _role: Role) -> bool {
+        false
     }
 
     /// Called after each write that has succeeded.

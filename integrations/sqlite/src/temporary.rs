@@ -28,3 +28,10 @@ pub(crate) fn remove_all(folder: &Path, kept: &[&str]) -> io::Result<()> {
     }
     Ok(())
 }
+
+/// Creates a temporary file. The library may have replaced the store meanwhile, or somebody may have deleted it. The file
+/// then lies in the nearest folder that is left.
+pub(crate) fn file_near(folder: &Path) -> io::Result<tempfile::NamedTempFile> {
+    let folder = folder.ancestors().find(|folder| folder.is_dir()).unwrap_or(folder);
+    tempfile::NamedTempFile::with_prefix_in(PREFIX, folder)
+}

@@ -155,8 +155,12 @@ pub(super) fn images<S: Subject>(_: &S, folder: &Path) -> Result<()> {
     assert_eq!(last_round::<S>(&copy)?, 7, "an image does not have the state of its view");
     assert!(text_of::<S>(&copy)? == text, "a copy has another text than its source");
     commit_round::<S>(&copy, 8)?;
-    let second = S::Store::import(&new_folder(folder)?, &mut &image_of(&copy)?[..])?;
-    assert_eq!(last_round::<S>(&second)?, 8, "the copy of a copy is wrong");
+    let mut image_for_disk = Vec::new();
+    copy.export_to_disk(copy.view()?, &mut image_for_disk)?;
+    for image in [image_of(&copy)?, image_for_disk] {
+        let second = S::Store::import(&new_folder(folder)?, &mut &image[..])?;
+        assert_eq!(last_round::<S>(&second)?, 8, "the copy of a copy is wrong");
+    }
 
     let broken = || Slow(io::empty(), || Err("the stream has broken".into()));
     for length in [0, image.len() / 2, image.len()] {

@@ -53,6 +53,8 @@ pub(crate) struct LiveStore {
     pub(super) healer: OnceLock<mpsc::UnboundedSender<Message>>,
     /// See [`LiveStore::take_output_bytes`].
     pub(super) output_bytes: AtomicU64,
+    /// The number of running exports.
+    exports: AtomicU64,
     /// Notified after each commit.
     pub(crate) committed: Notify,
     /// Is told of each query.
@@ -71,6 +73,7 @@ impl LiveStore {
             has_disk_failed: AtomicBool::new(false),
             healer: OnceLock::new(),
             output_bytes: AtomicU64::new(0),
+            exports: AtomicU64::new(0),
             committed: Notify::new(),
             #[cfg(madsim)]
             observer: OnceLock::new(),
@@ -85,6 +88,10 @@ impl LiveStore {
     /// The size of the replies and events since the last call. The store keeps them until the log drops their records.
     pub(crate) fn take_output_bytes(&self) -> u64 {
         self.output_bytes.swap(0, Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_exporting(&self) -> bool {
+        self.exports.load(Ordering::Relaxed) > 0
     }
 
     pub(crate) fn attach(&self, setting: Setting) {
@@ -383,14 +390,21 @@ impl View {
     }
 
     pub(crate) fn export(self, out: &mut dyn Write) -> io::Result<()> {
-        self.export_for(Purpose::Copy, out)
+        self.export_for(Purpose::Copy, out, |view, out| view.export(out))
     }
 
-    fn export_for(self, purpose: Purpose, out: &mut dyn Write) -> io::Result<()> {
+    fn export_for(
+        self,
+        purpose: Purpose,
+        out: &mut dyn Write,
+        export: fn(Box<dyn AnyView>, &mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<()> {
         let copy_bytes = self.live.bytes().unwrap_or(0) + self.live.unused_bytes().unwrap_or(0);
         let out = self.live.setting().room.reserve_for(purpose, copy_bytes)?.meter(out);
-        without_panic(|| self.inner.export(&mut UntilClosed(out, &self.live)))
-            .inspect_err(|error| self.live.report(&self.opened, error, Extent::Reads))
+        self.live.exports.fetch_add(1, Ordering::Relaxed);
+        let exported = without_panic(|| export(self.inner, &mut UntilClosed(out, &self.live)));
+        self.live.exports.fetch_sub(1, Ordering::Relaxed);
+        exported.inspect_err(|error| self.live.report(&self.opened, error, Extent::Reads))
     }
 
     /// Writes the state of an image whose checkpoint has this log index.
@@ -407,7 +421,7 @@ impl View {
         }
         Checkpoint { format: self.live.service.format.to_owned(), index, head: self.head, has_image: true }
             .write(out)?;
-        self.export_for(purpose, out)
+        self.export_for(purpose, out, |view, out| view.export_to_disk(out))
     }
 }
 

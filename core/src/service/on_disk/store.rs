@@ -55,8 +55,8 @@ pub trait Store: Sized + Send + Sync + 'static {
     /// Makes a transaction visible.
     fn commit(&self, transaction: Self::Transaction) -> io::Result<()>;
 
-    /// Makes all earlier commits durable. The library calls this once a second while it writes, on a thread beside the transaction's.
-    /// It may wait for the open transaction.
+    /// Makes all earlier commits durable. The library calls this once a second while it writes, and more often during an export.
+    /// It runs on a thread beside the transaction's, and may wait for the open transaction.
     fn sync(&self) -> io::Result<()>;
 
     /// Opens a view of the last commit.
@@ -74,6 +74,12 @@ pub trait Store: Sized + Send + Sync + 'static {
     /// Writes an *image* of a view, with bounded memory: all data and all notes. Fails if it notices damage. `out` may be slow.
     /// Even an empty write fails once nobody waits for the image.
     fn export(&self, view: Self::View, out: &mut dyn Write) -> io::Result<()>;
+
+    /// Like [`Store::export`], but `out` is a file on this node's disk, which is discarded after an error. A store that
+    /// shields its view from a slow `out` with a temporary copy can do without that copy here.
+    fn export_to_disk(&self, view: Self::View, out: &mut dyn Write) -> io::Result<()> {
+        self.export(view, out)
+    }
 
     /// Like [`Store::export`] of the last commit, but leaves out the room of deleted data. Only a reshape calls it,
     /// and it uses the store for nothing else meanwhile or afterwards.

@@ -103,6 +103,7 @@ pub(super) trait AnyView: Send {
     fn note_from(&self, key: u64) -> io::Result<Option<(u64, Vec<u8>)>>;
     fn describe(&self, out: &mut dyn Write) -> io::Result<()>;
     fn export(self: Box<Self>, out: &mut dyn Write) -> io::Result<()>;
+    fn export_to_disk(self: Box<Self>, out: &mut dyn Write) -> io::Result<()>;
 }
 
 pub(super) fn erase<S: DiskStateMachine>(service: S) -> AnyService {
@@ -277,5 +278,9 @@ impl<S: DiskStateMachine> AnyView for Handle<S, <S::Store as Store>::View> {
 
     fn export(self: Box<Self>, out: &mut dyn Write) -> io::Result<()> {
         self.1.store.export(self.0, out)
+    }
+
+    fn export_to_disk(self: Box<Self>, out: &mut dyn Write) -> io::Result<()> {
+        self.1.store.export_to_disk(self.0, out)
     }
 }

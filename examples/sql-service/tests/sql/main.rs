@@ -7,6 +7,7 @@ mod requests;
 mod limits;
 mod loading;
 mod files;
+mod images;
 mod events;
 mod foreign_keys;
 mod allowances;

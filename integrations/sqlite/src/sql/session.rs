@@ -70,6 +70,11 @@ impl Session {
         })
     }
 
+    /// The first page of a reader's view.
+    pub(crate) fn first_page(&self) -> Vec<u8> {
+        crate::lock(&self.shared.guard.first_page).to_vec()
+    }
+
     /// Runs a statement of the library that must not fail.
     pub(super) fn run(&self, sql: &str) -> Result<()> {
         self.must(self.raw.prepare_cached(sql).and_then(|mut statement| statement.raw_execute())).map(drop)

@@ -4,16 +4,19 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use lovebird_sqlite_vfs::{Observer, Role};
 use lovebird_storage::sqlite_wal::{INCOMPLETE, STATE_OFFSET};
 use rusqlite::{Connection, OpenFlags};
 
+use super::MAGIC;
 use super::checksums::{Checksums, FRAME, FRAME_HEADER, PAGE, frame_at, page_of};
+use super::writeback::Writeback;
 use crate::failure::FirstFailure;
 use crate::limits::Limits;
+use crate::lock;
 use crate::temporary::Folder;
 
 /// See [`SqliteStore::omit_checksums_for_benchmark`](super::SqliteStore::omit_checksums_for_benchmark).
@@ -23,8 +26,9 @@ pub(super) static OMITS_CHECKSUMS: AtomicBool = AtomicBool::new(false);
 #[derive(Clone)]
 pub(super) struct Database {
     pub(super) path: PathBuf,
-    /// The note on the WAL. A temporary copy has none.
-    pub(super) note: Option<Arc<File>>,
+    /// The note on the WAL.
+    pub(super) note: Arc<File>,
+    pub(super) writeback: Arc<Writeback>,
     pub(super) checksums: Arc<Checksums>,
 }
 
@@ -39,6 +43,8 @@ impl Database {
             folder: Folder(self.folder().to_owned()),
             checksums: (!OMITS_CHECKSUMS.load(Ordering::Relaxed)).then(|| self.checksums.clone()),
             note: self.note.clone(),
+            writeback: self.writeback.clone(),
+            first_page: Mutex::new([0; PAGE]),
             has_noted_incomplete: AtomicBool::new(false),
             limits,
             failure: FirstFailure::default(),
@@ -54,7 +60,10 @@ impl Database {
 pub(crate) struct Guard {
     folder: Folder,
     checksums: Option<Arc<Checksums>>,
-    note: Option<Arc<File>>,
+    note: Arc<File>,
+    writeback: Arc<Writeback>,
+    /// The first page of the database, as this connection has last read it from either file.
+    pub(crate) first_page: Mutex<[u8; PAGE]>,
     has_noted_incomplete: AtomicBool,
     pub(crate) limits: Limits,
     /// SQLite ignores some failed reads, such as those of its statistics. So damage is kept here at once.
@@ -84,10 +93,8 @@ impl Guard {
     }
 
     fn note_incomplete(&self) -> io::Result<()> {
-        if let Some(note) = &self.note
-            && !self.has_noted_incomplete.load(Ordering::Relaxed)
-        {
-            note.write_all_at(&[INCOMPLETE], STATE_OFFSET)?;
+        if !self.has_noted_incomplete.load(Ordering::Relaxed) {
+            self.note.write_all_at(&[INCOMPLETE], STATE_OFFSET)?;
             self.has_noted_incomplete.store(true, Ordering::Relaxed);
         }
         Ok(())
@@ -95,10 +102,9 @@ impl Guard {
 
     /// SQLite syncs the database file only when a checkpoint has copied all frames.
     fn note_complete(&self) -> io::Result<()> {
-        let Some(note) = &self.note else { return Ok(()) };
         self.has_noted_incomplete.store(false, Ordering::Relaxed);
-        note.write_all_at(&[0], STATE_OFFSET)?;
-        note.sync_data()
+        self.note.write_all_at(&[0], STATE_OFFSET)?;
+        self.note.sync_data()
     }
 
     fn before_wal_write(&self, checksums: &Checksums, offset: u64, bytes: &[u8]) -> io::Result<()> {
@@ -137,6 +143,9 @@ impl Observer for Guard {
             _ => Ok(()),
         };
         verified.inspect_err(|error| self.failure.set(error.kind(), error))?;
+        if matches!(role, Role::Database | Role::Wal) && bytes.len() == PAGE && bytes.starts_with(MAGIC) {
+            lock(&self.first_page).copy_from_slice(bytes);
+        }
         // One step can read a whole table, as that of `count(*)` does.
         self.limits.check()
     }
@@ -154,6 +163,7 @@ impl Observer for Guard {
     }
 
     fn after_write(&self, role: Role, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.writeback.count(role, bytes.len());
         match (role, &self.checksums, frame_at(offset)) {
             (Role::Database, Some(checksums), _) => checksums.record(offset, bytes)?,
             (Role::Wal, Some(checksums), Some((frame, FRAME_HEADER))) if bytes.len() == PAGE => {

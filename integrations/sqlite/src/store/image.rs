@@ -7,18 +7,15 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::Arc;
 
-use rusqlite::backup::{Backup, StepResult};
 use rusqlite::{Connection, OpenFlags};
 use tempfile::NamedTempFile;
 
 use super::checksums::{Checksums, PAGE};
 use super::guard::Database;
 use super::pace::Pace;
-use super::{DATABASE, inspect};
+use super::{DATABASE, MAGIC};
 use crate::failure::{damaged, to_io};
-use crate::limits::Limits;
 use crate::temporary;
 
 /// A new file is synced in pieces of this size. One large sync would delay those of the log.
@@ -26,73 +23,54 @@ const PIECE_BYTES: u32 = 1 << 20;
 
 const HEADER_BYTES: usize = 100;
 const PAGE_SIZE_OFFSET: usize = 16;
-/// Two bytes, which are 2 in WAL mode and otherwise 1.
-const MODE_OFFSET: usize = 18;
 const PAGE_COUNT_OFFSET: usize = 28;
 
-/// A temporary copy of a store.
-pub(super) struct Duplicate {
+/// A temporary file that takes an image page by page, and then passes it to a receiver that may be slow.
+pub(super) struct Spool<'a> {
     file: NamedTempFile,
-    database: Database,
+    length: u64,
+    checksums: Checksums,
+    pace: Pace,
+    receiver: &'a mut dyn Write,
 }
 
-impl Duplicate {
-    /// The library may have replaced the store meanwhile, or somebody may have deleted it. The copy then lies in the
-    /// nearest folder that is left.
-    fn create(folder: &Path) -> io::Result<Duplicate> {
-        let folder = folder.ancestors().find(|folder| folder.is_dir()).unwrap_or(folder);
-        let file = NamedTempFile::with_prefix_in(temporary::PREFIX, folder)?;
-        let checksums = Checksums::new(NamedTempFile::with_prefix_in(temporary::PREFIX, folder)?.into_file());
-        Ok(Duplicate {
-            database: Database { path: file.path().to_owned(), note: None, checksums: Arc::new(checksums) },
-            file,
-        })
+impl<'a> Spool<'a> {
+    pub(super) fn create(folder: &Path, receiver: &'a mut dyn Write) -> io::Result<Self> {
+        let checksums = Checksums::new(temporary::file_near(folder)?.into_file());
+        Ok(Spool { file: temporary::file_near(folder)?, length: 0, checksums, pace: Pace::new(), receiver })
     }
 
-    fn read(&self, offset: u64, pages: &mut [u8]) -> io::Result<()> {
-        self.file.as_file().read_exact_at(pages, offset)?;
-        for (offset, page) in (offset..).step_by(PAGE).zip(pages.chunks(PAGE)) {
-            self.database.checksums.verify(offset, page)?;
+    pub(super) fn send(self) -> io::Result<()> {
+        let mut piece = vec![0; 16 * PAGE];
+        for offset in (0..self.length).step_by(piece.len()) {
+            piece.truncate(usize::try_from(self.length - offset).unwrap_or(usize::MAX));
+            self.file.as_file().read_exact_at(&mut piece, offset)?;
+            for (offset, page) in (offset..).step_by(PAGE).zip(piece.chunks(PAGE)) {
+                self.checksums.verify(offset, page)?;
+            }
+            self.receiver.write_all(&piece)?;
         }
         Ok(())
     }
 }
 
-/// Copies a view to a file. The WAL grows while a view is open, so the view must not wait for a slow receiver.
-pub(super) fn copy(view: &Connection, folder: &Path, out: &mut dyn Write) -> io::Result<Duplicate> {
-    let copy = Duplicate::create(folder)?;
-    let (mut target, _) = copy.database.connect(Limits::default()).map_err(to_io)?;
-    target.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF").map_err(to_io)?;
-    let backup = Backup::new(view, &mut target).map_err(to_io)?;
-    let mut pace = Pace::new();
-    loop {
-        match backup.step((PIECE_BYTES / super::PAGE_BYTES).cast_signed()).map_err(to_io)? {
-            StepResult::Done => return Ok(copy),
-            StepResult::More => copy.file.as_file().sync_data()?,
-            _ => return Err(io::Error::other("another program has locked the database")),
+impl Write for Spool<'_> {
+    fn write(&mut self, page: &[u8]) -> io::Result<usize> {
+        self.file.as_file().write_all_at(page, self.length)?;
+        self.checksums.record(self.length, page)?;
+        self.length += page.len() as u64;
+        if self.length.is_multiple_of(PIECE_BYTES.into()) {
+            self.flush()?;
+            // An empty write fails if the receiver has given up, or if the disk is nearly full.
+            let _written = self.receiver.write(&[])?;
+            self.pace.rest();
         }
-        // An empty write fails if the receiver has given up, or if the disk is nearly full.
-        let _written = out.write(&[])?;
-        pace.rest();
+        Ok(page.len())
     }
-}
 
-pub(super) fn send(copy: Duplicate, out: &mut dyn Write) -> io::Result<()> {
-    // Without WAL mode, the image also opens in a read-only place.
-    let mut first_page = [0; PAGE];
-    copy.read(0, &mut first_page)?;
-    first_page[MODE_OFFSET..][..2].fill(1);
-    copy.file.as_file().write_all_at(&first_page, 0)?;
-    copy.database.checksums.record(0, &first_page)?;
-    inspect::check(&copy.database, "quick_check", Some(Pace::new()))?;
-    let length = copy.file.as_file().metadata()?.len();
-    let mut piece = vec![0; 16 * PAGE];
-    for offset in (0..length).step_by(piece.len()) {
-        piece.truncate(usize::try_from(length - offset).unwrap_or(usize::MAX));
-        copy.read(offset, &mut piece)?;
-        out.write_all(&piece)?;
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.as_file().sync_data()
     }
-    Ok(())
 }
 
 /// Writes an image without free pages. Unlike a plain `VACUUM`, `VACUUM INTO` keeps the rowids.
@@ -117,7 +95,7 @@ pub(super) fn send_compacted(database: &Database, out: &mut dyn Write) -> io::Re
 pub(super) fn receive(image: &mut dyn Read, folder: &Path) -> io::Result<()> {
     let mut header = Vec::new();
     image.take(HEADER_BYTES as u64).read_to_end(&mut header)?;
-    if header.len() < HEADER_BYTES || !header.starts_with(b"SQLite format 3\0") {
+    if header.len() < HEADER_BYTES || !header.starts_with(MAGIC) {
         return Err(damaged("the image is not a SQLite database"));
     }
     let mut file = File::create_new(folder.join(DATABASE))?;

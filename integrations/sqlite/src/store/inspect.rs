@@ -2,30 +2,21 @@
 
 use std::io::{self, Write};
 
+use rusqlite::limits::Limit;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Params};
 
-use super::guard::Database;
-use super::pace::Pace;
 use crate::failure::{damaged, kind_of, to_io};
-use crate::limits::Limits;
 use crate::sql::quoted;
 
 /// How the rows of SQLite's checks begin if they are about pages or indexes. The other rows are about values, which SQL can cause on
 /// all replicas at once.
 const STRUCTURAL: [&str; 5] = ["*** ", "wrong # ", "row ", "rowid ", "non-unique "];
 
-/// Runs `quick_check` or `integrity_check`, on a new connection so that no cache hides the file.
-pub(super) fn check(database: &Database, pragma: &str, pace: Option<Pace>) -> io::Result<()> {
-    let (mut raw, guard) = database.connect(Limits::default()).map_err(to_io)?;
+/// Runs `quick_check` or `integrity_check`. The caller must also ask the connection's guard for failed reads.
+pub(super) fn check(raw: &Connection, pragma: &str) -> io::Result<()> {
+    let length_max = raw.set_limit(Limit::SQLITE_LIMIT_LENGTH, i32::MAX).map_err(to_io)?;
     raw.pragma_update(None, "ignore_check_constraints", true).map_err(to_io)?;
-    if let Some(mut pace) = pace {
-        let is_cancelled = move || {
-            pace.rest();
-            false
-        };
-        raw.progress_handler(100, Some(is_cancelled)).map_err(to_io)?;
-    }
     let mut finding = None;
     let result = raw.pragma_query(None, pragma, |row| {
         let text: String = row.get(0)?;
@@ -34,7 +25,8 @@ pub(super) fn check(database: &Database, pragma: &str, pace: Option<Pace>) -> io
         }
         Ok(())
     });
-    guard.failure.check()?;
+    raw.set_limit(Limit::SQLITE_LIMIT_LENGTH, length_max).map_err(to_io)?;
+    raw.pragma_update(None, "ignore_check_constraints", false).map_err(to_io)?;
     match (finding, result) {
         (Some(text), _) => Err(damaged(text)),
         (None, Err(error)) if kind_of(&error).is_some() => Err(to_io(error)),

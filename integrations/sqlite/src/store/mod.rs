@@ -6,6 +6,8 @@ mod wal;
 mod checksums;
 mod guard;
 mod growth;
+mod writeback;
+mod pages;
 mod image;
 mod pace;
 mod inspect;
@@ -37,6 +39,8 @@ use crate::{lock, temporary};
 
 const DATABASE: &str = "state.sqlite";
 const PAGE_BYTES: u32 = 4096;
+/// The beginning of every database file.
+const MAGIC: &[u8] = b"SQLite format 3\0";
 
 /// With less room than this, the size that the WAL keeps for reuse could decide whether the node takes commands.
 const TIGHT_BYTES: u64 = 4 * wal::KEPT_BYTES as u64;
@@ -139,10 +143,15 @@ impl Store for SqliteStore {
         if !path.try_exists()? {
             File::create_new(&path)?;
         }
-        let database =
-            Database { path, note: Some(note.clone()), checksums: Arc::new(Checksums::open(&folder)?) };
+        let database = Database {
+            path,
+            note: note.clone(),
+            writeback: Arc::default(),
+            checksums: Arc::new(Checksums::open(&folder)?),
+        };
         let writer = Mutex::new(Some(connect_writer(&database).map_err(to_io)?));
         let descriptors = Arc::new(Descriptors::open(&folder)?);
+        database.writeback.attach(&descriptors);
         let evictions = Evictions::default();
         let wal = Mutex::new(Wal::open(&database, note, descriptors.clone(), evictions.clone())?);
         if cfg!(unix) {
@@ -196,13 +205,21 @@ impl Store for SqliteStore {
         page_bytes(&self.view()?, "freelist_count")
     }
 
+    /// The WAL grows while a view is open, so the view must not wait for a slow receiver.
     fn export(&self, view: View, out: &mut dyn Write) -> io::Result<()> {
-        let copy = image::copy(&view.0.raw, self.0.database.folder(), out);
+        let mut spool = image::Spool::create(self.0.database.folder(), out)?;
+        self.export_to_disk(view, &mut spool)?;
+        spool.send()
+    }
+
+    fn export_to_disk(&self, view: View, out: &mut dyn Write) -> io::Result<()> {
+        let exported = pages::write(&view, self.0.database.folder(), out)
+            .and_then(|()| inspect::check(&view.0.raw, "quick_check"));
         view.0.check()?;
         drop(view);
         // The WAL has grown behind the view. If the writes have ended, no other sync will shrink it.
         self.sync()?;
-        image::send(copy?, out)
+        exported
     }
 
     fn export_compacted(&self, out: &mut dyn Write) -> io::Result<()> {
@@ -218,7 +235,10 @@ impl Store for SqliteStore {
 
     fn check(&mut self) -> io::Result<()> {
         self.scrub_all()?;
-        inspect::check(&self.0.database, "integrity_check", None)
+        // A new connection has no cache that could hide the file.
+        let (raw, guard) = self.0.database.connect(Limits::default()).map_err(to_io)?;
+        let checked = inspect::check(&raw, "integrity_check");
+        guard.failure.check().and(checked)
     }
 
     /// The positions count the pages of the database file, and then the frames of the WAL.
