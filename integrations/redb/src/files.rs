@@ -23,6 +23,9 @@ use crate::page_set::PageSet;
 pub(crate) const PAGE_BYTES: usize = 4096;
 const CHECKSUM_BYTES: usize = 4;
 
+/// A new store is synced in pieces of this size. One large sync would delay those of the log.
+const PIECE_BYTES: usize = 1 << 20;
+
 #[derive(Debug)]
 pub(crate) struct Files {
     pages: FileBackend,
@@ -40,6 +43,8 @@ pub(crate) struct Files {
 struct Queue {
     steps: Vec<Step>,
     has_unsynced_checksums: bool,
+    /// While a new store is filled: the bytes since its last piece.
+    piece_bytes: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -56,7 +61,8 @@ impl Files {
             FileBackend::new(file).map_err(|error| to_io(error.into()))
         };
         // A killed process may have left unsynced writes.
-        let queue = Mutex::new(Queue { steps: vec![Step::Sync], has_unsynced_checksums: true });
+        let queue =
+            Mutex::new(Queue { steps: vec![Step::Sync], has_unsynced_checksums: true, piece_bytes: None });
         let pages = open(pages)?;
         let checksums = open(checksums)?;
         let written_bytes = pages.len()?.min(checksums.len()? / CHECKSUM_BYTES as u64 * PAGE_BYTES as u64);
@@ -107,6 +113,14 @@ impl Files {
     pub(crate) fn run<T>(&self, work: impl FnOnce() -> Result<T, redb::Error>) -> io::Result<T> {
         self.check()?;
         work().map_err(|error| self.check().err().unwrap_or_else(|| to_io(error)))
+    }
+
+    /// Like [`Files::run`], for a store that takes no commands yet.
+    pub(crate) fn fill(&self, work: impl FnOnce() -> Result<(), redb::Error>) -> io::Result<()> {
+        self.queue().piece_bytes = Some(0);
+        let filled = self.run(work);
+        self.queue().piece_bytes = None;
+        filled
     }
 
     /// Completes the durable commits so far.
@@ -215,6 +229,13 @@ impl StorageBackend for Backend {
             let end = offset + data.len() as u64;
             files.sound.set(pages_in(offset..end), true);
             files.written_bytes.fetch_max(end, Ordering::Relaxed);
+            if let Some(bytes) = &mut queue.piece_bytes {
+                *bytes += data.len();
+                if *bytes >= PIECE_BYTES {
+                    *bytes = 0;
+                    files.pages.sync_data()?;
+                }
+            }
             Ok(())
         })
     }

@@ -25,7 +25,7 @@ const MAGIC: [u8; 16] = *b"lovebird redb 1\n";
 /// A block ends with the row that takes it to this size.
 const BLOCK_BYTES: usize = 256 << 10;
 
-/// An import syncs after this many bytes. redb lists unsynced pages in memory, and one long sync would hold up the log's.
+/// An import commits durably after this many bytes, because redb lists unsynced pages in memory.
 const SYNC_BYTES: usize = 32 << 20;
 
 pub(crate) fn export(view: &ReadTransaction, out: &mut dyn Write) -> Result<(), Error> {

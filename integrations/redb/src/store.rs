@@ -60,8 +60,7 @@ impl RedbStore {
     fn create(folder: &Path, fill: impl FnOnce(&Self) -> Result<(), redb::Error>) -> io::Result<Self> {
         File::create(folder.join(UNFINISHED_FILE))?;
         let store = Self::open_file(folder, UNFINISHED_FILE)?;
-        store.files.run(|| fill(&store))?;
-        store.sync()?;
+        store.files.fill(|| fill(&store).and_then(|()| Ok(store.sync()?)))?;
         // The file of checksums must exist whenever the final name does.
         let names = File::open(folder)?;
         names.sync_all()?;
