@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`open`] | see and refuse the reads and writes of a connection, and place its temporary files |
 //! | [`watch_memory`] | see and refuse the allocations of a statement |
+//! | [`watch_progress`] | pause and interrupt a long statement |
 //! | [`has_deferred_violations`] | check deferred foreign keys without a commit |
 //! | [`start_writeback`] | send written pages to the disk before their sync |
 //!
@@ -11,6 +12,7 @@
 
 mod file;
 mod memory;
+mod progress;
 mod vfs;
 mod writeback;
 
@@ -18,6 +20,7 @@ use std::io;
 use std::path::PathBuf;
 
 pub use memory::watch_memory;
+pub use progress::watch_progress;
 use rusqlite::{Connection, ffi};
 pub use vfs::open;
 pub use writeback::start_writeback;

@@ -20,9 +20,9 @@ fn ask_image(replica: &Replica, view: View, sql: &str) -> i64 {
 
 struct OnEachWrite<F>(F);
 
-impl<F: FnMut() -> io::Result<()>> Write for OnEachWrite<F> {
+impl<F: FnMut(&[u8]) -> io::Result<()>> Write for OnEachWrite<F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0().map(|()| bytes.len())
+        self.0(bytes).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -39,7 +39,7 @@ fn an_export_to_the_disk_takes_no_room_beside_the_store() {
     };
     let before = folder_bytes();
     let mut peak = 0;
-    let mut out = OnEachWrite(|| {
+    let mut out = OnEachWrite(|_: &[u8]| {
         peak = peak.max(folder_bytes());
         Ok(())
     });
@@ -69,10 +69,32 @@ fn an_export_that_breaks_off_harms_no_later_one() {
     let replica = Replica::new();
     replica.write("CREATE TABLE t AS SELECT zeroblob(1 << 20) AS a");
     let mut allowed = 0..100;
-    let mut out = OnEachWrite(|| allowed.next().map(drop).ok_or(io::Error::from(ErrorKind::StorageFull)));
+    let mut out =
+        OnEachWrite(|_: &[u8]| allowed.next().map(drop).ok_or(io::Error::from(ErrorKind::StorageFull)));
     let error = replica.store.export_to_disk(replica.store.view().unwrap(), &mut out).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::StorageFull);
     assert_eq!(ask_image(&replica, replica.store.view().unwrap(), "SELECT length(a) FROM t"), 1 << 20);
+}
+
+#[test]
+fn the_check_of_an_export_ends_when_the_disk_runs_full() {
+    let replica = Replica::new();
+    replica.write("CREATE TABLE t AS SELECT zeroblob(900000) AS a");
+    let mut out = OnEachWrite(|bytes: &[u8]| match bytes {
+        [] => Err(io::Error::from(ErrorKind::StorageFull)),
+        _ => Ok(()),
+    });
+    for export in [SqliteStore::export, SqliteStore::export_to_disk] {
+        let error = export(&replica.store, replica.store.view().unwrap(), &mut out).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::StorageFull);
+    }
+
+    // The pool hands out the same connection again.
+    let view = replica.store.view().unwrap();
+    view.limit_steps(10_000);
+    let long = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 100000) SELECT max(i) FROM n";
+    let error = view.query_row(long, [], |row| row.get::<_, i64>(0)).unwrap_err();
+    assert!(error.to_string().contains("limit of 10000 steps"), "{error}");
 }
 
 #[test]
@@ -86,8 +108,10 @@ fn a_broken_tree_reaches_no_image_even_without_checksums() {
     bytes[2 * 4096..].fill(0xff);
     fs::write(path, bytes).unwrap();
     let store = SqliteStore::open(folder.path()).unwrap();
-    let error = store.export_to_disk(store.view().unwrap(), &mut io::sink()).unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::InvalidData);
+    for export in [SqliteStore::export, SqliteStore::export_to_disk] {
+        let error = export(&store, store.view().unwrap(), &mut io::sink()).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::InvalidData);
+    }
 }
 
 #[test]

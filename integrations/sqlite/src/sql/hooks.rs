@@ -118,13 +118,7 @@ pub(super) fn install(raw: &mut rusqlite::Connection, shared: &Arc<Shared>, is_w
             Authorization::Deny
         })
     }))?;
-    let state = shared.clone();
-    raw.progress_handler(
-        STEPS_PER_REPORT.into(),
-        Some(move || {
-            state.guard.limits.check().is_err() || state.call().spend(STEPS_PER_REPORT.into()).is_err()
-        }),
-    )?;
+    install_progress_handler(raw, shared)?;
     let state = shared.clone();
     raw.update_hook(Some(move |_: Action, _: &str, table: &str, rowid: i64| {
         // SQLite adds rows to its own tables without this hook, so those need a margin.
@@ -132,4 +126,14 @@ pub(super) fn install(raw: &mut rusqlite::Connection, shared: &Arc<Shared>, is_w
             state.call().has_largest_rowid = true;
         }
     }))
+}
+
+pub(super) fn install_progress_handler(raw: &mut rusqlite::Connection, shared: &Arc<Shared>) -> Result<()> {
+    let state = shared.clone();
+    raw.progress_handler(
+        STEPS_PER_REPORT.into(),
+        Some(move || {
+            state.guard.limits.check().is_err() || state.call().spend(STEPS_PER_REPORT.into()).is_err()
+        }),
+    )
 }

@@ -75,6 +75,16 @@ impl Session {
         crate::lock(&self.shared.guard.first_page).to_vec()
     }
 
+    /// Lends the connection to work that replaces its progress handler.
+    pub(crate) fn lend(
+        &mut self,
+        work: impl FnOnce(&mut rusqlite::Connection) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let result = work(&mut self.raw);
+        let restored = hooks::install_progress_handler(&mut self.raw, &self.shared);
+        self.must(restored).map_err(to_io).and(result)
+    }
+
     /// Runs a statement of the library that must not fail.
     pub(super) fn run(&self, sql: &str) -> Result<()> {
         self.must(self.raw.prepare_cached(sql).and_then(|mut statement| statement.raw_execute())).map(drop)

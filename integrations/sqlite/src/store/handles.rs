@@ -96,6 +96,10 @@ impl View {
         view.0.begin()?;
         Ok(view)
     }
+
+    pub(super) fn session_mut(&mut self) -> &mut Session {
+        &mut self.connection.as_mut().expect("only the drop takes the connection").0
+    }
 }
 
 impl Drop for View {

@@ -14,7 +14,7 @@ use tempfile::NamedTempFile;
 use super::checksums::{Checksums, PAGE};
 use super::guard::Database;
 use super::pace::Pace;
-use super::{DATABASE, MAGIC};
+use super::{DATABASE, MAGIC, inspect};
 use crate::failure::{damaged, to_io};
 use crate::temporary;
 
@@ -41,6 +41,10 @@ impl<'a> Spool<'a> {
     }
 
     pub(super) fn send(self) -> io::Result<()> {
+        let mut image =
+            Connection::open_with_flags(self.file.path(), OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(to_io)?;
+        image.pragma_update(None, "cell_size_check", true).map_err(to_io)?;
+        inspect::check_for_export(&mut image, self.receiver)?;
         let mut piece = vec![0; 16 * PAGE];
         for offset in (0..self.length).step_by(piece.len()) {
             piece.truncate(usize::try_from(self.length - offset).unwrap_or(usize::MAX));

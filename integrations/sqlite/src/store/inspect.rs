@@ -1,17 +1,45 @@
 //! Reads a whole database, to find damage or to describe its data.
 
 use std::io::{self, Write};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::{Duration, Instant};
 
+use lovebird_sqlite_vfs::watch_progress;
 use rusqlite::limits::Limit;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Params};
 
+use super::pace::Pace;
 use crate::failure::{damaged, kind_of, to_io};
 use crate::sql::quoted;
 
 /// How the rows of SQLite's checks begin if they are about pages or indexes. The other rows are about values, which SQL can cause on
 /// all replicas at once.
 const STRUCTURAL: [&str; 5] = ["*** ", "wrong # ", "row ", "rowid ", "non-unique "];
+
+const STEPS_PER_REPORT: u16 = 100;
+
+/// The check of an export asks its receiver at this interval whether it may go on.
+const ASKING_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Runs `quick_check` with rests. It ends early if the receiver has given up, or if the disk is nearly full.
+pub(super) fn check_for_export(raw: &mut Connection, receiver: &mut dyn Write) -> io::Result<()> {
+    let mut pace = Pace::new();
+    let mut next_question = Instant::now();
+    let mut answer = Ok(0);
+    let mut goes_on = || {
+        pace.rest();
+        if answer.is_ok() && Instant::now() >= next_question {
+            next_question = Instant::now() + ASKING_INTERVAL;
+            // A panic must not reach SQLite.
+            answer = catch_unwind(AssertUnwindSafe(|| receiver.write(&[])))
+                .unwrap_or_else(|_| Err(io::Error::other("the receiver of the image has panicked")));
+        }
+        answer.is_ok()
+    };
+    let checked = watch_progress(raw, STEPS_PER_REPORT, &mut goes_on, |raw| check(raw, "quick_check"));
+    answer.and(checked)
+}
 
 /// Runs `quick_check` or `integrity_check`. The caller must also ask the connection's guard for failed reads.
 pub(super) fn check(raw: &Connection, pragma: &str) -> io::Result<()> {

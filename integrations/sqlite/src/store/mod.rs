@@ -107,6 +107,13 @@ fn connect_writer(database: &Database) -> rusqlite::Result<Connection> {
 }
 
 impl SqliteStore {
+    fn end_export(&self, view: View) -> io::Result<()> {
+        view.0.check()?;
+        drop(view);
+        // The WAL has grown behind the view. If the writes have ended, no other sync will shrink it.
+        self.sync()
+    }
+
     fn scrub_all(&self) -> io::Result<()> {
         let mut position = 0;
         while let Some(next) = self.scrub(position)? {
@@ -208,18 +215,15 @@ impl Store for SqliteStore {
     /// The WAL grows while a view is open, so the view must not wait for a slow receiver.
     fn export(&self, view: View, out: &mut dyn Write) -> io::Result<()> {
         let mut spool = image::Spool::create(self.0.database.folder(), out)?;
-        self.export_to_disk(view, &mut spool)?;
+        let written = pages::write(&view, self.0.database.folder(), &mut spool);
+        self.end_export(view).and(written)?;
         spool.send()
     }
 
-    fn export_to_disk(&self, view: View, out: &mut dyn Write) -> io::Result<()> {
+    fn export_to_disk(&self, mut view: View, out: &mut dyn Write) -> io::Result<()> {
         let exported = pages::write(&view, self.0.database.folder(), out)
-            .and_then(|()| inspect::check(&view.0.raw, "quick_check"));
-        view.0.check()?;
-        drop(view);
-        // The WAL has grown behind the view. If the writes have ended, no other sync will shrink it.
-        self.sync()?;
-        exported
+            .and_then(|()| view.session_mut().lend(|raw| inspect::check_for_export(raw, out)));
+        self.end_export(view).and(exported)
     }
 
     fn export_compacted(&self, out: &mut dyn Write) -> io::Result<()> {
