@@ -69,6 +69,11 @@ const DRIVERS: &[Driver] = &[
         reason: "file descriptors that the process reserves for the disk of production",
     },
     Driver {
+        file: "storage/src/disk/freeing.rs",
+        names: &["std::fs", "Instant::now", "thread::Builder", "thread::sleep"],
+        reason: "frees removed files on the disk of production",
+    },
+    Driver {
         file: "storage/src/disk/scratch.rs",
         names: &["std::fs"],
         reason: "gives a database a real folder while its node has a simulated disk",

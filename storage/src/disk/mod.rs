@@ -19,6 +19,7 @@ mod memory;
 mod real;
 mod read_only;
 mod descriptors;
+mod freeing;
 mod scratch;
 pub(crate) mod stable_read;
 
@@ -160,6 +161,10 @@ pub trait DiskFile: Send + Sync + 'static {
 
     /// Asks the system to read these bytes from the device next time, and not from its cache. Does nothing by default.
     fn forget_cached(&self, _offset: u64, _bytes: u64) {}
+
+    /// Promises that nobody else opens this file. So once it is removed and this handle is dropped, its room may be
+    /// freed in steps. Does nothing by default.
+    fn mark_as_private(&self) {}
 
     /// Length of the file in bytes.
     fn len(&self) -> io::Result<u64>;

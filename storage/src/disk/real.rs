@@ -6,8 +6,10 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::descriptors::with_reserve;
+use super::freeing::free_in_steps;
 use super::{Disk, DiskFile, DiskLock, LOST_AND_FOUND};
 
 /// The real disk, for production. Paths are normal paths of the operating system. Only their owner can read new files and
@@ -113,7 +115,7 @@ pub(super) fn open_for_reading(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
 
 fn open_with(path: &Path, options: &OpenOptions) -> io::Result<Arc<dyn DiskFile>> {
     let file = with_reserve(|| options.open(path)).map_err(|e| at(path, e))?;
-    Ok(Arc::new(RealFile { file, path: path.into() }))
+    Ok(Arc::new(RealFile { file, path: path.into(), is_private: AtomicBool::new(false) }))
 }
 
 /// Creates a directory and its parents. Calls `sync` for each parent that may contain a new name.
@@ -146,6 +148,16 @@ struct RealFile {
     file: File,
     /// The path under which the file was opened.
     path: PathBuf,
+    is_private: AtomicBool,
+}
+
+impl Drop for RealFile {
+    fn drop(&mut self) {
+        if *self.is_private.get_mut() {
+            // After a failure, closing the file frees it at once.
+            drop(free_in_steps(&self.file));
+        }
+    }
 }
 
 impl RealFile {
@@ -196,6 +208,10 @@ impl DiskFile for RealFile {
             std::num::NonZero::new(bytes),
             rustix::fs::Advice::DontNeed,
         );
+    }
+
+    fn mark_as_private(&self) {
+        self.is_private.store(true, Ordering::Relaxed);
     }
 
     fn len(&self) -> io::Result<u64> {

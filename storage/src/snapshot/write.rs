@@ -107,6 +107,7 @@ impl SnapshotWriter for ChunkWriter {
     fn finish_unlisted(mut self: Box<Self>) -> io::Result<Arc<dyn SnapshotFile>> {
         self.complete()?;
         // The name goes with `self`, and the content with the last handle.
+        self.partial.file().mark_as_private();
         Ok(Arc::new(OpenSnapshot::open(self.partial.path(), self.partial.file().clone())?))
     }
 
