@@ -16,7 +16,7 @@ RATIO_MAX = 1.1
 
 def published(page: str) -> dict[str, int]:
     section = page.partition("### Instructions")[2].partition("\n#")[0]
-    rows = re.findall(r"^\| ([^|]+) \| ([\d,]+) \|", section, re.M)
+    rows = re.findall(r"^\| ([^|]+) \| ([\d,]+) \|", section, re.MULTILINE)
     return {load: int(count.replace(",", "")) for load, count in rows}
 
 
@@ -31,7 +31,9 @@ def main() -> None:
     for load, ratio in ratios.items():
         print(f"{load}: {counted[load]:,.0f} instructions, {ratio:.2f}× the published count")
     if max(ratios.values()) >= RATIO_MAX:
-        sys.exit("a count has risen by a tenth. The benchmark's flag --profiles shows where the instructions go")
+        sys.exit(
+            "a count has risen by a tenth. The benchmark's flag --profiles shows where the instructions go"
+        )
 
 
 if __name__ == "__main__":

@@ -24,8 +24,8 @@ pub(crate) async fn measure(
     let mut subjects: Vec<&dyn Subject> = subjects.iter().map(AsRef::as_ref).collect();
     let http;
     if let Some(dir) = http_dir {
-        let servers =
-            Servers::start(dir, |program| Command::new(program), &["--http-connections=512"]).await?;
+        let flag = format!("--http-connections={}", 2 * scale.connections.iter().max().unwrap_or(&1));
+        let servers = Servers::start(dir, |program| Command::new(program), &[&flag]).await?;
         http = RunningSystem::new(servers, dir);
         subjects.insert(subjects.len().min(1), &http);
     }

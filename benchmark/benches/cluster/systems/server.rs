@@ -145,7 +145,10 @@ impl System for Servers {
         socket.set_nodelay(true)?;
         let (sender, connection) = http1::handshake(TokioIo::new(socket)).await?;
         tokio::spawn(connection);
-        Ok(HttpClient(Arc::new(Mutex::new(sender))))
+        let client = HttpClient(Arc::new(Mutex::new(sender)));
+        // A server keeps only a limited number of connections that have sent nothing yet.
+        client.read(0, Freshness::Linearizable).await?;
+        Ok(client)
     }
 }
 

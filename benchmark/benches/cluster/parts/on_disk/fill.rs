@@ -15,6 +15,9 @@ use crate::systems::on_disk::{Database, DiskCluster, Inserter, VALUE_BYTES};
 /// Goal for the p99 latency during the fill, as a multiple of that before it.
 const GOAL: f64 = 3.0;
 
+/// Goal for the p99 latency before the fill, as a multiple of the median.
+const TAIL_GOAL: f64 = 5.0;
+
 pub(super) async fn measure<D: Database>(
     cluster: &mut DiskCluster,
     megabytes: u64,
@@ -57,7 +60,14 @@ pub(super) async fn measure<D: Database>(
         measured: format!("{} ({} to {})", times(ratio), duration(p99_during), duration(p99_before)),
         met: ratio <= GOAL,
     };
-    let goals = vec![latency, footprint.disk_goal(format!("{name}: disk at rest after that"))];
+    let tail_ratio = p99_before.div_duration_f64(before.percentile(50.0));
+    let tail = Goal {
+        figure: format!("{name}: p99 of steady writes"),
+        goal: format!("at most {} the median", times(TAIL_GOAL)),
+        measured: times(tail_ratio),
+        met: tail_ratio <= TAIL_GOAL,
+    };
+    let goals = vec![tail, latency, footprint.disk_goal(format!("{name}: disk at rest after that"))];
     let figures = json!({
         "took_s": took.as_secs_f64(),
         "p99_before_s": p99_before.as_secs_f64(),
