@@ -79,7 +79,7 @@ fn an_export_that_breaks_off_harms_no_later_one() {
 #[test]
 fn the_check_of_an_export_ends_when_the_disk_runs_full() {
     let replica = Replica::new();
-    replica.write("CREATE TABLE t AS SELECT zeroblob(900000) AS a");
+    replica.write("CREATE TABLE t AS WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 1000) SELECT i FROM n");
     let mut out = OnEachWrite(|bytes: &[u8]| match bytes {
         [] => Err(io::Error::from(ErrorKind::StorageFull)),
         _ => Ok(()),
