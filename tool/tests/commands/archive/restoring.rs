@@ -223,6 +223,7 @@ fn ordinary_backups_are_listed_and_checked() {
 fn the_other_groups_are_restored_on_request_if_one_has_lost_its_snapshot() {
     let mut cluster = archived(&["--groups", "2"]);
     let import = import(&cluster, &place(&cluster));
+    let mut required = 0;
     let mut salvaged = 0;
     for part in
         objects(place(&cluster)).iter().filter(|object| object.parent().unwrap().ends_with("snapshots"))
@@ -230,10 +231,16 @@ fn the_other_groups_are_restored_on_request_if_one_has_lost_its_snapshot() {
         destroy(&mut cluster);
         let whole = fs::read(part).unwrap();
         fs::remove_file(part).unwrap();
-        assert!(run(&import).refused().contains("is missing"));
-        salvaged +=
-            run(&format!("{import} --lose-missing-groups")).out.matches("could not be restored").count();
+        let outcome = run(&import);
+        // The archive may have taken a second snapshot of a group, and then the newest point needs only that one.
+        if outcome.code != 0 {
+            assert!(outcome.refused().contains("is missing"));
+            required += 1;
+            salvaged +=
+                run(&format!("{import} --lose-missing-groups")).out.matches("could not be restored").count();
+        }
         fs::write(part, whole).unwrap();
     }
+    assert_eq!(required, 4, "each group needs one snapshot");
     assert_eq!(salvaged, 2, "group 0 and the directory are always required");
 }
