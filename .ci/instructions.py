@@ -2,10 +2,10 @@
 
     python3 .ci/instructions.py COUNTS
 
-COUNTS is the file that the benchmark writes with `--only instructions --json COUNTS`.
+COUNTS is a file with the output of the benchmark. Background work adds to some rounds, so only the lowest
+counts are compared.
 """
 
-import json
 import re
 import sys
 from pathlib import Path
@@ -14,17 +14,17 @@ PAGE = Path(__file__).resolve().parent.parent / "docs/benchmarks.md"
 RATIO_MAX = 1.1
 
 
-def published(page: str) -> dict[str, int]:
-    section = page.partition("### Instructions")[2].partition("\n#")[0]
-    rows = re.findall(r"^\| ([^|]+) \| ([\d,]+) \|", section, re.MULTILINE)
+def lowest_counts(file: Path) -> dict[str, int]:
+    section = file.read_text().lower().partition("### instructions")[2].partition("\n#")[0]
+    rows = re.findall(r"^\| ([^|]+) \| [\d,]+ \| ([\d,]+) to ", section, re.MULTILINE)
     return {load: int(count.replace(",", "")) for load, count in rows}
 
 
 def main() -> None:
     if len(sys.argv) != 2:
         sys.exit(__doc__)
-    counted: dict[str, float] = json.loads(Path(sys.argv[1]).read_text())["instructions"]
-    expected = published(PAGE.read_text())
+    counted = lowest_counts(Path(sys.argv[1]))
+    expected = lowest_counts(PAGE)
     if counted.keys() != expected.keys():
         sys.exit(f"the benchmark counts {sorted(counted)}, but {PAGE.name} lists {sorted(expected)}")
     ratios = {load: counted[load] / count for load, count in expected.items()}
