@@ -1,4 +1,4 @@
-//! Access to the files of the operating system. No other module of this crate uses `std::fs`.
+//! Access to the files of the operating system.
 
 use std::fmt::Display;
 use std::fs::{self, File, OpenOptions, TryLockError};

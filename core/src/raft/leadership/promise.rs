@@ -38,7 +38,7 @@ pub(crate) struct Succession {
 }
 
 impl Succession {
-    /// An earlier run of this node may have answered an append just before `start`.
+    /// The promise begins at `start`, because the node may have answered an append just before a restart.
     pub(in crate::raft) fn new(election: Duration, start: Reading) -> Succession {
         Succession {
             promise: Mutex::new(Promise::new(election, start)),

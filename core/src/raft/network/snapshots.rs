@@ -101,7 +101,7 @@ impl Connection {
         }
         crate::throttled!(error, %error, "cannot copy the store");
         let reason = if error.kind() == io::ErrorKind::StorageFull {
-            "free space for a copy, or make another node the leader"
+            "free space for two copies, or make another node the leader"
         } else {
             "this node's log says why"
         };

@@ -115,7 +115,7 @@ fn a_broken_tree_reaches_no_image_even_without_checksums() {
 }
 
 #[test]
-#[ignore = "slow: writes two gibibytes"]
+#[ignore = "slow: writes three gibibytes"]
 fn an_image_goes_on_behind_the_page_that_sqlite_keeps_for_its_locks() {
     let folder = Replica::open(tempfile::tempdir().unwrap()).close();
     // Plain SQLite fills the file faster. Its pages have no checksums, like those of an old release.

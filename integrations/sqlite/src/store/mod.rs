@@ -45,6 +45,10 @@ const MAGIC: &[u8] = b"SQLite format 3\0";
 /// With less room than this, the size that the WAL keeps for reuse could decide whether the node takes commands.
 const TIGHT_BYTES: u64 = 4 * wal::KEPT_BYTES as u64;
 
+/// A larger database is checked in a copy. The check reads single pages, which takes long unless they are cached,
+/// and the WAL would grow behind the view all that time.
+const DIRECT_EXPORT_BYTES_MAX: u64 = 1 << 30;
+
 /// One step of the scrub checks this many pages.
 const SCRUBBED_PAGES: u64 = 256;
 
@@ -221,6 +225,9 @@ impl Store for SqliteStore {
     }
 
     fn export_to_disk(&self, mut view: View, out: &mut dyn Write) -> io::Result<()> {
+        if page_bytes(&view, "page_count")? > DIRECT_EXPORT_BYTES_MAX {
+            return self.export(view, out);
+        }
         let exported = pages::write(&view, self.0.database.folder(), out)
             .and_then(|()| view.session_mut().lend(|raw| inspect::check_for_export(raw, out)));
         self.end_export(view).and(exported)
