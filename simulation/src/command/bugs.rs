@@ -64,6 +64,7 @@ const IN_STORIES: &[(Bug, Kind, Invariant)] = &[
     (Bug::HalfAnImport, Kind::Stores, Invariant::AcknowledgedIsKept),
     (Bug::CutInOneRound, Kind::Archives, Invariant::Linearizable),
     (Bug::NewSeedForRestoredRecords, Kind::Archives, Invariant::EqualStates),
+    (Bug::ForgetLease, Kind::Failover, Invariant::Linearizable),
     (Bug::TrustWholeLease, Kind::Failover, Invariant::Linearizable),
     (Bug::WaiveForGood, Kind::Failover, Invariant::Linearizable),
     (Bug::ForgetEmptied, Kind::Disasters, Invariant::Liveness),

@@ -1,7 +1,8 @@
 //! Failovers after a leader's death, and after resets that only look like one.
 //!
 //! In each round, one client writes through a follower, and another one reads by lease from the leader. Then the leader is
-//! killed, or its connections are reset while it keeps serving that reader. Fast failover is on for all nodes, some or none.
+//! killed, or its connections are reset while it keeps serving that reader, or a follower restarts within its lease.
+//! Fast failover is on for all nodes, some or none.
 //!
 //! # Invariants
 //!
@@ -32,6 +33,9 @@ const READER: u64 = 102;
 /// A run has this many rounds with a kill, and as many with resets.
 const KILLS: usize = 4;
 
+/// In this many further rounds, a follower restarts.
+const RESTARTS: usize = 4;
+
 /// Each step must succeed within this time.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -56,6 +60,10 @@ pub(super) async fn play(world: &Arc<StoryWorld>) -> Result<(), Broken> {
         round.beside_clients(round.reset(&mut rng)).await?;
         let round = Round::begin(world, group, &mut rng).await?;
         quickest = quickest.min(round.beside_clients(round.kill()).await?);
+    }
+    for _ in 0..RESTARTS {
+        let round = Round::begin(world, group, &mut rng).await?;
+        round.beside_clients(round.restart_within_lease(&mut rng)).await?;
     }
     let election = Options::default().election;
     let are_all_fast = NODES.iter().all(|node| is_fast(world.seed, *node));
@@ -172,12 +180,25 @@ impl<'a> Round<'a> {
         self.reset_for(1000 * MS, &[self.entrance]).await;
     }
 
+    /// One follower has lost the leader, and keeps asking for votes. The lease rests on the other one, which restarts.
+    async fn restart_within_lease(&self, rng: &mut Rng) {
+        self.begin_resets(self.entrance);
+        runtime::sleep(Duration::from_millis(rng.between(200, 1500))).await;
+        self.world.journal.record("restarts within a lease", format!("node {}", self.bystander));
+        let machine = self.world.machine(self.bystander);
+        machine.kill();
+        machine.start(self.world);
+        self.reset_for(1000 * MS, &[self.bystander]).await;
+    }
+
+    fn begin_resets(&self, follower: NodeId) {
+        self.world.links.set_resets(self.leader, follower, 1000);
+        self.world.links.set_resets(follower, self.leader, 1000);
+    }
+
     async fn reset_for(&self, length: Duration, followers: &[NodeId]) {
         self.world.journal.record("resets", format!("node {} to {followers:?}, for {length:?}", self.leader));
-        for follower in followers {
-            self.world.links.set_resets(self.leader, *follower, 1000);
-            self.world.links.set_resets(*follower, self.leader, 1000);
-        }
+        followers.iter().for_each(|follower| self.begin_resets(*follower));
         runtime::sleep(length).await;
         self.world.links.heal_all();
     }
