@@ -12,6 +12,7 @@ use crate::format::once::Once;
 use crate::ports::runtime::Instant;
 use crate::service::Service;
 use crate::session::EXPIRY_MS_MAX;
+use crate::session::scope::KeyScope;
 
 /// Identifies one command by any text, such as a UUID. While the group remembers the key, a repeat gets the first reply and its log index.
 ///
@@ -34,6 +35,7 @@ pub struct OnceKey {
     fingerprint: Option<[u8; 32]>,
     /// The fingerprint of another form of the same request.
     other_fingerprint: Option<[u8; 32]>,
+    scope: Option<KeyScope>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -46,19 +48,37 @@ enum Life {
 impl OnceKey {
     /// A key that the group remembers for [`ClientOptions::key_expiry`](super::ClientOptions::key_expiry), by default a day.
     pub fn plain(text: impl Into<String>) -> OnceKey {
-        OnceKey { text: text.into(), life: Life::Default, fingerprint: None, other_fingerprint: None }
+        OnceKey {
+            text: text.into(),
+            life: Life::Default,
+            fingerprint: None,
+            other_fingerprint: None,
+            scope: None,
+        }
     }
 
     /// The same key as [`OnceKey::plain`], remembered for `time`: at most 366 days, and at least the client's timeout. The time of
     /// its first use counts.
     pub fn plain_for(text: impl Into<String>, time: Duration) -> OnceKey {
-        OnceKey { text: text.into(), life: Life::For(time), fingerprint: None, other_fingerprint: None }
+        OnceKey {
+            text: text.into(),
+            life: Life::For(time),
+            fingerprint: None,
+            other_fingerprint: None,
+            scope: None,
+        }
     }
 
     /// A key that carries its deadline, at most 366 days ahead. **The same text with another deadline is another key.** So store the
     /// deadline with the request, or compute it from the time at which the request was created.
     pub fn timed(text: impl Into<String>, deadline: SystemTime) -> OnceKey {
-        OnceKey { text: text.into(), life: Life::Until(deadline), fingerprint: None, other_fingerprint: None }
+        OnceKey {
+            text: text.into(),
+            life: Life::Until(deadline),
+            fingerprint: None,
+            other_fingerprint: None,
+            scope: None,
+        }
     }
 
     /// Binds the key to one request, such as the body of an HTTP call. If the group remembers the key for another request, it refuses
@@ -68,6 +88,13 @@ impl OnceKey {
     #[must_use]
     pub fn for_request(self, request: impl AsRef<[u8]>) -> OnceKey {
         OnceKey { fingerprint: Some(Sha256::digest(request).into()), ..self }
+    }
+
+    /// Makes this the key of a tenant, for whom the node's own client proposes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn within(self, scope: Option<KeyScope>) -> OnceKey {
+        OnceKey { scope, ..self }
     }
 
     /// Accepts the reply to this other form of the request, too. Another build may have bound the key to it.
@@ -115,6 +142,7 @@ impl<S: Service> Client<S> {
             if is_timed { 0 } else { self.timeout.as_secs().saturating_add(1).min(EXPIRY_MS_MAX / 1000) };
         let seconds = seconds.max(floor as u32);
         let (_calling, number) = (self.core.calling(), Once::number(&key.text, is_timed, seconds));
+        let number = key.scope.map_or(number, |scope| scope.once(number));
         let fallback = key.other_fingerprint.map(|fingerprint| Once::bound(number, &fingerprint));
         let number = key.fingerprint.map_or(number, |fingerprint| Once::bound(number, &fingerprint));
         let deadline = Instant::now() + self.timeout;

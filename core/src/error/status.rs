@@ -94,6 +94,9 @@ impl ProposeError {
 }
 
 impl QueryError {
+    /// The reason for a query beyond the limit begins with this. The released variant has no field for a cause.
+    pub(crate) const TOO_LARGE: &str = "the query has ";
+
     /// Whether the same query may succeed if you ask again, after a pause.
     ///
     /// | error | retryable | HTTP | gRPC |
@@ -103,6 +106,7 @@ impl QueryError {
     /// | `Unavailable`, [`Cause::Denied`] | no | 403 | `PERMISSION_DENIED` |
     /// | `Unavailable`, [`Cause::Refused`] | no: the replay for a past state has failed | 500 | `INTERNAL` |
     /// | `NotKept` | no | 410 | `OUT_OF_RANGE` |
+    /// | `Codec`, because the query is too large | no | 413 | `INVALID_ARGUMENT` |
     /// | `Codec`, `Panicked` | no | 500 | `INTERNAL` |
     pub fn is_retryable(&self) -> bool {
         matches!(self, QueryError::Unavailable { cause: Cause::Temporary, .. })
@@ -123,6 +127,9 @@ impl QueryError {
             QueryError::Unavailable { cause: Cause::Refused, .. } => Codes::INTERNAL,
             QueryError::NotKept { .. } => Codes::OUT_OF_RANGE,
             QueryError::Unavailable { cause, .. } => Codes::without_effect(*cause),
+            QueryError::Codec { reason } if reason.starts_with(QueryError::TOO_LARGE) => {
+                Codes { http: 413, ..Codes::INVALID }
+            }
             QueryError::Codec { .. } | QueryError::Panicked { .. } => Codes::INTERNAL,
         }
     }

@@ -23,6 +23,12 @@ use super::record::Number;
 const MARK: u64 = 0b101;
 const TIMED: u64 = 1 << 60;
 
+/// From this value on, the field `session` holds a key or a link.
+pub(crate) const FIRST_MARKED: u64 = MARK << 61;
+
+/// The bits of that field that hold a key's hash.
+pub(crate) const HASH_MASK: u64 = TIMED - 1;
+
 /// The key of one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Once {

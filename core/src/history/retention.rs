@@ -53,6 +53,12 @@ impl Retention {
         Retention { bytes, ..self }
     }
 
+    /// The two limits, for showing them.
+    #[doc(hidden)]
+    pub const fn as_keep(self) -> super::Keep {
+        super::Keep { time: self.time, bytes: self.bytes, records: u64::MAX }
+    }
+
     /// The position of the oldest stretch that stays. `log_bytes` returns the size of the applied entries after a base.
     pub(super) fn oldest(&self, stretches: &[Stretch], log_bytes: impl Fn(&Base) -> u64) -> usize {
         let frees_earlier = |next: &&Stretch| self.is_filled_by(next.age, log_bytes(&next.base));

@@ -21,6 +21,7 @@ use crate::instance::Instance;
 use crate::monitoring::metrics::Metric;
 use crate::ports::extension::Backlog;
 use crate::ports::runtime::{Task, join_all};
+use crate::ports::tenants::Tenants;
 use crate::ports::transport::{Endpoint, Health, calls};
 use crate::service::Service;
 use crate::service::on_disk::LocalStore;
@@ -144,8 +145,25 @@ impl NodeAccess {
 
     /// Sets a gauge that has the node's labels and one more, which is given as its key and its value.
     pub fn set_gauge(&self, name: &'static str, help: &'static str, label: (&'static str, &str), value: f64) {
-        let labels = self.inner().handler.instance.replica.telemetry().labels.and(label.0, label.1);
-        labels.gauge(Metric(name, help)).set(value);
+        self.set_gauge_with(name, help, &[label], value);
+    }
+
+    /// Like [`NodeAccess::set_gauge`], with any number of further labels.
+    pub fn set_gauge_with(
+        &self,
+        name: &'static str,
+        help: &'static str,
+        labels: &[(&'static str, &str)],
+        value: f64,
+    ) {
+        let own = self.inner().handler.instance.replica.telemetry().labels.clone();
+        let all = labels.iter().fold(own, |all, (key, value)| all.and(key, value));
+        all.gauge(Metric(name, help)).set(value);
+    }
+
+    /// The node's rules for tenants, which its other ports must apply, too.
+    pub fn tenants(&self) -> Option<&Tenants> {
+        self.inner().handler.permissions.tenants.as_deref()
     }
 
     /// Shows a trouble in the node's reports for a few seconds, or ends the trouble of this subject.
@@ -204,6 +222,24 @@ impl NodeAccess {
             (id.node, answer.ok().and_then(Result::ok).flatten())
         }))
         .await
+    }
+
+    /// Tells the other members the URL of this node's HTTP server. Only the first call counts.
+    pub fn announce_url(&self, url: String) {
+        self.inner().handler.url.get_or_init(|| url);
+    }
+
+    /// The URLs of this node, and of the members that name theirs in time.
+    pub async fn urls(&self, timeout: Duration) -> Vec<(NodeId, String)> {
+        let Handler { instance, url, .. } = &self.inner().handler;
+        let membership = &instance.consensus.membership();
+        let others = membership.members.keys().filter(|id| id.node != self.id());
+        let answers = join_all(others.map(|&id| async move {
+            let node = instance.peers.endpoint_of(id, membership);
+            let asking = calls::http_url(&*node, instance.peers.route(id));
+            Some((id.node, instance.peers.in_time(id, timeout, asking).await.ok()?.ok()??))
+        }));
+        answers.await.into_iter().flatten().chain(url.get().map(|url| (self.id(), url.clone()))).collect()
     }
 
     fn inner(&self) -> &Inner {

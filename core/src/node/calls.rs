@@ -275,6 +275,10 @@ impl Handler {
         Ok(self.gateway.get().map(|(host, port)| (host.clone(), *port, has_leader)))
     }
 
+    async fn http_url(&self, _: Route) -> TransportResult<Option<String>> {
+        Ok(self.url.get().cloned())
+    }
+
     fn extension(&self) -> TransportResult<Arc<dyn Extension>> {
         self.running()?;
         self.instance.history.node.extension.clone().ok_or_else(unknown_call)

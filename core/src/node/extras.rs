@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::groups::GroupDefinition;
 use crate::history::MakeService;
 use crate::ports::extension::Extension;
+use crate::ports::tenants::Tenants;
 use crate::repair::Repairs;
 use crate::replica::guard::FailedRecords;
 
@@ -35,4 +36,6 @@ pub struct Extras {
     pub zone: Option<String>,
     /// Whether leases are short, so that a dead leader is replaced sooner.
     pub has_fast_failover: bool,
+    /// Without this, a caller has the same rights in all groups.
+    pub tenants: Option<Tenants>,
 }

@@ -1,6 +1,6 @@
 //! Answers all messages from peers and clients.
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -32,6 +32,7 @@ use crate::raft::snapshots;
 use crate::raft::{check_candidate, check_leader};
 use crate::read::subscription_server;
 use crate::write::propose_server::ProposeServer;
+use crate::write::tenant_stream::TenantStream;
 
 /// Answers the messages of one caller for one instance. It only refers to the parts of the node, and has no state of its own.
 #[derive(Clone)]
@@ -50,6 +51,8 @@ pub(super) struct Handler {
     pub(super) groups: Weak<Groups>,
     /// The host and the port at which this node serves the clients of another protocol.
     pub(super) gateway: Arc<std::sync::OnceLock<(String, u16)>>,
+    /// The URL of this node's HTTP server.
+    pub(super) url: Arc<std::sync::OnceLock<String>>,
 }
 
 impl Handler {
@@ -69,6 +72,7 @@ impl Handler {
             states,
             groups: Weak::new(),
             gateway: Arc::default(),
+            url: Arc::default(),
         }
     }
 
@@ -326,7 +330,12 @@ impl Handler {
             self.account.trust();
         }
         let (queue, consensus) = (self.instance.queue.clone(), self.instance.consensus.clone());
+        let tenant = self
+            .permissions
+            .tenant_rules()
+            .map(|rules| TenantStream::new(rules, &self.permissions.caller, open.group));
         let server = ProposeServer {
+            tenant: tenant.map(Mutex::new).map(Arc::new),
             queue,
             consensus,
             account: self.account.clone(),

@@ -266,6 +266,7 @@ async fn open(
         admits_nodes,
         zone,
         has_fast_failover,
+        tenants,
     }: Extras,
 ) -> Result<UntypedNode, StartError> {
     let model = service.0.model();
@@ -328,6 +329,7 @@ async fn open(
     let (first, mut handler) =
         (life.instance.clone(), Handler::new(life.servers.clone(), options.limits, states.clone()));
     handler.permissions.admits_nodes = admits_nodes;
+    handler.permissions.tenants = tenants.map(Arc::new);
     let budgets = [handler.budget.clone(), handler.operator_budget.clone()];
     let are_ready = Arc::new(AtomicBool::new(hosting.is_none()));
     let monitor = Monitor::new(first.clone(), budgets, are_ready.clone(), publisher, options.election);

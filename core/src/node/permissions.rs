@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::format::identity::NodeId;
 use crate::monitoring::Telemetry;
 use crate::ports::access::{Action, Authorizer, Caller, CallerRole, Denied, Rejection, default_rules};
+use crate::ports::tenants::Tenants;
 use crate::ports::transport::{TransportError, TransportResult};
 use crate::service::panics::contain;
 
@@ -18,6 +19,9 @@ pub(crate) struct Permissions {
     pub(super) serves_nodes: bool,
     /// Whether a node may add itself to the members.
     pub(super) admits_nodes: bool,
+    pub(super) tenants: Option<Arc<Tenants>>,
+    /// The name of the groups that a tenant calls. It is empty for the first group.
+    pub(super) groups_name: String,
 }
 
 impl Permissions {
@@ -28,6 +32,8 @@ impl Permissions {
             telemetry,
             serves_nodes: false,
             admits_nodes: false,
+            tenants: None,
+            groups_name: String::new(),
         }
     }
 
@@ -54,7 +60,15 @@ impl Permissions {
         Err(self.deny(format!("{} may not send messages in the name of node {sender}", self.caller)))
     }
 
-    /// Checks that only nodes forward requests, and that nodes make no requests of their own.
+    /// The rules for tenants, if they apply to this caller. One without a certificate may be a node, or this process.
+    pub(super) fn tenant_rules(&self) -> Option<&Tenants> {
+        self.tenants
+            .as_deref()
+            .filter(|_| matches!(self.caller.role, CallerRole::Client | CallerRole::Operator))
+    }
+
+    /// Checks that only nodes forward requests, that nodes make no requests of their own, and that a tenant keeps to
+    /// its services.
     pub(super) fn check_origin(&self, action: Action, origin: Origin) -> TransportResult<()> {
         let is_for_clients = matches!(action, Action::Propose | Action::Query | Action::Subscribe);
         match (self.caller.role, origin) {
@@ -64,7 +78,12 @@ impl Permissions {
                 Err(self.deny(format!("{} may not {action}: nodes only pass on such requests", self.caller)))
             }
             (_, Origin::Forwarded) => self.check(Action::Replicate),
-            (_, Origin::Caller) => Ok(()),
+            (_, Origin::Caller) => match self.tenant_rules().filter(|_| is_for_clients) {
+                Some(rules) => rules
+                    .check_groups(&self.caller, action, &self.groups_name)
+                    .map_err(|denied| self.deny(denied.to_string())),
+                None => Ok(()),
+            },
         }
     }
 

@@ -50,7 +50,20 @@ impl Router {
         let servers = self.groups.replicas.servers_of(group).map_err(TransportError::Refused)?;
         let mut handler = Handler { instance: servers.instance.clone(), servers, ..self.first.clone() };
         handler.permissions.serves_nodes = group != DIRECTORY_GROUP;
+        if handler.permissions.tenant_rules().is_some() {
+            handler.permissions.groups_name = self.name_of(group)?;
+        }
         Ok(handler)
+    }
+
+    fn name_of(&self, group: GroupId) -> TransportResult<String> {
+        match self.groups.local_directory().name_of(group) {
+            Some((name, _)) => Ok(name.clone()),
+            None if group == DIRECTORY_GROUP => Ok("lovebird.directory".to_owned()),
+            None => {
+                Err(TransportError::Refused(format!("this node does not know the name of group {group} yet")))
+            }
+        }
     }
 
     /// Like [`Router::hosted`], for a message from another member. An empty replica of the directory listens only to the cluster's present

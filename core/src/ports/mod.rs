@@ -18,6 +18,7 @@ pub mod medium;
 pub mod skip_files;
 pub mod transport;
 pub mod access;
+pub mod tenants;
 pub mod limits;
 pub mod budget;
 pub(crate) mod queue;

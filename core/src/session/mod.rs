@@ -53,6 +53,8 @@ mod rules;
 mod links;
 mod once;
 mod replies;
+#[doc(hidden)]
+pub mod scope;
 mod sections;
 mod table;
 #[cfg(all(test, not(madsim)))]

@@ -1,10 +1,10 @@
 //! The node's side of a propose stream. The server receives commands, and returns the outcome of each command as soon as the outcome is
 //! known.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
-use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::format::codec::{Bincode, Codec};
@@ -15,7 +15,7 @@ use crate::ports::budget::Account;
 use crate::ports::limits::{BATCH_BYTES_MAX, ITEM_BYTES, REQUEST_BYTES, REQUEST_RECORDS_MAX, capped_timeout};
 use crate::ports::queue::Queue;
 use crate::ports::runtime::trace::{self, Point};
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::outcome::not_committed;
 use crate::ports::transport::{
     Outcome, ProposalKind, ProposeOpen, ProposeReply, ProposeRequest, Replies, Role,
@@ -23,6 +23,7 @@ use crate::ports::transport::{
 use crate::raft::Consensus;
 use crate::session::Opening;
 use crate::write::proposal::{Proposal, Sender, UnreadReplies, reply_bytes};
+use crate::write::tenant_stream::TenantStream;
 
 /// Maximum number of unanswered requests in one stream. Further requests wait in the transport.
 const UNANSWERED_MAX: usize = 1024;
@@ -35,6 +36,8 @@ pub(crate) struct ProposeServer {
     /// Counts and limits the memory of the proposals.
     pub(crate) account: Account,
     pub(crate) telemetry: Arc<Telemetry>,
+    /// Set if the caller has sessions and keys of its own.
+    pub(crate) tenant: Option<Arc<Mutex<TenantStream>>>,
 }
 
 impl ProposeServer {
@@ -49,6 +52,7 @@ impl ProposeServer {
         let permits = room.clone();
         let unread = UnreadReplies::on(&self.account);
         let unread_replies = unread.clone();
+        let tenant = self.tenant.clone();
         runtime::spawn(async move {
             loop {
                 tokio::select! {
@@ -60,8 +64,11 @@ impl ProposeServer {
                         Err(_) => return,
                     },
                 }
-                let Some(request) = requests.next().await else { return };
+                let Some(mut request) = requests.next().await else { return };
                 trace::mark(Point::RequestReceived, 0);
+                if let Some(tenant) = &self.tenant {
+                    lock(tenant).renumber(&mut request);
+                }
                 let id = request.id;
                 if let Err(outcome) = self.take(open, request, &replies, &unread) {
                     // An error means that the sender has disconnected.
@@ -71,7 +78,7 @@ impl ProposeServer {
         });
         // The transport asks for the next reply only after it has sent the earlier reply. So the memory of the earlier reply is released
         // here.
-        stream::unfold(
+        let replies = stream::unfold(
             (outgoing, permits, unread_replies, 0),
             async |(mut outgoing, permits, unread, sent)| {
                 unread.read(sent);
@@ -81,15 +88,20 @@ impl ProposeServer {
                 let bytes = reply_bytes(&reply.outcome);
                 Some((Ok(reply), (outgoing, permits, unread, bytes)))
             },
-        )
-        .boxed()
+        );
+        let Some(tenant) = tenant else { return replies.boxed() };
+        let translate = move |mut reply| {
+            lock(&tenant).translate_reply(&mut reply);
+            reply
+        };
+        replies.map_ok(translate).boxed()
     }
 
     /// Checks and queues one request. If the node refuses the request, returns the outcome for the sender.
     fn take(
         &self,
         open: ProposeOpen,
-        request: ProposeRequest,
+        mut request: ProposeRequest,
         replies: &mpsc::UnboundedSender<ProposeReply>,
         unread: &Arc<UnreadReplies>,
     ) -> Result<(), Outcome> {
@@ -118,6 +130,12 @@ impl ProposeServer {
         check_batch(&request.batch, request.count).map_err(|e| malformed(e.to_string()))?;
         if request.kind == ProposalKind::Openings {
             check_openings(&request.batch).map_err(malformed)?;
+        }
+        if let Some(tenant) = &self.tenant {
+            request.batch = lock(tenant).batch_of(&request).map_err(|denied| {
+                self.telemetry.reject(Rejection::Denied, 1, &denied.to_string());
+                Outcome::NotCommitted { reason: denied.to_string(), retry: false }
+            })?;
         }
         // Only the leader takes forwarded commands. A follower would forward the commands again, and the commands could travel in circles.
         if open.forwarded && self.consensus.leadership().role != Role::Leader {

@@ -1,6 +1,7 @@
 //! The nodes that a client knows, and the one that it prefers.
 
 mod discovery;
+mod hedging;
 pub(super) mod open_timeout;
 
 use std::collections::VecDeque;
@@ -24,6 +25,7 @@ pub(crate) struct Nodes {
     pub(crate) cluster: ClusterName,
     pub(crate) group: GroupId,
     ring: Mutex<Ring>,
+    slow: hedging::SlowNodes,
     pub(super) open_timeout: open_timeout::OpenTimeout,
     /// Set for a node's own client, which is as patient as its node.
     pub(crate) patience: OnceLock<Arc<Patience>>,
@@ -58,6 +60,7 @@ impl Nodes {
             cluster: options.cluster,
             group: options.group,
             ring,
+            slow: Default::default(),
             open_timeout: Default::default(),
             patience: OnceLock::new(),
             redirects: AtomicUsize::new(0),

@@ -97,7 +97,8 @@ impl super::Core {
         if query.len() > QUERY_BYTES_MAX {
             let bytes = query.len();
             return Err(disagree(format!(
-                "the query has {bytes} bytes, at most {QUERY_BYTES_MAX} are allowed"
+                "{}{bytes} bytes, at most {QUERY_BYTES_MAX} are allowed",
+                QueryError::TOO_LARGE
             )));
         }
         let (confirm, index) = match read {

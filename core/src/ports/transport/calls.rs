@@ -250,6 +250,9 @@ macro_rules! table_of_calls {
                 /// The host and the port of a member's gateway for another protocol, if any, and whether the member has a leader.
                 kafka_port(route: Route) -> Reply<Option<(String, u16, bool)>>,
                     Replicate, REPEATABLE, "kafka port";
+                /// The URL of a member's HTTP server, if it has one.
+                http_url(route: Route) -> Reply<Option<String>>,
+                    Replicate, REPEATABLE, "http url";
                 /// Deletes a name. The error is a sentence, and whether a later call may succeed. A late call could hit a new name.
                 delete_groups(first: GroupId, name: String) -> Reply<Result<(), (String, bool)>>,
                     ChangeMembers, ONCE, "delete groups";
