@@ -94,6 +94,9 @@ pub use grpc::{GrpcTransport, files_max, serve};
 pub use memory::{Conditions, Delivery, Envelope, Host, MemoryNetwork, MemoryTransport};
 #[cfg(not(madsim))]
 pub use tls::{Identities, Security, Tls, TlsError, certificate_uri};
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub use tls::{pem::read_certificates, pem::read_key, provider::crypto_provider};
 
 #[cfg(all(feature = "testing", not(madsim)))]
 #[doc(hidden)]

@@ -244,6 +244,33 @@ impl DataDirectory {
     /// Fails if the directory is not a data directory, if it contains unknown files, or if it is in use. In these cases, nothing is
     /// deleted.
     pub fn remove(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+        let lock = DataDirectory::begin_removal(disk, path)?;
+        // Remove the directory itself last. If the deletion is interrupted before that, the next call finds the directory and continues the
+        // deletion.
+        disk.remove_dir(path)?;
+        drop(lock);
+        disk.sync_dir(path.parent().unwrap_or(Path::new(".")))
+    }
+
+    /// Like [`DataDirectory::remove`], but keeps the directory, which may be the root of a volume. It may be empty already.
+    #[doc(hidden)]
+    pub fn clear(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+        if disk.list(path)?.iter().all(|name| name == LOCK) {
+            return Ok(());
+        }
+        let _lock = DataDirectory::begin_removal(disk, path)?;
+        for name in disk.list(path)?.iter().filter(|name| ![LOCK, IDENTITY_REMOVED].contains(&name.as_str()))
+        {
+            let entry = path.join(name);
+            disk.remove(&entry).or_else(|_| disk.remove_dir(&entry))?;
+        }
+        // Until the rest is gone for good, this file keeps a node from starting.
+        disk.sync_dir(path)?;
+        disk.remove(&path.join(IDENTITY_REMOVED))?;
+        disk.sync_dir(path)
+    }
+
+    fn begin_removal(disk: &dyn Disk, path: &Path) -> io::Result<DiskLock> {
         let refused = |error: StartError| match error {
             StartError::Storage(error) => error,
             error => io::Error::new(io::ErrorKind::InvalidInput, error.to_string()),
@@ -267,11 +294,7 @@ impl DataDirectory {
             disk.sync_dir(path)?;
         }
         remove_stores(disk, path)?;
-        // Remove the directory itself last. If the deletion is interrupted before that, the next call finds the directory and continues the
-        // deletion.
-        disk.remove_dir(path)?;
-        drop(lock);
-        disk.sync_dir(path.parent().unwrap_or(Path::new(".")))
+        Ok(lock)
     }
 }
 

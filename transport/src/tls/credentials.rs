@@ -6,15 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird_core::ports::access::{Caller, CallerRole};
-use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig};
 use webpki::{EndEntityCert, KeyUsage};
 
 use super::owner::Owner;
+use super::pem::{read_certificates, read_key};
+use super::provider::crypto_provider;
 use super::{ALPN, Identities, TlsError};
 
 pub(super) struct Files {
@@ -44,7 +45,7 @@ impl Files {
         let invalid = |problem: String| {
             TlsError(format!("the certificate in {} {problem}", self.certificate.display()))
         };
-        let provider = Arc::new(ring::default_provider());
+        let provider = crypto_provider()?;
         let mut roots = RootCertStore::empty();
         let authorities = read_certificates(&self.ca)?;
         let first_ca_expiry_s = authorities.iter().filter_map(expiry_s).min().unwrap_or(u64::MAX);
@@ -57,8 +58,7 @@ impl Files {
         if expiry_s < UnixTime::now().as_secs() {
             return Err(invalid("has expired: renew it, or correct this machine's clock".to_owned()));
         }
-        let key = PrivateKeyDer::from_pem_slice(read_text(&self.key)?.as_bytes())
-            .map_err(|_| unreadable(&self.key, "private key"))?;
+        let key = read_key(&self.key)?;
         let own = CertifiedKey::from_der(chain.clone(), key, &provider).map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => {
                 invalid(format!("does not belong to the key in {}", self.key.display()))
@@ -71,7 +71,7 @@ impl Files {
             verifier.clear_root_hint_subjects().build().map_err(|error| unusable(&self.ca, error))?;
         let mut server = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .expect("ring supports TLS 1.3")
+            .map_err(|error| TlsError(format!("the crypto provider lacks TLS 1.3: {error}")))?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(own.clone());
         server.alpn_protocols = vec![ALPN.to_vec()];
@@ -145,12 +145,6 @@ pub(super) fn expiry_s(certificate: &CertificateDer<'_>) -> Option<u64> {
     }
 }
 
-/// Returns at least one certificate.
-fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(read_text(file)?.as_bytes()).collect();
-    all.ok().filter(|all| !all.is_empty()).ok_or_else(|| unreadable(file, "certificate"))
-}
-
 /// Reads a file as editors and shells save it: also in UTF-16, with byte order marks, or with white space around its lines.
 pub(super) fn read_text(file: &Path) -> Result<String, TlsError> {
     let bytes = std::fs::read(file).map_err(|error| unusable(file, error))?;
@@ -163,11 +157,6 @@ pub(super) fn read_text(file: &Path) -> Result<String, TlsError> {
         _ => String::from_utf8_lossy(&bytes).into_owned(),
     };
     Ok(text.replace('\u{feff}', "").lines().flat_map(|line| [line.trim(), "\n"]).collect())
-}
-
-/// The parser's own error may quote a secret.
-fn unreadable(file: &Path, content: &str) -> TlsError {
-    unusable(file, format!("expected an unencrypted {content} in PEM format"))
 }
 
 pub(super) fn unusable(file: &Path, reason: impl Display) -> TlsError {

@@ -8,6 +8,8 @@
 //! removes its CA. Sessions are never resumed, so each connection shows its certificate.
 
 mod owner;
+pub(crate) mod pem;
+pub(crate) mod provider;
 mod identities;
 mod credentials;
 mod connect;
