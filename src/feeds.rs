@@ -3,7 +3,7 @@
 #[cfg(not(madsim))]
 pub use crate::connect::{run_feeds as run, run_feeds_tls as run_tls};
 pub use lovebird_feeds::{
-    Batch, Cursor, CursorMoved, FIRST, Feed, FeedOperator, FeedStatus, GroupProgress, InMemory,
-    InvalidCursor, ItemId, Kind, Mode, Sink, SinkError, Source, SourceId, Start, View, ViewBehind, commands,
-    conformance, events, link_replies,
+    Batch, Cursor, CursorMoved, DeadLetter, FIRST, Feed, FeedOperator, FeedStatus, GroupProgress, InMemory,
+    InvalidCursor, ItemId, Kind, Mode, Sink, SinkError, SinkFailure, Source, SourceId, Start, View,
+    ViewBehind, commands, conformance, events, link_replies,
 };

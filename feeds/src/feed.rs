@@ -8,6 +8,7 @@ use lovebird_core::client::subscription::reader::RawRecord;
 use lovebird_core::format::directory::check_name;
 use lovebird_core::ports::limits::REQUEST_RECORDS_MAX;
 
+use crate::dead_letters::DeadLetters;
 use crate::jobs::VersionId;
 use crate::outlets::items::ReadStore;
 use crate::outlets::{Input, Outlet};
@@ -44,6 +45,7 @@ pub struct Feed {
     pub(crate) store: Option<ReadStore>,
     /// Whether the items are the commands that links have brought, with their replies.
     pub(crate) reads_link_replies: bool,
+    pub(crate) dead_letters: Option<DeadLetters>,
     /// Set for the input of a job.
     pub(crate) job: Option<VersionId>,
     /// Changes each input before it is decoded. Only the simulator needs that.
@@ -68,6 +70,7 @@ impl Feed {
             rows: None,
             store: None,
             reads_link_replies: false,
+            dead_letters: None,
             job: None,
             adapt,
         }
@@ -118,17 +121,28 @@ impl Feed {
         Feed { timeout, ..self }
     }
 
+    /// The names of all groups that the feed reads or writes.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.definition.names().chain(self.dead_letters.as_ref().map(|letters| &*letters.topic))
+    }
+
     /// Checks what needs no cluster. The error is a sentence.
     pub(crate) fn check(&self) -> Result<(), String> {
         let name = self.shown_name();
         for name in [name, &self.name] {
             check_name(name, 1, None).map_err(|error| format!("a feed has an {error}"))?;
         }
-        for groups in self.definition.names().filter(|groups| *groups != FIRST) {
+        for groups in self.names().filter(|groups| *groups != FIRST) {
             check_name(groups, 1, None)
                 .map_err(|error| format!("the feed {name} uses groups with an {error}"))?;
         }
+        if self.dead_letters.as_ref().is_some_and(|letters| letters.topic == self.definition.source) {
+            return Err(format!("the feed {name} would read its own dead letters: give them another topic"));
+        }
         match (&self.definition.kind, self.start) {
+            (Kind::Link(_), _) if self.dead_letters.is_some() => Err(format!(
+                "{name} cannot have dead letters, because its target takes each command: see `link_replies`"
+            )),
             (Kind::View, Start::Now) => Err(format!(
                 "the view {name} cannot begin now, because it would differ between the nodes: let it begin with a state"
             )),

@@ -20,6 +20,7 @@
 //! |---|---|
 //! | `source`, `feed`, `sink`, `view` | what a program declares |
 //! | `pump` | the loop for one feed and one group |
+//! | `sink_failure`, `dead_letters` | why a delivery has failed, and where bad records go |
 //! | `outlets` | the kinds of delivery |
 //! | `isolation` | the thread that runs a feed's own code |
 //! | `registry` | an ordinary state machine with the names, checkpoints and operators' orders |
@@ -36,6 +37,7 @@ mod backup;
 mod beginnings;
 pub mod conformance;
 mod cursor;
+mod dead_letters;
 mod feed;
 mod in_memory;
 mod isolation;
@@ -56,12 +58,14 @@ mod scan;
 #[cfg(madsim)]
 mod simulated;
 mod sink;
+mod sink_failure;
 mod source;
 pub mod table;
 mod topic;
 mod view;
 
 pub use cursor::{Cursor, InvalidCursor, ItemId, SourceId};
+pub use dead_letters::DeadLetter;
 pub use feed::Feed;
 pub use in_memory::InMemory;
 #[doc(hidden)]
@@ -69,6 +73,7 @@ pub use lovebird_core::service::Service;
 pub use operators::{FeedOperator, FeedStatus, GroupProgress};
 pub use registry::{Kind, Mode, Start};
 pub use sink::{Batch, CursorMoved, Sink, SinkError};
+pub use sink_failure::SinkFailure;
 pub use source::{FIRST, Source, commands, events, link_replies};
 pub use topic::Topic;
 pub use view::{View, ViewBehind};

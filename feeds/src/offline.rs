@@ -93,7 +93,10 @@ impl Lane {
             None => self.feed.outlet.rehearse(&self.id, Input::Records(vec![record]), self.targets),
         };
         routed.map_err(|failure| match failure {
-            Failure::Refused(text) | Failure::Unreadable(text) | Failure::Lost(text) => text,
+            Failure::Refused(text)
+            | Failure::Explained(_, text)
+            | Failure::Unreadable(text)
+            | Failure::Lost(text) => text,
             Failure::Moved | Failure::Blocked => unreachable!("only a pump can be overtaken or blocked"),
         })
     }

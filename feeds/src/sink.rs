@@ -2,13 +2,14 @@
 
 use std::error::Error;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lovebird_core::planted::{self, Bug};
 use thiserror::Error;
 
 use crate::{Cursor, ItemId, SourceId};
 
-/// Any error. The feed shows its text, and tries again.
+/// Any error. The feed shows its text, and tries again. A [`SinkFailure`](crate::SinkFailure) also tells it how.
 pub type SinkError = Box<dyn Error + Send + Sync>;
 
 /// A store that can write a cursor in the same transaction as the effect of a batch. Test yours with
@@ -17,6 +18,10 @@ pub type SinkError = Box<dyn Error + Send + Sync>;
 /// The calls run on a thread of the feed, in a tokio runtime of its own. So they may block. Calls for different sources may overlap, and
 /// so may calls for the same source in two processes. A call that takes too long is dropped.
 pub trait Sink<T>: Send + Sync + 'static {
+    /// Set this if the store can lose commits, as in a failover to an asynchronous standby. An idle feed then reads the
+    /// cursor at this interval, and delivers again what is missing. Otherwise it notices the loss at its next batch.
+    const CHECK_INTERVAL: Option<Duration> = None;
+
     /// The cursor that the last delivery has stored for this source, if any.
     fn cursor(&self, source: &SourceId) -> impl Future<Output = Result<Option<Cursor>, SinkError>> + Send;
 
@@ -29,6 +34,8 @@ pub trait Sink<T>: Send + Sync + 'static {
 }
 
 impl<T, K: Sink<T>> Sink<T> for Arc<K> {
+    const CHECK_INTERVAL: Option<Duration> = K::CHECK_INTERVAL;
+
     fn cursor(&self, source: &SourceId) -> impl Future<Output = Result<Option<Cursor>, SinkError>> + Send {
         K::cursor(self, source)
     }

@@ -13,6 +13,7 @@ use lovebird_core::service::Service;
 use lovebird_core::service::encoding::Values;
 use lovebird_core::service::on_disk::{self, DiskStateMachine, OnDisk, Store};
 
+use crate::dead_letters::DeadLetters;
 use crate::outlets::items::{Decoder, ReadStore};
 use crate::outlets::{AtLeastOnce, ExactlyOnce, Link, Outlet};
 use crate::registry::Definition;
@@ -31,6 +32,7 @@ pub struct Source<S, T> {
     pub(crate) decoder: Decoder<T>,
     rows: Option<ReadRows>,
     store: Option<ReadStore>,
+    dead_letters: Option<DeadLetters>,
     service: PhantomData<fn() -> S>,
 }
 
@@ -86,6 +88,7 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
             decoder,
             rows: None,
             store: None,
+            dead_letters: None,
             service: PhantomData,
         }
     }
@@ -121,6 +124,16 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
             store: None,
             ..self
         }
+    }
+
+    /// Lets the feed go on after a record that its destination calls [bad](crate::SinkFailure::bad_record). The record
+    /// goes into this topic, which must have items of the type [`DeadLetter<T>`](crate::DeadLetter).
+    #[doc(alias("dlq", "dead_letter_queue"))]
+    pub fn dead_letters(self, topic: impl Into<String>) -> Self
+    where
+        T: Data,
+    {
+        Source { dead_letters: Some(DeadLetters::new(topic.into(), self.decoder.clone())), ..self }
     }
 
     /// Delivers each item **exactly once** into `sink`, in order for each group. The feed moves between the nodes, so all of them must
@@ -191,7 +204,7 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
     /// **Give a view [a state](Source::starting_with_state)**: it then begins again by itself when it is lost. Only its own node holds the
     /// log for it. So a new disk, an empty sink, a long outage, or a lag in a group of other nodes can lose it.
     pub fn view(self, name: impl Into<String>, sink: impl Sink<T>) -> View {
-        View::new(self.feed(name.into(), Kind::View, |decoder| Arc::new(ExactlyOnce::new(decoder, sink))))
+        View::new(self.feed(name.into(), Kind::View, |decoder| Arc::new(ExactlyOnce::of_view(decoder, sink))))
     }
 
     pub(crate) fn feed(
@@ -200,16 +213,28 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
         kind: Kind,
         outlet: impl FnOnce(Decoder<T>) -> Arc<dyn Outlet>,
     ) -> Feed {
-        let Source { name: source, only_group, start, decoder, rows, store, .. } = self;
+        let Source { name: source, only_group, start, decoder, rows, store, dead_letters, .. } = self;
         let reads_link_replies = decoder.reads_link_replies;
         let definition = Definition { source, only_group, reads_events: decoder.reads_events, kind };
-        Feed { rows, store, reads_link_replies, ..Feed::new(name, definition, start, outlet(decoder)) }
+        Feed {
+            rows,
+            store,
+            dead_letters,
+            reads_link_replies,
+            ..Feed::new(name, definition, start, outlet(decoder))
+        }
     }
 }
 
 impl<S, T> Clone for Source<S, T> {
     fn clone(&self) -> Self {
-        Source { name: self.name.clone(), decoder: self.decoder.clone(), store: self.store.clone(), ..*self }
+        Source {
+            name: self.name.clone(),
+            decoder: self.decoder.clone(),
+            store: self.store.clone(),
+            dead_letters: self.dead_letters.clone(),
+            ..*self
+        }
     }
 }
 

@@ -54,6 +54,12 @@ impl<S: StateMachine<Query: Clone>> JobClient<S> {
         }
     }
 
+    /// Returns a client with another timeout.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        JobClient { catalog: self.catalog.with_timeout(timeout), ..self.clone() }
+    }
+
     /// Returns a client that always asks this version, live or not, and however far it has come.
     pub fn version(&self, number: u32) -> Self {
         JobClient {

@@ -191,6 +191,12 @@ impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
 }
 
 impl<S: StateMachine> JobVersion<S> {
+    /// The name of the job.
+    #[doc(hidden)]
+    pub fn job_name(&self) -> &str {
+        &self.settings.id.job
+    }
+
     /// The arguments for `NodeBuilder::groups`.
     #[doc(hidden)]
     pub fn groups(&self) -> (String, u32, impl Fn(&Group) -> Job<S> + Send + Sync + use<S>) {

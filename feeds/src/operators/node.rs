@@ -75,6 +75,17 @@ fn list(place: &Place, board: &Board, registry: &Registry, own: &[Arc<Feed>]) ->
     registered.chain(others).collect()
 }
 
+/// A group that has slept since a restart does not know its log time.
+fn lacks_age(log: &Backlog, lane: &Lane) -> bool {
+    log.age_ns.is_none() && lane.index() < log.end.index()
+}
+
+/// The age of the record after which this backlog begins, by the first group's clock.
+fn age_of(place: &Place, log: Backlog) -> Option<u64> {
+    let now = place.node().and_then(NodeAccess::log_time_ns).unwrap_or_else(runtime::unix_time);
+    Some(now.saturating_sub(log.time_ns?))
+}
+
 fn progress(group: u32, lane: Lane, backlog: Option<Backlog>, hold_bytes: u64) -> GroupProgress {
     // No pump notices this while the feed is paused, or its process is down.
     let needs_records = lane.checkpoint.is_some() || lane.now.is_some() || lane.start == Start::First;
@@ -143,7 +154,16 @@ pub(crate) async fn answer(
             let backlog =
                 runtime::timeout(Instant::now().until(deadline), place.backlog(source, group, lane.index()))
                     .await;
-            progress(group, lane, backlog.ok().and_then(Result::ok), hold_bytes)
+            let mut backlog = backlog.ok().and_then(Result::ok);
+            if let Some(log) = backlog.as_mut().filter(|log| lacks_age(log, &lane)) {
+                let next = runtime::timeout(
+                    Instant::now().until(deadline),
+                    place.backlog(source, group, lane.index() + 1),
+                )
+                .await;
+                log.age_ns = next.ok().and_then(|next| age_of(place, next.ok()?));
+            }
+            progress(group, lane, backlog, hold_bytes)
         };
         let groups = stream::iter(lanes).map(describe).buffered(256).collect().await;
         feeds.push(FeedStatus { groups, ..status });
@@ -165,7 +185,11 @@ pub(crate) async fn publish_figures(node: &NodeAccess, place: &Place, board: &Bo
                     || node.replica(first + group).is_some_and(|replica| replica.leads)
             };
             for (group, lane) in lanes.into_iter().filter(|(group, _)| is_mine(*group)) {
-                let backlog = node.backlog(first + group, lane.index());
+                let mut backlog = node.backlog(first + group, lane.index());
+                if let Some(log) = backlog.as_mut().filter(|log| lacks_age(log, &lane)) {
+                    log.age_ns =
+                        node.backlog(first + group, lane.index() + 1).and_then(|next| age_of(place, next));
+                }
                 let progress = progress(group, lane, backlog, status.hold_bytes);
                 figures.lag_records += progress.lag_records.unwrap_or(0);
                 figures.lag = figures.lag.max(progress.lag);

@@ -21,7 +21,8 @@ use crate::jobs::offline::JobLane;
 use crate::offline::Proposals;
 use crate::place::Place;
 use crate::registry::Checkpoint;
-use crate::{CursorMoved, SinkError, SourceId, Start};
+use crate::sink_failure::Advice;
+use crate::{CursorMoved, SinkError, SinkFailure, SourceId, Start};
 pub(crate) use at_least_once::AtLeastOnce;
 pub(crate) use exactly_once::ExactlyOnce;
 pub(crate) use link::Link;
@@ -67,6 +68,11 @@ pub(crate) trait Pipe: Send {
     /// Delivers everything up to `end`, unless it returns a rest. A state has no rest.
     async fn deliver(&mut self, input: Input, end: Position) -> Result<Option<Rest>, Failure>;
 
+    /// Now and then, checks that the destination still has what it has taken. Returns the time until the next check.
+    async fn check_if_due(&mut self) -> Result<Option<Duration>, Failure> {
+        Ok(None)
+    }
+
     /// If this is set, the pipe also gets batches without items, and an empty one when the log has been quiet for this time.
     fn quiet_max(&self) -> Option<Duration> {
         None
@@ -110,12 +116,24 @@ pub(crate) enum Failure {
     Moved,
     /// The destination has not taken the batch, or does not answer.
     Refused(String),
+    /// The same, if the destination has said why.
+    Explained(Advice, String),
     /// Too many calls of this pump have not returned. Its last error stands.
     Blocked,
     /// The source cannot be read now, or the destination was not called. No record is to blame.
     Unreadable(String),
     /// The feed cannot continue without a gap or a repeat.
     Lost(String),
+}
+
+impl Failure {
+    /// For a call that the destination has not got any record with.
+    fn without_blame(self) -> Failure {
+        match self {
+            Failure::Refused(text) | Failure::Explained(_, text) => Failure::Unreadable(text),
+            other => other,
+        }
+    }
 }
 
 impl From<SubscribeError> for Failure {
@@ -147,6 +165,11 @@ impl From<SinkError> for Failure {
                 text = format!("{text}: {cause}");
             }
         }
-        Failure::Refused(text)
+        let first: &(dyn std::error::Error + 'static) = &*error;
+        let mut causes = std::iter::successors(Some(first), |cause| cause.source()).take(8);
+        match causes.find_map(|cause| cause.downcast_ref::<SinkFailure>()) {
+            Some(failure) => Failure::Explained(failure.advice, text),
+            None => Failure::Refused(text),
+        }
     }
 }

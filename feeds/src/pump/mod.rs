@@ -1,14 +1,16 @@
 //! The loop for one feed and one source group: read the cursor, follow the log, deliver. After any failure, it begins again.
 //!
-//! A batch that fails is followed by a single record, and each success doubles the size again. So the pump comes to stand at the very
-//! record that cannot be delivered, and names it.
+//! `retries` decides how much it delivers next, and when. `failures` acts on that.
 
 mod beginning;
+mod failures;
 mod origins;
 mod restored;
+mod retries;
 mod rows;
 mod state;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,14 +24,12 @@ use lovebird_core::ports::runtime::{self, Instant, watch};
 use crate::isolation::Isolation;
 use crate::outlets::{Failure, Input, Pipe, Surroundings};
 use crate::place::{AnyClient, Place};
-use crate::registry::{Checkpoint, Claim, Command, Lane, Trouble};
+use crate::registry::{Checkpoint, Claim, Command, Lane};
 use crate::runner::board::Board;
 use crate::scan::{Scan, passed};
 use crate::{Feed, SourceId, Start};
-
-/// The pause after a failure doubles from the first time to the second.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+use failures::{InFlight, Recovery};
+use retries::{PAUSE_MAX, PAUSE_MIN, Retries};
 
 /// A batch ends with the record that reaches this size.
 const BATCH_BYTES: usize = 1 << 20;
@@ -39,9 +39,6 @@ const SCANNED_MAX: usize = 1 << 16;
 
 /// Log time and this process's clock may differ by so much. A cluster takes longer to form.
 const AGE_MARGIN: Duration = Duration::from_millis(50);
-
-/// Maximum length of an error's text, in characters.
-const TEXT_MAX: usize = 1_000;
 
 /// What a pump is started with.
 pub(crate) struct Task {
@@ -62,13 +59,11 @@ struct Pump {
     task: Task,
     lane: Lane,
     pipe: Box<dyn Pipe>,
-    /// Maximum number of records in the next batch.
-    limit: usize,
-    pause: Duration,
-    /// The first and the last record of the batch in progress.
-    batch: Option<(u64, u64)>,
-    /// The trouble is over when the destination has this record.
-    failed_at: u64,
+    retries: Retries,
+    batch: Option<InFlight>,
+    recovery: Recovery,
+    /// The records after the checkpoint that are among the dead letters.
+    set_aside: BTreeSet<u64>,
     /// Whether a view is lost, and begins again with the state.
     starts_again: bool,
     /// The state that is not delivered yet. The items of a newer one would have other ids.
@@ -90,19 +85,14 @@ impl Task {
             isolation,
             stop: self.stop.clone(),
         });
-        let limit = self.feed.batch_records;
-        let failed_at = lane
-            .trouble
-            .as_ref()
-            .map_or(0, |trouble| if trouble.is_lost { u64::MAX } else { trouble.record.unwrap_or(0) });
         let mut pump = Pump {
+            retries: Retries::new(self.feed.batch_records, self.feed.dead_letters.is_some()),
+            recovery: Recovery::from_trouble(lane.trouble.as_ref()),
             task: self,
             lane,
             pipe,
-            limit,
-            pause: PAUSE_MIN,
             batch: None,
-            failed_at,
+            set_aside: BTreeSet::new(),
             starts_again: false,
             state: None,
             has_begun: false,
@@ -110,7 +100,7 @@ impl Task {
         let mut lost_at = None;
         while let Err(failure) = pump.attempt().await {
             // Another pump may have reported a later checkpoint, and the nodes hold the log only for that one.
-            if matches!(failure, Failure::Lost(_)) && pump.failed_at != u64::MAX {
+            if matches!(failure, Failure::Lost(_)) && pump.recovery != Recovery::WithProgress {
                 let Some(lane) = pump.task.claim().await else { return pump.task.stopped().await };
                 if lane.epoch == pump.lane.epoch && lane.index() > pump.lane.index() {
                     lovebird_core::sometimes!("a pump continues at the checkpoint of another one");
@@ -121,9 +111,7 @@ impl Task {
                     continue;
                 }
             }
-            pump.fail(failure);
-            let pause = pump.pause;
-            pump.pause = PAUSE_MAX.min(pause * 2);
+            let pause = pump.handle(failure).await;
             if pump.task.unless_stopped(runtime::sleep(pause)).await.is_none() {
                 return;
             }
@@ -235,7 +223,7 @@ impl Pump {
         {
             self.lane.whole_at = u64::MAX;
         }
-        if after.map_or(0, passed) >= self.failed_at && self.lane.trouble.take().is_some() {
+        if self.recovery.is_complete_at(after.map_or(0, passed)) && self.lane.trouble.take().is_some() {
             self.report();
         }
         if self.task.feed.view.is_some() {
@@ -266,7 +254,8 @@ impl Pump {
         }
         let mut origins = self.reader_of_origins(after).await?;
         loop {
-            let next = match self.pipe.quiet_max() {
+            let next_check = self.pipe.check_if_due().await?;
+            let next = match self.pipe.quiet_max().or(next_check) {
                 Some(quiet_max) => runtime::timeout(quiet_max, self.next(&mut reader)).await.ok(),
                 None => Some(self.next(&mut reader).await),
             };
@@ -283,6 +272,7 @@ impl Pump {
                     kept
                 }
                 Some(_) => return Ok(()),
+                None if next_check.is_some() => continue,
                 None => Vec::new(),
             };
             self.deliver(records, position_of(&reader)?).await?;
@@ -297,6 +287,7 @@ impl Pump {
     /// Takes the records that have arrived, and returns those with items.
     fn gather(&self, first: RawRecord, reader: &mut Reader) -> Vec<RawRecord> {
         let (mut records, mut bytes) = (Vec::new(), 0);
+        let limit = self.retries.limit();
         // An error comes again at the next call.
         let more = || {
             reader.next_arrived().or_else(|| {
@@ -306,10 +297,10 @@ impl Pump {
         for record in std::iter::once(first).chain(std::iter::from_fn(more)).take(SCANNED_MAX) {
             // The records are slices of the messages, so those without items count, too.
             bytes += record.payload.len() + record.reply.len() + record.events.len();
-            if self.task.feed.has_items(&record) && !self.lane.skips.contains_key(&record.index) {
+            if self.task.feed.has_items(&record) && !self.leaves_out(&record) {
                 records.push(record);
             }
-            if records.len() >= self.limit || bytes >= BATCH_BYTES {
+            if records.len() >= limit || bytes >= BATCH_BYTES {
                 break;
             }
         }
@@ -321,6 +312,7 @@ impl Pump {
 
     async fn deliver(&mut self, records: Vec<RawRecord>, end: Position) -> Result<(), Failure> {
         let count = records.len();
+        let sent = self.now();
         let mut input = (self.task.feed.adapt)(Input::Records(records));
         if planted::is(Bug::CursorBeforeEffect) {
             self.advance(end);
@@ -329,7 +321,7 @@ impl Pump {
         while let Input::Records(records) = &input
             && (count > 0 || self.task.feed.view.is_some() || self.pipe.quiet_max().is_some())
         {
-            self.batch = records.first().zip(records.last()).map(|(first, last)| (first.index, last.index));
+            self.batch = InFlight::of(records);
             let Some((reached, rest)) = self.pipe.deliver(input, end).await? else { break };
             let scan = self.lane.position().and_then(Scan::of);
             self.advance(scan.map_or(reached, |scan| Scan { after: reached.index(), ..scan }.position()));
@@ -338,10 +330,16 @@ impl Pump {
             }
             input = Input::Records(rest);
         }
-        (self.limit, self.batch) = (self.limit.max(count * 2).min(self.task.feed.batch_records), None);
+        self.batch = None;
+        if count > 0 {
+            self.retries.delivered(count, sent);
+        }
         self.advance(end);
-        // A local reader with a backlog never has to wait.
-        runtime::yield_now().await;
+        match self.retries.delay(self.now()) {
+            // A local reader with a backlog never has to wait.
+            Duration::ZERO => runtime::yield_now().await,
+            delay => drop(self.task.unless_stopped(runtime::sleep(delay)).await),
+        }
         Ok(())
     }
 
@@ -350,70 +348,24 @@ impl Pump {
         // A report would wake the registry.
         let is_news = std::mem::replace(&mut self.lane.checkpoint, checkpoint) != checkpoint
             || self.lane.trouble.is_some();
-        // Before that, the pump only approaches the record that has failed.
-        if passed(position) >= self.failed_at || self.failed_at == u64::MAX {
-            (self.lane.trouble, self.pause, self.failed_at) = (None, PAUSE_MIN, 0);
+        if self.recovery.is_complete_at(passed(position)) || self.recovery == Recovery::WithProgress {
+            self.lane.trouble = None;
+            self.recovery = Recovery::AtOnce;
+            self.retries.recovered();
         }
+        self.set_aside.retain(|index| *index > passed(position));
         if is_news {
             self.report();
         }
     }
 
-    fn fail(&mut self, failure: Failure) {
-        let (name, group) = (self.task.feed.shown_name(), self.task.group);
-        let is_view = self.task.feed.view.is_some();
-        let (text, record, is_lost) = match (failure, self.batch) {
-            // The other pump is about to end. A sink that always says so would be silent, though.
-            (Failure::Moved, _) if self.pause < PAUSE_MAX / 10 => {
-                return;
-            }
-            (Failure::Blocked, _) if self.lane.trouble.is_some() => return,
-            (Failure::Blocked, _) => (
-                "the calls of the sink do not return; `lovebird feeds resume` makes further ones".to_owned(),
-                None,
-                false,
-            ),
-            (Failure::Moved, _) => (
-                "the sink's cursor keeps differing from the one that it has reported".to_owned(),
-                None,
-                false,
-            ),
-            (Failure::Lost(reason), _) if is_view && self.lane.start == Start::State => {
-                tracing::info!(view = name, group, "a view begins again with the state: {reason}");
-                return self.starts_again = true;
-            }
-            (Failure::Lost(reason), _) if is_view => {
-                (format!("the view is lost: {reason}; let it begin with a state"), None, true)
-            }
-            (Failure::Lost(reason), _) if self.task.feed.job.is_some() => {
-                let reset = format!("`lovebird feeds reset {name} --group {group} --from now`");
-                let advice = format!("{reset} goes on with a gap; then reprocess the job with a new version");
-                (format!("the job's input is lost: {reason}; {advice}"), None, true)
-            }
-            (Failure::Lost(reason), _) => {
-                (format!("the feed is lost: {reason}; {}", advice_for_lost(name, group)), None, true)
-            }
-            (Failure::Refused(reason), Some((first, last))) if first == last => {
-                (format!("record {first}: {reason}"), Some(first), false)
-            }
-            (Failure::Refused(reason), Some((first, last))) => {
-                (format!("records {first} to {last}: {reason}"), None, false)
-            }
-            (Failure::Refused(reason) | Failure::Unreadable(reason), _) => (reason, None, false),
-        };
-        let failed_at = if is_lost { u64::MAX } else { self.batch.map_or(0, |(_, last)| last) };
-        (self.failed_at, self.limit) = (failed_at, if self.batch.is_some() { 1 } else { self.limit });
-        let text: String =
-            text.chars().take(TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();
-        let trouble = Some(Trouble { text: text.clone(), record, is_lost });
-        if trouble != self.lane.trouble {
-            lovebird_core::throttled!(
-                warn,
-                "the feed {name} has stopped in group {group}, and tries again: {text}"
-            );
-            (self.lane.trouble, self.lane.last_error) = (trouble, Some(text));
-            self.report();
-        }
+    fn leaves_out(&self, record: &RawRecord) -> bool {
+        self.lane.skips.contains_key(&record.index) || self.set_aside.contains(&record.index)
+    }
+
+    /// The time for the retries.
+    fn now(&self) -> Duration {
+        self.task.began.until(Instant::now())
     }
 
     fn report(&self) {
@@ -425,11 +377,6 @@ impl Pump {
             None => board.report(&feed.name, *group, place.id(), &self.lane),
         }
     }
-}
-
-/// Names the group, because a reset of the other groups would repeat or skip their records, too.
-fn advice_for_lost(feed: &str, group: u32) -> String {
-    format!("`lovebird feeds reset {feed} --group {group} --from now` (or `state`) begins it again")
 }
 
 pub(crate) fn position_of(reader: &Reader) -> Result<Position, Failure> {

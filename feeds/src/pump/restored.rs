@@ -80,11 +80,11 @@ impl Pump {
         let (mut after, place) = (resumed, self.task.place.clone());
         loop {
             let (feed, group) = (self.task.feed.name.clone(), self.task.group);
-            let next = place.carried(NextCarried { feed, group, after, records_max: self.limit });
+            let next = place.carried(NextCarried { feed, group, after, records_max: self.retries.limit() });
             let piece = self.task.unless_stopped(next).await.transpose().map_err(Failure::Unreadable)?;
             let Some(piece) = piece.flatten() else { return Ok(after != resumed) };
             let records = piece.records.into_iter().map(Carried::into_record);
-            let records = records.filter(|record| !self.lane.skips.contains_key(&record.index)).collect();
+            let records = records.filter(|record| !self.leaves_out(record)).collect();
             self.deliver(records, piece.end).await?;
             after = Some(piece.end);
         }

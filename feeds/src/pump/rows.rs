@@ -54,9 +54,9 @@ impl Pump {
                 };
                 rows = piece.map_err(Failure::Unreadable)?;
             }
-            let mut batch: Vec<_> = rows.drain(..rows.len().min(self.limit)).collect();
+            let mut batch: Vec<_> = rows.drain(..rows.len().min(self.retries.limit())).collect();
             scan.after = batch.last().map_or(scan.base, |record| record.index);
-            batch.retain(|record| !self.lane.skips.contains_key(&record.index));
+            batch.retain(|record| !self.leaves_out(record));
             self.deliver(batch, if scan.after < scan.base { scan.position() } else { end }).await?;
             if *self.task.stop.borrow() {
                 return Ok(None);

@@ -209,8 +209,8 @@ impl Plan {
                 .find(|definition| definition.name == name && definition.count > 0)
                 .map(|definition| definition.count),
         };
-        for Feed { name, definition, .. } in self.feeds.iter().map(|feed| &**feed) {
-            if let Some(unknown) = definition.names().find(|groups| !is_open && count_of(groups).is_none()) {
+        for feed @ Feed { name, definition, .. } in self.feeds.iter().map(|feed| &**feed) {
+            if let Some(unknown) = feed.names().find(|groups| !is_open && count_of(groups).is_none()) {
                 return Err(format!(
                     "the feed {name} uses {unknown:?}, but the node has no such groups: correct the name, or use `feeds::FIRST` for the first state machine"
                 ));

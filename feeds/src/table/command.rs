@@ -120,6 +120,15 @@ impl<K: TableKey, V: Data> Step<K, V> {
         self.write(key.to_owned(), |key| Ok(Write::Delete { key }))
     }
 
+    /// A step with one change, for a key that cannot be cloned.
+    #[doc(hidden)]
+    pub fn of_change(key: K, value: Option<V>) -> Self {
+        Step::new().write(key, |key| match &value {
+            Some(value) => Ok(Write::Put { key, value: Packed::new(value)? }),
+            None => Ok(Write::Delete { key }),
+        })
+    }
+
     /// Requires that the key has no value.
     pub fn if_absent(self, key: &(impl ToOwned<Owned = K> + ?Sized)) -> Self {
         self.require(key.to_owned(), |key| Ok(Condition::Absent { key }))

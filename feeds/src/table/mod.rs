@@ -42,3 +42,5 @@ pub use query::{Answer, Query};
 pub use rules::{TableStore, Visit};
 pub use services::{AnyTable, DiskTable, InStore, Table};
 pub use source::changes;
+#[doc(hidden)]
+pub use source::live_rows;

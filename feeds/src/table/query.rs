@@ -82,7 +82,13 @@ impl<K> Clone for Range<K> {
 impl<K: TableKey> Query<K> {
     /// Asks for the row of a key.
     pub fn get(key: &(impl ToOwned<Owned = K> + ?Sized)) -> Self {
-        Query(Key::new(&key.to_owned()).map(|key| Question::Get { key }))
+        Query::of_key(&key.to_owned())
+    }
+
+    /// Like [`Query::get`], for a key that cannot be cloned.
+    #[doc(hidden)]
+    pub fn of_key(key: &K) -> Self {
+        Query(Key::new(key).map(|key| Question::Get { key }))
     }
 
     /// Asks for the first rows of a range, in the order of their keys: at most `limit`, and about 1 MiB.

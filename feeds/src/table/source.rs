@@ -2,11 +2,14 @@
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use lovebird_core::client::Client;
 use lovebird_core::client::subscription::reader::RawRecord;
 use lovebird_core::format::codec::{Bincode, Codec, CodecError};
 use lovebird_core::format::entry::EntryKind;
 use lovebird_core::format::reply::push_reply;
 use lovebird_core::ports::transport::Read;
+use lovebird_core::service::NoService;
 
 use super::packed::{Event, PackedRow};
 use super::{AnyTable, Change, Query, Table};
@@ -20,6 +23,15 @@ use crate::{Source, events};
 /// the commands of all rows in memory until they are delivered.
 pub fn changes<T: AnyTable>(name: impl Into<String>) -> Source<T, Change<T::Key, T::Value>> {
     events(name).compacted(|client, after, base| read_rows(client, after, base).boxed())
+}
+
+/// The first live rows with `after < version <= base`, as what is left of their records.
+pub fn live_rows(
+    client: Client<NoService>,
+    after: u64,
+    base: u64,
+) -> BoxFuture<'static, Result<Vec<RawRecord>, String>> {
+    read_rows(client.retyped(), after, base).boxed()
 }
 
 async fn read_rows(client: AnyClient, after: u64, base: u64) -> Result<Vec<RawRecord>, String> {

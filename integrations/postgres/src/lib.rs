@@ -2,7 +2,12 @@
 //!
 //! The cursors are in the table `lovebird_cursors`, which the sink creates if it is missing. A batch is one transaction, whose statements
 //! are sent without waiting for each other. A sink uses up to four connections.
+//! It keeps nothing in a connection between two transactions, so it works behind a pool such as PgBouncer.
 #![forbid(unsafe_code)]
+
+mod connect;
+mod failures;
+mod settings;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -14,8 +19,11 @@ use futures_util::future::{BoxFuture, maybe_done};
 use lovebird_feeds::{Batch, Cursor, CursorMoved, ItemId, Sink, SinkError, SourceId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub use tokio_postgres;
-use tokio_postgres::types::ToSql;
-use tokio_postgres::{Client, NoTls, Statement};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, Error};
+
+use failures::{of_items, of_server};
 
 const CONNECTIONS_MAX: usize = 4;
 
@@ -75,7 +83,6 @@ pub struct Postgres<T> {
 
 struct Connection {
     client: Arc<Client>,
-    prepared: HashMap<&'static str, Statement>,
     /// Set while a call uses the connection.
     turn: Option<OwnedSemaphorePermit>,
 }
@@ -93,26 +100,20 @@ impl Drop for Connection {
 }
 
 impl<T> Postgres<T> {
-    /// Connects without TLS. `config` is a URL such as `postgres://user:password@host/database`, or has the form `host=… user=…`.
+    /// `config` is a URL such as `postgres://user:password@host/database`, or has the form `host=… user=…`.
     /// `apply` adds the statements for one item.
+    ///
+    /// `sslmode`, `sslrootcert`, `sslcert` and `sslkey` work as in libpq. So **only `sslmode=verify-full` makes sure
+    /// that the server is the right one**. Without `sslrootcert`, that mode trusts Mozilla's authorities.
     pub fn new(
         config: impl Into<String>,
         apply: impl Fn(&mut Writes, ItemId, T) + Send + Sync + 'static,
     ) -> Self {
         let config = config.into();
-        let connect = move || {
-            let config = config.clone();
-            async move {
-                let (client, connection) = tokio_postgres::connect(config.trim(), NoTls).await?;
-                // The client's calls report the connection's errors.
-                tokio::spawn(connection);
-                Ok(client)
-            }
-        };
-        Postgres::with_connections(connect, apply)
+        Postgres::with_connections(move || connect::connect(config.clone()), apply)
     }
 
-    /// Like [`Postgres::new`], but `connect` opens each connection, for example with TLS. It must spawn the connection's task.
+    /// Like [`Postgres::new`], but `connect` opens each connection, for example with a fresh token. It must spawn the connection's task.
     pub fn with_connections<F: Future<Output = Result<Client, SinkError>> + Send + 'static>(
         connect: impl Fn() -> F + Send + Sync + 'static,
         apply: impl Fn(&mut Writes, ItemId, T) + Send + Sync + 'static,
@@ -128,6 +129,7 @@ impl<T> Postgres<T> {
     }
 
     /// Runs these statements on each new connection, such as `CREATE TABLE IF NOT EXISTS …`. No two sinks do so at the same time.
+    /// If the role lacks a right for one of them, none has an effect, and the sink goes on with a warning.
     #[must_use]
     pub fn schema(self, statements: impl Into<String>) -> Self {
         Postgres { schema: statements.into(), ..self }
@@ -148,19 +150,8 @@ impl<T> Postgres<T> {
             connection.turn = turn;
             return Ok(connection);
         }
-        let connection =
-            Connection { client: Arc::new((self.connect)().await?), prepared: HashMap::new(), turn };
-        let client = &connection.client;
-        // With a table that exists, the user needs no right to create one.
-        let is_missing: bool =
-            client.query_one("SELECT to_regclass('lovebird_cursors') IS NULL", &[]).await?.try_get(0)?;
-        client
-            .batch_execute(&format!(
-                "SET LOCAL lock_timeout = '10s'; {LOCK}; {}; {}",
-                if is_missing { CREATE } else { "" },
-                self.schema
-            ))
-            .await?;
+        let connection = Connection { client: Arc::new((self.connect)().await?), turn };
+        connection.create_tables(&self.schema).await?;
         Ok(connection)
     }
 
@@ -175,38 +166,74 @@ impl<T> Postgres<T> {
 }
 
 impl Connection {
-    async fn prepare(&mut self, statement: &'static str) -> Result<Statement, SinkError> {
-        if !self.prepared.contains_key(statement) {
-            self.prepared.insert(statement, self.client.prepare(statement).await?);
+    /// PostgreSQL asks for the right to create a table even if the table exists.
+    async fn create_tables(&self, schema: &str) -> Result<(), SinkError> {
+        let is_denied = |error: &Error| error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE);
+        let found =
+            self.client.query_typed("SELECT WHERE to_regclass('lovebird_cursors') IS NOT NULL", &[]).await?;
+        if found.is_empty() {
+            match self.change_schema(CREATE).await {
+                Err(error) if is_denied(&error) => {
+                    return Err(format!(
+                        "the role may not create the table for the cursors. Let an owner run: {CREATE}; \
+                         GRANT SELECT, INSERT, UPDATE ON lovebird_cursors TO the_role"
+                    )
+                    .into());
+                }
+                result => result?,
+            }
         }
-        Ok(self.prepared[statement].clone())
+        match self.change_schema(schema).await {
+            Err(error) if is_denied(&error) => {
+                let reason = error.as_db_error().map(ToString::to_string).unwrap_or_default();
+                tracing::warn!(
+                    "the sink may not run its schema, and expects that an owner has done so: {reason}"
+                );
+                Ok(())
+            }
+            result => Ok(result?),
+        }
     }
 
-    async fn write(&mut self, Writes(writes): Writes) -> Result<(), SinkError> {
+    async fn change_schema(&self, statements: &str) -> Result<(), Error> {
+        self.client.batch_execute(&format!("SET LOCAL lock_timeout = '10s'; {LOCK}; {statements}")).await
+    }
+
+    /// Behind a pool, the next transaction may meet another process of the server. So the prepared statements end here.
+    async fn write(&self, Writes(writes): Writes) -> Result<(), SinkError> {
+        let mut prepared = HashMap::new();
         for (statement, _) in &writes {
-            self.prepare(statement).await?;
+            if !prepared.contains_key(statement) {
+                prepared.insert(*statement, self.client.prepare(statement).await?);
+            }
         }
         let mut sent = Vec::with_capacity(writes.len());
         for (statement, params) in writes {
             // The first poll sends a prepared statement. So they leave in their order.
-            let mut execution =
-                Box::pin(maybe_done(self.client.execute_raw(&self.prepared[statement], params)));
+            let mut execution = Box::pin(maybe_done(self.client.execute_raw(&prepared[statement], params)));
             execution.as_mut().now_or_never();
             sent.push(execution);
         }
         for mut execution in sent {
             execution.as_mut().await;
-            execution.as_mut().take_output().transpose()?;
+            execution.as_mut().take_output().transpose().map_err(of_items)?;
         }
         Ok(())
     }
 }
 
 impl<T: Send + 'static> Sink<T> for Postgres<T> {
+    const CHECK_INTERVAL: Option<Duration> = Some(Duration::from_secs(5));
+
     async fn cursor(&self, source: &SourceId) -> Result<Option<Cursor>, SinkError> {
-        let connection = self.take().await?;
+        let connection = self.take().await.map_err(of_server)?;
         let select = "SELECT cursor FROM lovebird_cursors WHERE source = $1";
-        let row = connection.client.query_opt(select, &[&source.to_string()]).await?;
+        let row = connection
+            .client
+            .query_typed(select, &[(&source.to_string(), Type::TEXT)])
+            .await
+            .map_err(of_server)?
+            .pop();
         self.give_back(connection);
         row.map(|row| Ok(row.try_get::<_, &str>(0)?.parse()?)).transpose()
     }
@@ -218,17 +245,18 @@ impl<T: Send + 'static> Sink<T> for Postgres<T> {
             clear(&mut writes, batch.source.group());
         }
         batch.items.into_iter().for_each(|(id, item)| (self.apply)(&mut writes, id, item));
-        let mut connection = self.take().await?;
-        connection.client.batch_execute(BEGIN).await?;
-        let advance = connection.prepare(if batch.after.is_some() { UPDATE } else { INSERT }).await?;
-        let mut params = vec![batch.source.to_string(), batch.cursor.to_string()];
-        params.extend(batch.after.map(|after| after.to_string()));
-        if connection.client.execute_raw(&advance, params).await? != 1 {
+        let connection = self.take().await.map_err(of_server)?;
+        connection.client.batch_execute(BEGIN).await.map_err(of_server)?;
+        let advance = if batch.after.is_some() { UPDATE } else { INSERT };
+        let mut texts = vec![batch.source.to_string(), batch.cursor.to_string()];
+        texts.extend(batch.after.map(|after| after.to_string()));
+        let params: Vec<_> = texts.iter().map(|text| (text as &(dyn ToSql + Sync), Type::TEXT)).collect();
+        if connection.client.execute_typed(advance, &params).await.map_err(of_server)? != 1 {
             return Err(CursorMoved::default().into());
         }
         may_write?;
         connection.write(writes).await?;
-        connection.client.batch_execute("COMMIT").await?;
+        connection.client.batch_execute("COMMIT").await.map_err(of_items)?;
         self.give_back(connection);
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use lovebird_feeds::{Batch, Cursor, ItemId, Sink, SinkError, SourceId};
+use lovebird_feeds::{Batch, Cursor, ItemId, Sink, SinkError, SinkFailure, SourceId};
 use rusqlite::{Connection, OpenFlags, OptionalExtension, Transaction, TransactionBehavior};
 
 use crate::temporary::Folder;
@@ -73,11 +73,24 @@ impl<T> Sqlite<T> {
     fn with<R>(&self, work: impl FnOnce(&mut Connection) -> Result<R, SinkError>) -> Result<R, SinkError> {
         let mut kept = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
         let opened = kept.take().map_or_else(|| self.open(), Ok);
-        let mut connection =
-            opened.map_err(|error| format!("cannot open {}: {error}", self.path.display()))?;
-        let result = work(&mut connection)?;
+        let mut connection = opened.map_err(|error| {
+            SinkFailure::try_later(format!("cannot open {}: {error}", self.path.display()))
+        })?;
+        let result = work(&mut connection).map_err(explain)?;
         *kept = Some(connection);
         Ok(result)
+    }
+}
+
+/// Tells the feed what an error of SQLite means.
+fn explain(error: SinkError) -> SinkError {
+    use rusqlite::ErrorCode::*;
+    match error.downcast_ref().and_then(rusqlite::Error::sqlite_error_code) {
+        Some(ConstraintViolation | TypeMismatch | TooBig) => SinkFailure::bad_record(error).into(),
+        Some(DatabaseBusy | DatabaseLocked | DiskFull | ReadOnly | SystemIoFailure) => {
+            SinkFailure::try_later(error).into()
+        }
+        _ => error,
     }
 }
 

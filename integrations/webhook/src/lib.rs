@@ -2,16 +2,27 @@
 //!
 //! An array has items of one group, in their order. It is posted until the status is 2xx. A redirect counts as a failure. After a failure,
 //! the same items may come in smaller arrays, so give each item its [`ItemId`], or its group and index.
+//!
+//! | status | means |
+//! |---|---|
+//! | 429, 502 to 504, a wrong URL or token, no connection | [try later](lovebird_feeds::SinkFailure). `Retry-After` counts |
+//! | 413 | send less |
+//! | 400, 422 | a record is bad |
+//! | any other, such as 500 | nothing certain: the feed names the failing record, and keeps trying |
 #![forbid(unsafe_code)]
+
+mod failures;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird_feeds::{Feed, ItemId, Service, SinkError, Source};
+use rustls::crypto::CryptoProvider;
 use serde::Serialize;
 use ureq::Agent;
 use ureq::http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
+use ureq::tls::TlsConfig;
 
 /// Timeout for one request.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,8 +57,16 @@ impl Webhook {
                 "expected a URL without spaces that begins with http:// or https:// and a host".to_owned(),
             )
         };
-        let url = url.trim().parse().ok().filter(is_complete).ok_or_else(invalid)?;
+        let url: Uri = url.trim().parse().ok().filter(is_complete).ok_or_else(invalid)?;
+        let mut tls = TlsConfig::builder();
+        if url.scheme_str() == Some("https") && CryptoProvider::get_default().is_none() {
+            let provider =
+                lovebird_transport::crypto_provider().map_err(|error| InvalidWebhook(error.to_string()))?;
+            tls = tls.unversioned_rustls_crypto_provider(provider);
+        }
         let config = Agent::config_builder()
+            .tls_config(tls.build())
+            .timeout_connect(Some(TIMEOUT / 2))
             .timeout_global(Some(TIMEOUT))
             .http_status_as_error(false)
             .max_redirects(0)
@@ -90,8 +109,7 @@ impl Webhook {
             .headers
             .iter()
             .fold(self.agent.post(&self.url), |request, (name, value)| request.header(name, value));
-        let mut response =
-            request.send(body).map_err(|error| format!("cannot post to the webhook: {error}"))?;
+        let mut response = request.send(body).map_err(|error| failures::of_connection(&error))?;
         // A response that is read to its end leaves the connection open for the next request.
         let mut text = Vec::new();
         drop(std::io::copy(
@@ -100,9 +118,7 @@ impl Webhook {
         ));
         match response.status() {
             status if status.is_success() => Ok(()),
-            status => Err(format!("the webhook has answered {status} {}", String::from_utf8_lossy(&text))
-                .trim()
-                .into()),
+            status => Err(failures::of_response(status, response.headers(), &String::from_utf8_lossy(&text))),
         }
     }
 }
