@@ -10,8 +10,9 @@ use lovebird_core::client::Client;
 use lovebird_core::client::subscription::reader::Reader;
 use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::node::access::NodeAccess;
-use lovebird_core::ports::access::Rejection;
+use lovebird_core::ports::access::{Action, Caller, Rejection};
 use lovebird_core::ports::extension::Backlog;
+use lovebird_core::ports::tenants::Target;
 use lovebird_core::ports::transport::{Endpoint, Health, Status};
 use lovebird_core::service::NoService;
 use tokio::sync::{Mutex, Semaphore};
@@ -19,6 +20,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::Port;
 use crate::epochs::{self, KnownEpochs};
+use crate::groups::coordinator::Groups;
 use crate::topic::Topic;
 use crate::wire::{Code, Each, Epoch, PartitionId};
 
@@ -31,6 +33,8 @@ const PEERS_AGE_MAX: Duration = Duration::from_millis(100);
 /// Time for the look-ups of one request. It is below the timeouts of Kafka's clients, which then try again.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+pub(crate) const GROUP_ID_BYTES_MAX: usize = 1024;
+
 pub(crate) struct Broker {
     pub(crate) settings: Port,
     pub(crate) node: NodeAccess,
@@ -42,6 +46,7 @@ pub(crate) struct Broker {
     /// One response at a time may exceed its caller's share of the memory. Otherwise a large message could never be read.
     pub(crate) overdraft: Semaphore,
     pub(crate) epochs: KnownEpochs,
+    pub(crate) consumer_groups: Groups,
     peers: Mutex<(Peers, Option<Instant>)>,
 }
 
@@ -66,7 +71,18 @@ impl Broker {
         let places = Semaphore::new(settings.connections.min(lovebird_transport::files_max() / 8));
         let (overdraft, peers) = (Semaphore::new(1), Mutex::default());
         let epochs = KnownEpochs::default();
-        Arc::new(Broker { settings, node, endpoint, host, port, places, overdraft, epochs, peers })
+        Arc::new(Broker {
+            settings,
+            node,
+            endpoint,
+            host,
+            port,
+            places,
+            overdraft,
+            epochs,
+            consumer_groups: Groups::default(),
+            peers,
+        })
     }
 
     pub(crate) fn reject(&self, reason: Rejection, text: &str) {
@@ -97,6 +113,17 @@ impl Broker {
         peers.clone()
     }
 
+    pub(crate) async fn partition(&self, topic: &Arc<Topic>, number: i32) -> Result<Partition, Code> {
+        let groups = self.groups(&topic.groups)?;
+        let number = u32::try_from(number).ok().filter(|number| (*number as usize) < groups.len());
+        let number = number.ok_or(Code::UnknownTopicOrPartition)?;
+        let client = match &*topic.groups {
+            "" => self.node.client(),
+            name => self.node.groups(name).await.map_err(unavailable)?.group(number),
+        };
+        Ok(Partition { topic: topic.clone(), number, group: groups.start + number, client })
+    }
+
     /// The ids of a name's groups.
     pub(crate) fn groups(&self, name: &str) -> Result<Range<GroupId>, Code> {
         if name.is_empty() {
@@ -117,13 +144,34 @@ const CREATION_WAIT: Duration = Duration::from_secs(3);
 pub(crate) struct View<'a> {
     pub(crate) broker: &'a Broker,
     pub(crate) may_read: bool,
+    pub(crate) caller: &'a Caller,
 }
 
 impl<'a> View<'a> {
     pub(crate) fn topic(self, name: &str) -> Result<(&'a Arc<Topic>, Range<GroupId>), Code> {
         self.may_read.then_some(()).ok_or(Code::TopicAuthorizationFailed)?;
         let topic = self.broker.settings.topics.get(name).ok_or(Code::UnknownTopicOrPartition)?;
+        if let Some(tenants) = self.broker.node.tenants() {
+            let verdict = tenants.check_groups(self.caller, Action::Subscribe, &topic.groups);
+            verdict.map_err(|_| Code::TopicAuthorizationFailed)?;
+        }
         Ok((topic, self.broker.groups(&topic.groups)?))
+    }
+
+    /// Checks that the caller may use a `group.id`. The error has a sentence.
+    pub(crate) fn check_group(self, id: &str) -> Result<(), (Code, String)> {
+        if !self.may_read {
+            return Err((
+                Code::GroupAuthorizationFailed,
+                format!("{} may not {}", self.caller, Action::Subscribe),
+            ));
+        }
+        if id.len() > GROUP_ID_BYTES_MAX {
+            return Err((Code::InvalidGroupId, format!("a group.id may have {GROUP_ID_BYTES_MAX} bytes")));
+        }
+        let Some(tenants) = self.broker.node.tenants() else { return Ok(()) };
+        let verdict = tenants.check(self.caller, Action::Subscribe, Target::ConsumerGroup(id));
+        verdict.map_err(|denied| (Code::GroupAuthorizationFailed, denied.to_string()))
     }
 
     /// Gives a new cluster a moment to create the groups of these topics. Some clients give up after a few quick retries.
@@ -139,14 +187,8 @@ impl<'a> View<'a> {
         self.wait_for_groups(&[name]).await;
         // Not all clients retry a fetch after `LeaderNotAvailable`.
         let retried = |code| if code == Code::LeaderNotAvailable { Code::NotLeaderOrFollower } else { code };
-        let (topic, groups) = self.topic(name).map_err(retried)?;
-        let number = u32::try_from(number).ok().filter(|number| (*number as usize) < groups.len());
-        let number = number.ok_or(Code::UnknownTopicOrPartition)?;
-        let client = match &*topic.groups {
-            "" => self.broker.node.client(),
-            name => self.broker.node.groups(name).await.map_err(unavailable)?.group(number),
-        };
-        Ok(Partition { topic: topic.clone(), number, group: groups.start + number, client })
+        let (topic, _) = self.topic(name).map_err(retried)?;
+        self.broker.partition(topic, number).await
     }
 
     /// Runs `work` for each partition that exists, for some at once. Keeps their order.
@@ -174,11 +216,12 @@ impl<'a> View<'a> {
 }
 
 /// One group of a topic. Its client prefers this node's replica, and otherwise asks other nodes.
+#[derive(Clone)]
 pub(crate) struct Partition {
     pub(crate) topic: Arc<Topic>,
     pub(crate) number: u32,
     pub(crate) group: GroupId,
-    client: Client<NoService>,
+    pub(crate) client: Client<NoService>,
 }
 
 impl Partition {

@@ -11,11 +11,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::broker::{Broker, Partition, REQUEST_TIMEOUT, View, unavailable};
 use crate::epochs;
+use crate::groups::coordinator::Coordinator;
+use crate::groups::members;
 use crate::offsets::{ByPartition, Command, Committed, Offsets};
+use crate::wire::groups::Membership;
 use crate::wire::request::Commit;
 use crate::wire::{Code, Each, Epoch, Response};
-
-const GROUP_ID_BYTES_MAX: usize = 1024;
 
 /// Kafka's own default.
 const METADATA_BYTES_MAX: usize = 4096;
@@ -25,13 +26,18 @@ const AT_ONCE: usize = 64;
 /// When the last node has opened its port, the cluster gets this time to create the group for the offsets.
 const CREATION_TIME: Duration = Duration::from_secs(5);
 
-pub(crate) async fn commit(view: View<'_>, id: &str, offsets: Each<'_, Commit<'_>>, out: &mut Response) {
+pub(crate) async fn commit(
+    view: View<'_>,
+    from: Membership<'_>,
+    offsets: Each<'_, Commit<'_>>,
+    out: &mut Response,
+) {
     let checked = view.each(offsets, AT_ONCE, describe).await;
     let valid: ByPartition = checked
         .iter()
         .filter_map(|((topic, number), at)| Some((((*topic).to_owned(), *number), at.clone().ok()?)))
         .collect();
-    let stored = if valid.is_empty() { Ok(()) } else { store(view, id, valid).await };
+    let stored = if valid.is_empty() { Ok(()) } else { store(view, from, valid).await };
     out.throttle(3).each(&checked, |out, at| {
         out.code(of_coordinator(if at.is_ok() { Code::of(&stored) } else { Code::of(at) }));
     });
@@ -57,14 +63,10 @@ async fn describe(partition: Partition, commit: Commit<'_>) -> Result<Committed,
     Ok(Committed { offset, metadata: metadata.to_owned(), after })
 }
 
-async fn store(view: View<'_>, id: &str, offsets: ByPartition) -> Result<(), Code> {
-    let Some(client) = client(view, id).await? else {
-        lovebird_core::throttled!(
-            warn,
-            "Kafka's clients cannot commit offsets until all nodes have had --kafka, or the group `Offsets`"
-        );
-        return Err(Code::PolicyViolation);
-    };
+async fn store(view: View<'_>, from: Membership<'_>, offsets: ByPartition) -> Result<(), Code> {
+    let id = from.group;
+    let client = required_offsets_for(view, id).await?;
+    members::admit_commit(view.broker, &client, from).await?;
     let fits = client.propose(Command::Commit(id.to_owned(), offsets)).await.map_err(unavailable)?.reply;
     if !fits {
         lovebird_core::throttled!(
@@ -107,13 +109,17 @@ pub(crate) async fn look_up(view: View<'_>, id: &str, asked: Option<Each<'_, ()>
 }
 
 async fn load(view: View<'_>, id: &str) -> Result<ByPartition, Code> {
-    let Some(client) = client(view, id).await? else { return Ok(ByPartition::new()) };
+    let Some(client) = offsets_for(view, id).await? else { return Ok(ByPartition::new()) };
     Ok(client.query(id.to_owned(), Read::Linearizable).await.map_err(unavailable)?.answer)
 }
 
 /// Drops an offset whose record was lost in a restore. The client would otherwise skip the new records before that offset.
 async fn confirm(partition: Partition, at: Option<Committed>) -> Result<Option<(Committed, Epoch)>, Code> {
-    let Some(Committed { after, .. }) = at else { return Ok(None) };
+    let Some(mut at @ Committed { after, .. }) = at else { return Ok(None) };
+    // The topic has got another number of offsets for each record. The client gets its last record again.
+    if partition.topic.index_of(at.offset.saturating_sub(1)) != after.index() {
+        at.offset = partition.topic.offset_of(after.index());
+    }
     let log = partition.backlog(after.index(), true).await?;
     let status = partition.status().await?;
     // For a purged record, a replica knows only the time of its snapshot, which can be later. At a cut, such a
@@ -124,14 +130,17 @@ async fn confirm(partition: Partition, at: Option<Committed>) -> Result<Option<(
     };
     let is_valid = log.end.log() == after.log()
         || (after.index() <= log.end.index() && log.time_ns.is_none_or(is_same_record));
-    Ok(at.filter(|_| is_valid).map(|at| (at, epochs::of_term(status.term))))
+    Ok(is_valid.then(|| (at, epochs::of_term(status.term))))
 }
 
 pub(crate) async fn delete(view: View<'_>, ids: BTreeSet<&str>, out: &mut Response) {
     out.throttle(0).count(ids.len());
     for id in ids {
         let deleted = async {
-            let client = client(view, id).await?.ok_or(Code::GroupIdNotFound)?;
+            let client = offsets_for(view, id).await?.ok_or(Code::GroupIdNotFound)?;
+            if Coordinator::here(view.broker, &client).await.is_ok_and(|here| here.has_members(id)) {
+                return Err(Code::NonEmptyGroup);
+            }
             let committed = client.propose(Command::Delete(id.to_owned())).await.map_err(unavailable)?;
             committed.reply.then_some(()).ok_or(Code::GroupIdNotFound)
         };
@@ -139,10 +148,24 @@ pub(crate) async fn delete(view: View<'_>, ids: BTreeSet<&str>, out: &mut Respon
     }
 }
 
+pub(crate) async fn required_offsets_for(view: View<'_>, id: &str) -> Result<Client<Offsets>, Code> {
+    offsets_for(view, id).await?.ok_or_else(|| {
+        lovebird_core::throttled!(
+            warn,
+            "Kafka's clients cannot commit offsets or join groups until all nodes have had --kafka, or the group `Offsets`"
+        );
+        Code::PolicyViolation
+    })
+}
+
+/// Like [`offsets`], for a caller that must be allowed to use this `group.id`.
+pub(crate) async fn offsets_for(view: View<'_>, id: &str) -> Result<Option<Client<Offsets>>, Code> {
+    view.check_group(id).map_err(|(code, _)| code)?;
+    offsets(view.broker).await.map_err(of_coordinator)
+}
+
 /// `None` if the cluster has no group for offsets.
-async fn client(View { broker, may_read }: View<'_>, id: &str) -> Result<Option<Client<Offsets>>, Code> {
-    may_read.then_some(()).ok_or(Code::GroupAuthorizationFailed)?;
-    (id.len() <= GROUP_ID_BYTES_MAX).then_some(()).ok_or(Code::InvalidGroupId)?;
+pub(crate) async fn offsets(broker: &Broker) -> Result<Option<Client<Offsets>>, Code> {
     let begun = Instant::now();
     while broker.groups(Offsets::NAME).is_err() {
         // A node that is behind must not say "no offset": the client would begin somewhere else.

@@ -15,9 +15,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::broker::{Broker, View};
 use crate::fetch::Fetcher;
+use crate::groups::{describe, members};
 use crate::wire::request::{self, Request};
 use crate::wire::{Code, Response};
-use crate::{commits, epochs, metadata, refusals, seek};
+use crate::{commits, configs, epochs, metadata, refusals, seek};
 
 /// Twice the default of Kafka's producers, so that they still get their refusal.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
@@ -63,7 +64,7 @@ struct Connection<'a> {
     stream: Stream,
     /// The node, as this caller sees it.
     endpoint: Arc<dyn Endpoint>,
-    role: CallerRole,
+    caller: Caller,
     account: Account,
     fetcher: Fetcher,
     used: Instant,
@@ -79,7 +80,7 @@ pub(crate) async fn serve(broker: Arc<Broker>, stream: Box<dyn Socket>, caller: 
         broker: &broker,
         stream,
         endpoint,
-        role: caller.role,
+        caller: caller.clone(),
         account,
         fetcher,
         used: Instant::now(),
@@ -102,14 +103,15 @@ impl Connection<'_> {
         // The node counts its denials itself.
         self.endpoint.authorize(Action::Status).map_err(|_| End::Closed)?;
         // The program's rules never see a node, so a node's certificate would get around them.
-        let may_read = self.role != CallerRole::Node && self.endpoint.authorize(Action::Subscribe).is_ok();
+        let may_read =
+            self.caller.role != CallerRole::Node && self.endpoint.authorize(Action::Subscribe).is_ok();
         let response = {
             let (frame, _held) = timeout(TRANSFER_TIMEOUT, self.receive()).await??;
             let (request, mut response) = request::decode(&frame).ok_or(End::Rejected(
                 Rejection::Malformed,
                 "a request is invalid, or of an unknown kind or version",
             ))?;
-            let view = View { broker: self.broker, may_read };
+            let view = View { broker: self.broker, may_read, caller: &self.caller };
             tokio::select! {
                 biased;
                 answered = answer(view, &mut self.fetcher, request, &mut response) => answered?,
@@ -198,11 +200,11 @@ async fn answer(
     match request {
         Request::ApiVersions(code) => metadata::versions(code, out),
         Request::Metadata(topics) => metadata::topics(view, topics, out).await,
-        Request::FindCoordinator { is_for_group } => metadata::coordinator(view, is_for_group, out),
+        Request::FindCoordinator(group) => members::find_coordinator(view, group, out).await,
         Request::ListOffsets(times) => seek::answer(view, times, out).await,
         Request::OffsetForLeaderEpoch(asked) => epochs::answer(view, asked, out).await,
         Request::Fetch(fetch) => fetcher.answer(view, fetch, out).await,
-        Request::OffsetCommit { group, offsets } => commits::commit(view, group, offsets, out).await,
+        Request::OffsetCommit { from, offsets } => commits::commit(view, from, offsets, out).await,
         Request::OffsetFetch { group, partitions } => commits::look_up(view, group, partitions, out).await,
         Request::DeleteGroups(groups) => commits::delete(view, groups, out).await,
         // This producer reads no response. Kafka, too, tells it of a failure by closing the connection.
@@ -211,7 +213,14 @@ async fn answer(
         }
         Request::Produce { partitions, .. } => refusals::produce(partitions, out),
         Request::InitProducerId => _ = out.throttle(0).code(Code::ClusterAuthorizationFailed).i64(-1).i16(-1),
-        Request::Membership(api) => refusals::membership(api, out),
+        Request::CreateTopics(names) => refusals::create_topics(view, names, out),
+        Request::JoinGroup(join) => members::join(view, join, out).await,
+        Request::SyncGroup { from, assignments } => members::sync(view, from, assignments, out).await,
+        Request::Heartbeat(from) => members::heartbeat(view, from, out).await,
+        Request::LeaveGroup { group, member } => members::leave(view, group, member, out).await,
+        Request::ListGroups => describe::list(view, out).await,
+        Request::DescribeGroups(ids) => describe::describe(view, ids, out).await,
+        Request::DescribeConfigs(resources) => configs::describe(view, resources, out).await,
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ use lovebird_core::client::subscription::reader::{Item, RawRecord, Reader};
 use lovebird_core::error::{Cause, SubscribeError};
 
 use crate::broker::{Partition, unavailable};
+use crate::compaction::{Rows, Scan};
 use crate::epochs;
 use crate::topic::{Items, Message};
 use crate::wire::batch::Batch;
@@ -18,6 +19,8 @@ use crate::wire::{Code, Epoch};
 
 /// Responses consist of whole batches, so small batches fill them better.
 const BATCH_BYTES_MAX: usize = 32 << 10;
+
+const TOO_MANY_EVENTS: &str = "its record has more events than offsets: see `offsets_per_record`";
 
 pub(crate) struct Cursor {
     pub(crate) partition: Partition,
@@ -39,6 +42,9 @@ pub(crate) struct Cursor {
     time_ms: i64,
     /// The error at `scanned`. The client first gets the messages before it.
     failure: Option<Code>,
+    /// In a compacted topic, the rows stand in for the records before this log index.
+    purged_before: u64,
+    scan: Option<Scan>,
 }
 
 impl Cursor {
@@ -59,6 +65,8 @@ impl Cursor {
             arrivals,
             record,
             time_ms: 0,
+            purged_before: 0,
+            scan: None,
             failure,
         }
     }
@@ -67,6 +75,7 @@ impl Cursor {
     pub(crate) fn rewind(&mut self) {
         (self.batches, self.bytes, self.reader, self.arrivals, self.record, self.failure) =
             Default::default();
+        self.scan = None;
         self.scanned = self.sent.max(self.partition.topic.offset_of(1));
     }
 
@@ -90,8 +99,15 @@ impl Cursor {
         if self.record.is_none() {
             self.arrivals.0 = 0;
             let index = self.partition.topic.index_of(self.scanned);
+            if index < self.purged_before {
+                return self.advance_in_rows(index).await;
+            }
             match self.reader.get_or_insert_with(|| Box::new(self.partition.reader(index))).next().await {
                 Ok(Item::Record(record)) => self.begin(record),
+                Err(SubscribeError::Purged { first, .. }) if self.partition.topic.is_compacted => {
+                    self.purged_before = first;
+                    self.reader = None;
+                }
                 Ok(Item::State { .. }) | Err(SubscribeError::Purged { .. }) => {
                     self.failure = Some(Code::OffsetOutOfRange)
                 }
@@ -116,9 +132,7 @@ impl Cursor {
                 // The client has begun within this record.
                 (_, Some(offset)) if offset < self.scanned => {}
                 // The client must stop within this record. At its end, it would miss the further events without an error.
-                (_, Some(_)) if offsets.is_empty() && items.next().is_some() => {
-                    self.fail("its record has more than a million events")
-                }
+                (_, Some(_)) if offsets.is_empty() && items.next().is_some() => self.fail(TOO_MANY_EVENTS),
                 (Some(item), Some(offset)) => match (self.partition.topic.render)(item, &mut message) {
                     Ok(()) => self.push(offset, &message),
                     Err(error) => self.fail(&error.0),
@@ -126,6 +140,46 @@ impl Cursor {
                 (_, None) => self.fail("the offsets are used up"),
             }
         }
+    }
+
+    async fn advance_in_rows(&mut self, index: u64) {
+        let begin = || Scan::of(self.partition.clone(), index, self.purged_before - 1);
+        if let Scan::Reading(reading) = self.scan.get_or_insert_with(begin) {
+            let read = reading.await;
+            self.failure = read.as_ref().err().copied();
+            self.scan = read.ok().map(Scan::Read);
+        }
+        if let Some(Scan::Read(rows)) = self.scan.take() {
+            self.scan = self.push_rows(rows).map(Scan::Read);
+        }
+    }
+
+    /// Returns the rows that have not fitted.
+    fn push_rows(&mut self, mut rows: Rows) -> Option<Rows> {
+        let topic = self.partition.topic.clone();
+        let mut message = Message::default();
+        self.time_ms = rows.time_ms;
+        while let Some((index, number, event)) = rows.events.pop_front() {
+            let offset = topic.offset_of(index) + i64::from(number).min(topic.stride - 1);
+            if offset < self.scanned {
+                continue;
+            }
+            self.scanned = offset;
+            // As in the log, the client must stop at the record's last offset, not after it.
+            let has_further = rows.events.front().is_some_and(|(next, ..)| *next == index);
+            match (topic.render)(event, &mut message) {
+                Ok(()) if has_further && offset + 1 == topic.offset_of(index + 1) => {
+                    self.fail(TOO_MANY_EVENTS)
+                }
+                Ok(()) => self.push(offset, &message),
+                Err(error) => self.fail(&error.0),
+            }
+            if self.is_full() && (self.failure.is_some() || !rows.events.is_empty()) {
+                return Some(rows);
+            }
+        }
+        self.scanned = topic.offset_of(rows.through + 1);
+        None
     }
 
     fn begin(&mut self, record: RawRecord) {

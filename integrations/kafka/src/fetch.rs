@@ -156,7 +156,8 @@ impl Open {
         let status = partition.status().await?;
         let epoch = epochs::of_term(status.term);
         epochs::check(believed, epoch)?;
-        let start = partition.topic.offset_of(partition.first_index_in(&status));
+        let first = if partition.topic.is_compacted { 1 } else { partition.first_index_in(&status) };
+        let start = partition.topic.offset_of(first);
         let (mut cursor, held) =
             known.map_or_else(|| (Cursor::new(partition, offset), None), |open| (open.cursor, open.held));
         if limit < cursor.bytes_max {

@@ -12,7 +12,7 @@
 //! # }
 //! ```
 //!
-//! Clients can commit offsets if all nodes also have the group of [`Offsets`].
+//! Clients can join consumer groups and commit offsets if all nodes also have the group of [`Offsets`].
 //!
 //! | module | job |
 //! |---|---|
@@ -20,7 +20,9 @@
 //! | `listener`, `connection` | callers, limits, and the loop over one connection's requests |
 //! | `wire` | the bytes of requests, responses and messages |
 //! | `broker` | finds topics, partitions and the other nodes' ports |
-//! | `metadata`, `seek`, `fetch`, `commits`, `refusals` | the responses |
+//! | `metadata`, `seek`, `fetch`, `commits`, `configs`, `refusals` | the responses |
+//! | `groups` | consumer groups |
+//! | `compaction` | the rows of a table in place of purged records |
 //! | `epochs` | tells a client where a restore has forked a log |
 //! | `cursor` | one connection's place in one partition |
 //! | `offsets` | the state machine with the committed offsets |
@@ -46,10 +48,13 @@ mod seek;
 mod epochs;
 mod fetch;
 mod commits;
+mod groups;
+mod configs;
+mod compaction;
 mod refusals;
 mod cursor;
 mod offsets;
 
 pub use offsets::Offsets;
 pub use port::{BoundPort, Port};
-pub use topic::{Messages, commands, events};
+pub use topic::{Messages, commands, events, table};

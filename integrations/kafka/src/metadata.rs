@@ -10,7 +10,7 @@ use crate::broker::{Broker, Peers, View};
 use crate::wire::{APIS, Code, Response};
 
 /// Stands for "not asked" in a field of permissions.
-const NO_OPERATIONS: i32 = i32::MIN;
+pub(crate) const NO_OPERATIONS: i32 = i32::MIN;
 
 pub(crate) fn versions(code: Code, out: &mut Response) {
     out.code(code).count(APIS.len());
@@ -60,18 +60,6 @@ pub(crate) async fn topics<'a>(view: View<'a>, asked: Option<BTreeSet<&'a str>>,
     out.since(8, |out| out.i32(NO_OPERATIONS)).no_tags();
 }
 
-/// Any node can store offsets, and the client reaches this one.
-pub(crate) fn coordinator(View { broker, may_read }: View<'_>, is_for_group: bool, out: &mut Response) {
-    let code = match (is_for_group, may_read, broker.has_leader()) {
-        (false, ..) => Code::TransactionalIdAuthorizationFailed,
-        (_, false, _) => Code::GroupAuthorizationFailed,
-        (.., false) => Code::CoordinatorNotAvailable,
-        _ => Code::None,
-    };
-    out.throttle(1).code(code).since(1, Response::no_text);
-    out.i32(broker_id(broker.node.id())).text(&broker.host).i32(broker.port.into());
-}
-
 /// The best broker for a group: its leader, or else a replica, or else any that serves.
 fn leader(broker: &Broker, peers: &Peers, group: GroupId, placement: Option<&Placement>) -> NodeId {
     let serves = |id: &NodeId| peers.serving.contains(id);
@@ -88,6 +76,6 @@ fn leader(broker: &Broker, peers: &Peers, group: GroupId, placement: Option<&Pla
 }
 
 /// Kafka's ids have 31 bits. The modulus is a prime, so ids that differ only in their high bits stay apart.
-fn broker_id(node: NodeId) -> i32 {
+pub(crate) fn broker_id(node: NodeId) -> i32 {
     (node % i32::MAX as u64) as i32
 }

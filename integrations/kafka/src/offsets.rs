@@ -4,11 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
+use lovebird_core::client::Client;
 use lovebird_core::format::directory::KAFKA_NAME;
 use lovebird_core::format::position::Position;
+use lovebird_core::ports::transport::Read;
 use lovebird_core::service::context::Context;
 use lovebird_core::service::state_machine::StateMachine;
 use serde::{Deserialize, Serialize};
+
+use crate::broker::GROUP_ID_BYTES_MAX;
 
 /// Limits for all offsets, and for those of one group id.
 const BYTES_MAX: usize = 32 << 20;
@@ -32,6 +36,12 @@ pub struct Offsets {
 impl Offsets {
     /// The name of its one group.
     pub const NAME: &str = KAFKA_NAME;
+
+    /// All group ids that have offsets. Older nodes share the types of queries, so this asks with an impossible id.
+    pub(crate) async fn ids(client: &Client<Offsets>, read: Read) -> Option<Vec<String>> {
+        let answered = client.query("*".repeat(GROUP_ID_BYTES_MAX + 1), read).await.ok()?;
+        Some(answered.answer.into_keys().map(|(id, _)| id).collect())
+    }
 }
 
 /// The offsets of one `group.id`.
@@ -112,6 +122,10 @@ impl StateMachine for Offsets {
     }
 
     fn query(&self, _: &Context, id: String) -> ByPartition {
+        if id.len() > GROUP_ID_BYTES_MAX {
+            let nothing = Committed { offset: 0, metadata: String::new(), after: Position::new(0, 0, 0) };
+            return self.consumers.keys().map(|id| ((id.clone(), 0), nothing.clone())).collect();
+        }
         self.consumers.get(&id).map(|consumer| consumer.offsets.clone()).unwrap_or_default()
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use lovebird_core::format::codec::Data;
+use lovebird_core::history::Keep;
 use lovebird_core::node::Node;
 use lovebird_core::node::access::NodeAccess;
 use lovebird_core::ports::access::{Action, Authorizer, Caller, Denied, default_rules};
@@ -18,7 +19,7 @@ use tokio::net::TcpListener;
 
 use crate::broker::Broker;
 use crate::topic::{Messages, Topic};
-use crate::{connection, listener};
+use crate::{connection, groups, listener};
 
 /// Configures the port of one node. Give all nodes the same topics. If the node has TLS or rules, give them to the port, too.
 #[must_use = "nothing listens before `bind`"]
@@ -27,6 +28,8 @@ pub struct Port {
     pub(crate) tls: Option<Tls>,
     pub(crate) is_insecure: bool,
     pub(crate) connections: usize,
+    /// By the name of the groups.
+    pub(crate) retentions: BTreeMap<String, Keep>,
     rules: Authorizer,
     advertised: Option<String>,
 }
@@ -34,7 +37,15 @@ pub struct Port {
 impl Default for Port {
     fn default() -> Self {
         let (topics, rules) = (BTreeMap::new(), Arc::new(default_rules));
-        Port { topics, tls: None, is_insecure: false, connections: 256, rules, advertised: None }
+        Port {
+            topics,
+            tls: None,
+            is_insecure: false,
+            connections: 256,
+            retentions: BTreeMap::new(),
+            rules,
+            advertised: None,
+        }
     }
 }
 
@@ -79,6 +90,14 @@ impl Port {
     /// Limits the connections. The default is 256. They never get more than an eighth of the files that the process may open.
     pub fn connections(self, count: usize) -> Self {
         Port { connections: count, ..self }
+    }
+
+    /// Says how much log the groups of each topic keep, so that clients can see it among the topic's settings.
+    #[doc(hidden)]
+    pub fn retentions(self, of_name: impl Fn(&str) -> Keep) -> Self {
+        let names = self.topics.values().map(|topic| &topic.groups);
+        let retentions = names.map(|name| (name.clone(), of_name(name))).collect();
+        Port { retentions, ..self }
     }
 
     /// Opens the socket at `HOST:PORT`. You can do this before the node starts.
@@ -161,7 +180,8 @@ impl BoundPort {
         let host = self.host.or_else(|| Some(split(&node.address()).ok()?.0));
         let host = host.unwrap_or_else(|| self.address.ip().to_string());
         let broker = Broker::new(self.settings, node.clone(), endpoint, host, self.port);
-        node.attach(runtime::spawn(listener::run(broker, self.socket)));
+        node.attach(runtime::spawn(listener::run(broker.clone(), self.socket)));
+        node.attach(runtime::spawn(async move { groups::lag::publish(&broker).await }));
     }
 }
 

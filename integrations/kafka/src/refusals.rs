@@ -1,6 +1,7 @@
-//! Refuses writes and the members of consumer groups, with errors that clients report and do not retry.
+//! Refuses writes and new topics, with errors that clients report and do not retry.
 
-use crate::wire::{Api, Code, Each, Response};
+use crate::broker::View;
+use crate::wire::{Code, Each, Response};
 
 pub(crate) const ONLY_READING: &str = "clients can only read: send commands to the service itself";
 
@@ -14,17 +15,17 @@ pub(crate) fn produce(partitions: Each<'_, ()>, out: &mut Response) {
     out.throttle(1);
 }
 
-pub(crate) fn membership(api: Api, out: &mut Response) {
-    lovebird_core::throttled!(
-        warn,
-        "the Kafka port has no consumer groups: let the client call `assign`, not `subscribe`"
-    );
-    out.throttle(if api == Api::JoinGroup { 2 } else { 1 }).code(Code::GroupAuthorizationFailed);
-    match api {
-        // No generation, protocol, leader, member id or members.
-        Api::JoinGroup => out.i32(-1).text("").text("").text("").count(0),
-        // No assignment.
-        Api::SyncGroup => out.count(0),
-        _ => out,
-    };
+/// Stream processors create their input topics, and go on if those exist.
+pub(crate) fn create_topics(view: View<'_>, names: Vec<&str>, out: &mut Response) {
+    out.throttle(2).count(names.len());
+    for name in names {
+        let (code, reason) = match Code::of(&view.topic(name)) {
+            Code::None | Code::LeaderNotAvailable => (Code::TopicAlreadyExists, "the topic exists"),
+            _ => (
+                Code::PolicyViolation,
+                "clients cannot create topics: the program of the nodes declares them",
+            ),
+        };
+        out.text(name).code(code).since(1, |out| out.text(reason));
+    }
 }

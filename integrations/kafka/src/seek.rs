@@ -38,6 +38,7 @@ async fn find(partition: &Partition, time_ms: i64, deadline: Instant) -> Result<
     let (topic, end) = (&partition.topic, partition.backlog(0, true).await?.end.index() + 1);
     match time_ms {
         LATEST => return Ok((NONE, topic.offset_of(end))),
+        EARLIEST if topic.is_compacted => return Ok((NONE, topic.offset_of(1))),
         EARLIEST => return Ok((NONE, topic.offset_of(earliest(partition, deadline).await?))),
         ..0 => return Err(Code::UnsupportedVersion),
         _ => {}
@@ -52,6 +53,10 @@ async fn find(partition: &Partition, time_ms: i64, deadline: Instant) -> Result<
             true => low = middle + 1,
             false => high = middle,
         }
+    }
+    // Nobody knows when the rows before the log were written.
+    if topic.is_compacted && low == first && first > 1 {
+        return Ok((time_ms, topic.offset_of(1)));
     }
     // Another replica may have earlier records, and a record may have no message.
     let from = if low == first { earliest(partition, deadline).await? } else { low };

@@ -10,9 +10,14 @@ use lovebird_core::format::entry::EntryKind;
 use lovebird_core::format::reply::{Reply, replies};
 use lovebird_core::service::Service;
 use lovebird_core::service::encoding::Values;
+use lovebird_feeds::table::{AnyTable, Change};
+use serde_json::Value;
 
-/// In a topic of events, each record has this many offsets. Clients store offsets, so it never changes.
+/// By default, in a topic of events, each record has this many offsets. Clients store offsets, so it never changes.
 const OFFSETS_PER_RECORD: i64 = 1_000_000;
+
+/// The same for a table. One step has no more changes.
+const OFFSETS_PER_STEP: i64 = 10_000;
 
 /// Kafka's own limit.
 const NAME_BYTES_MAX: usize = 249;
@@ -26,6 +31,9 @@ pub struct Messages<T> {
     name: String,
     groups: String,
     has_events: bool,
+    is_compacted: bool,
+    stride: i64,
+    write: fn(&T, &mut Message) -> serde_json::Result<()>,
     decode: fn(Reply) -> Result<T, CodecError>,
     key: Option<WriteKey<T>>,
 }
@@ -39,7 +47,16 @@ pub fn commands<S: Service>(name: impl Into<String>) -> Messages<S::Command> {
         Reply::Undecodable(reason) => Err(CodecError(reason)),
     };
     let groups = name.into();
-    Messages { name: groups.clone(), groups, has_events: false, decode, key: None }
+    Messages {
+        name: groups.clone(),
+        groups,
+        has_events: false,
+        is_compacted: false,
+        stride: 1,
+        write: write_json,
+        decode,
+        key: None,
+    }
 }
 
 /// Like [`commands`], for the events, as the topic `name.events`. All of them must have the type `E`. The events of record 17 have the
@@ -47,10 +64,54 @@ pub fn commands<S: Service>(name: impl Into<String>) -> Messages<S::Command> {
 pub fn events<S: Service, E: Data>(name: impl Into<String>) -> Messages<E> {
     let groups = name.into();
     let name = if groups.is_empty() { String::new() } else { format!("{groups}.events") };
-    Messages { name, groups, has_events: true, decode: Values::<S>::decode_reply, key: None }
+    Messages {
+        name,
+        groups,
+        has_events: true,
+        is_compacted: false,
+        stride: OFFSETS_PER_RECORD,
+        write: write_json,
+        decode: Values::<S>::decode_reply,
+        key: None,
+    }
+}
+
+/// The table `name` as a compacted topic of that name. A new reader gets all rows, however old they are.
+///
+/// A message has the row's value as JSON, or no value after a delete. A key that is a text stays as it is, and any
+/// other key becomes JSON. Each record has 10,000 offsets.
+pub fn table<T: AnyTable>(name: impl Into<String>) -> Messages<Change<T::Key, T::Value>> {
+    let name = name.into();
+    Messages {
+        is_compacted: true,
+        stride: OFFSETS_PER_STEP,
+        write: write_row,
+        ..events::<T, _>(&name).named(name)
+    }
+}
+
+fn write_json<T: Data>(value: &T, message: &mut Message) -> serde_json::Result<()> {
+    serde_json::to_writer(&mut message.value, value)
+}
+
+fn write_row<K: Data, V: Data>(change: &Change<K, V>, message: &mut Message) -> serde_json::Result<()> {
+    message.key = Some(match serde_json::to_value(&change.key) {
+        Ok(Value::String(text)) => text.into_bytes(),
+        _ => serde_json::to_vec(&change.key)?,
+    });
+    change.value.as_ref().map_or(Ok(()), |value| write_json(value, message))
 }
 
 impl<T: Data> Messages<T> {
+    /// Gives each record this many offsets, from 1 to a million. Choose the largest number of events or changes that one
+    /// command can have. With 1, offsets count records, so the clients' lag figures and rate limits work.
+    ///
+    /// Readers stop at a record with more. If you change the number later, the committed offsets follow, but running
+    /// clients and offsets that are stored elsewhere do not. So stop the clients first, or use a new topic name.
+    pub fn offsets_per_record(self, count: u32) -> Self {
+        Messages { stride: i64::from(count).clamp(1, OFFSETS_PER_RECORD), ..self }
+    }
+
     /// Sets the name of the topic: up to 249 letters, digits, `.`, `_` and `-`.
     pub fn named(self, topic: impl Into<String>) -> Self {
         Messages { name: topic.into(), ..self }
@@ -70,18 +131,19 @@ impl<T: Data> Messages<T> {
     }
 
     pub(crate) fn erase(self) -> Topic {
-        let Messages { name, groups, has_events, decode, key } = self;
+        let Messages { name, groups, has_events, is_compacted, stride, write, decode, key } = self;
         let render = move |item, message: &mut Message| {
             let value = decode(item)?;
+            message.value.clear();
+            write(&value, message).map_err(|error| CodecError(error.to_string()))?;
             if let Some(key) = &key {
                 let out = message.key.get_or_insert_default();
                 out.clear();
                 key(&value, out);
             }
-            message.value.clear();
-            serde_json::to_writer(&mut message.value, &value).map_err(|error| CodecError(error.to_string()))
+            Ok(())
         };
-        Topic { name, groups, has_events, render: Box::new(render) }
+        Topic { name, groups, has_events, is_compacted, stride, render: Box::new(render) }
     }
 }
 
@@ -95,6 +157,7 @@ impl<T> fmt::Debug for Messages<T> {
 #[derive(Default)]
 pub(crate) struct Message {
     pub(crate) key: Option<Vec<u8>>,
+    /// Empty for a tombstone. No JSON is empty.
     pub(crate) value: Vec<u8>,
 }
 
@@ -103,6 +166,10 @@ pub(crate) struct Topic {
     /// Empty for the first state machine.
     pub(crate) groups: String,
     pub(crate) has_events: bool,
+    /// Whether the rows of a table stand in for purged records.
+    pub(crate) is_compacted: bool,
+    /// The offsets of each record.
+    pub(crate) stride: i64,
     pub(crate) render: Render,
 }
 
@@ -112,18 +179,14 @@ impl Topic {
             && self.name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
     }
 
-    fn stride(&self) -> i64 {
-        if self.has_events { OFFSETS_PER_RECORD } else { 1 }
-    }
-
     /// The first offset of a record.
     pub(crate) fn offset_of(&self, index: u64) -> i64 {
-        i64::try_from(index).unwrap_or(i64::MAX).saturating_mul(self.stride())
+        i64::try_from(index).unwrap_or(i64::MAX).saturating_mul(self.stride)
     }
 
     /// The record to which an offset belongs.
     pub(crate) fn index_of(&self, offset: i64) -> u64 {
-        u64::try_from(offset / self.stride()).unwrap_or(0)
+        u64::try_from(offset / self.stride).unwrap_or(0)
     }
 
     /// The values of a record's messages, still encoded.

@@ -54,8 +54,11 @@ impl Batch {
     /// Returns the number of new bytes.
     pub(crate) fn push(&mut self, offset: i64, Message { key, value }: &Message) -> usize {
         let (before, out) = (self.bytes.len(), &mut self.bytes);
-        let numbers =
-            [offset - self.first, key.as_ref().map_or(-1, |key| key.len() as i64), value.len() as i64];
+        let numbers = [
+            offset - self.first,
+            key.as_ref().map_or(-1, |key| key.len() as i64),
+            if value.is_empty() { -1 } else { value.len() as i64 },
+        ];
         let ([delta, key_length, value_length], key) = (numbers, key.as_deref().unwrap_or_default());
         let length = 3 + numbers.into_iter().map(varint_bytes).sum::<usize>() + key.len() + value.len();
         out.reserve(length + 5);

@@ -2,6 +2,8 @@
 //! is offered: clients ignore the leader epochs of a broker that lacks it.
 
 pub(crate) mod request;
+pub(crate) mod groups;
+mod input;
 pub(crate) mod batch;
 
 /// The kinds of requests, by their keys.
@@ -18,9 +20,13 @@ pub(crate) enum Api {
     Heartbeat = 12,
     LeaveGroup = 13,
     SyncGroup = 14,
+    DescribeGroups = 15,
+    ListGroups = 16,
     Versions = 18,
+    CreateTopics = 19,
     InitProducerId = 22,
     OffsetForLeaderEpoch = 23,
+    DescribeConfigs = 32,
     DeleteGroups = 42,
 }
 
@@ -32,7 +38,7 @@ impl Api {
 
 /// The oldest and the newest version of each request. The refused ones are listed, too: otherwise librdkafka waits for another broker,
 /// and without `Produce` it does not even read.
-pub(crate) const APIS: [(Api, i16, i16); 15] = [
+pub(crate) const APIS: [(Api, i16, i16); 19] = [
     (Api::Produce, 3, 8),
     (Api::Fetch, 4, 11),
     (Api::ListOffsets, 1, 5),
@@ -44,9 +50,13 @@ pub(crate) const APIS: [(Api, i16, i16); 15] = [
     (Api::Heartbeat, 0, 3),
     (Api::LeaveGroup, 0, 2),
     (Api::SyncGroup, 0, 3),
+    (Api::DescribeGroups, 0, 4),
+    (Api::ListGroups, 0, 2),
     (Api::Versions, 0, 2),
+    (Api::CreateTopics, 0, 4),
     (Api::InitProducerId, 0, 1),
     (Api::OffsetForLeaderEpoch, 2, 3),
+    (Api::DescribeConfigs, 0, 2),
     (Api::DeleteGroups, 0, 1),
 ];
 
@@ -64,18 +74,28 @@ pub(crate) enum Code {
     CoordinatorNotAvailable = 15,
     /// Makes a client ask for the coordinator again.
     NotCoordinator = 16,
+    IllegalGeneration = 22,
+    InconsistentGroupProtocol = 23,
     InvalidGroupId = 24,
+    UnknownMemberId = 25,
+    InvalidSessionTimeout = 26,
+    RebalanceInProgress = 27,
     InvalidCommitOffsetSize = 28,
     TopicAuthorizationFailed = 29,
     GroupAuthorizationFailed = 30,
     ClusterAuthorizationFailed = 31,
     UnsupportedVersion = 35,
+    TopicAlreadyExists = 36,
+    InvalidRequest = 42,
     PolicyViolation = 44,
     TransactionalIdAuthorizationFailed = 53,
+    NonEmptyGroup = 68,
     GroupIdNotFound = 69,
     /// Makes a client ask for the new epoch, and check its offset.
     FencedLeaderEpoch = 74,
     UnknownLeaderEpoch = 75,
+    GroupMaxSizeReached = 81,
+    FencedInstanceId = 82,
 }
 
 impl Code {
@@ -146,6 +166,21 @@ impl Response {
 
     pub(crate) fn no_text(&mut self) -> &mut Self {
         if self.is_flexible { self.varint(0) } else { self.i16(-1) }
+    }
+
+    pub(crate) fn optional_text(&mut self, text: Option<&str>) -> &mut Self {
+        match text {
+            Some(text) => self.text(text),
+            None => self.no_text(),
+        }
+    }
+
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
+        self.count(bytes.len()).raw(bytes)
+    }
+
+    pub(crate) fn version(&self) -> i16 {
+        self.version
     }
 
     /// Begins an array, or a field of bytes.

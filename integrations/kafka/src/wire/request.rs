@@ -1,27 +1,22 @@
-//! Decodes requests. Texts borrow from the frame, and no length from the wire decides an allocation.
+//! Decodes requests.
 
 use std::collections::BTreeSet;
 
+use super::groups::{Join, Membership};
+use super::input::Input;
 use super::{APIS, Api, Code, Each, Epoch, Response};
-
-/// Maximum number of topics and partitions in one request. It is enough for the commands and the events of all groups of a cluster.
-const ITEMS_MAX: usize = 10_000;
-
-/// Names are compared for each partition, so they must be short. Valid ones are shorter still.
-const TOPIC_BYTES_MAX: usize = 1024;
 
 pub(crate) enum Request<'a> {
     ApiVersions(Code),
     /// `None` asks for all topics.
     Metadata(Option<BTreeSet<&'a str>>),
-    FindCoordinator {
-        is_for_group: bool,
-    },
+    /// `None` asks for the coordinator of transactions, not of a group.
+    FindCoordinator(Option<&'a str>),
     ListOffsets(Each<'a, i64>),
     Fetch(Fetch<'a>),
     OffsetForLeaderEpoch(Each<'a, EpochQuestion>),
     OffsetCommit {
-        group: &'a str,
+        from: Membership<'a>,
         offsets: Each<'a, Commit<'a>>,
     },
     /// `None` asks for all partitions.
@@ -35,7 +30,28 @@ pub(crate) enum Request<'a> {
         partitions: Each<'a, ()>,
     },
     InitProducerId,
-    Membership(Api),
+    JoinGroup(Join<'a>),
+    SyncGroup {
+        from: Membership<'a>,
+        assignments: Vec<(&'a str, &'a [u8])>,
+    },
+    Heartbeat(Membership<'a>),
+    LeaveGroup {
+        group: &'a str,
+        member: &'a str,
+    },
+    ListGroups,
+    DescribeGroups(BTreeSet<&'a str>),
+    DescribeConfigs(Vec<Resource<'a>>),
+    CreateTopics(Vec<&'a str>),
+}
+
+/// A topic or a broker.
+pub(crate) struct Resource<'a> {
+    pub(crate) kind: u8,
+    pub(crate) name: &'a str,
+    /// The wanted settings. None stands for all.
+    pub(crate) keys: BTreeSet<&'a str>,
 }
 
 pub(crate) struct Fetch<'a> {
@@ -70,7 +86,7 @@ pub(crate) struct Commit<'a> {
 
 /// Also begins the response. Fields after the last one that matters stay unread.
 pub(crate) fn decode(frame: &[u8]) -> Option<(Request<'_>, Response)> {
-    let mut input = Input { rest: frame, version: 0, is_flexible: false, items_left: ITEMS_MAX };
+    let mut input = Input::new(frame);
     let (key, version, correlation_id) = (input.i16()?, input.i16()?, input.i32()?);
     let (api, oldest, newest) = APIS.into_iter().find(|(api, ..)| *api as i16 == key)?;
     if !(oldest..=newest).contains(&version) {
@@ -80,11 +96,11 @@ pub(crate) fn decode(frame: &[u8]) -> Option<(Request<'_>, Response)> {
         return (api == Api::Versions).then(refusal);
     }
     input.version = version;
-    let _client_id = input.short_bytes()?;
+    let client_id = input.short_bytes()?;
     // The client id has its old form in all versions.
     input.is_flexible = api.is_flexible(version);
     input.skip_tags()?;
-    Some((input.body(api)?, Response::new(api, version, correlation_id)))
+    Some((input.body(api, client_id)?, Response::new(api, version, correlation_id)))
 }
 
 /// A negative epoch stands for none.
@@ -92,15 +108,8 @@ fn known(epoch: i32) -> Option<Epoch> {
     (epoch >= 0).then_some(epoch)
 }
 
-struct Input<'a> {
-    rest: &'a [u8],
-    version: i16,
-    is_flexible: bool,
-    items_left: usize,
-}
-
 impl<'a> Input<'a> {
-    fn body(&mut self, api: Api) -> Option<Request<'a>> {
+    fn body(&mut self, api: Api, client_id: &[u8]) -> Option<Request<'a>> {
         Some(match api {
             Api::Versions => Request::ApiVersions(Code::None),
             Api::Metadata if self.is_null() => Request::Metadata(None),
@@ -108,8 +117,8 @@ impl<'a> Input<'a> {
                 Request::Metadata(Some(self.texts()?).filter(|all| self.version > 0 || !all.is_empty()))
             }
             Api::FindCoordinator => {
-                let (_key, kind) = (self.text()?, self.since(1, 1)?);
-                Request::FindCoordinator { is_for_group: matches!(kind, [] | [0]) }
+                let key = self.text()?;
+                Request::FindCoordinator(matches!(self.since(1, 1)?, [] | [0]).then_some(key))
             }
             Api::ListOffsets => {
                 let (_replica, _isolation) = (self.i32()?, self.since(2, 1)?);
@@ -137,12 +146,8 @@ impl<'a> Input<'a> {
                 })?)
             }
             Api::OffsetCommit => {
-                let (group, _generation, _member) = (self.text()?, self.i32()?, self.text()?);
-                let _retention_or_instance = match self.version {
-                    ..=4 => self.take(8)?,
-                    5 | 6 => &[],
-                    _ => self.short_bytes()?,
-                };
+                let from = self.membership(7)?;
+                let _retention = self.take(if self.version <= 4 { 8 } else { 0 })?;
                 let offsets = self.each(|input| {
                     Some(Commit {
                         offset: input.i64()?,
@@ -150,7 +155,7 @@ impl<'a> Input<'a> {
                         metadata: input.text()?,
                     })
                 })?;
-                Request::OffsetCommit { group, offsets }
+                Request::OffsetCommit { from, offsets }
             }
             Api::OffsetFetch => {
                 let group = self.text()?;
@@ -165,100 +170,27 @@ impl<'a> Input<'a> {
                 Request::Produce { acks, partitions }
             }
             Api::InitProducerId => Request::InitProducerId,
-            Api::JoinGroup | Api::Heartbeat | Api::LeaveGroup | Api::SyncGroup => Request::Membership(api),
+            Api::JoinGroup => Request::JoinGroup(self.join(client_id)?),
+            Api::SyncGroup => {
+                Request::SyncGroup { from: self.membership(3)?, assignments: self.named_bytes()? }
+            }
+            Api::Heartbeat => Request::Heartbeat(self.membership(3)?),
+            Api::LeaveGroup => Request::LeaveGroup { group: self.text()?, member: self.text()? },
+            Api::ListGroups => Request::ListGroups,
+            Api::DescribeGroups => Request::DescribeGroups(self.texts()?),
+            Api::DescribeConfigs => Request::DescribeConfigs(self.array(|input| {
+                Some(Resource { kind: input.take(1)?[0], name: input.text()?, keys: input.texts()? })
+            })?),
+            Api::CreateTopics => Request::CreateTopics(self.array(Input::new_topic)?),
         })
     }
 
-    fn take(&mut self, bytes: usize) -> Option<&'a [u8]> {
-        self.rest.split_off(..bytes)
-    }
-
-    /// Takes a field that exists from this version on.
-    fn since(&mut self, version: i16, bytes: usize) -> Option<&'a [u8]> {
-        self.take(if self.version >= version { bytes } else { 0 })
-    }
-
-    fn i16(&mut self) -> Option<i16> {
-        self.take(2)?.try_into().ok().map(i16::from_be_bytes)
-    }
-
-    fn i32(&mut self) -> Option<i32> {
-        self.take(4)?.try_into().ok().map(i32::from_be_bytes)
-    }
-
-    fn i64(&mut self) -> Option<i64> {
-        self.take(8)?.try_into().ok().map(i64::from_be_bytes)
-    }
-
-    fn epoch(&mut self, since: i16) -> Option<i32> {
-        if self.version >= since { self.i32() } else { Some(-1) }
-    }
-
-    /// Four bytes are enough for any length within a request.
-    fn varint(&mut self) -> Option<usize> {
-        let last = self.rest.iter().take(4).position(|byte| *byte < 0x80)?;
-        Some(self.take(last + 1)?.iter().rev().fold(0, |value, byte| value << 7 | usize::from(byte & 0x7f)))
-    }
-
-    /// A length in a flexible version. Null counts as 0.
-    fn short_length(&mut self) -> Option<usize> {
-        Some(self.varint()?.saturating_sub(1))
-    }
-
-    /// Passes the tagged fields at the end of a structure.
-    fn skip_tags(&mut self) -> Option<()> {
-        if self.is_flexible {
-            for _ in 0..self.varint()? {
-                let _tag = self.varint()?;
-                let length = self.varint()?;
-                self.take(length)?;
-            }
-        }
-        Some(())
-    }
-
-    /// A negative number counts as 0.
-    fn size(&mut self) -> Option<usize> {
-        Some(self.i32()?.max(0) as usize)
-    }
-
-    /// Null counts as empty.
-    fn short_bytes(&mut self) -> Option<&'a [u8]> {
-        let length = if self.is_flexible { self.short_length()? } else { self.i16()?.max(0) as usize };
-        self.take(length)
-    }
-
-    fn text(&mut self) -> Option<&'a str> {
-        str::from_utf8(self.short_bytes()?).ok()
-    }
-
-    /// Whether the next array is null.
-    fn is_null(&self) -> bool {
-        self.rest.starts_with(if self.is_flexible { &[0] } else { &[0xff; 4] })
-    }
-
-    fn count(&mut self) -> Option<usize> {
-        let count = if self.is_flexible { self.short_length()? } else { self.size()? };
-        self.items_left = self.items_left.checked_sub(count)?;
-        Some(count)
-    }
-
-    fn texts(&mut self) -> Option<BTreeSet<&'a str>> {
-        (0..self.count()?).map(|_| self.text().and_then(|text| self.skip_tags().map(|()| text))).collect()
-    }
-
-    /// Reads an array of topics with their partitions. A repeated partition counts once, so that it cannot inflate the response.
-    fn each<T>(&mut self, read: impl Fn(&mut Self) -> Option<T>) -> Option<Each<'a, T>> {
-        let (mut all, mut seen) = (Vec::new(), BTreeSet::new());
-        for _ in 0..self.count()? {
-            let topic = self.text().filter(|topic| topic.len() <= TOPIC_BYTES_MAX)?;
-            for _ in 0..self.count()? {
-                let (number, value) = (self.i32()?, read(self)?);
-                if seen.insert((number, topic)) {
-                    all.push(((topic, number), value));
-                }
-            }
-        }
-        Some(all)
+    /// Returns the name.
+    fn new_topic(&mut self) -> Option<&'a str> {
+        let name = self.text()?;
+        let _partitions_and_replicas = self.take(6)?;
+        let _placements = self.array(|input| input.i32().and(input.array(Input::i32)))?;
+        let _settings = self.array(|input| input.text().and(input.text()))?;
+        Some(name)
     }
 }

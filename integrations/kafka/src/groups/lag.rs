@@ -1,0 +1,79 @@
+//! Publishes how many records each consumer group has not committed. Only the coordinator counts, so the sum
+//! over all nodes is right. It keeps no group awake.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use lovebird_core::ports::transport::Read;
+use tokio::time::sleep;
+
+use super::coordinator::Coordinator;
+use crate::broker::Broker;
+use crate::commits;
+use crate::offsets::Offsets;
+
+const NAME: &str = "lovebird_kafka_consumer_lag_records";
+const HELP: &str = "Log records after the committed offsets of a consumer group";
+
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Clients choose the ids, and an exporter never forgets a series.
+const SERIES_MAX: usize = 2000;
+
+/// A consumer group and a topic.
+type Series = (String, String);
+
+pub(crate) async fn publish(broker: &Broker) {
+    let mut published = BTreeSet::<Series>::new();
+    loop {
+        sleep(INTERVAL).await;
+        // While a group cannot be reached, the old figures are closer to the truth than zeros.
+        let Some(lags) = measure(broker).await else { continue };
+        for series in lags.keys() {
+            if published.len() < SERIES_MAX {
+                published.insert(series.clone());
+            } else if !published.contains(series) {
+                lovebird_core::throttled!(
+                    warn,
+                    "{NAME} shows only the first {SERIES_MAX} consumer groups and topics"
+                );
+            }
+        }
+        for series @ (group, topic) in &published {
+            let lag = lags.get(series).copied().unwrap_or(0);
+            broker.node.set_gauge_with(
+                NAME,
+                HELP,
+                &[("consumer_group", group), ("topic", topic)],
+                lag as f64,
+            );
+        }
+    }
+}
+
+async fn measure(broker: &Broker) -> Option<BTreeMap<Series, u64>> {
+    let mut lags = BTreeMap::new();
+    broker.groups(Offsets::NAME).ok()?;
+    let offsets = commits::offsets(broker).await.ok()??;
+    if broker.has_leader() && offsets.replica_status().await.ok()?.leader.is_none() {
+        // After a restart, the group needs a first election.
+        offsets.backlog(0, true).await.ok()?;
+    }
+    if Coordinator::here(broker, &offsets).await.is_err() {
+        return Some(lags);
+    }
+    let mut ends = BTreeMap::new();
+    for id in Offsets::ids(&offsets, Read::Stale).await? {
+        for ((name, number), committed) in offsets.query(id.clone(), Read::Stale).await.ok()?.answer {
+            let Some(topic) = broker.settings.topics.get(&name) else { continue };
+            let Ok(partition) = broker.partition(topic, number).await else { continue };
+            let end = match ends.get(&partition.group) {
+                Some(end) => *end,
+                None => partition.backlog(0, false).await.ok()?.end.index(),
+            };
+            ends.insert(partition.group, end);
+            *lags.entry((id.clone(), name)).or_default() += end.saturating_sub(committed.after.index());
+        }
+    }
+    Some(lags)
+}
