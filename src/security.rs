@@ -34,12 +34,35 @@
 //! ```
 //!
 //! Pass the function to [`NodeBuilder::authorize`](crate::NodeBuilder::authorize).
+//!
+//! # Tenants
+//!
+//! These rules give each client the services and consumer groups that begin with its name and a dot. All may read
+//! `prices`, and none may control feeds or jobs. Pass them to [`NodeBuilder::tenants`](crate::NodeBuilder::tenants).
+//!
+//! ```
+//! use lovebird::security::{Action, Caller, CallerRole, Target, Tenants};
+//!
+//! # let secret = "read this from a file";
+//! let tenants = Tenants::new(secret, |caller, action, target| match target {
+//!     Target::Service("prices") => action != Action::Propose,
+//!     Target::Service(name) | Target::ConsumerGroup(name) => {
+//!         name.split_once('.').is_some_and(|(owner, _)| owner == caller.name)
+//!     }
+//!     _ => false,
+//! });
+//!
+//! let shop = Caller::new(CallerRole::Client, "shop");
+//! assert!(tenants.check(&shop, Action::Propose, Target::Service("shop.orders")).is_ok());
+//! assert!(tenants.check(&shop, Action::Query, Target::Service("bank.accounts")).is_err());
+//! ```
 
 use lovebird_core::error::StartError;
 use lovebird_core::format::identity::NodeId;
 use tokio::net::TcpListener;
 
 pub use lovebird_core::ports::access::{Action, Caller, CallerRole, Denied, default_rules};
+pub use lovebird_core::ports::tenants::{Target, Tenants};
 pub use lovebird_transport::{Identities, Tls, TlsError, certificate_uri};
 
 /// Checks that a node starts with its own certificate.

@@ -85,6 +85,7 @@ fn run<S: http::Calculator>(
         .groups(GROUPS, 0)
         .routes(http::routes())
         .fast_failover()
+        .trusted_origins([])
         .compatible(no_effect, SUGGESTIONS);
     if let Some(webhook) = webhook {
         server = server.feed(log::feed::<S>(webhook, command_line.groups().map_or(feeds::FIRST, |_| GROUPS)));

@@ -19,5 +19,5 @@ fn main() -> std::process::ExitCode {
     let (command_line, flags) = CommandLine::parse::<Flags>("tasks");
     let routes = Router::new().route("/hello", get(flags.greeting)).route("/count", get(count));
     let server = Server::new(Tasks::default).failed_records(lovebird::FailedRecords::skip());
-    server.routes(routes).run(command_line)
+    server.trusted_origins([]).routes(routes).run(command_line)
 }

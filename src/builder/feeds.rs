@@ -22,6 +22,7 @@ impl<S: Service> NodeBuilder<S> {
     pub fn job<J: StateMachine>(mut self, version: JobVersion<J>) -> Self {
         self.settings.program.feeds.add_job(&version);
         let (name, count, make) = version.groups();
+        self.settings.jobs.insert(name.clone(), version.job_name().to_owned());
         self.groups(name, count, make)
     }
 

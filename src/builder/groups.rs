@@ -17,7 +17,7 @@ pub(super) struct GroupSettings {
     definitions: Vec<GroupDefinition>,
     replicas: Option<u32>,
     limits: BTreeMap<String, GroupLimits>,
-    retentions: BTreeMap<String, Retention>,
+    pub(super) retentions: BTreeMap<String, Retention>,
     pub(super) rebalances: bool,
 }
 

@@ -185,6 +185,16 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
+    /// Limits each caller to some services, and gives it client sessions and idempotency keys of its own. The rules hold
+    /// on all ports. They need [TLS](NodeBuilder::tls), and [`crate::security`] has an example.
+    ///
+    /// Give all nodes the same rules. **A node with such rules and one without do not recognize each other's
+    /// idempotency keys.** So stop the writers while you add or remove this call, and retry no earlier request afterwards.
+    pub fn tenants(mut self, tenants: crate::security::Tenants) -> Self {
+        self.settings.config.tenants = Some(tenants);
+        self
+    }
+
     /// Sets the directory for the node's log and snapshots. If the directory does not exist, the node creates it. Only one node can use a
     /// directory at a time. Never restore the directory from a copy. An old copy lacks the node's newest votes and log entries, so
     /// acknowledged commands could be lost. If the node notices that its data is old, it stops.

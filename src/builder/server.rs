@@ -8,7 +8,7 @@ use lovebird_kafka::Offsets;
 
 use super::NodeBuilder;
 use crate::host::{AutoJoin, OptionalGroup};
-use crate::{NoService, Tls};
+use crate::{Keep, NoService, Tls};
 
 impl<S> NodeBuilder<S> {
     /// Sets whether a node's certificate is enough to add that node to the members.
@@ -36,6 +36,16 @@ impl<S> NodeBuilder<S> {
             self.settings.program.spare.push(GroupDefinition::new(name, 1, |_| NoService::default()));
         }
         self
+    }
+
+    /// How much log the groups of a name keep beyond their newest snapshot.
+    pub(crate) fn kept_history(&self, name: &str) -> Keep {
+        let retention = self.settings.groups.retentions.get(name);
+        let nothing = Keep { time: std::time::Duration::ZERO, bytes: 0, records: 0 };
+        retention
+            .map(|retention| retention.as_keep())
+            .or(self.settings.config.options.keep)
+            .unwrap_or(nothing)
     }
 
     /// The certificates, and the rules for callers. Fails if a type of a service cannot work.

@@ -1,5 +1,6 @@
 //! The part of a builder that does not depend on the service's types. It hands the node to the host.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
@@ -18,13 +19,22 @@ pub(super) struct Settings {
     pub(super) program: Program,
     pub(super) access: Access,
     pub(super) groups: GroupSettings,
+    /// The name of the job, for the groups of each of its versions.
+    pub(super) jobs: BTreeMap<String, String>,
     /// Names a type that cannot work with the encoding of its service.
     pub(super) unfit: Option<String>,
 }
 
 impl Settings {
     pub(super) fn new(config: Config, program: Program, unfit: Option<String>) -> Settings {
-        Settings { config, program, access: Access::default(), groups: GroupSettings::default(), unfit }
+        Settings {
+            config,
+            program,
+            access: Access::default(),
+            groups: GroupSettings::default(),
+            jobs: BTreeMap::new(),
+            unfit,
+        }
     }
 
     /// Starts the node in a task of its own. If the caller drops the future, that task shuts the node down.
@@ -49,7 +59,7 @@ impl Settings {
     }
 
     async fn start_here(self) -> Result<AnyNode, StartError> {
-        let Settings { mut config, mut program, access, groups, .. } = self;
+        let Settings { mut config, mut program, access, groups, jobs, .. } = self;
         if config.cluster.is_empty() {
             return Err(StartError::Config("the cluster has no name: set one".to_owned()));
         }
@@ -58,6 +68,13 @@ impl Settings {
         }
         if config.options.build == 0 {
             config.options.build = runtime::blocking(build_of_executable).await;
+        }
+        config.tenants =
+            config.tenants.map(|tenants| tenants.for_node(jobs)).transpose().map_err(StartError::Config)?;
+        if config.tenants.is_some() && (access.tls.is_none() || access.is_insecure) {
+            tracing::warn!(
+                "the node's own port takes callers without a certificate, and they get around the rules for tenants"
+            );
         }
         program.groups = groups.definitions()?;
         config.rebalances = groups.rebalances;

@@ -9,6 +9,7 @@ use lovebird_core::format::directory::check_name;
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::{FailedRecords, Options};
+use lovebird_core::ports::tenants::Tenants;
 use lovebird_storage::SnapshotOptions;
 
 use super::AutoJoin;
@@ -54,6 +55,8 @@ pub struct Config {
     pub zone: Option<String>,
     /// Whether leases are short, so that a dead leader is replaced sooner.
     pub has_fast_failover: bool,
+    /// Without this, a caller has the same rights in all services.
+    pub tenants: Option<Tenants>,
 }
 
 impl Config {

@@ -191,6 +191,7 @@ impl Host {
             admits_nodes: config.admits_nodes,
             zone: config.zone.clone(),
             has_fast_failover: config.has_fast_failover,
+            tenants: config.tenants.clone(),
             ..feeds.extras()
         };
         let is_defined = |name: &str| hosting.iter().flat_map(|it| &it.definitions).any(|it| it.name == name);

@@ -7,31 +7,71 @@ use axum::http::{Method, StatusCode};
 use lovebird_core::ports::access::Authorizer;
 
 use super::Failure;
-use crate::{Action, Caller, Denied};
+use super::origins::Origins;
+use crate::security::{Target, Tenants};
+use crate::{Action, Caller, CallerRole, Denied};
 
-/// Adds the caller to the request, or refuses it.
-pub(super) fn check(
-    rules: &Authorizer,
-    query_paths: &[&str],
-    caller: Result<Caller, String>,
-    request: &mut Request,
-) -> Result<(), Failure> {
-    let action = match request.uri().path() {
+pub(super) struct Access {
+    pub(super) rules: Authorizer,
+    pub(super) tenants: Option<Tenants>,
+    pub(super) origins: Origins,
+    /// The name of the server's own service.
+    pub(super) service: String,
+    /// The path and the name of each further service that has routes.
+    pub(super) mounts: Vec<(String, String)>,
+    pub(super) query_paths: Vec<&'static str>,
+    pub(super) probe_paths: Vec<&'static str>,
+}
+
+impl Access {
+    /// Adds the caller to the request, or refuses it.
+    pub(super) fn check(&self, caller: Result<Caller, String>, request: &mut Request) -> Result<(), Failure> {
+        let path = request.uri().path();
         // The probes of load balancers and of Kubernetes have no certificate.
-        "/health" | "/ready" => return Ok(()),
-        "/status" => Action::Status,
-        "/metrics" => Action::Monitor,
-        "/events" => Action::Subscribe,
-        "/queries" => Action::Query,
-        "/commands" if request.method() == Method::POST => Action::Propose,
-        path if query_paths.contains(&path) => Action::Query,
-        _ if matches!(*request.method(), Method::GET | Method::HEAD) => Action::Query,
-        _ => Action::Propose,
-    };
-    let caller = caller.map_err(|reason| Failure::new(StatusCode::FORBIDDEN, reason))?;
-    catch_unwind(AssertUnwindSafe(|| rules(&caller, &action)))
-        .unwrap_or_else(|_| Err(Denied::new("the rules for callers have panicked")))
-        .map_err(|denied| Failure::new(StatusCode::FORBIDDEN, denied))?;
-    request.extensions_mut().insert(caller);
-    Ok(())
+        if matches!(path, "/health" | "/ready") || self.probe_paths.contains(&path) {
+            return Ok(());
+        }
+        self.origins.check(request)?;
+        let (service, action) = self.target_of(request.method(), path);
+        let caller = caller.map_err(|reason| Failure::new(StatusCode::FORBIDDEN, reason))?;
+        self.judge(&caller, action, service).map_err(|denied| Failure::new(StatusCode::FORBIDDEN, denied))?;
+        if self.tenants.is_some() {
+            request.extensions_mut().insert(Tenants::keys_of(&caller));
+        }
+        request.extensions_mut().insert(caller);
+        Ok(())
+    }
+
+    fn target_of(&self, method: &Method, path: &str) -> (&str, Action) {
+        let mounted = self.mounts.iter().find_map(|(prefix, name)| {
+            let rest = path.strip_prefix(prefix).filter(|rest| rest.is_empty() || rest.starts_with('/'))?;
+            Some((name, rest))
+        });
+        let (service, rest) = mounted.unwrap_or((&self.service, path));
+        let action = match (path, rest) {
+            ("/status", _) => Action::Status,
+            ("/metrics", _) => Action::Monitor,
+            (_, "/events") => Action::Subscribe,
+            (_, "/queries") => Action::Query,
+            (_, "/commands") if method == Method::POST => Action::Propose,
+            _ if self.query_paths.contains(&path) || matches!(*method, Method::GET | Method::HEAD) => {
+                Action::Query
+            }
+            _ => Action::Propose,
+        };
+        (service, action)
+    }
+
+    fn judge(&self, caller: &Caller, action: Action, service: &str) -> Result<(), Denied> {
+        catch_unwind(AssertUnwindSafe(|| (self.rules)(caller, &action)))
+            .unwrap_or_else(|_| Err(Denied::new("the rules for callers have panicked")))?;
+        match &self.tenants {
+            _ if matches!(action, Action::Status | Action::Monitor) => Ok(()),
+            Some(_) if caller.role == CallerRole::Node => {
+                Err(Denied::new(format!("{caller} may not {action}: this needs a client certificate")))
+            }
+            Some(tenants) => tenants.check(caller, action, Target::Service(service)),
+            None => Ok(()),
+        }
+    }
 }

@@ -1,10 +1,12 @@
 //! Brings a request to the group that it belongs to.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use lovebird_core::client::group_of_command;
 use lovebird_core::format::versions::SURVIVAL_VERSION;
 use lovebird_core::ports::runtime::{self, Instant};
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -14,8 +16,8 @@ use super::arrival;
 use super::call::{AnyKey, Binding};
 use super::{Call, Failure};
 use crate::{
-    Answered, Cause, Client, Committed, Health, LazyGroups, NoService, Node, OnceKey, ProposeError, Read,
-    Service, group_of,
+    Answered, Cause, Client, Committed, Health, Keyed, LazyGroups, NoService, Node, NodeId, OnceKey,
+    ProposeError, Read, Service, group_of,
 };
 
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -33,6 +35,8 @@ pub(super) struct Routing<S: Service> {
     /// 0 if the first state machine holds everything.
     pub(super) count: u32,
     pub(super) is_keyed: bool,
+    /// Whether one group sees the plain keys of all the others.
+    pub(super) has_key_group: bool,
     pub(super) command_key: fn(&S::Proposal) -> Option<&[u8]>,
     /// Fails unless the command belongs to one of that many groups.
     pub(super) check_command: fn(&S::Proposal, u32) -> Result<(), ProposeError>,
@@ -47,6 +51,7 @@ impl<S: Service> Default for Routing<S> {
             name: String::new(),
             count: 0,
             is_keyed: false,
+            has_key_group: true,
             command_key: |_| None,
             check_command: |_, _| Ok(()),
             query_key: |_, _| None,
@@ -56,6 +61,28 @@ impl<S: Service> Default for Routing<S> {
 }
 
 impl<S: Service> Routing<S> {
+    /// Commands go to the groups of their keys.
+    pub(super) fn keyed(name: String, count: u32) -> Self
+    where
+        S::Proposal: Keyed,
+    {
+        Routing {
+            name,
+            count,
+            is_keyed: true,
+            command_key: |command| Some(command.key()),
+            check_command: |command, count| group_of_command(command, count).map(drop),
+            ..Routing::default()
+        }
+    }
+
+    pub(super) fn with_keyed_queries(self) -> Self
+    where
+        S::Query: Keyed,
+    {
+        Routing { query_key: |query, count| (!query.spans_groups(count)).then(|| query.key()), ..self }
+    }
+
     /// The name of the groups, if there are any.
     pub(super) fn groups(&self) -> Option<&str> {
         (self.count > 0).then_some(&self.name)
@@ -69,6 +96,20 @@ impl<S: Service> Routing<S> {
 /// The name of the group that sees the plain keys of all groups of a name.
 pub(super) fn name_of_keys(name: &str) -> String {
     format!("{name}.keys")
+}
+
+/// What the routes of all services of a node share.
+#[derive(Clone)]
+pub(super) struct Common {
+    pub(super) node: Node<NoService>,
+    metrics: PrometheusHandle,
+    streams: Arc<Semaphore>,
+}
+
+impl Common {
+    pub(super) fn new(node: Node<NoService>, metrics: PrometheusHandle, connections: usize) -> Common {
+        Common { node, metrics, streams: Arc::new(Semaphore::new(connections.div_ceil(2))) }
+    }
 }
 
 /// The running service, as the state of your routes. Each result comes with its group, which is `None` without groups. Cheap to clone.
@@ -95,14 +136,9 @@ impl<S: Service> Clone for App<S> {
 }
 
 impl<S: Service> App<S> {
-    pub(super) fn new(
-        node: Node<S>,
-        routing: Routing<S>,
-        metrics: PrometheusHandle,
-        connections: usize,
-    ) -> Self {
-        let (streams, binds_keys) =
-            (Arc::new(Semaphore::new(connections.div_ceil(2))), routing.no_effect.is_none().into());
+    pub(super) fn new(Common { node, metrics, streams }: Common, routing: Routing<S>) -> Self {
+        let node = node.retyped::<S>();
+        let binds_keys = routing.no_effect.is_none().into();
         let (groups, keys) = (node.lazy_groups(&routing.name), node.lazy_groups(&routing.name_of_keys()));
         let app = App(Arc::new(Shared {
             node,
@@ -200,6 +236,17 @@ impl<S: Service> App<S> {
         &self.0.node
     }
 
+    /// The URL of this node, and of each member that answers within half a second, such as `http://10.0.0.2:8001`.
+    /// It comes from `--http`, so it knows nothing of a proxy or of a mapped port.
+    pub async fn urls(&self) -> BTreeMap<NodeId, String> {
+        self.node().access().urls(MEMBERS_TIMEOUT).await.into_iter().collect()
+    }
+
+    /// Whether `GET /ready` succeeds.
+    pub fn is_ready(&self) -> bool {
+        self.health() == Health::Ready && !self.node().access().is_retired()
+    }
+
     pub(super) fn routing(&self) -> &Routing<S> {
         &self.0.routing
     }
@@ -254,7 +301,7 @@ impl<S: Service> App<S> {
     async fn claim(&self, call: &Call, key: &OnceKey) -> Option<ProposeError> {
         let timeout = call.time_left() / 2;
         match self.routing().no_effect {
-            _ if self.routing().count < 2 => None,
+            _ if self.routing().count < 2 || !self.routing().has_key_group => None,
             Some(command) if !self.node().access().is_vacated() => {
                 self.node().client().with_timeout(timeout).propose_once(key, command()).await.err()
             }

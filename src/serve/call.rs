@@ -10,6 +10,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use lovebird_core::format::record::SEQUENCE_MAX;
 use lovebird_core::ports::runtime::{self, Instant};
+use lovebird_core::session::scope::KeyScope;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -35,6 +36,8 @@ pub struct Call {
     deadline: Instant,
     read: Read,
     pub(super) key: Option<(String, Option<u64>)>,
+    /// Set if each caller has keys of its own.
+    scope: Option<KeyScope>,
     /// The method and path, which count as a part of the key's request.
     target: String,
     /// The parameters that count as a part of it, in one canonical form.
@@ -135,9 +138,13 @@ impl Call {
     }
 
     pub(super) fn key(&self, binding: Binding) -> Option<AnyKey> {
+        let plain = |text| OnceKey::plain(text).within(self.scope);
         Some(match self.key.clone()? {
-            (name, Some(number)) => AnyKey::Numbered(Key { name, number }),
-            (text, None) if binding == Binding::Nothing => AnyKey::Plain(OnceKey::plain(text)),
+            (name, Some(number)) => AnyKey::Numbered(Key {
+                name: self.scope.map(|scope| scope.name(&name)).unwrap_or(name),
+                number,
+            }),
+            (text, None) if binding == Binding::Nothing => AnyKey::Plain(plain(text)),
             (text, None) => {
                 // A client may write the same JSON with other spaces, or its fields in another order.
                 let sorted = serde_json::from_slice(json::without_mark(&self.body)).map(|mut json: Value| {
@@ -151,8 +158,8 @@ impl Call {
                 // A retry finds its key in either form. The first attempt may be older than the switch to the
                 // longer form, or this node may not have seen that switch yet.
                 AnyKey::Plain(match binding {
-                    Binding::Request => OnceKey::plain(text).for_request(with).or_request(without),
-                    _ => OnceKey::plain(text).for_request(without).or_request(with),
+                    Binding::Request => plain(text).for_request(with).or_request(without),
+                    _ => plain(text).for_request(without).or_request(with),
                 })
             }
         })
@@ -165,6 +172,7 @@ impl Call {
             let target = [request.method().as_str(), request.uri().path()].join(" ");
             let bound_parameters = bound_parameters(request.uri());
             let visitor = request.extensions().get::<ConnectInfo<Visitor>>().cloned();
+            let scope = request.extensions().get().copied();
             let body = body(request).await?;
             let Query(parameters) =
                 parameters.map_err(|rejection| Failure::invalid(rejection.body_text()))?;
@@ -180,6 +188,7 @@ impl Call {
             let group = parameters.group.map(|group| group.to_string()).or(parameters.key.clone());
             Ok(Call {
                 body,
+                scope,
                 deadline: Instant::now() + Duration::from_millis(timeout_ms),
                 read: parameters.read().map_err(Failure::invalid)?,
                 key: key.map_err(|expected| {

@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
@@ -11,10 +10,9 @@ use super::flags::{GroupFlags, NodeFlags, ZoneFlag};
 use super::init::{AutoJoinFlag, InitFlags};
 use super::kafka::KafkaFlags;
 use super::launcher::Launcher;
+use super::origins::OriginFlag;
 use super::reshape::ReshapeFlags;
-
-/// These flags have no variable. A forgotten `LOVEBIRD_FRESH` would delete the data at each start.
-const WITHOUT_VARIABLE: [&str; 2] = ["fresh", "until-stdin-ends"];
+use super::variables::{Variables, variable};
 
 const VARIABLES: &str = "Each flag but --fresh is also a variable: --tls-ca is LOVEBIRD_TLS_CA. Commas separate the values of a repeated flag. \
                          A flag beats its variable.";
@@ -23,6 +21,8 @@ const VARIABLES: &str = "Each flag but --fresh is also a variable: --tls-ca is L
 pub struct CommandLine {
     pub(super) name: String,
     pub(super) mode: Mode,
+    /// They wait here until the log has begun.
+    pub(super) warnings: Vec<String>,
 }
 
 pub(super) enum Mode {
@@ -65,8 +65,8 @@ impl CommandLine {
     }
 
     pub(super) fn parse_with_port<F: Args>(name: &str, raft_port: u16) -> (CommandLine, F) {
-        let (mode, matches) = read(name.to_owned().leak(), raft_port, F::augment_args);
-        (CommandLine { name: name.to_owned(), mode }, flags(&matches))
+        let (command_line, matches) = read(name.to_owned().leak(), raft_port, F::augment_args);
+        (command_line, flags(&matches))
     }
 }
 
@@ -74,13 +74,15 @@ fn flags<F: FromArgMatches>(matches: &ArgMatches) -> F {
     F::from_arg_matches(matches).unwrap_or_else(|error| error.exit())
 }
 
-fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Mode, ArgMatches) {
+fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (CommandLine, ArgMatches) {
     // A program that has one of these flags for a purpose of its own keeps it, and gets no Kafka port.
     let has_kafka = !overlap(&own(Command::new(name)), &KafkaFlags::augment_args(Command::new(name)));
     let further = |command| own(if has_kafka { KafkaFlags::augment_args(command) } else { command });
     let kafka = |matches: &ArgMatches| if has_kafka { flags(matches) } else { KafkaFlags::default() };
-    // The same goes for `--auto-join`, for `--zone`, and for the flags of `reshape`.
+    // The same goes for `--auto-join`, for `--zone`, for `--trusted-origin`, and for the flags of `reshape`.
     let has_zone = !overlap(&own(Command::new(name)), &ZoneFlag::augment_args(Command::new(name)));
+    let has_origins = !overlap(&own(Command::new(name)), &OriginFlag::augment_args(Command::new(name)));
+    let with_origins = |command| if has_origins { OriginFlag::augment_args(command) } else { command };
     let reshape = ReshapeFlags::augment_args(Command::new("reshape"));
     let reshape = (!overlap(&own(Command::new(name)), &reshape)).then(|| {
         own(reshape).mut_arg("cluster", |flag| flag.default_value(name)).about(
@@ -90,13 +92,13 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Mod
     let has_auto_join = !overlap(&own(Command::new(name)), &AutoJoinFlag::augment_args(Command::new(name)));
     let init = InitFlags::augment_args(Command::new("init"))
         .about("Lets nodes that run with --auto-join form a new cluster. Run it once, on the first node");
-    let node = NodeFlags::augment_args(Command::new("node"));
+    let node = with_origins(NodeFlags::augment_args(Command::new("node")));
     let node = if has_zone { ZoneFlag::augment_args(node) } else { node };
     let node = further(if has_auto_join { AutoJoinFlag::augment_args(node) } else { node })
         .mut_arg("cluster", |flag| flag.default_value(name))
         .about("Runs one node")
         .after_help(VARIABLES);
-    let whole = further(Launcher::augment_args(Command::new(name)))
+    let whole = further(with_origins(Launcher::augment_args(Command::new(name))))
         .mut_arg("raft_port", |flag| flag.default_value(&*raft_port.to_string().leak()))
         .about("A replicated service. Without a command, starts three nodes on this machine")
         .after_help("`history --help` explains the debugger for past states.")
@@ -119,8 +121,13 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Mod
         // The variables of a node name its own data and certificate, so only those that describe the service count.
         _ => &inherited,
     };
-    let used = add_variables(command, &mut arguments);
+    let mut variables = Variables::add(command, &own(Command::new(name)), &mut arguments);
+    let is_reshape = arguments.get(1).is_some_and(|first| first == "reshape");
+    variables.warn_of_unknown(if is_reshape { &node } else { command }, &node);
+    let Variables { used, warnings } = variables;
+    let command_line = |mode| CommandLine { name: name.to_owned(), mode, warnings: warnings.clone() };
     let mut matches = whole.try_get_matches_from(arguments).unwrap_or_else(|error| {
+        warnings.iter().filter(|_| error.use_stderr()).for_each(|warning| eprintln!("warning: {warning}"));
         if error.use_stderr() && !used.is_empty() {
             eprintln!("These variables count as flags: {}", used.join(", "));
         }
@@ -131,19 +138,23 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Mod
     }
     if let Some((command, matches)) = matches.remove_subcommand() {
         if command == "reshape" {
-            return (Mode::Reshape(Box::new(flags(&matches))), matches);
+            return (command_line(Mode::Reshape(Box::new(flags(&matches)))), matches);
         }
         let mut node: NodeFlags = flags(&matches);
         node.kafka = kafka(&matches);
         node.joins_automatically = has_auto_join && flags::<AutoJoinFlag>(&matches).auto_join;
         node.zone_name = has_zone.then(|| flags::<ZoneFlag>(&matches).zone).flatten();
-        return (Mode::Node(Box::new(node)), matches);
+        if has_origins {
+            node.origins = flags::<OriginFlag>(&matches).trusted_origin;
+        }
+        return (command_line(Mode::Node(Box::new(node))), matches);
     }
     let mut launcher: Launcher = flags(&matches);
     (launcher.cluster, launcher.kafka) = (name, kafka(&matches));
-    launcher.inherited = inherited.get_arguments().flat_map(|flag| as_given(flag, &matches)).collect();
+    launcher.inherited =
+        with_origins(inherited).get_arguments().flat_map(|flag| as_given(flag, &matches)).collect();
     launcher.variables = node.get_arguments().filter_map(variable).map(|(name, _)| name).collect();
-    (Mode::Launcher(Box::new(launcher)), matches)
+    (command_line(Mode::Launcher(Box::new(launcher))), matches)
 }
 
 /// Whether two commands have a flag of the same name.
@@ -151,49 +162,6 @@ fn overlap(one: &Command, other: &Command) -> bool {
     let is_same =
         |one: &Arg, other: &Arg| one.get_id() == other.get_id() || one.get_long() == other.get_long();
     one.get_arguments().any(|one| other.get_arguments().any(|other| is_same(one, other)))
-}
-
-/// The name and the value of a flag's variable, unless it is empty.
-fn variable(flag: &Arg) -> Option<(String, String)> {
-    let long = flag.get_long().filter(|long| !WITHOUT_VARIABLE.contains(long))?;
-    let name = format!("LOVEBIRD_{}", long.replace('-', "_").to_uppercase());
-    let value = std::env::var_os(&name)?.into_string().unwrap_or_else(|_| invalid(&name, "UTF-8 text"));
-    Some((name, value.trim().to_owned())).filter(|(_, value)| !value.is_empty())
-}
-
-fn invalid(variable: &str, expected: &str) -> ! {
-    clap::Error::raw(ErrorKind::InvalidValue, format!("invalid {variable}: expected {expected}\n")).exit()
-}
-
-/// Appends a flag for each variable whose flag is not given. Returns the names of these variables.
-fn add_variables(command: &Command, arguments: &mut Vec<OsString>) -> Vec<String> {
-    let mut used = Vec::new();
-    for flag in command.get_arguments() {
-        let Some((long, (name, value))) = flag.get_long().map(|long| format!("--{long}")).zip(variable(flag))
-        else {
-            continue;
-        };
-        let short = flag.get_short().map(|short| format!("-{short}"));
-        let is_flag = |given: &str| {
-            given.split('=').next() == Some(&long)
-                || short.as_ref().is_some_and(|short| given.starts_with(short))
-        };
-        if arguments.iter().any(|given| is_flag(&given.to_string_lossy())) {
-            continue;
-        }
-        let with = |value: &str| OsString::from(format!("{long}={value}"));
-        match (flag.get_action(), &*value.to_lowercase()) {
-            (ArgAction::Append, _) => {
-                arguments.extend(value.split(',').map(str::trim).filter(|part| !part.is_empty()).map(with))
-            }
-            (ArgAction::Set, _) => arguments.push(with(&value)),
-            (_, "1" | "true" | "yes" | "on") => arguments.push(long.into()),
-            (_, "0" | "false" | "no" | "off") => {}
-            _ => invalid(&name, "true or false"),
-        }
-        used.push(name);
-    }
-    used
 }
 
 /// The arguments that give another process the same flag.

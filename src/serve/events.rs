@@ -7,11 +7,13 @@ use std::convert::Infallible;
 use std::time::{Duration, UNIX_EPOCH};
 
 use axum::extract::{Query, State};
+use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::future::{BoxFuture, try_join_all};
 use futures_util::stream::{self, BoxStream, StreamExt};
+use lovebird_core::node::access::NodeAccess;
 use lovebird_core::ports::runtime;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -19,12 +21,19 @@ use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{App, Call, Failure};
-use crate::{Client, Data, Output, Position, Service, SubscribeError};
+use crate::{Client, Data, Health, Output, Position, Service, SubscribeError};
 
 /// With more groups, an id would be too long for the headers that proxies allow.
 const GROUPS_MAX: u32 = 64;
 
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
+
+/// A browser connects again after this time.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// A silent stream ends if its node has no leader at this many checks in a row. An election is quicker.
+const LEADERLESS_CHECKS_MAX: u32 = 4;
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The reply waits this long for its first message, so that an error there can still set the status.
 const FIRST_WAIT: Duration = Duration::from_millis(500);
@@ -66,6 +75,24 @@ pub(super) async fn stream<S: Service, E: Data>(
     uri: Uri,
     headers: HeaderMap,
     call: Call,
+) -> Response {
+    let is_event_source = headers.get(ACCEPT).is_some_and(|kind| kind == "text/event-stream");
+    match open::<S, E>(app, uri, headers, call).await {
+        // A browser gives up for good after any status but 200. After a stream's end, it connects again.
+        Err(failure) if is_event_source && failure.status() == StatusCode::SERVICE_UNAVAILABLE => {
+            let message = Event::default().retry(RETRY_PAUSE).comment(json!(failure).to_string());
+            Sse::new(stream::iter([Ok::<_, Infallible>(message)])).into_response()
+        }
+        // Without this header, nginx holds the messages back until its buffer is full.
+        opened => opened.map(|response| ([("x-accel-buffering", "no")], response)).into_response(),
+    }
+}
+
+async fn open<S: Service, E: Data>(
+    app: App<S>,
+    uri: Uri,
+    headers: HeaderMap,
+    call: Call,
 ) -> Result<Response, Failure> {
     let groups: Vec<_> = match app.routing().count {
         count @ 1..=GROUPS_MAX if call.group.is_none() && call.group_key.is_none() => {
@@ -87,7 +114,7 @@ pub(super) async fn stream<S: Service, E: Data>(
         Ok::<_, Failure>((records::<S, E>(client, group, place, &start)?, start))
     });
     let (records, id) = try_join_all(opened).await?.into_iter().unzip();
-    respond(records, id, permit).await
+    respond(app.node().access(), records, id, permit).await
 }
 
 /// The parts of the id at which the stream begins. A client that reconnects repeats its first URL, so its header counts first.
@@ -163,14 +190,31 @@ fn records<S: Service, E: Data>(
     Ok(records.boxed())
 }
 
+/// Ends the records when the node has sent all that it has, and may be missing new ones.
+fn until_cut_off(records: Records, node: NodeAccess) -> Records {
+    let next = |(mut records, node): (Records, NodeAccess)| async move {
+        let mut leaderless_checks = 0;
+        while leaderless_checks < LEADERLESS_CHECKS_MAX {
+            if let Ok(next) = runtime::timeout(CHECK_INTERVAL, records.next()).await {
+                return Some((next?, (records, node)));
+            }
+            let has_leader = matches!(node.health(), Health::Ready | Health::CatchingUp);
+            leaderless_checks = if has_leader { 0 } else { leaderless_checks + 1 };
+        }
+        None
+    };
+    stream::unfold((records, node), next).fuse().boxed()
+}
+
 /// Merges the groups. The first error ends the stream.
 fn respond(
+    node: NodeAccess,
     records: Vec<Records>,
     id: Vec<String>,
     permit: OwnedSemaphorePermit,
 ) -> BoxFuture<'static, Result<Response, Failure>> {
     Box::pin(async move {
-        let mut records = stream::select_all(records);
+        let mut records = until_cut_off(stream::select_all(records).boxed(), node);
         let first = runtime::timeout(FIRST_WAIT, records.next()).await.ok().flatten().transpose()?;
         // A client that reconnects before the first message must not begin at a later "now".
         let begun = (first.is_none() && !id.concat().is_empty()).then(|| Event::default().id(id.join(",")));

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
+use lovebird_core::session::EXPIRY_MS_MAX;
 
 use super::Outcome;
 use super::discovery::{DnsFlags, Place};
@@ -138,6 +139,8 @@ pub(super) struct NodeFlags {
     pub(super) joins_automatically: bool,
     #[arg(skip)]
     pub(super) zone_name: Option<String>,
+    #[arg(skip)]
+    pub(super) origins: Vec<String>,
 }
 
 #[derive(Args, Clone, Copy)]
@@ -173,6 +176,27 @@ fn peer(text: &str) -> Result<(NodeId, String), String> {
 }
 
 impl NodeFlags {
+    /// Names the flags that do not do what their writer expects.
+    pub(super) fn warn(&self) {
+        if self.key_expiry_ms != self.key_expiry_ms() {
+            tracing::warn!(
+                "--key-expiry-ms must be from 1 to {EXPIRY_MS_MAX}, so the node uses {}",
+                self.key_expiry_ms()
+            );
+        }
+        let data = self.data.to_string_lossy();
+        if data.starts_with(['~', '\'', '%']) || data.contains(['$', '"', '“']) {
+            let path = std::path::absolute(&self.data).unwrap_or_default();
+            tracing::warn!("no shell has expanded or unquoted --data, so the data is in {}", path.display());
+        }
+        self.kafka.warn();
+    }
+
+    /// People write 0 for "never".
+    fn key_expiry_ms(&self) -> u64 {
+        if self.key_expiry_ms == 0 { EXPIRY_MS_MAX } else { self.key_expiry_ms.min(EXPIRY_MS_MAX) }
+    }
+
     pub(super) fn place(&self) -> Outcome<Place> {
         let given = || Place {
             id: self.id.unwrap_or(0),
@@ -202,7 +226,7 @@ impl NodeFlags {
 
     pub(super) fn apply<S: Service>(&self, builder: NodeBuilder<S>, tls: Option<Tls>) -> NodeBuilder<S> {
         let client_options = ClientOptions {
-            key_expiry: Duration::from_millis(self.key_expiry_ms),
+            key_expiry: Duration::from_millis(self.key_expiry_ms()),
             ..ClientOptions::default()
         };
         let mut builder = builder

@@ -6,11 +6,11 @@ use std::io;
 use clap::{Args, value_parser};
 use lovebird_core::ports::access::Authorizer;
 use lovebird_kafka::{BoundPort, Port};
-pub use lovebird_kafka::{Messages, commands, events};
+pub use lovebird_kafka::{Messages, commands, events, table};
 
 use super::{Outcome, Server};
 use crate::feeds::FIRST;
-use crate::{Data, Service, Tls};
+use crate::{Data, Keyed, Service, Tls};
 
 /// Adds the topic of the service's events. It gets the name of the groups, and that of the topic.
 pub(super) type AddEvents = fn(Port, &str, String) -> Port;
@@ -51,6 +51,12 @@ fn shifted(address: &Option<(String, u16)>, ports: u16) -> Option<String> {
 }
 
 impl KafkaFlags {
+    pub(super) fn warn(&self) {
+        if self.kafka.is_none() && (self.kafka_connections.is_some() || self.insecure_kafka) {
+            tracing::warn!("--kafka-connections and --insecure-kafka have no effect without --kafka");
+        }
+    }
+
     /// The address of the local node that follows this many others.
     pub(super) fn address(&self, before: u16) -> Option<String> {
         shifted(&self.kafka, before)
@@ -101,6 +107,15 @@ impl KafkaFlags {
 }
 
 impl<S: Service> Server<S> {
+    /// Gives the service's Kafka messages the keys of their commands. You need this without [`Server::groups`], and in
+    /// the primary-backup model, where only the requests must have keys.
+    pub fn kafka_keys(self) -> Self
+    where
+        S::Command: Keyed,
+    {
+        Server { kafka_key: Some(|command| Some(command.key())), ..self }
+    }
+
     /// The service's own topics, and then those of the program, which may replace them.
     pub(super) fn kafka_port(&mut self) -> Port {
         let groups = self.routing.groups().unwrap_or(FIRST);
@@ -109,7 +124,7 @@ impl<S: Service> Server<S> {
         let mut own = commands::<S>(groups).named(&name);
         // In the primary-backup model, the log may hold another type than the one that has the key.
         let key = (&self.routing.command_key as &dyn Any).downcast_ref::<KeyOf<S::Command>>();
-        if let Some(&key) = key.filter(|_| self.routing.is_keyed) {
+        if let Some(key) = self.kafka_key.or(key.copied().filter(|_| self.routing.is_keyed)) {
             own = own.key(move |command| key(command).unwrap_or_default().to_vec());
         }
         let mut port = Port::new().topic(own);
@@ -120,4 +135,4 @@ impl<S: Service> Server<S> {
     }
 }
 
-type KeyOf<T> = fn(&T) -> Option<&[u8]>;
+pub(super) type KeyOf<T> = fn(&T) -> Option<&[u8]>;

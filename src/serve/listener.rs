@@ -100,6 +100,16 @@ impl Listener {
         self.door.callers.node.get_or_init(|| node);
     }
 
+    /// On all interfaces, the host is that of `node_address`.
+    pub(super) fn url(&self, node_address: &str) -> io::Result<String> {
+        let scheme = if self.door.allows_plain { "http" } else { "https" };
+        let own = self.listener.local_addr()?;
+        Ok(match node_address.rsplit_once(':').filter(|_| own.ip().is_unspecified()) {
+            Some((host, _)) => format!("{scheme}://{host}:{}", own.port()),
+            None => format!("{scheme}://{own}"),
+        })
+    }
+
     fn is_full(&self) -> bool {
         self.oldest.len() + self.waiting.len() >= NEW_MAX
     }

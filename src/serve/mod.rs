@@ -19,6 +19,7 @@
 //! follows jumps of the clocks of up to a day. It refuses to start with a type that its [encoding](crate::Encoding) cannot hold.
 
 mod command_line;
+mod variables;
 mod flags;
 mod failed_records;
 mod discovery;
@@ -34,11 +35,13 @@ mod listener;
 mod places;
 mod usage;
 mod access;
+mod origins;
 mod call;
 mod failure;
 mod app;
 mod json;
 mod routes;
+mod mounts;
 mod events;
 mod monitoring;
 pub mod kafka;
@@ -51,13 +54,13 @@ use axum::Router;
 use axum::routing::{MethodRouter, get};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
-use lovebird_core::client::group_of_command;
 use lovebird_core::service::encoding::Values;
 use lovebird_kafka::Port;
 
 use crate::feeds::Feed;
 use crate::history::Debugger;
 use crate::jobs::JobVersion;
+use crate::security::Tenants;
 use crate::topics::{Retention, Topic};
 use crate::{Data, Group, Keyed, Node, NodeBuilder, Service, StateMachine};
 pub use app::App;
@@ -67,6 +70,7 @@ pub use command_line::CommandLine;
 use command_line::Mode;
 pub use console::Lines;
 pub use failure::Failure;
+use mounts::{Declared, Mount};
 #[doc(no_inline)]
 pub use {axum, clap};
 
@@ -89,8 +93,13 @@ pub struct Server<S: Service> {
     other_names: Vec<String>,
     routes: Router<App<S>>,
     query_paths: Vec<&'static str>,
+    probe_paths: Vec<&'static str>,
+    declared: Vec<Declared>,
+    mounts: Vec<Mount>,
+    trusted_origins: Option<Vec<String>>,
     events: MethodRouter<App<S>>,
     kafka_events: Option<kafka::AddEvents>,
+    kafka_key: Option<kafka::KeyOf<S::Command>>,
     kafka_topics: Vec<Box<dyn FnOnce(Port) -> Port>>,
     debugger: Option<Debugger>,
     /// Whether plain HTTP beyond loopback is only worth a warning, and the data stays readable for release 0.2.0.
@@ -116,8 +125,13 @@ impl<S: Service> Server<S> {
             other_names: Vec::new(),
             routes: Router::new(),
             query_paths: Vec::new(),
+            probe_paths: Vec::new(),
+            declared: Vec::new(),
+            mounts: Vec::new(),
+            trusted_origins: None,
             events: get(events::stream::<S, events::Untyped>),
             kafka_events: Values::<S>::DESCRIBES.then_some(kafka::add_events::<S, events::Untyped>),
+            kafka_key: None,
             kafka_topics: Vec::new(),
             debugger: Some(Debugger::new(move || make())),
             is_compatible: false,
@@ -144,10 +158,10 @@ impl<S: Service> Server<S> {
         S::Proposal: Keyed,
         S::Query: Keyed,
     {
-        (self.routing.name, self.routing.count, self.routing.is_keyed) = (name.into(), count, true);
-        self.routing.command_key = |command| Some(command.key());
-        self.routing.check_command = |command, count| group_of_command(command, count).map(drop);
-        self.routing.query_key = |query, count| (!query.spans_groups(count)).then(|| query.key());
+        self.routing = Routing {
+            no_effect: self.routing.no_effect,
+            ..Routing::keyed(name.into(), count).with_keyed_queries()
+        };
         self
     }
 
@@ -159,6 +173,7 @@ impl<S: Service> Server<S> {
         make: impl Fn(&Group) -> G + Clone + Send + Sync + 'static,
     ) -> Self {
         let name = name.into();
+        self.declared.push(Declared { name: name.clone(), count, service: std::any::type_name::<G>() });
         self.other_names.extend((count > 0).then(|| name.clone()));
         self.debugger = self.debugger.map(|debugger| debugger.groups(&name, make.clone()));
         // The name may once have been that of this server's own service.
@@ -175,7 +190,12 @@ impl<S: Service> Server<S> {
 
     /// Adds one version of a [job](NodeBuilder::job).
     pub fn job<J: StateMachine>(mut self, version: JobVersion<J>) -> Self {
-        let (name, _, make) = version.groups();
+        let (name, count, make) = version.groups();
+        self.declared.push(Declared {
+            name: version.job_name().to_owned(),
+            count,
+            service: std::any::type_name::<J>(),
+        });
         self.debugger = self.debugger.map(|debugger| debugger.groups(&name, make));
         self.other_names.push(name);
         self.node(|builder| builder.job(version))
@@ -222,6 +242,26 @@ impl<S: Service> Server<S> {
         self
     }
 
+    /// Opens your route at exactly this path to callers without a certificate, like `/ready`.
+    pub fn probe_path(mut self, path: &'static str) -> Self {
+        self.probe_paths.push(path);
+        self
+    }
+
+    /// Refuses the writes of all web pages but those from these origins, such as `https://shop.example`, and those of
+    /// `--trusted-origin`. The list may be empty. Pages from the node's own address can write, too, and on loopback so
+    /// can those from `localhost`. This adds no headers for CORS.
+    #[doc(alias("csrf"))]
+    pub fn trusted_origins<'a>(mut self, origins: impl IntoIterator<Item = &'a str>) -> Self {
+        self.trusted_origins.get_or_insert_default().extend(origins.into_iter().map(str::to_owned));
+        self
+    }
+
+    /// See [`NodeBuilder::tenants`].
+    pub fn tenants(self, tenants: Tenants) -> Self {
+        self.node(|builder| builder.tenants(tenants))
+    }
+
     /// Replaces the commands that the three local nodes suggest after their start. `URL` stands for a node.
     pub fn suggestions(self, suggestions: &'static [&'static str]) -> Self {
         Server { suggestions, ..self }
@@ -246,7 +286,7 @@ impl<S: Service> Server<S> {
     }
 
     /// Like [`Server::main`], for a program with flags of its own.
-    pub fn run(mut self, CommandLine { name, mode }: CommandLine) -> ExitCode {
+    pub fn run(mut self, CommandLine { name, mode, warnings }: CommandLine) -> ExitCode {
         if let Some(debugger) = self.debugger.take() {
             debugger.command();
         }
@@ -255,6 +295,7 @@ impl<S: Service> Server<S> {
         let level =
             if matches!(mode, Mode::Reshape(_)) { tracing::Level::WARN } else { tracing::Level::INFO };
         let work = async move {
+            warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
             Values::<S>::check_types()?;
             match mode {
                 Mode::Node(flags) => node::run(self, *flags).await,

@@ -1,5 +1,6 @@
 //! Logs, and the routes `/metrics`, `/health`, `/ready` and `/status`.
 
+use std::io::Write;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -15,6 +16,7 @@ use tracing_subscriber::fmt::format::FmtSpan;
 use tracing_subscriber::prelude::*;
 
 use super::App;
+use super::variables::within_quotes;
 use crate::{GroupsReport, Health, Member, ReplicaActivity, ReplicaStatus, Service, Standing, Status};
 
 /// Upper ends of the histograms' buckets, in seconds.
@@ -26,11 +28,7 @@ const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Logs to the standard error, at this level or as `RUST_LOG` says. The lines of openraft appear only at the level `debug`.
 pub(super) fn start_logging(level: Level) {
-    let asked = std::env::var("RUST_LOG")
-        .ok()
-        .filter(|filter| !filter.is_empty())
-        .and_then(|filter| filter.parse::<Targets>().ok());
-    let mut filter = asked.unwrap_or_else(|| Targets::new().with_default(level));
+    let mut filter = asked_filter().unwrap_or_else(|| Targets::new().with_default(level));
     if !filter.would_enable("openraft", &Level::DEBUG) {
         filter = filter.with_target("openraft", LevelFilter::OFF);
     }
@@ -40,6 +38,24 @@ pub(super) fn start_logging(level: Level) {
         .with(output.with_writer(|| super::output::Log))
         .with(filter)
         .try_init();
+}
+
+/// Writes its warnings past the filter, which may hide them.
+fn asked_filter() -> Option<Targets> {
+    let value = std::env::var("RUST_LOG").ok()?.replace(char::is_whitespace, "");
+    let text = Some(within_quotes(&value).unwrap_or(&value)).filter(|text| !text.is_empty())?;
+    let filter = text.parse::<Targets>().ok();
+    let problem = match &filter {
+        None => "is invalid, and has no effect",
+        Some(filter) if filter.default_level().is_none() && !text.contains("lovebird") => {
+            "hides all of Lovebird's log"
+        }
+        Some(_) => return filter,
+    };
+    let line =
+        format!("WARN RUST_LOG={text} {problem}: begin it with off, error, warn, info, debug or trace\n");
+    let _ = super::output::Log.write_all(line.as_bytes());
+    filter
 }
 
 /// Installs the metrics exporter. Call this before the node starts.

@@ -5,14 +5,19 @@ use std::time::Duration;
 use axum::Router;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use lovebird_storage::{DataDirectory, RealDisk};
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 
+use super::access::Access;
+use super::app::Common;
 use super::discovery::{Place, RETRY_PAUSE};
 use super::flags::NodeFlags;
 use super::listener::{Listener, Visitor};
+use super::origins::{Origins, origin};
 use super::signals::{reload_on_hangup, shutdown_signal, survive_other_signals};
 use super::{App, Outcome, Server, monitoring, routes};
+use crate::feeds::FIRST;
 use crate::{NoService, Node, NodeBuilder, Service, StartError, Stopped, Tls};
 
 /// Timeout for a clean shutdown. After this time, the process exits anyway. This is safe, because a node loses no acknowledged data even if
@@ -49,12 +54,17 @@ impl<S: Service> Server<S> {
 /// Runs a node until somebody stops it, or until it fails.
 pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> Outcome {
     survive_other_signals()?;
+    flags.warn();
+    let origins = origins(server.trusted_origins.take(), &flags)?;
+    let counts: Vec<u32> =
+        server.mounts.iter().map(|mount| mount.count(&server.declared)).collect::<Result<_, _>>()?;
     let place = flags.place()?;
     let builder = flags.apply(server.builder(&place), flags.tls(place.id)?);
     let builder = server.finish(if server.is_compatible { builder } else { builder.expect_once_keys() });
     let (tls, rules) = builder.checked_access()?;
     tls.clone().map(reload_on_hangup).transpose()?;
-    let kafka = flags.kafka.bind(server.kafka_port(), tls.clone(), rules.clone()).await?;
+    let port = server.kafka_port().retentions(|name| builder.kept_history(name));
+    let kafka = flags.kafka.bind(port, tls.clone(), rules.clone()).await?;
     let mut builder = builder.kafka_offsets(kafka.is_some());
     flags.failures.apply(builder.failed_records_mut())?;
     let router = routes::all(server.routes, server.events);
@@ -63,14 +73,24 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     let mut stop_request = shutdown_signal(flags.until_stdin_ends)?.boxed();
     let listener = listen(&flags, tls.clone(), server.is_compatible).await?;
     if flags.fresh && flags.data.try_exists()? {
-        crate::remove_data(&flags.data)?;
+        DataDirectory::clear(&RealDisk, &flags.data)?;
     }
     let node = tokio::select! {
         biased;
         () = &mut stop_request => return Ok(()),
         node = start(builder, place.is_discovered) => node?,
     };
-    let app = App::new(node.clone(), server.routing, metrics, flags.http_connections.into());
+    let access = Access {
+        rules,
+        origins,
+        tenants: node.access().tenants().cloned(),
+        service: server.routing.groups().unwrap_or(FIRST).to_owned(),
+        mounts: server.mounts.iter().map(|mount| (mount.path.clone(), mount.name.clone())).collect(),
+        query_paths: server.query_paths,
+        probe_paths: server.probe_paths,
+    };
+    let common = Common::new(node.clone().retyped(), metrics, flags.http_connections.into());
+    let app = App::new(common.clone(), server.routing);
     if app.would_hide_data() {
         // Ends the node before the cluster can create its groups. Afterwards, the node could not start without them.
         node.abort().await;
@@ -86,11 +106,26 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
         port.serve(&node);
     }
     listener.report_to(node.endpoint());
+    node.access().announce_url(listener.url(&node.access().address())?);
     let joining = node.clone();
     tokio::spawn(place.add_itself(tls, Box::new(move || joining.status())));
-    let router =
-        routes::guarded(router.with_state(app), rules, server.query_paths, flags.body_bytes as usize);
+    let mounted = server.mounts.iter().zip(counts).map(|(mount, count)| mount.router(count, &common));
+    let router = routes::guarded(
+        mounted.fold(router.with_state(app), Router::merge),
+        access,
+        flags.body_bytes as usize,
+    );
     serve(listener, router, stop_request, node.stopped().boxed(), node.shutdown().boxed()).await
+}
+
+fn origins(mut trusted: Option<Vec<String>>, flags: &NodeFlags) -> Outcome<Origins> {
+    for text in trusted.iter_mut().flatten() {
+        *text = origin(text)?;
+    }
+    for given in &flags.origins {
+        trusted.get_or_insert_default().push(given.clone());
+    }
+    Ok(Origins { trusted, listens_on_loopback: flags.http.ip().to_canonical().is_loopback() })
 }
 
 async fn listen(flags: &NodeFlags, tls: Option<Tls>, is_compatible: bool) -> Outcome<Listener> {

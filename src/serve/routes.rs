@@ -1,5 +1,7 @@
 //! The routes for commands and queries, and what all routes have in common.
 
+use std::sync::Arc;
+
 use axum::Router;
 use axum::extract::{ConnectInfo, DefaultBodyLimit, Request, State};
 use axum::http::header::{CONNECTION, CONTENT_TYPE, RETRY_AFTER};
@@ -7,11 +9,11 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, post};
-use lovebird_core::ports::access::Authorizer;
 
+use super::access::Access;
 use super::call::BodyLimit;
 use super::listener::Visitor;
-use super::{App, Call, Failure, access, json, monitoring};
+use super::{App, Call, Failure, json, monitoring};
 use crate::Service;
 
 pub(super) fn all<S: Service>(own: Router<App<S>>, events: MethodRouter<App<S>>) -> Router<App<S>> {
@@ -23,15 +25,11 @@ pub(super) fn all<S: Service>(own: Router<App<S>>, events: MethodRouter<App<S>>)
 }
 
 /// Adds the checks of the caller and of the body's size.
-pub(super) fn guarded(
-    router: Router,
-    rules: Authorizer,
-    query_paths: Vec<&'static str>,
-    body_bytes: usize,
-) -> Router {
+pub(super) fn guarded(router: Router, access: Access, body_bytes: usize) -> Router {
+    let access = Arc::new(access);
     let guard = move |ConnectInfo(visitor): ConnectInfo<Visitor>, mut request: Request, next: Next| {
         let open = visitor.usage.open_request();
-        let checked = access::check(&rules, &query_paths, visitor.caller.clone(), &mut request);
+        let checked = access.check(visitor.caller.clone(), &mut request);
         request.extensions_mut().insert(BodyLimit(body_bytes));
         async move {
             let mut response = match checked {
@@ -59,13 +57,21 @@ pub(super) fn guarded(
         .layer(from_fn(guard))
 }
 
-async fn command<S: Service>(State(app): State<App<S>>, call: Call) -> Result<Response, Failure> {
-    let (group, done) = app.propose(&call, json::read(call.body())?).await?;
+pub(super) async fn command<S: Service>(State(app): State<App<S>>, call: Call) -> Result<Response, Failure> {
+    propose(&app, &call, json::read(call.body())?).await
+}
+
+pub(super) async fn propose<S: Service>(
+    app: &App<S>,
+    call: &Call,
+    proposal: S::Proposal,
+) -> Result<Response, Failure> {
+    let (group, done) = app.propose(call, proposal).await?;
     success(group, done.index, "reply", serde_json::to_string(&done.reply))
         .map_err(|failure| failure.with("outcome", "settled"))
 }
 
-async fn query<S: Service>(State(app): State<App<S>>, call: Call) -> Result<Response, Failure> {
+pub(super) async fn query<S: Service>(State(app): State<App<S>>, call: Call) -> Result<Response, Failure> {
     let query = json::read(call.body())?;
     let key = (app.routing().query_key)(&query, app.routing().count);
     let group = app.choose(&call, key.filter(|_| call.group.is_none()))?;

@@ -19,6 +19,7 @@ pub fn main() -> ExitCode {
         .name("job-queue")
         .failed_records(lovebird::FailedRecords::skip())
         .fast_failover()
+        .trusted_origins([])
         .main_with_console(7201, console)
 }
 

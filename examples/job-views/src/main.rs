@@ -39,6 +39,7 @@ fn main() -> ExitCode {
     Server::new(NoService::default)
         .failed_records(lovebird::FailedRecords::skip())
         .fast_failover()
+        .trusted_origins([])
         .topic::<View>("views", 2, Retention::forever())
         .topic::<Hour>("hours", 1, Retention::forever())
         .other_groups("members", 2, |_| Members::default())

@@ -18,6 +18,7 @@ pub fn main() -> ExitCode {
         .name("order-book")
         .failed_records(lovebird::FailedRecords::skip())
         .fast_failover()
+        .trusted_origins([])
         .main_with_console(7301, console)
 }
 

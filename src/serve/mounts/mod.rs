@@ -1,0 +1,120 @@
+//! JSON routes for the topics, tables, jobs and further services of a server.
+
+mod jobs;
+mod tables;
+
+use axum::Router;
+use axum::routing::{get, post};
+
+use super::app::{Common, Routing};
+use super::{App, Server, events, routes};
+use crate::tables::{AnyTable, Table};
+use crate::topics::Topic;
+use crate::{Data, Keyed, Service, StateMachine};
+
+/// Gets the mount, and the number of its name's groups.
+type Build = fn(&Mount, u32, &Common) -> Router;
+
+/// The routes of one name.
+pub(super) struct Mount {
+    pub(super) name: String,
+    /// Such as `/tables/prices`.
+    pub(super) path: String,
+    build: Build,
+    /// The type that the routes expect of the name's groups.
+    service: &'static str,
+}
+
+/// A name that the program has given to the server.
+pub(super) struct Declared {
+    pub(super) name: String,
+    pub(super) count: u32,
+    pub(super) service: &'static str,
+}
+
+impl Mount {
+    /// The number of the groups. The error is a sentence.
+    pub(super) fn count(&self, declared: &[Declared]) -> Result<u32, String> {
+        let Mount { name, path, .. } = self;
+        let mut of_name = declared.iter().filter(|it| it.name == *name && it.count > 0).peekable();
+        let Some(&first) = of_name.peek() else {
+            return Err(format!(
+                "the routes at {path} need {name:?}: add it with the server's `topic`, `job` or `other_groups`"
+            ));
+        };
+        let found = of_name.find(|it| self.service == it.service);
+        found
+            .map(|it| it.count)
+            .ok_or_else(|| format!("the routes at {path} have another type than {}", first.service))
+    }
+
+    pub(super) fn router(&self, count: u32, common: &Common) -> Router {
+        (self.build)(self, count, common)
+    }
+
+    fn below(&self, rest: &str) -> String {
+        format!("{}/{rest}", self.path)
+    }
+
+    fn routing<G: Service<Proposal: Keyed>>(&self, count: u32) -> Routing<G> {
+        Routing { has_key_group: false, ..Routing::keyed(self.name.clone(), count) }
+    }
+
+    /// `/commands`, `/queries` and `/events`.
+    fn standard_routes<G: Service, E: Data>(&self) -> Router<App<G>> {
+        Router::new()
+            .route(&self.below("commands"), post(routes::command))
+            .route(&self.below("queries"), post(routes::query))
+            .route(&self.below("events"), get(events::stream::<G, E>))
+    }
+}
+
+impl<S: Service> Server<S> {
+    /// Gives a [topic](Server::topic) the routes `POST /topics/NAME`, which appends one item, and `GET /topics/NAME/events`.
+    pub fn topic_routes<T: Data + Keyed>(self, name: &str) -> Self {
+        self.mount::<Topic<T>>("topics", name, |mount, count, common| {
+            Router::new()
+                .route(&mount.path, post(routes::command))
+                .route(&mount.below("events"), get(events::stream::<Topic<T>, ()>))
+                .with_state(App::new(common.clone(), mount.routing::<Topic<T>>(count)))
+        })
+    }
+
+    /// Gives a table from [`Server::other_groups`] these routes below `/tables/NAME`: `GET`, `PUT` and `DELETE` for
+    /// `/rows/KEY`, `GET /rows`, and `/commands`, `/queries` and `/events`.
+    pub fn table_routes<T: AnyTable>(self, name: &str) -> Self {
+        self.mount::<T>("tables", name, |mount, count, common| {
+            let routing = mount.routing::<Table<T::Key, T::Value>>(count).with_keyed_queries();
+            tables::routes(mount).with_state(App::new(common.clone(), routing))
+        })
+    }
+
+    /// Gives a [job](Server::job) the route `POST /jobs/NAME/queries`. It asks the group of the query's key, in the live
+    /// version, and returns its `answer`.
+    pub fn job_routes<J: StateMachine<Query: Keyed + Clone>>(self, name: &str) -> Self {
+        self.mount::<J>("jobs", name, |mount, _, common| jobs::routes(mount, common, post(jobs::query::<J>)))
+    }
+
+    /// Like [`Server::job_routes`], for queries without a key. The route returns the `answers` of all groups.
+    pub fn job_routes_to_all<J: StateMachine<Query: Clone>>(self, name: &str) -> Self {
+        self.mount::<J>("jobs", name, |mount, _, common| {
+            jobs::routes(mount, common, post(jobs::query_all::<J>))
+        })
+    }
+
+    /// Gives a service from [`Server::other_groups`] the routes `/commands`, `/queries` and `/events` below
+    /// `/services/NAME`. `E` is the type of its events.
+    pub fn service_routes<G: Service<Proposal: Keyed, Query: Keyed>, E: Data>(self, name: &str) -> Self {
+        self.mount::<G>("services", name, |mount, count, common| {
+            let routing = mount.routing::<G>(count).with_keyed_queries();
+            mount.standard_routes::<G, E>().with_state(App::new(common.clone(), routing))
+        })
+    }
+
+    fn mount<G>(mut self, kind: &str, name: &str, build: Build) -> Self {
+        let path = format!("/{kind}/{name}");
+        self.mounts.retain(|earlier| earlier.path != path);
+        self.mounts.push(Mount { name: name.to_owned(), path, build, service: std::any::type_name::<G>() });
+        self
+    }
+}
