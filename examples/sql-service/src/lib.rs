@@ -2,6 +2,8 @@
 
 mod messages;
 mod script;
+mod rebuilds;
+mod runner;
 mod service;
 pub mod load;
 pub mod http;

@@ -9,7 +9,9 @@ fn main() -> std::process::ExitCode {
         .name("sql")
         .failed_records(FailedRecords::skip())
         .fast_failover()
+        .trusted_origins([])
         .routes(http::routes())
         .query_path("/db/query")
+        .probe_path("/readyz")
         .main()
 }

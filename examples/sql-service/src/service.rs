@@ -5,13 +5,12 @@ use std::time::{Duration, Instant};
 
 use lovebird::store::{Error, Result};
 use lovebird::{Context, DiskStateMachine};
-use lovebird_sqlite::rusqlite::types::ValueRef;
-use lovebird_sqlite::rusqlite::{self, params_from_iter};
-use lovebird_sqlite::{Connection, SqliteStore, Transaction, View, split_statements};
+use lovebird_sqlite::{SqliteStore, Transaction, View, rusqlite, split_statements, split_words};
 
-use crate::load;
-use crate::messages::{Command, Outcome, Request, Rows, Statement, Value, counted_bytes};
-use crate::script::{self, Control};
+use crate::messages::{Command, Outcome, Request, Statement};
+use crate::rebuilds::Rebuilds;
+use crate::runner::{Room, Runner, run};
+use crate::{load, script};
 
 /// The steps of SQLite's virtual machine that a request may take. All replicas must have the same limits, so they are not flags.
 pub const MAX_STEPS: u64 = 100_000_000;
@@ -32,15 +31,27 @@ impl DiskStateMachine for Database {
     type Query = Request;
     type Answer = Vec<Outcome>;
 
-    fn apply(&self, transaction: &mut Transaction, _: &Context, command: Command) -> Result<Vec<Outcome>> {
+    /// Version 2 knows dumps, `defer_foreign_keys` and the rebuilds of tables. It counts no steps for building an index.
+    const VERSION: u32 = 2;
+
+    fn version_needed(command: &Command) -> u32 {
+        if matches!(command, Command::Load(load::Step::RunDump { .. })) { 2 } else { 1 }
+    }
+
+    fn apply(
+        &self,
+        transaction: &mut Transaction,
+        context: &Context,
+        command: Command,
+    ) -> Result<Vec<Outcome>> {
         transaction.limit_steps(MAX_STEPS);
         Ok(match command {
             Command::Run(request) => {
                 compare_versions(&request);
-                execute(transaction, &request)
+                execute(transaction, &request, context.version())
             }
             Command::Load(step) => {
-                let rows = transaction.atomically(|| load::apply(transaction, step));
+                let rows = transaction.atomically(|| load::apply(transaction, step, context.version()));
                 vec![rows.map_or_else(failed, |rows| Outcome::Changed { rowid: 0, rows })]
             }
         })
@@ -48,12 +59,12 @@ impl DiskStateMachine for Database {
 
     fn query(&self, view: &View, _: &Context, request: Request) -> Result<Vec<Outcome>> {
         view.limit_steps(MAX_STEPS);
-        let mut room = Room(MAX_RESULT_BYTES);
-        Ok(request
-            .statements
-            .iter()
-            .map(|statement| run(view, &statement.sql, statement, &mut room).unwrap_or_else(failed))
-            .collect())
+        let mut room = Room::default();
+        let answer = |statement: &Statement| {
+            let hiding = hiding_own_tables(view, &statement.sql);
+            run(view, hiding.as_ref().unwrap_or(&statement.sql), statement, &mut room).unwrap_or_else(failed)
+        };
+        Ok(request.statements.iter().map(answer).collect())
     }
 }
 
@@ -79,27 +90,30 @@ fn failed(error: Error) -> Outcome {
     Outcome::Error(error.to_string().chars().take(500).collect())
 }
 
-fn execute(transaction: &Transaction, request: &Request) -> Vec<Outcome> {
+fn execute(transaction: &Transaction, request: &Request, version: u32) -> Vec<Outcome> {
     let is_transaction = match script::is_transaction(request) {
         Ok(is_transaction) => is_transaction,
         Err(refusal) => return vec![failed(refusal)],
     };
-    let (mut outcomes, mut room, mut foreign_keys) = (Vec::new(), Room(MAX_RESULT_BYTES), true);
+    let parts = request.statements.iter().flat_map(|statement| split_statements(&statement.sql));
+    let rebuilds = (version >= 2).then(|| Rebuilds::of(parts));
+    let mut runner = Runner { transaction, room: Room::default(), foreign_keys: true, rebuilds };
+    let mut outcomes = Vec::new();
     // Most requests have one statement, and need no savepoint.
     if let [statement] = &request.statements[..] {
-        let mut run = || run_script(transaction, statement, &mut room, &mut foreign_keys);
+        let mut run = || runner.together(|runner| runner.script(statement));
         // A transaction checks its deferred foreign keys only at its end.
         let result = if is_transaction { transaction.atomically(run) } else { run() };
         return vec![result.inspect_err(|_| transaction.roll_back()).unwrap_or_else(failed)];
     }
     for unit in request.statements.chunks(if is_transaction { usize::MAX } else { 1 }) {
         let end = outcomes.len() + unit.len();
-        let result = transaction.atomically(|| {
-            unit.iter().try_for_each(|statement| {
-                run_script(transaction, statement, &mut room, &mut foreign_keys)
-                    .map(|outcome| outcomes.push(outcome))
-            })
-        });
+        let mut run = |runner: &mut Runner<'_>| {
+            unit.iter()
+                .try_for_each(|statement| runner.script(statement).map(|outcome| outcomes.push(outcome)))
+        };
+        let result =
+            transaction.atomically(|| if is_transaction { runner.together(run) } else { run(&mut runner) });
         if let Err(error) = result {
             // A deferred foreign key fails after the last statement, and takes the place of its outcome.
             outcomes.truncate(end - 1);
@@ -114,86 +128,13 @@ fn execute(transaction: &Transaction, request: &Request) -> Vec<Outcome> {
     outcomes
 }
 
-/// The bytes that the results may still take.
-struct Room(usize);
-
-impl Room {
-    fn take(&mut self, bytes: usize) -> Result<()> {
-        let refusal =
-            || format!("the results exceed the limit of {MAX_RESULT_BYTES} bytes: ask for fewer rows");
-        self.0 = self.0.checked_sub(bytes).ok_or_else(refusal)?;
-        Ok(())
-    }
-}
-
-/// Runs SQL that may have several statements, and returns the outcome of the last one that is no [`Control`].
-fn run_script(
-    transaction: &Transaction,
-    statement: &Statement,
-    room: &mut Room,
-    foreign_keys: &mut bool,
-) -> Result<Outcome> {
-    let (mut parts, mut outcome) =
-        (split_statements(&statement.sql).peekable(), Outcome::Changed { rowid: 0, rows: 0 });
-    parts.peek().ok_or("the SQL has no statement: a -- comment ends only at a line feed")?;
-    while let Some(sql) = parts.next() {
-        if !statement.values.is_empty() && parts.peek().is_some() {
-            return Err("SQL with positional parameters must be one statement".into());
-        }
-        match Control::of(sql) {
-            Some(Control::ForeignKeys(is_on)) => *foreign_keys = is_on,
-            Some(_) => {}
-            None if *foreign_keys => outcome = run(transaction, sql, statement, room)?,
-            None => outcome = transaction.without_foreign_keys(|| run(transaction, sql, statement, room))?,
-        }
-    }
-    Ok(outcome)
-}
-
-fn run(connection: &Connection, sql: &str, statement: &Statement, room: &mut Room) -> Result<Outcome> {
-    let mut compiled = connection.prepare_cached(sql)?;
-    let parameters = params_from_iter(parameters(&compiled, statement)?);
-    let (columns, types): (Vec<_>, Vec<_>) = compiled
-        .columns()
-        .map(|column| (column.name().to_owned(), column.decl_type().unwrap_or_default().to_ascii_lowercase()))
-        .unzip();
-    if columns.is_empty() {
-        let rows = compiled.execute(parameters)? as u64;
-        return Ok(Outcome::Changed { rowid: connection.last_insert_rowid(), rows });
-    }
-    room.take(columns.iter().chain(&types).map(|text| counted_bytes(text.as_str().into())).sum())?;
-    let mut values = Vec::new();
-    compiled.for_each(parameters, |row| -> Result<()> {
-        let mut copy = Vec::with_capacity(columns.len());
-        for (index, name) in columns.iter().enumerate() {
-            let value = row.get_ref(index)?;
-            room.take(name.len() + counted_bytes(value))?;
-            copy.push(value.into());
-        }
-        values.push(copy);
-        Ok(())
-    })?;
-    Ok(Outcome::Rows(Rows { columns, types, values }))
-}
-
-fn parameters<'a>(
-    compiled: &lovebird_sqlite::Statement<'_>,
-    statement: &'a Statement,
-) -> Result<Vec<ValueRef<'a>>> {
-    let (mut values, mut parameters) = (statement.values.iter(), Vec::new());
-    for name in compiled.parameter_names() {
-        let named =
-            name.and_then(|name| statement.named.get(&name[1..]).or_else(|| statement.named.get(name)));
-        let missing = || format!("parameter {} ({}) has no value", parameters.len() + 1, name.unwrap_or("?"));
-        parameters.push(named.or_else(|| values.next()).map(Value::as_sql).ok_or_else(missing)?);
-    }
-    match values.len() {
-        0 => Ok(parameters),
-        left => Err(format!(
-            "the statement has {} parameters, but {} values",
-            parameters.len(),
-            parameters.len() + left
-        )
-        .into()),
-    }
+/// Tools take each table in the catalog for one of the user's, and would drop those that their models lack.
+fn hiding_own_tables(view: &View, sql: &str) -> Option<String> {
+    let first = split_words(sql).next()?;
+    let is_catalog =
+        |word: &&str| ["sqlite_master", "sqlite_schema"].iter().any(|name| word.eq_ignore_ascii_case(name));
+    let catalog = split_words(sql).find(is_catalog).filter(|_| first.eq_ignore_ascii_case("SELECT"))?;
+    let others = "SELECT * FROM main.sqlite_schema WHERE NOT (tbl_name = 'lovebird_notes' OR tbl_name = 'sql_service_load')";
+    // Such a copy of the catalog has no rowid.
+    Some(format!("WITH {catalog} AS ({others}) {sql}")).filter(|sql| view.prepare_cached(sql).is_ok())
 }

@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use rusqlite;
 pub use sink::Sqlite;
-pub use sql::{Connection, Statement, split_statements};
+pub use sql::{Connection, Statement, split_statements, split_words};
 pub use store::{SqliteStore, Transaction, View};
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tokio::task::{block_in_place, spawn_blocking};
 
 use super::{App, Options, output};
-use crate::load::{Step, read_file};
+use crate::load::{Step, is_database, read_dump, read_file};
 use crate::{Command, Outcome, Request};
 
 const DEFAULT_TIMEOUT_MS: u64 = 600_000;
@@ -167,7 +167,9 @@ async fn replicate(
     let reserve = || app.node().room().reserve(path.metadata()?.len() * LOAD_COPIES / 2);
     let _reservation = block_in_place(reserve).map_err(disk_failure)?;
     let (sender, mut receiver) = mpsc::channel(1);
-    let reader = spawn_blocking(move || read_file(&path, &mut |piece| Ok(sender.blocking_send(piece)?)));
+    let is_dump = !block_in_place(|| is_database(&path)).map_err(disk_failure)?;
+    let read = if is_dump { read_dump } else { read_file };
+    let reader = spawn_blocking(move || read(&path, &mut |piece| Ok(sender.blocking_send(piece)?)));
     let mut pieces = 0;
     while let Some(piece) = receiver.recv().await {
         let (_, client) = app.client(&long_call(head, hash).await?).await?;
@@ -175,7 +177,7 @@ async fn replicate(
         pieces += 1;
     }
     reader.await.map_err(internal)?.map_err(refused)?;
-    let (_, done) =
-        app.propose(&long_call(head, hash).await?, Command::Load(Step::Install { load, pieces })).await?;
+    let last = if is_dump { Step::RunDump { load, pieces } } else { Step::Install { load, pieces } };
+    let (_, done) = app.propose(&long_call(head, hash).await?, Command::Load(last)).await?;
     accepted(done.reply)
 }

@@ -2,10 +2,11 @@
 //!
 //! | route | takes |
 //! |---|---|
-//! | `POST /db/execute`, `POST /db/request` | statements that write or read. All go through the log |
+//! | `POST /db/execute`, `POST /db/request` | statements that write or read. They go through the log, unless all begin with `EXPLAIN` |
 //! | `GET /db/query?q=SQL`, `POST /db/query` | statements that read |
 //! | `GET /db/backup` | nothing, and returns a SQLite file |
-//! | `POST /db/load` | a SQLite file of any size, which [replaces the database](crate::load). It waits in the data directory |
+//! | `POST /db/load` | a SQLite file of any size, which [replaces the database](crate::load), or a dump, which runs on it. It waits in the data directory |
+//! | `GET /readyz`, `GET /nodes` | rqlite's parameters `noleader`, `nonvoters` and `ver=2` |
 //!
 //! A body is `["SQL", ["SQL", 1, "two"], ["SQL", {"name": 3}]]`, or plain SQL as `text/plain`. A blob is `[1, 255]` or `"x'01ff'"`.
 //!
@@ -27,6 +28,7 @@
 mod input;
 mod output;
 mod files;
+mod cluster;
 
 use std::time::Instant;
 
@@ -38,6 +40,7 @@ use lovebird::serve::axum::response::Response;
 use lovebird::serve::axum::routing::{get, post};
 use lovebird::serve::{self, Call, Failure};
 use lovebird::{OnDisk, QueryError};
+use lovebird_sqlite::split_words;
 
 use crate::{Command, Database, Request, Statement};
 
@@ -51,6 +54,8 @@ pub fn routes() -> Router<App> {
         .route("/db/query", get(query).post(query))
         .route("/db/backup", get(files::backup))
         .route("/db/load", post(files::load))
+        .route("/readyz", get(cluster::readyz))
+        .route("/nodes", get(cluster::nodes))
 }
 
 async fn execute(
@@ -60,7 +65,13 @@ async fn execute(
     call: Call,
 ) -> Result<Response, Failure> {
     let start = Instant::now();
-    let request = Request::new(input::statements(&headers, call.body())?, options.has("transaction"));
+    let statements = input::statements(&headers, call.body())?;
+    let is_explain =
+        |it: &Statement| split_words(&it.sql).next().is_some_and(|word| word.eq_ignore_ascii_case("EXPLAIN"));
+    if statements.iter().all(is_explain) {
+        return ask(&app, &options, &call, statements).await;
+    }
+    let request = Request::new(statements, options.has("transaction"));
     let (_, done) = app.propose(&call, Command::Run(request)).await?;
     Ok(output::respond(done.reply, &options, start))
 }
@@ -72,14 +83,23 @@ async fn query(
     headers: HeaderMap,
     call: Call,
 ) -> Result<Response, Failure> {
-    let start = Instant::now();
     let statements = match options.get("q") {
         _ if method == Method::POST => input::statements(&headers, call.body())?,
         Some(sql) => vec![Statement::new(sql, [])],
         None => return Err(Failure::invalid("the query is missing: give its SQL as the parameter q")),
     };
-    let (_, client) = app.client(&call).await?;
-    let done = match client.query(Request::new(statements, false), options.read(&call)?).await {
+    ask(&app, &options, &call, statements).await
+}
+
+async fn ask(
+    app: &App,
+    options: &Options,
+    call: &Call,
+    statements: Vec<Statement>,
+) -> Result<Response, Failure> {
+    let start = Instant::now();
+    let (_, client) = app.client(call).await?;
+    let done = match client.query(Request::new(statements, false), options.read(call)?).await {
         // This service turns all errors of its SQL into answers, so only the node can have ended the query.
         Err(QueryError::Panicked { .. }) => {
             let text = "the query needs too much memory or disk space: the node's log says which";
@@ -87,5 +107,5 @@ async fn query(
         }
         result => result?,
     };
-    Ok(output::respond(done.answer, &options, start))
+    Ok(output::respond(done.answer, options, start))
 }

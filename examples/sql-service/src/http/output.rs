@@ -30,7 +30,10 @@ pub(super) fn respond(outcomes: Vec<Outcome>, options: &Options, start: Instant)
     ([(CONTENT_TYPE, "application/json")], text).into_response()
 }
 
-fn table(Rows { columns, mut types, values }: Rows, options: &Options) -> Json {
+fn table(Rows { columns, mut types, mut values }: Rows, options: &Options) -> Json {
+    for (index, _) in types.iter().enumerate().filter(|(_, name)| *name == "timestamp") {
+        values.iter_mut().for_each(|row| to_rfc_3339(&mut row[index]));
+    }
     // Clients convert all values of a column by its type. So an expression gets a type only if its values agree.
     for (index, name) in types.iter_mut().enumerate().filter(|(_, name)| name.is_empty()) {
         let mut found = values
@@ -55,6 +58,18 @@ fn table(Rows { columns, mut types, values }: Rows, options: &Options) -> Json {
         table["values"] = rows.map(Iterator::collect::<Json>).collect();
     }
     table
+}
+
+/// rqlite's clients parse each value of a `TIMESTAMP` column, and only in this form. SQLite's times are in UTC.
+fn to_rfc_3339(value: &mut Value) {
+    let Value::Text(text) = value else { return };
+    let shape = text.replace(|sign: char| sign.is_ascii_digit(), "0");
+    if shape
+        .strip_prefix("0000-00-00 00:00:00")
+        .is_some_and(|rest| rest.is_empty() || rest.trim_end_matches('0') == ".")
+    {
+        *text = text.replace(' ', "T") + "Z";
+    }
 }
 
 fn value(value: Value, blob_array: bool) -> Json {

@@ -15,12 +15,12 @@ use super::{Piece, is_internal, quoted};
 use crate::MAX_STEPS;
 use crate::messages::counted_bytes;
 
-const PIECE_BYTES: usize = 512 << 10;
+pub(super) const PIECE_BYTES: usize = 512 << 10;
 
 /// With the other rows of its piece, such a row still fits into a command.
-const MAX_ROW_BYTES: usize = 15 << 20;
+pub(super) const MAX_ROW_BYTES: usize = 15 << 20;
 
-type Output<'a> = &'a mut dyn FnMut(Piece) -> Result<()>;
+pub(super) type Output<'a> = &'a mut dyn FnMut(Piece) -> Result<()>;
 
 /// A table, an index, a view or a trigger.
 struct Object {
@@ -68,11 +68,16 @@ pub fn read_file(path: &Path, out: Output<'_>) -> Result<()> {
     triggers.iter().try_for_each(|object| out(once(&object.sql)?))
 }
 
-fn open(path: &Path) -> Result<Connection> {
+/// Whether a file begins like a database. Any other one may be a dump.
+pub fn is_database(path: &Path) -> std::io::Result<bool> {
     let mut start = Vec::new();
     File::open(path)?.take(16).read_to_end(&mut start)?;
-    if start != b"SQLite format 3\0" {
-        return Err("it is not a SQLite file: send one uncompressed, with curl's --data-binary. `sqlite3 new.db < dump.sql` converts a dump".into());
+    Ok(start.starts_with(b"SQLite format 3"))
+}
+
+fn open(path: &Path) -> Result<Connection> {
+    if !is_database(path)? {
+        return Err("it is not a SQLite file: send one uncompressed, with curl's --data-binary".into());
     }
     let source = Connection::open(path)?;
     source
@@ -95,9 +100,12 @@ fn try_schema(objects: &[Object], scratch: &Path) -> Result<bool> {
     // This context has the newest rules for SQL.
     SqliteStore::begin_call(&mut transaction, &Context::for_test(0, UNIX_EPOCH))?;
     transaction.limit_steps(MAX_STEPS);
-    for Object { sql, .. } in objects {
-        transaction.execute(sql, []).map_err(|error| format!("{error}, in: {sql}"))?;
-    }
+    transaction.changing_schema(|| -> Result<()> {
+        for Object { sql, .. } in objects {
+            transaction.execute(sql, []).map_err(|error| format!("{error}, in: {sql}"))?;
+        }
+        Ok(())
+    })?;
     Ok(transaction.query_row(
         "SELECT count(*) FROM sqlite_schema WHERE name = 'sqlite_sequence'",
         [],

@@ -1,18 +1,23 @@
-//! Replaces the database by the contents of a SQLite file.
+//! Replaces the database by the contents of a SQLite file, or runs a dump.
 //!
 //! The node that has the file turns it into [`Piece`]s of SQL, so the store's rules hold for loaded data too. Commands collect the pieces
 //! in the table `sql_service_load`. One last command drops the old tables and runs the pieces. So a query sees the old data or the new,
 //! and a load that fails or is abandoned leaves the old data. Other commands wait while that last one runs.
+//! A dump travels in the same way, but drops nothing unless its SQL does.
 
+mod dump;
 mod file;
 
-pub use file::read_file;
+pub use dump::read_dump;
+pub use file::{is_database, read_file};
 use lovebird::store::Result;
-use lovebird_sqlite::Transaction;
 use lovebird_sqlite::rusqlite::params_from_iter;
+use lovebird_sqlite::{Transaction, split_statements};
 use serde::{Deserialize, Serialize};
 
-use crate::{MAX_STEPS, Value};
+use crate::rebuilds::Rebuilds;
+use crate::runner::{Room, Runner};
+use crate::{MAX_STEPS, Outcome, Statement, Value};
 
 /// A command of a load.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -35,9 +40,16 @@ pub enum Step {
     },
     /// Removes the pieces of this load, if there are any.
     Discard(i64),
+    /// Runs the pieces of a dump, as one transaction.
+    RunDump {
+        /// Identifies the load.
+        load: i64,
+        /// The number of its pieces.
+        pieces: u32,
+    },
 }
 
-/// A statement that runs once for each of some rows of parameters.
+/// A statement that runs once for each of some rows of parameters, or some statements of a dump.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Piece {
     sql: String,
@@ -63,7 +75,7 @@ impl Piece {
 }
 
 /// Returns the number of rows that the step has loaded.
-pub(crate) fn apply(transaction: &Transaction, step: Step) -> Result<u64> {
+pub(crate) fn apply(transaction: &Transaction, step: Step, version: u32) -> Result<u64> {
     let staged = |load: i64| {
         let sql = "SELECT number + 1 FROM sql_service_load WHERE load = ? ORDER BY number DESC";
         transaction.query_row(sql, [load], |row| row.get::<_, u32>(0)).ok()
@@ -82,9 +94,15 @@ pub(crate) fn apply(transaction: &Transaction, step: Step) -> Result<u64> {
             Ok(0)
         }
         Step::Install { load, pieces } if staged(load) == Some(pieces) => {
-            transaction.without_foreign_keys(|| install(transaction, pieces))
+            let work = || transaction.without_foreign_keys(|| install(transaction, pieces));
+            if version >= 2 { transaction.changing_schema(work) } else { work() }
         }
-        Step::Stage { .. } | Step::Install { .. } => Err("another load has begun meanwhile".into()),
+        Step::RunDump { load, pieces } if staged(load) == Some(pieces) => {
+            transaction.changing_schema(|| run_dump(transaction, pieces))
+        }
+        Step::Stage { .. } | Step::RunDump { .. } | Step::Install { .. } => {
+            Err("another load has begun meanwhile".into())
+        }
         Step::Discard(load) => {
             if staged(load).is_some() {
                 transaction.execute("DROP TABLE sql_service_load", [])?;
@@ -103,6 +121,27 @@ fn install(transaction: &Transaction, pieces: u32) -> Result<u64> {
             transaction.execute(&format!("DROP {kind} {}", quoted(&name)), [])?;
         }
     }
+    consume(transaction, pieces, |piece| {
+        Ok(piece.run(transaction).map_err(|error| format!("{error}, in: {}", piece.sql))?)
+    })
+}
+
+/// As in plain SQLite, foreign keys are off unless the dump turns them on.
+fn run_dump(transaction: &Transaction, pieces: u32) -> Result<u64> {
+    let mut runner = Runner { transaction, room: Room::default(), foreign_keys: false, rebuilds: None };
+    consume(transaction, pieces, |piece| {
+        runner.rebuilds = Some(Rebuilds::of(split_statements(&piece.sql)));
+        let run = |sql: &str| match runner.script(&Statement::new(sql, [])) {
+            Ok(Outcome::Changed { rows, .. }) => Ok(rows),
+            Ok(_) => Ok(0),
+            Err(error) => Err(format!("{error}, in: {sql:.200}").into()),
+        };
+        split_statements(&piece.sql).map(run).sum()
+    })
+}
+
+/// Passes each staged piece to `run`, and adds up the rows that it returns.
+fn consume(transaction: &Transaction, pieces: u32, mut run: impl FnMut(Piece) -> Result<u64>) -> Result<u64> {
     let mut rows = 0;
     for number in 0..pieces {
         transaction.limit_steps(MAX_STEPS);
@@ -110,7 +149,7 @@ fn install(transaction: &Transaction, pieces: u32) -> Result<u64> {
         let take = "DELETE FROM sql_service_load WHERE number = ? RETURNING sql, rows";
         let piece =
             transaction.query_row(take, [number], |row| Ok(Piece { sql: row.get(0)?, rows: row.get(1)? }))?;
-        rows += piece.run(transaction).map_err(|error| format!("{error}, in: {}", piece.sql))?;
+        rows += run(piece)?;
     }
     transaction.execute("DROP TABLE sql_service_load", [])?;
     Ok(rows)
@@ -120,6 +159,6 @@ fn is_internal(table: &str) -> bool {
     table.starts_with("sqlite_") || ["lovebird_notes", "sql_service_load"].contains(&table)
 }
 
-fn quoted(name: &str) -> String {
+pub(crate) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }

@@ -100,7 +100,7 @@ class Api(unittest.TestCase):
             cluster.results(3, "/db/load", path.read_bytes(), Idempotency_Key="load")
             cluster.results(3, "/db/execute", ["INSERT INTO big VALUES (1)"])
             self.assertEqual(cluster.rows("SELECT count(*) FROM big"), [[count]])
-        self.assertEqual(cluster.rows("SELECT name FROM sqlite_schema ORDER BY 1"), [["big"], ["lovebird_notes"]])
+        self.assertEqual(cluster.rows("SELECT name FROM sqlite_schema ORDER BY 1"), [["big"]])
 
     def test_nodes_warn_of_another_version_of_sqlite(self) -> None:
         def warned() -> list[bool]:

@@ -6,6 +6,8 @@ mod refusals;
 mod requests;
 mod limits;
 mod loading;
+mod dumps;
+mod migrations;
 mod files;
 mod images;
 mod events;

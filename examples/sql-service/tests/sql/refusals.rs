@@ -76,7 +76,6 @@ fn files_settings_and_temporary_objects_are_refused() {
             "CREATE TEMP TRIGGER x INSERT ON t BEGIN SELECT 1; END",
             "CREATE TRIGGER temp.x INSERT ON t BEGIN SELECT 1; END",
             "PRAGMA foreign_keys = OFF",
-            "PRAGMA defer_foreign_keys = ON",
             "PRAGMA writable_schema = ON",
             "PRAGMA max_page_count = 1",
             "PRAGMA optimize",

@@ -12,6 +12,7 @@ use tempfile::TempDir;
 /// Its time is 2001-09-09 01:46:40.250.
 pub fn context(index: u64) -> Context {
     Context::for_test(index, UNIX_EPOCH + Duration::from_millis(1_000_000_000_250))
+        .with_version(Database::VERSION)
 }
 
 pub struct Replica {

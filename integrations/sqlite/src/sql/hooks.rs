@@ -60,6 +60,12 @@ pub(super) struct Call {
     pub(super) strict: Option<Context>,
     /// The number of open savepoints.
     pub(super) depth: u32,
+    /// Whether all foreign keys are deferred until the outermost savepoint ends.
+    pub(super) defers_all: bool,
+    /// Whether the service is within `changing_schema`.
+    pub(super) batches_schema: bool,
+    /// Whether a change of the schema still needs its checks and its reload.
+    pub(super) is_schema_unsettled: bool,
     /// The authorizer has seen a statement that drops this table.
     pub(super) dropped_table: Option<String>,
     pub(super) activity: Activity,

@@ -9,6 +9,7 @@
 //! | `statement` | compiles and runs a statement |
 //! | `session` | transactions, calls and failures of one connection |
 //! | `schema` | reloads and checks the schema |
+//! | `migrations` | puts the checks of the schema and of foreign keys off to the end of a script |
 //! | `foreign_keys` | checks deferred keys, and the children of a table that is dropped |
 //! | `hooks` | counts steps, and watches rowids |
 //! | `functions` | time and random numbers from the log |
@@ -18,13 +19,15 @@
 //! 1. A service never gets rusqlite's connection. So each error passes `Session::judge`.
 //! 2. The statement cache skips the authorizer. So no text that passes `rules::classify` equals a cached statement of the library.
 //! 3. SQLite never compiles a service's statement again while it runs, because that would count as steps.
-//! 4. Between statements, the schema in memory is the one that a restart would load.
+//! 4. Between statements, the schema in memory is the one that a restart would load. Within `changing_schema`, it
+//!    is that one, changed by the same statements on each replica.
 
 mod tokens;
 mod rules;
 mod statement;
 mod session;
 mod schema;
+mod migrations;
 mod foreign_keys;
 mod hooks;
 mod functions;
@@ -34,7 +37,7 @@ use std::fmt;
 use rusqlite::{Params, Result, Row};
 pub(crate) use session::Session;
 pub use statement::Statement;
-pub use tokens::split_statements;
+pub use tokens::{split_statements, split_words};
 
 const MAX_VALUE_BYTES: i32 = 16 << 20;
 const CACHED_STATEMENTS: usize = 64;
@@ -61,7 +64,7 @@ const CACHED_SQL_BYTES: usize = 4096;
 /// | pragmas | only those that describe tables, indexes and foreign keys, and `user_version` and `application_id` |
 /// | temporary objects, `CREATE VIRTUAL TABLE` (FTS, R-tree), `ATTACH`, `VACUUM`, `dbstat`, `lovebird_notes` | refused |
 /// | `sqlite_schema.rootpage` | is `NULL` |
-/// | `EXPLAIN QUERY PLAN`, `PRAGMA table_list`, `sqlite_version()` | only in queries |
+/// | `EXPLAIN`, `PRAGMA table_list`, `sqlite_version()` | only in queries. Without `QUERY PLAN`, `EXPLAIN` shows the page numbers of one replica |
 /// | `floor`, `ceil`, `ceiling`, `trunc`, `sqrt`, `mod`, `pi` | work, but not in indexes or generated columns |
 /// | `pow`, `ln`, `sin` and the other mathematical functions | missing: their last digits depend on the system |
 /// | a value or a row | has at most 16 MiB, or 256 KiB in a recursive statement under a [step limit](Connection::limit_steps) |

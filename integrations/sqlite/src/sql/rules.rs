@@ -60,7 +60,7 @@ pub(super) fn classify(sql: &str, is_writer: bool, allows_deferred: bool) -> Res
     } else if first.is("PRAGMA") {
         Kind::Pragma
     } else if first.is("EXPLAIN") {
-        if is_writer || !tokens.next().is_some_and(|token| token.is("QUERY")) {
+        if is_writer {
             return Err(refusal("EXPLAIN differs between replicas: use EXPLAIN QUERY PLAN, in a query"));
         }
         Kind::QueryPlan
@@ -80,8 +80,9 @@ pub(super) fn classify(sql: &str, is_writer: bool, allows_deferred: bool) -> Res
     }
     let (mut last, mut names_catalog) = (first, false);
     for token in tokens {
-        // Tools ask for the columns of each table that the schema lists.
-        if kind != Kind::Pragma && is_among(token.name(), HIDDEN_TABLES) {
+        // Tools look up each table that the schema lists. No table's name follows `=`.
+        let is_look_up = kind == Kind::Pragma || !is_writer && token.is_string() && last.is("=");
+        if !is_look_up && is_among(token.name(), HIDDEN_TABLES) {
             return Err(refusal(format!(
                 "the name {} is reserved: if it is data, pass it as a parameter",
                 token.name()

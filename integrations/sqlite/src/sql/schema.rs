@@ -28,15 +28,19 @@ impl Schema {
         let mut select =
             raw.prepare("SELECT sql FROM sqlite_schema WHERE type IN ('table', 'index') AND sql NOT NULL")?;
         for sql in select.query_map([], |row| row.get::<_, String>(0))? {
-            let sql = sql?;
-            schema.has_autoincrement |= mentions(&sql, &["AUTOINCREMENT"]);
-            schema.may_defer |= tokens(&sql)
-                .zip(tokens(&sql).skip(1))
-                .any(|(first, next)| first.is("INITIALLY") && next.is("DEFERRED"));
-            schema.may_store_dates |=
-                mentions(&sql, &DATE_FUNCTIONS) && mentions(&sql, &["INDEX", "AS", "CHECK"]);
+            schema.add(&sql?);
         }
         Ok(schema)
+    }
+
+    /// Takes note of the SQL that has created a table or an index.
+    pub(super) fn add(&mut self, sql: &str) {
+        self.explained.clear();
+        self.has_autoincrement |= mentions(sql, &["AUTOINCREMENT"]);
+        self.may_defer |= tokens(sql)
+            .zip(tokens(sql).skip(1))
+            .any(|(first, next)| first.is("INITIALLY") && next.is("DEFERRED"));
+        self.may_store_dates |= mentions(sql, &DATE_FUNCTIONS) && mentions(sql, &["INDEX", "AS", "CHECK"]);
     }
 
     /// A bit for each of the [`DATE_FUNCTIONS`] that `sql` calls for an index, a `CHECK` or a generated column. `'now'` would corrupt
@@ -94,6 +98,13 @@ pub(super) fn table_to_reindex(raw: &Connection, alter: &str) -> Result<Option<S
         }
     }
     Ok(None)
+}
+
+/// Whether the checks and the reload after this statement can wait. They cannot if it changes the statistics, or
+/// stores column names that SQLite has chosen.
+pub(super) fn can_settle_later(sql: &str) -> bool {
+    let has = |words: &[&str]| tokens(sql).any(|token| token.is_any(words));
+    !(has(&["ALTER", "ANALYZE"]) || has(&["TABLE"]) && has(&["SELECT", "VALUES"]))
 }
 
 /// Refuses a schema in which SQLite has named a column at random. A change of one table can cause that in any view.

@@ -90,7 +90,7 @@ impl Session {
         self.must(self.raw.prepare_cached(sql).and_then(|mut statement| statement.raw_execute())).map(drop)
     }
 
-    fn must<T>(&self, result: Result<T>) -> Result<T> {
+    pub(super) fn must<T>(&self, result: Result<T>) -> Result<T> {
         result.inspect_err(|error| self.shared.guard.fail(kind_of(error).unwrap_or(ErrorKind::Other), error))
     }
 
@@ -165,8 +165,13 @@ impl Session {
         }
         self.check()?;
         self.shared.guard.limits.begin(None);
-        // Only a panic that the service has caught can leave a violation behind.
-        if self.schema.borrow().may_defer && foreign_keys::check_deferred(&self.raw).is_err() {
+        let is_unfinished = {
+            let call = self.shared.call();
+            call.is_schema_unsettled || call.defers_all
+        };
+        // Only a panic that the service has caught can leave such work, or a violation, behind.
+        if is_unfinished || self.schema.borrow().may_defer && foreign_keys::check_deferred(&self.raw).is_err()
+        {
             self.roll_back();
         }
         Ok(())
@@ -288,10 +293,12 @@ impl Session {
         }
         if result.is_err() {
             self.run("ROLLBACK TO service")?;
-            if self.generation.get() != generation {
+            // With an unsettled schema, SQLite forgets it and its compiled statements at each rollback.
+            if self.generation.get() != generation || self.shared.call().is_schema_unsettled {
                 self.reload()?;
             }
         }
+        self.end_deferral()?;
         self.run("RELEASE service")?;
         result
     }

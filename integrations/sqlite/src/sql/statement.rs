@@ -195,8 +195,7 @@ impl<'a> Statement<'a> {
                 if rules::mentions(&self.sql, &["ANALYZE"]) {
                     notes::RAISE_SCHEMA_VERSION.iter().try_for_each(|sql| session.run(sql))?;
                 }
-                schema::check(&session.raw).map_err(|error| session.judge(error))?;
-                session.reload()?;
+                session.after_schema_change(&self.sql)?;
                 stale.map_or(Ok(0), |table| {
                     Statement::new(session, &format!("REINDEX main.{}", quoted(&table)))?.execute([])
                 })

@@ -16,6 +16,10 @@ impl<'a> Token<'a> {
         is_among(self.text, words)
     }
 
+    pub(super) fn is_string(self) -> bool {
+        self.text.starts_with('\'')
+    }
+
     /// The text within any quotes. SQLite accepts even a string as a name.
     pub(super) fn name(self) -> &'a str {
         match self.text.as_bytes() {
@@ -79,6 +83,11 @@ pub(super) fn tokens(sql: &str) -> impl Iterator<Item = Token<'_>> {
             }
         }
     })
+}
+
+/// Splits SQL into its keywords, names, values and signs, without the quotes around them, and without comments.
+pub fn split_words(sql: &str) -> impl Iterator<Item = &str> {
+    tokens(sql).map(Token::name)
 }
 
 /// Splits SQL into its statements, without the semicolons, spaces and comments between them. A trigger stays whole.

@@ -52,6 +52,23 @@ impl Transaction {
         self.0.without_foreign_keys(work)
     }
 
+    /// Like `PRAGMA defer_foreign_keys = ON`: checks all foreign keys only at the end of the outermost
+    /// [`Transaction::atomically`]. Outside of one, this has no effect.
+    pub fn defer_foreign_keys(&self) -> rusqlite::Result<()> {
+        self.0.defer_foreign_keys()
+    }
+
+    /// Runs `work`, which may create or drop many tables. The store checks and reloads the whole schema once at the
+    /// end, and not after each such statement. If that check fails, the whole call is undone.
+    ///
+    /// SQLite may choose other plans within `work`. So a released service needs a new version to begin using this.
+    pub fn changing_schema<T, E: From<rusqlite::Error>>(
+        &self,
+        work: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.0.changing_schema(work)
+    }
+
     /// Undoes all changes and events of this call, and refuses its later statements. Unlike [`Transaction::atomically`], this costs
     /// nothing until it is used. Then it costs a commit.
     pub fn roll_back(&self) {
