@@ -61,6 +61,7 @@ is_installed() {
         python3-pip) python3 -m pip --version ;;
         iproute2) command -v tc ;;
         g++) command -v c++ ;;
+        nginx | pgbouncer) [ -x "/usr/sbin/$1" ] ;;
         postgresql) compgen -G '/usr/lib/postgresql/*/bin/postgres' ;;
         *) command -v "$1" ;;
     esac >/dev/null 2>&1

@@ -134,14 +134,6 @@ class FiveRecords(Case):
                     producer.send(TOPIC, b"x").get(PATIENCE_SECONDS)
         self.assertEqual(self.cluster.send(1, "/status")[1]["last"], 5)
 
-    def test_consumer_groups_are_refused(self) -> None:
-        self.assertIn("Group authorization failed", run("kcat", "-b", self.cluster.kafka[1], "-G", "g", TOPIC, fails=True))
-        one, other = self.confluent(), self.python(part=None)
-        one.subscribe([TOPIC])
-        self.assertEqual(next_error(one).code(), KafkaError.GROUP_AUTHORIZATION_FAILED)
-        other.subscribe([TOPIC])
-        self.assertRaises(errors.GroupAuthorizationFailedError, take, other, 1)
-
     def test_an_unknown_topic_is_not_created(self) -> None:
         self.assertIn("Unknown topic", self.cluster.kcat(topic="other", fails=True)[0])
         self.assertEqual(self.confluent().list_topics("other").topics["other"].error.code(), KafkaError.UNKNOWN_TOPIC_OR_PART)

@@ -23,6 +23,10 @@ fn alone(test: impl FnOnce(&tokio::runtime::Runtime)) {
 
 /// Counts how often the threads of this process have gone to sleep. Other programs cause only involuntary switches.
 fn switches() -> u64 {
+    // Other systems do not count them, so only the messages and polls are checked there.
+    if !cfg!(target_os = "linux") {
+        return 0;
+    }
     let statuses = fs::read_dir("/proc/self/task")
         .unwrap()
         .filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("status")).ok());

@@ -84,6 +84,8 @@ pub(crate) struct ArchiveScale {
 /// The sizes of the part `on-disk`.
 #[derive(Clone, Debug)]
 pub(crate) struct DiskScale {
+    /// The number of tables in the smaller dump.
+    pub(crate) dump_tables: u32,
     /// The data in the stores, the smallest first.
     pub(crate) sizes_mb: Vec<u64>,
     /// Number of single inserts between a checkpoint and a kill.
@@ -131,6 +133,7 @@ pub(crate) struct StreamsScale {
     pub(crate) table_keys: u64,
     /// Number of callers that write during reprocessing.
     pub(crate) live_callers: usize,
+    pub(crate) webhook_time: Duration,
 }
 
 impl Scale {
@@ -187,8 +190,10 @@ impl Scale {
                 read_records: 2_000_000,
                 table_keys: 20_000,
                 live_callers: 1_024,
+                webhook_time: Duration::from_secs(90),
             },
             on_disk: DiskScale {
+                dump_tables: 200,
                 sizes_mb: vec![50, 500, 5_000],
                 tail_rows: 5_000,
                 single_rows: 200_000,
@@ -246,8 +251,15 @@ impl Scale {
                 awaits_sleep: false,
                 batches_have_session: true,
             },
-            streams: StreamsScale { records: 2_000, read_records: 2_000, table_keys: 10, live_callers: 8 },
+            streams: StreamsScale {
+                records: 2_000,
+                read_records: 2_000,
+                table_keys: 10,
+                live_callers: 8,
+                webhook_time: Duration::from_secs(2),
+            },
             on_disk: DiskScale {
+                dump_tables: 2,
                 sizes_mb: vec![1],
                 tail_rows: 50,
                 single_rows: 50,

@@ -48,6 +48,17 @@ impl PostgresServer {
         command
     }
 
+    /// Runs a shell command as the server's user, in the folder that has `data`.
+    pub fn shell(&self, line: &str) -> Command {
+        let mut command = self.command("/bin/sh");
+        command.args(["-ec", line]).env("PGPORT", self.port.to_string()).stderr(Stdio::null());
+        command
+    }
+
+    pub fn folder(&self) -> &std::path::Path {
+        self.folder.path()
+    }
+
     pub fn url(&self) -> String {
         format!("postgres://test@127.0.0.1:{}/postgres", self.port)
     }

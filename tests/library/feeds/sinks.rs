@@ -16,7 +16,7 @@ use super::servers::PostgresServer;
 use super::shop::*;
 
 /// The tables refuse this number.
-const BAD: u64 = 999_999_999;
+pub const BAD: u64 = 999_999_999;
 
 pub fn sqlite(path: &Path) -> Sqlite<u64> {
     Sqlite::new(path, |db, id, number: u64| {
@@ -52,7 +52,7 @@ pub async fn in_postgres(server: &PostgresServer) -> Numbers {
 }
 
 /// A store of numbers: how to open a sink on it, how to read it, and its bad item.
-struct Store<O, R>(O, R, Option<u64>);
+pub struct Store<O, R>(pub O, pub R, pub Option<u64>);
 
 impl<K: Sink<u64>, O: Fn() -> K, R: AsyncFn() -> Numbers> Subject for Store<O, R> {
     type Item = u64;
@@ -150,22 +150,20 @@ async fn a_webhook_posts_until_the_status_is_2xx() {
         .with_feed(move |_| feed.clone())
         .started()
         .await;
-    for (index, status, text) in
-        [(1, 503, "503 Service Unavailable <b>later</b>"), (2, 302, "302 Found <b>later</b>")]
-    {
+    for (blamed, status, text) in [
+        (Some(1), 500, "record 1: the webhook has answered 500 Internal Server Error <b>later</b>"),
+        (None, 302, "the webhook has answered 302 Found <b>later</b>"),
+    ] {
         receiver.answer(status);
         cluster.client().propose(sell([status.into(), 7])).await.unwrap();
-        let error = until_feed(&cluster.operator(), "hook", 0, |at| at.failing_record == Some(index))
-            .await
-            .last_error
-            .unwrap();
-        assert_eq!(error, format!("record {index}: the webhook has answered {text}"));
+        let stopped = until_feed(&cluster.operator(), "hook", 0, |at| at.is_stopped).await;
+        assert_eq!((stopped.failing_record, stopped.last_error.as_deref()), (blamed, Some(text)));
         receiver.answer(200);
         cluster.feeds_delivered().await;
     }
     assert_eq!(
         serde_json::json!(receiver.accepted()),
-        serde_json::json!([[1, 503], [1, 7], [2, 302], [2, 7]])
+        serde_json::json!([[1, 500], [1, 7], [2, 302], [2, 7]])
     );
     let head = receiver.last_head();
     for line in ["post /hook?a=1&b=2 ", "authorization: bearer 123", "content-type: application/json"] {

@@ -1,6 +1,7 @@
 //! The Kafka port, on virtual time: what real clients cannot show.
 
 pub mod wire;
+mod compaction;
 
 use std::time::Duration;
 

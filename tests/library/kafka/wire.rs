@@ -108,7 +108,7 @@ impl Fetched {
             while !batch.is_empty() && !is_control {
                 let [_length, _attributes, _time, delta, key] = [(); 5].map(|()| varint(&mut batch));
                 batch.advance(key.max(0) as usize);
-                let length = varint(&mut batch) as usize;
+                let length = varint(&mut batch).max(0) as usize;
                 fetched.offsets.push(first + delta);
                 fetched.values.push(String::from_utf8(batch.split_to(length).into()).unwrap());
                 batch.advance(1);

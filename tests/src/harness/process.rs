@@ -20,7 +20,16 @@ impl Process {
     /// Runs `program` and appends its output to the file `output`.
     pub fn start(program: &Path, arguments: &[String], output: &Path) -> Process {
         let file = File::options().create(true).append(true).open(output).unwrap();
-        let child = Command::new(program)
+        let mut command = Command::new(program);
+        // A node would warn of the variables that steer the tests.
+        if arguments.iter().any(|argument| argument == "node") {
+            for (name, _) in
+                std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("LOVEBIRD_"))
+            {
+                command.env_remove(name);
+            }
+        }
+        let child = command
             .args(arguments)
             .env_remove("RUST_LOG")
             .stdin(Stdio::null())

@@ -6,7 +6,7 @@ use lovebird::feeds::commands;
 use lovebird::jobs::{JobClient, JobVersion};
 use lovebird::tables::Table;
 use lovebird::topics::{Retention, Topic};
-use lovebird_kafka::{BoundPort, Port};
+use lovebird_kafka::{BoundPort, Offsets, Port};
 
 use super::GroupCluster;
 use super::feeds::{COPIES, LINK, Tally};
@@ -52,14 +52,19 @@ impl Setup {
                     .groups(COPIES, 1, |_| Tally::default())
                     .feed(source().link::<Tally, _>(LINK, COPIES, Some))
             }
-            Setup::Kafka => builder.topic::<String>(TOPIC, 1, Retention::forever()),
+            Setup::Kafka => {
+                builder
+                    .topic::<String>(TOPIC, 1, Retention::forever())
+                    .groups(Offsets::NAME, 1, |_| Offsets::default())
+            }
         }
     }
 
     /// The names that must exist before a measurement begins.
     pub(super) fn names(self) -> Vec<String> {
         match self {
-            Setup::Topic | Setup::Kafka => vec![TOPIC.to_owned()],
+            Setup::Topic => vec![TOPIC.to_owned()],
+            Setup::Kafka => [TOPIC, Offsets::NAME].map(String::from).into(),
             Setup::Tables => TABLES.map(String::from).into(),
             Setup::Job => (1..=3).map(version_name).chain([TOPIC, COPIES].map(String::from)).collect(),
         }

@@ -1,8 +1,12 @@
 //! `lovebird::serve` in real processes, with `curl` and Python as its clients.
 
 mod deployment;
+mod browsers;
 mod json;
+mod mounts;
 mod security;
+mod settings;
+mod tenants;
 mod upgrade;
 
 use std::process::Command;
@@ -13,8 +17,12 @@ use serde_json::{Value, json};
 const FLAGS: [&str; 2] = ["--election-ms", "1000"];
 
 fn stopped(size: u64) -> Cluster {
+    stopped_with("seats", size)
+}
+
+fn stopped_with(name: &str, size: u64) -> Cluster {
     let mut cluster = Cluster::stopped_shared(size, &FLAGS);
-    cluster.nodes.iter_mut().for_each(|node| node.program = program::example("seats"));
+    cluster.nodes.iter_mut().for_each(|node| node.program = program::example(name));
     cluster
 }
 

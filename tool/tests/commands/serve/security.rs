@@ -8,7 +8,7 @@ use crate::support::run;
 use crate::tls::Certificates;
 
 /// Turns the tool's flags into those of curl.
-fn curl_as(flags: &str) -> Command {
+pub(super) fn curl_as(flags: &str) -> Command {
     let mut curl = curl();
     curl.args(flags.replace("--tls-ca", "--cacert").replace("--tls-", "--").split(' ').take(6));
     curl

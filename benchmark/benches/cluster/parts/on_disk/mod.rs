@@ -5,6 +5,7 @@ mod checksums;
 mod sizes;
 mod footprint;
 mod fill;
+mod dump;
 
 use std::path::Path;
 
@@ -27,6 +28,8 @@ pub(crate) enum DiskRow {
     Sqlite,
     /// The same with redb.
     Redb,
+    /// Dumps with few and with many tables, beside plain SQLite.
+    Dump,
 }
 
 /// Measures these rows, or all rows if `rows` is empty.
@@ -44,6 +47,7 @@ pub(crate) async fn measure(
             DiskRow::Checksums => checksums::measure(&dir, scale).await,
             DiskRow::Sqlite => sizes::measure::<Sqlite>(&dir, scale).await,
             DiskRow::Redb => sizes::measure::<Redb>(&dir, scale).await,
+            DiskRow::Dump => dump::measure(&dir, scale),
         };
         part.map_err(|error| format!("on disk, {row:?}: {error}"))
     });

@@ -33,6 +33,8 @@ const RATIO_MIN: f64 = 0.3;
 const LARGE_QUEUE: &[&str] =
     &["-X", "queued.min.messages=10000000", "-X", "queued.max.messages.kbytes=2000000"];
 
+const ASSIGN: &[&str] = &["-C", "-t", TOPIC];
+
 /// A record begins with its number, in this many digits.
 const DIGITS: usize = 8;
 
@@ -50,21 +52,30 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let written = write_batches(&topic, texts, scale).await?;
     tokio::time::sleep(scale.feeds.rest).await;
 
-    let (mut plain, mut kcat) = (Vec::new(), Vec::new());
-    for side in (0..scale.rounds).flat_map(turns) {
-        match side {
-            0 => plain.push(subscription_rate(&topic, &written).await?),
-            _ => kcat.push(kcat_rate(&cluster, &written, LARGE_QUEUE).await?),
+    let [mut plain, mut kcat, mut in_group]: [Vec<f64>; 3] = Default::default();
+    for round in 0..scale.rounds {
+        plain.push(subscription_rate(&topic, &written).await?);
+        let group = format!("round-{round}");
+        for side in turns(round) {
+            match side {
+                0 => kcat.push(kcat_rate(&cluster, &written, &[LARGE_QUEUE, ASSIGN].concat()).await?),
+                _ => in_group.push(
+                    kcat_rate(&cluster, &written, &[LARGE_QUEUE, &["-G", &group, TOPIC]].concat()).await?,
+                ),
+            }
         }
     }
-    let by_default = kcat_rate(&cluster, &written[..written.len() / 2], &[]).await?;
+    let by_default = kcat_rate(&cluster, &written[..written.len() / 2], ASSIGN).await?;
     let goal = at_least(FIGURE, "a subscription", RATIO_MIN, median(&kcat), median(&plain));
-    let lines: [(_, &[f64]); 3] = [
+    let of_group =
+        at_least("a consumer in a group", "one that assigns", 0.9, median(&in_group), median(&kcat));
+    let lines: [(_, &[f64]); 4] = [
         ("a subscription", &plain),
         ("kcat with a large queue", &kcat),
+        ("the same in a consumer group", &in_group),
         ("kcat with its defaults, one round", &[by_default]),
     ];
-    Ok(Part { goals: vec![goal], ..results("kcat", "readers of a topic, records/s", &lines) })
+    Ok(Part { goals: vec![goal, of_group], ..results("kcat", "readers of a topic, records/s", &lines) })
 }
 
 fn text(number: u64, noise: &[u8]) -> String {
@@ -99,7 +110,7 @@ async fn subscription_rate(topic: &Client<Topic<String>>, written: &[Value]) -> 
 
 async fn kcat_rate(cluster: &GroupCluster, written: &[Value], settings: &[&str]) -> Outcome<f64> {
     let (mut command, log) = (Command::new("kcat"), cluster.dir().join("kcat.log"));
-    command.args(["-C", "-b", &cluster.kafka_addresses.join(","), "-t", TOPIC]);
+    command.args(["-b", &cluster.kafka_addresses.join(",")]);
     command.args(["-o", "beginning", "-c", &written.len().to_string()]).args(settings);
     let (_process, output) = Process::start_connected("kcat", command, &log)?;
     let reading = async {

@@ -7,6 +7,7 @@ mod topic;
 mod table;
 mod reprocessing;
 mod kcat;
+mod webhook;
 
 use std::path::Path;
 
@@ -30,6 +31,8 @@ pub(crate) enum StreamsRow {
     Reprocessing,
     /// `kcat` and a subscription read the same topic.
     Kcat,
+    /// A webhook delivers a backlog to receivers with limits.
+    Webhook,
 }
 
 /// Measures these rows, or all rows if `rows` is empty.
@@ -43,6 +46,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale, rows: &[StreamsRow]) -> O
             StreamsRow::Table => table::measure(&dir, scale).await,
             StreamsRow::Reprocessing => reprocessing::measure(&dir, scale).await,
             StreamsRow::Kcat => kcat::measure(&dir, scale).await,
+            StreamsRow::Webhook => webhook::measure(&dir, scale).await,
         };
         part.map_err(|error| format!("streams, {row:?}: {error}"))
     });
