@@ -15,9 +15,8 @@ from alembic.autogenerate import compare_metadata
 from alembic.migration import MigrationContext
 from alembic.operations import Operations
 from cluster import HOST, Cluster, run, until
-from django.conf import settings
+from django import conf, db
 from django.core.management import call_command
-from django.db import connection as django_connection
 from django.db.migrations.executor import MigrationExecutor
 from pyrqlite import dbapi2
 
@@ -63,8 +62,9 @@ class Frameworks(unittest.TestCase):
         self.assertNotIn("error", self.cluster.write(json.dumps([sql]), "/db/execute")["results"][0], sql)
 
     def on_both(self, sql):
-        self.plain.executescript(sql)
-        self.execute(sql)
+        if sql:
+            self.plain.executescript(sql)
+            self.execute(sql)
 
     def get(self, node, path):
         with closing(HTTPConnection(self.cluster.http[node])) as connection:
@@ -85,10 +85,10 @@ class Frameworks(unittest.TestCase):
             f"django.contrib.{name}" for name in ("contenttypes", "auth", "sessions", "sites", "flatpages")
         ]
         database = {"ENGINE": "django.db.backends.sqlite3", "NAME": self.plain_file}
-        settings.configure(INSTALLED_APPS=apps, DATABASES={"default": database})
+        conf.settings.configure(INSTALLED_APPS=apps, DATABASES={"default": database})
         django.setup()
-        self.addCleanup(django_connection.close)
-        executor = MigrationExecutor(django_connection)
+        self.addCleanup(db.connection.close)
+        executor = MigrationExecutor(db.connection)
         for migration, _ in executor.migration_plan(executor.loader.graph.leaf_nodes()):
             self.on_both(
                 call_command("sqlmigrate", migration.app_label, migration.name, stdout=io.StringIO())
@@ -136,6 +136,7 @@ class Frameworks(unittest.TestCase):
         reflected = sa.MetaData()
         for url in [f"sqlite:///{self.plain_file}", f"rqlite+pyrqlite://{self.cluster.http[2]}/"]:
             with sa.create_engine(url, poolclass=sa.NullPool).begin() as connection:
+                connection.dialect.server_version_info = (3, 55)
                 context = MigrationContext.configure(connection)
                 op = Operations(context)
                 owner = op.create_table(

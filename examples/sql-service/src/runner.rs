@@ -38,10 +38,22 @@ pub(crate) struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    /// Runs statements that fail as a whole.
+    /// Like [`Runner::checked`], for a transaction that is the whole request.
     pub(crate) fn together<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         let transaction = self.transaction;
-        if self.rebuilds.is_some() { transaction.changing_schema(|| work(self)) } else { work(self) }
+        if self.rebuilds.is_some() { transaction.changing_schema(|| self.checked(work)) } else { work(self) }
+    }
+
+    /// Runs one transaction, and checks the foreign keys that it has suspended. The caller undoes it after an error.
+    pub(crate) fn checked<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        let result = work(self);
+        if let Some(rebuilds) = &mut self.rebuilds
+            && let Some(orphans_before) = rebuilds.end()
+            && result.is_ok()
+        {
+            without_step_limit(self.transaction, || rebuilds.check(self.transaction, orphans_before))?;
+        }
+        result
     }
 
     /// Runs SQL that may have several statements, and returns the outcome of the last one that is no [`Control`].
@@ -75,14 +87,11 @@ impl Runner<'_> {
             }
             // The keys are checked at the end of the transaction all the same.
             ["pragma", "defer_foreign_keys", _, "0" | "off" | "false" | "no", ..] => Ok(None),
-            _ if rebuilds.is_indivisible(words) => {
-                // The node's limits for time and space still hold.
-                self.transaction.limit_steps(u64::MAX);
-                let foreign_keys = self.foreign_keys && !rebuilds.is_replacing(self.transaction, words);
-                let result = self.run(sql, statement, foreign_keys);
-                self.transaction.limit_steps(MAX_STEPS);
-                result.map(Some)
-            }
+            _ if rebuilds.is_indivisible(sql, words) => without_step_limit(self.transaction, || {
+                let suspends = |rebuilds: &mut Rebuilds| rebuilds.suspends_keys(self.transaction, words);
+                let foreign_keys = self.foreign_keys && !self.rebuilds.as_mut().is_some_and(suspends);
+                self.run(sql, statement, foreign_keys).map(Some)
+            }),
             _ => self.run(sql, statement, self.foreign_keys).map(Some),
         }
     }
@@ -92,6 +101,14 @@ impl Runner<'_> {
         let mut work = || run(transaction, sql, statement, &mut self.room);
         if foreign_keys { work() } else { transaction.without_foreign_keys(work) }
     }
+}
+
+/// The node's limits for time and space still hold.
+fn without_step_limit<T>(transaction: &Transaction, work: impl FnOnce() -> T) -> T {
+    transaction.limit_steps(u64::MAX);
+    let result = work();
+    transaction.limit_steps(MAX_STEPS);
+    result
 }
 
 pub(crate) fn run(

@@ -108,12 +108,12 @@ fn execute(transaction: &Transaction, request: &Request, version: u32) -> Vec<Ou
     }
     for unit in request.statements.chunks(if is_transaction { usize::MAX } else { 1 }) {
         let end = outcomes.len() + unit.len();
-        let mut run = |runner: &mut Runner<'_>| {
+        let run = |runner: &mut Runner<'_>| {
             unit.iter()
                 .try_for_each(|statement| runner.script(statement).map(|outcome| outcomes.push(outcome)))
         };
-        let result =
-            transaction.atomically(|| if is_transaction { runner.together(run) } else { run(&mut runner) });
+        let result = transaction
+            .atomically(|| if is_transaction { runner.together(run) } else { runner.checked(run) });
         if let Err(error) = result {
             // A deferred foreign key fails after the last statement, and takes the place of its outcome.
             outcomes.truncate(end - 1);

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use futures_util::{StreamExt, stream};
-use lovebird::Room;
 use lovebird::serve::axum::body::Body;
 use lovebird::serve::axum::extract::{FromRequest, Query, State};
 use lovebird::serve::axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
@@ -16,6 +15,7 @@ use lovebird::serve::axum::http::request::Parts;
 use lovebird::serve::axum::http::{self, StatusCode};
 use lovebird::serve::axum::response::{IntoResponse, Response};
 use lovebird::serve::{Call, Failure};
+use lovebird::{Read, Room};
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
 use tokio::task::{block_in_place, spawn_blocking};
@@ -150,6 +150,19 @@ async fn receive(body: Body, path: &Path, room: &Room) -> Result<Vec<u8>, Failur
     Ok(hash.finalize().to_vec())
 }
 
+/// An older leader would refuse only the last step, and could not say why.
+async fn check_version_for_dump(app: &App, call: &Call) -> Result<(), Failure> {
+    let (None, client) = app.client(call).await? else { return Ok(()) };
+    // After this query, the node knows the version in force.
+    client.query(Request::new(Vec::new(), false), Read::Linearizable).await?;
+    match app.node().status().versions.service {
+        ..2 => Err(refused(
+            "it is not a SQLite file, and dumps need version 2 of this service: upgrade all nodes",
+        )),
+        _ => Ok(()),
+    }
+}
+
 async fn replicate(
     app: &App,
     head: &Parts,
@@ -168,6 +181,9 @@ async fn replicate(
     let _reservation = block_in_place(reserve).map_err(disk_failure)?;
     let (sender, mut receiver) = mpsc::channel(1);
     let is_dump = !block_in_place(|| is_database(&path)).map_err(disk_failure)?;
+    if is_dump {
+        check_version_for_dump(app, &long_call(head, hash).await?).await?;
+    }
     let read = if is_dump { read_dump } else { read_file };
     let reader = spawn_blocking(move || read(&path, &mut |piece| Ok(sender.blocking_send(piece)?)));
     let mut pieces = 0;

@@ -19,6 +19,7 @@
 //! | `level` | `none` reads this node's state, unless `freshness` is given. All other levels are linearizable |
 //! | `associative` | returns rows as objects |
 //! | `blob_array` | returns blobs as arrays, not in Base64 |
+//! | `raw_times` | returns the values of a `TIMESTAMP` column as they are stored, not as in RFC 3339 |
 //! | `timings` | adds the seconds of the whole request |
 //! | `pretty` | indents the JSON |
 //! | `timeout_ms` | 5 seconds by default, and ten minutes for each command of a load |

@@ -31,7 +31,9 @@ pub(super) fn respond(outcomes: Vec<Outcome>, options: &Options, start: Instant)
 }
 
 fn table(Rows { columns, mut types, mut values }: Rows, options: &Options) -> Json {
-    for (index, _) in types.iter().enumerate().filter(|(_, name)| *name == "timestamp") {
+    for (index, _) in
+        types.iter().enumerate().filter(|(_, name)| *name == "timestamp" && !options.has("raw_times"))
+    {
         values.iter_mut().for_each(|row| to_rfc_3339(&mut row[index]));
     }
     // Clients convert all values of a column by its type. So an expression gets a type only if its values agree.

@@ -13,8 +13,12 @@ use crate::rebuilds::with_words;
 use crate::script::Control;
 
 /// These tune the connection or the file of the tool that has written the dump.
-const LOCAL_PRAGMAS: &str = "auto_vacuum busy_timeout cache_size defer_foreign_keys encoding journal_mode locking_mode \
+const LOCAL_PRAGMAS: &str = "auto_vacuum busy_timeout cache_size encoding journal_mode locking_mode \
     optimize page_size synchronous temp_store writable_schema";
+
+/// A dump would empty `sqlite_sequence` before it fills it. The other tables must keep their counters.
+const DROP_OLDER_SEQUENCE: &str =
+    "DELETE FROM sqlite_sequence WHERE rowid NOT IN (SELECT max(rowid) FROM sqlite_sequence GROUP BY name)";
 
 const NOT_TEXT: &str = "it is not a SQLite file, and not SQL in UTF-8 or UTF-16: unpack or convert it, and send it with curl's --data-binary";
 
@@ -59,7 +63,12 @@ impl Dump {
                         format!("{sql:.40} is not allowed: a dump needs plain BEGIN and COMMIT").into()
                     );
                 }
+                // SQLite ignores it there.
+                Some(Control::ForeignKeys(_)) if self.is_in_transaction => {}
                 _ if with_words(sql, is_local) => {}
+                _ if with_words(sql, |words| words.starts_with(&["insert", "into", "sqlite_sequence"])) => {
+                    kept.extend([sql, DROP_OLDER_SEQUENCE])
+                }
                 _ => kept.push(sql),
             }
         }
@@ -82,8 +91,13 @@ impl Dump {
 /// Whether a statement concerns only the database from which the dump comes.
 fn is_local(words: &[&str]) -> bool {
     match words {
-        ["pragma", name, ..] => LOCAL_PRAGMAS.split(' ').any(|local| local == *name),
-        ["vacuum"] | ["analyze", "sqlite_schema" | "sqlite_master"] => true,
+        ["pragma", name]
+        | ["pragma", name, "=", _]
+        | ["pragma", name, "=", "-", _]
+        | ["pragma", name, "(", _, ")"] => LOCAL_PRAGMAS.split(' ').any(|local| local == *name),
+        ["vacuum"]
+        | ["delete", "from", "sqlite_sequence"]
+        | ["analyze", "sqlite_schema" | "sqlite_master"] => true,
         ["create", "table", "if", "not", "exists", table, ..] | ["create", "table", table, ..] => {
             is_internal(table)
         }

@@ -131,12 +131,12 @@ fn run_dump(transaction: &Transaction, pieces: u32) -> Result<u64> {
     let mut runner = Runner { transaction, room: Room::default(), foreign_keys: false, rebuilds: None };
     consume(transaction, pieces, |piece| {
         runner.rebuilds = Some(Rebuilds::of(split_statements(&piece.sql)));
-        let run = |sql: &str| match runner.script(&Statement::new(sql, [])) {
+        let run = |runner: &mut Runner<'_>, sql: &str| match runner.script(&Statement::new(sql, [])) {
             Ok(Outcome::Changed { rows, .. }) => Ok(rows),
             Ok(_) => Ok(0),
             Err(error) => Err(format!("{error}, in: {sql:.200}").into()),
         };
-        split_statements(&piece.sql).map(run).sum()
+        runner.checked(|runner| split_statements(&piece.sql).map(|sql| run(runner, sql)).sum())
     })
 }
 

@@ -7,6 +7,7 @@ use crate::replicas::Replicas;
 
 const DUMP: &str = "PRAGMA journal_mode=WAL;
 BEGIN TRANSACTION;
+PRAGMA foreign_keys=ON;
 CREATE TABLE lovebird_notes (id INTEGER PRIMARY KEY, note);
 CREATE TABLE pet (owner REFERENCES owner);
 INSERT INTO pet VALUES(1);
@@ -44,9 +45,11 @@ fn a_dump_adds_to_the_database_in_each_encoding() {
     let marked = format!("\u{feff}{}", dump.replace('\n', "\r\n"));
     let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [dump.into_bytes(), marked.into_bytes(), utf16] {
-        let mut replicas = Replicas::with("CREATE TABLE kept AS SELECT 7 n");
+        let mut replicas = Replicas::with(
+            "CREATE TABLE kept (n INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO kept VALUES (6); DELETE FROM kept",
+        );
         assert_eq!(load(&mut replicas, &bytes), "4 rows, id 0");
-        replicas.ok("INSERT INTO owner (name) VALUES ('')");
+        replicas.ok("INSERT INTO owner (name) VALUES (''); INSERT INTO kept DEFAULT VALUES");
         assert_eq!(
             replicas.query("SELECT n, id, length(name) FROM kept, pet, owner ON id = owner"),
             "7|1|500005; 7|41|0"
@@ -67,6 +70,7 @@ fn a_dump_that_cannot_run_whole_changes_nothing() {
             "at random",
         ),
         (DUMP.chars().map(|letter| letter as u8).collect(), "UTF-8"),
+        (b"PRAGMA journal_mode=wal INSERT INTO kept VALUES (1)".to_vec(), "error"),
         (Vec::new(), "no SQL"),
     ] {
         let result = load(&mut replicas, &bytes);

@@ -31,8 +31,11 @@ fn a_rebuild_keeps_the_children_and_their_keys() {
         rebuild("_alembic_tmp_owner").split(';').for_each(|sql| drop(replicas.ok(sql)));
         assert_eq!(replicas.query("SELECT count(*) FROM pet JOIN owner ON id = owner"), "2");
         replicas.refuses("INSERT INTO pet VALUES (3)", "FOREIGN KEY");
-        // A copy that loses a row is no rebuild.
-        replicas.refuses(&rebuild("next").replace("FROM owner", "FROM owner LIMIT 1"), "");
+        let other_ids = |successor| rebuild(successor).replace("SELECT id", "SELECT id + 1");
+        replicas.refuses(&other_ids("next"), "rows of pet");
+        other_ids("new__owner").split(';').take(2).for_each(|sql| drop(replicas.ok(sql)));
+        replicas.refuses("DROP TABLE owner", "rows of pet");
+        replicas.ok("DROP TABLE owner; DROP TABLE pet");
     }
 }
 

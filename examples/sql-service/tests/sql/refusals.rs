@@ -96,7 +96,6 @@ fn the_layout_of_the_pages_does_not_show() {
         &[
             "SELECT * FROM dbstat",
             "SELECT sqlite_offset(note) FROM t",
-            "EXPLAIN SELECT * FROM t",
             "UPDATE sqlite_schema SET sql = ''",
             "SELECT name FROM sqlite_schema NATURAL JOIN (SELECT 3 rootpage)",
             "SELECT name FROM sqlite_master JOIN (SELECT 3 rootpage) USING (rootpage)",
@@ -104,6 +103,7 @@ fn the_layout_of_the_pages_does_not_show() {
     );
     let mut replicas =
         Replicas::with("CREATE TABLE copy (type text, name text, tbl_name text, rootpage int, sql text)");
+    replicas.refuses("EXPLAIN SELECT * FROM copy", "in a query");
     assert_eq!(replicas.ok("SELECT DISTINCT RootPage FROM SQLITE_SCHEMA"), "Null");
     replicas.ok("INSERT INTO copy SELECT * FROM sqlite_schema");
     assert_eq!(replicas.query("SELECT DISTINCT rootpage FROM copy"), "Null");
