@@ -122,10 +122,10 @@ class FiveRecords(Case):
         producer.produce(TOPIC, b"x" * 900_000, on_delivery=lambda error, _: results.append(error))
         producer.flush(PATIENCE_SECONDS)
         self.assertEqual(results[0].code(), KafkaError.TOPIC_AUTHORIZATION_FAILED)
-        with self.assertRaisesRegex(Exception, "Cluster authorization failed"):
-            producer = confluent.Producer(self.config(enable_idempotence=True))
-            producer.produce(TOPIC, b"x")
-            until(lambda: producer.poll(0.05) < 0)
+        producer = confluent.Producer(self.config(enable_idempotence=True))
+        producer.produce(TOPIC, b"x", on_delivery=lambda error, _: results.append(error))
+        producer.flush(PATIENCE_SECONDS)
+        self.assertEqual(results[1].code(), KafkaError.TOPIC_AUTHORIZATION_FAILED)
         with self.assertRaisesRegex(confluent.KafkaException, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED"):
             confluent.Producer(self.config(transactional_id="t")).init_transactions(PATIENCE_SECONDS)
         for is_idempotent in (False, True):

@@ -150,6 +150,14 @@ class Groups(Case):
             self.admin().delete_consumer_groups(["g"])["g"].result()
         with self.assertRaisesRegex(KafkaException, "UNKNOWN_MEMBER_ID"):
             self.confluent(group_id="g").commit(offsets=[TopicPartition(TOPIC, 0, 6)], asynchronous=False)
+        outsider = self.confluent(group_id="g")
+        outsider.committed([TopicPartition(TOPIC, 0)])
+        successor = self.describe("g").coordinator.id % 3 + 1
+        cluster.tool("transfer", successor, "--group=lovebird.kafka/0")
+        until(lambda: self.describe("g").coordinator.id == successor)
+        until(lambda: member.poll(0.1) is None and self.describe("g").members)
+        with self.assertRaises(KafkaException):
+            outsider.commit(offsets=[TopicPartition(TOPIC, 0, 6)], asynchronous=False)
         member.close()
         until(lambda: self.describe("g").state == ConsumerGroupState.EMPTY)
 

@@ -138,7 +138,7 @@ pub(crate) async fn delete(view: View<'_>, ids: BTreeSet<&str>, out: &mut Respon
     for id in ids {
         let deleted = async {
             let client = offsets_for(view, id).await?.ok_or(Code::GroupIdNotFound)?;
-            if Coordinator::here(view.broker, &client).await.is_ok_and(|here| here.has_members(id)) {
+            if Coordinator::here(view.broker, &client).await?.has_members(id) {
                 return Err(Code::NonEmptyGroup);
             }
             let committed = client.propose(Command::Delete(id.to_owned())).await.map_err(unavailable)?;

@@ -212,7 +212,8 @@ async fn answer(
             return Err(End::Rejected(Rejection::Denied, refusals::ONLY_READING));
         }
         Request::Produce { partitions, .. } => refusals::produce(partitions, out),
-        Request::InitProducerId => _ = out.throttle(0).code(Code::ClusterAuthorizationFailed).i64(-1).i16(-1),
+        // Stream processors ask for an id even if they never write. The refusal of a write has room for its reason.
+        Request::InitProducerId => _ = out.throttle(0).code(Code::None).i64(0).i16(0),
         Request::CreateTopics(names) => refusals::create_topics(view, names, out),
         Request::JoinGroup(join) => members::join(view, join, out).await,
         Request::SyncGroup { from, assignments } => members::sync(view, from, assignments, out).await,

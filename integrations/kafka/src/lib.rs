@@ -34,6 +34,7 @@
 //! - No message is skipped silently. One that has no JSON is an error at its offset.
 #![cfg(not(madsim))]
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod topic;
 mod port;

@@ -112,6 +112,14 @@ impl Port {
                 "invalid topic {name:?}: call `named` with 1 to 249 letters, digits, `.`, `_` and `-`"
             )));
         }
+        for topic in self.topics.values().filter(|topic| topic.is_compacted) {
+            if self.retentions.get(&topic.groups).is_some_and(|keep| keep.time.is_zero()) {
+                tracing::warn!(
+                    "Kafka's consumers of {} can miss deletes: give the table a retention",
+                    topic.name
+                );
+            }
+        }
         let (host, port) = split(self.advertised.as_deref().unwrap_or(address))?;
         let socket = TcpListener::bind(address).await?;
         let address = socket.local_addr()?;

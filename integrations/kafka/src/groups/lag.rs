@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::transport::Read;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::coordinator::Coordinator;
 use crate::broker::Broker;
@@ -17,6 +18,9 @@ const HELP: &str = "Log records after the committed offsets of a consumer group"
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
+/// Without an answer in this time, the last known end of a log counts.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_millis(700);
+
 /// Clients choose the ids, and an exporter never forgets a series.
 const SERIES_MAX: usize = 2000;
 
@@ -25,10 +29,11 @@ type Series = (String, String);
 
 pub(crate) async fn publish(broker: &Broker) {
     let mut published = BTreeSet::<Series>::new();
+    let mut ends = BTreeMap::new();
     loop {
         sleep(INTERVAL).await;
-        // While a group cannot be reached, the old figures are closer to the truth than zeros.
-        let Some(lags) = measure(broker).await else { continue };
+        // While the offsets cannot be read, the old figures are closer to the truth than zeros.
+        let Some(lags) = measure(broker, &mut ends).await else { continue };
         for series in lags.keys() {
             if published.len() < SERIES_MAX {
                 published.insert(series.clone());
@@ -41,6 +46,8 @@ pub(crate) async fn publish(broker: &Broker) {
         }
         for series @ (group, topic) in &published {
             let lag = lags.get(series).copied().unwrap_or(0);
+            // The exporter takes two backslashes for an escaped one.
+            let group = &group.replace('\\', r"\\");
             broker.node.set_gauge_with(
                 NAME,
                 HELP,
@@ -51,7 +58,7 @@ pub(crate) async fn publish(broker: &Broker) {
     }
 }
 
-async fn measure(broker: &Broker) -> Option<BTreeMap<Series, u64>> {
+async fn measure(broker: &Broker, ends: &mut BTreeMap<GroupId, u64>) -> Option<BTreeMap<Series, u64>> {
     let mut lags = BTreeMap::new();
     broker.groups(Offsets::NAME).ok()?;
     let offsets = commits::offsets(broker).await.ok()??;
@@ -62,16 +69,17 @@ async fn measure(broker: &Broker) -> Option<BTreeMap<Series, u64>> {
     if Coordinator::here(broker, &offsets).await.is_err() {
         return Some(lags);
     }
-    let mut ends = BTreeMap::new();
+    let mut asked = BTreeSet::new();
     for id in Offsets::ids(&offsets, Read::Stale).await? {
         for ((name, number), committed) in offsets.query(id.clone(), Read::Stale).await.ok()?.answer {
             let Some(topic) = broker.settings.topics.get(&name) else { continue };
             let Ok(partition) = broker.partition(topic, number).await else { continue };
-            let end = match ends.get(&partition.group) {
-                Some(end) => *end,
-                None => partition.backlog(0, false).await.ok()?.end.index(),
-            };
-            ends.insert(partition.group, end);
+            if asked.insert(partition.group)
+                && let Ok(Ok(log)) = timeout(LOOK_UP_TIMEOUT, partition.backlog(0, false)).await
+            {
+                ends.insert(partition.group, log.end.index());
+            }
+            let end = ends.get(&partition.group).copied().unwrap_or(0);
             *lags.entry((id.clone(), name)).or_default() += end.saturating_sub(committed.after.index());
         }
     }

@@ -64,7 +64,8 @@ async fn try_to_join(view: View<'_>, join: &Join<'_>, out: &mut Response) -> Res
     };
     let host = view.caller.address.map(|address| format!("/{}", address.ip())).unwrap_or_default();
     let member = Member::new(join, host, Instant::now());
-    coordinator.check_room(member.bytes())?;
+    let replaced = coordinator.with(join.group, |group, _| group.members.get(&id).map_or(0, Member::bytes));
+    coordinator.check_room(member.bytes().saturating_sub(replaced))?;
     coordinator.with(join.group, |group, now| group.join(&id, member, join.protocol_type, now))?;
     let step = |group: &mut Group, now| {
         group.poll_join(&id, join.instance, now).map_ok(|()| write_generation(group, &id, out))
@@ -121,15 +122,11 @@ async fn change(
     Coordinator::here(view.broker, &offsets).await?.with(id, step)
 }
 
-/// Refuses the commit of a member that has lost its partitions. A client outside of any group may use any node.
+/// Refuses the commit of a member that has lost its partitions.
 pub(crate) async fn admit_commit(
     broker: &Broker,
     offsets: &Client<Offsets>,
     from: Membership<'_>,
 ) -> Result<(), Code> {
-    match Coordinator::here(broker, offsets).await {
-        Ok(coordinator) => coordinator.with(from.group, |group, now| group.admit_commit(from, now)),
-        Err(_) if from.is_outsider() => Ok(()),
-        Err(code) => Err(code),
-    }
+    Coordinator::here(broker, offsets).await?.with(from.group, |group, now| group.admit_commit(from, now))
 }
