@@ -1,6 +1,7 @@
 //! Puts the records that a destination will never take into a topic.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -48,6 +49,7 @@ type Write = dyn Fn(&SourceId, RawRecord, String, AnyClient) -> Result<Proposing
 pub(crate) struct DeadLetters {
     pub(crate) topic: String,
     write: Arc<Write>,
+    posted: Arc<AtomicU64>,
 }
 
 impl DeadLetters {
@@ -63,7 +65,17 @@ impl DeadLetters {
             let topic = topic.retyped::<Topic<DeadLetter<T>>>();
             Ok(async move { topic.propose_once(&key, letter).await.map(drop) }.boxed())
         };
-        DeadLetters { topic, write: Arc::new(write) }
+        DeadLetters { topic, write: Arc::new(write), posted: Arc::default() }
+    }
+
+    /// A source can serve several feeds, and each counts for itself.
+    pub(crate) fn for_feed(self) -> DeadLetters {
+        DeadLetters { posted: Arc::default(), ..self }
+    }
+
+    /// The letters of this process.
+    pub(crate) fn posted(&self) -> u64 {
+        self.posted.load(Ordering::Relaxed)
     }
 
     /// Returns when the topic has the letter.
@@ -84,7 +96,10 @@ impl DeadLetters {
         let write = self.write.clone();
         let proposing = isolation.run(async move { write(&source, record, error, topic) }.boxed()).await?;
         match proposing.await {
-            Ok(()) | Err(ProposeError::ReplyGone { .. }) => Ok(()),
+            Ok(()) | Err(ProposeError::ReplyGone { .. }) => {
+                self.posted.fetch_add(1, Ordering::Relaxed);
+                Ok(())
+            }
             Err(error) => Err(failed(error.to_string())),
         }
     }

@@ -32,6 +32,7 @@
 //! | `offline` | links and jobs without a cluster, for `lovebird::check` |
 //! | `backup` | the records that the backups of release 0.2.1 carry |
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod backup;
 mod beginnings;

@@ -214,6 +214,7 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
         outlet: impl FnOnce(Decoder<T>) -> Arc<dyn Outlet>,
     ) -> Feed {
         let Source { name: source, only_group, start, decoder, rows, store, dead_letters, .. } = self;
+        let dead_letters = dead_letters.map(DeadLetters::for_feed);
         let reads_link_replies = decoder.reads_link_replies;
         let definition = Definition { source, only_group, reads_events: decoder.reads_events, kind };
         Feed {

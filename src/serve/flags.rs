@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use lovebird_core::session::EXPIRY_MS_MAX;
 
 use super::Outcome;
 use super::discovery::{DnsFlags, Place};
@@ -15,6 +14,9 @@ use crate::directory::GROUPS_MAX;
 use crate::host::AutoJoin;
 use crate::security::Identities;
 use crate::{ClientOptions, NodeBuilder, NodeId, Service, Tls};
+
+/// The leader may round the time of a key up by a second.
+const EXPIRY_MS_MAX: u64 = lovebird_core::session::EXPIRY_MS_MAX - 1000;
 
 #[derive(Args)]
 pub(super) struct NodeFlags {

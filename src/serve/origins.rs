@@ -21,6 +21,7 @@ const PROXY_HEADERS: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real
 pub(super) struct OriginFlag {
     /// Let web pages from this origin write, and refuse those from other sites. An origin is a URL without a
     /// path. Repeat the option to name several. Pages from localhost can write to a node on loopback anyway.
+    /// This adds no headers for CORS.
     #[arg(long, value_name = "ORIGIN", value_parser = origin)]
     pub(super) trusted_origin: Vec<String>,
 }
@@ -33,8 +34,8 @@ pub(super) fn origin(text: &str) -> Result<String, String> {
     };
     match tidy.split_once("://").filter(|(_, host)| is_host(host)) {
         Some(("http", _)) => Ok(tidy.trim_end_matches(":80").to_owned()),
-        Some(_) => Ok(tidy.trim_end_matches(":443").to_owned()),
-        None => Err(format!(
+        Some(("https", _)) => Ok(tidy.trim_end_matches(":443").to_owned()),
+        _ => Err(format!(
             "invalid origin {text:?}: expected a URL without a path, such as https://shop.example"
         )),
     }

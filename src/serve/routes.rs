@@ -26,6 +26,7 @@ pub(super) fn all<S: Service>(own: Router<App<S>>, events: MethodRouter<App<S>>)
 
 /// Adds the checks of the caller and of the body's size.
 pub(super) fn guarded(router: Router, access: Access, body_bytes: usize) -> Router {
+    let mounts: String = access.mounts.iter().map(|(path, _)| format!(", and routes at {path}")).collect();
     let access = Arc::new(access);
     let guard = move |ConnectInfo(visitor): ConnectInfo<Visitor>, mut request: Request, next: Next| {
         let open = visitor.usage.open_request();
@@ -49,7 +50,10 @@ pub(super) fn guarded(router: Router, access: Access, body_bytes: usize) -> Rout
         }
     };
     let paths = "beside its own routes, this server has POST /commands and /queries, and GET /events, /status, /metrics, /health and /ready";
-    let refuse = |status, what| move || async move { Failure::new(status, format!("{what}: {paths}")) };
+    let refuse = |status, what| {
+        let failure = Failure::new(status, format!("{what}: {paths}{mounts}"));
+        move || std::future::ready(failure)
+    };
     router
         .fallback(refuse(StatusCode::NOT_FOUND, "unknown path"))
         .method_not_allowed_fallback(refuse(StatusCode::METHOD_NOT_ALLOWED, "wrong method"))

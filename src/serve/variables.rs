@@ -12,7 +12,7 @@ const PREFIX: &str = "LOVEBIRD_";
 const WITHOUT_VARIABLE: [&str; 2] = ["fresh", "until-stdin-ends"];
 
 /// After the prefix, these begin the variables of tests, of the tool, and of a Kubernetes service named `lovebird`.
-const OF_OTHERS: [&str; 5] = ["CHECK_", "TEST_", "S3_", "SERVICE_", "PORT_"];
+const OF_OTHERS: [&str; 5] = ["CHECK_", "TEST_", "S3_", "SERVICE_", "PORT"];
 
 /// A known name is suggested if it is at least this similar.
 const SIMILARITY_MIN: f32 = 0.6;

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -11,7 +12,7 @@ import unittest
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from unittest.mock import patch
 
-from cluster import HOST, Cluster, until
+from cluster import HOST, Cluster, run, until
 
 CHROMIUM = """chromium --headless --disable-gpu --disable-quic --no-first-run --disable-background-networking
     --disable-component-update --disable-sync --no-proxy-server --remote-debugging-port=0"""
@@ -39,7 +40,8 @@ class Web(unittest.TestCase):
             def answer(self, status, body):
                 self.send_response(status)
                 self.send_header("Content-Type", "text/html")
-                self.send_header("Retry-After", "1")
+                if status == 429:
+                    self.send_header("Retry-After", "1")
                 self.end_headers()
                 self.wfile.write(body.encode())
 
@@ -142,3 +144,5 @@ class Web(unittest.TestCase):
         self.assertEqual(taken, [count for count in range(600) if count != 333])
         (letter,) = map(json.loads, cluster.kcat(topic="refused"))
         self.assertEqual((letter["index"], letter["items"]), (334, [{"item": "tea", "count": 333}]))
+        metrics = ["curl", "--noproxy", "*", f"{cluster.http[1]}/metrics"]
+        until(lambda: re.search(r"^lovebird_feed_dead_letters.* 1$", run(*metrics), re.MULTILINE))

@@ -17,6 +17,7 @@ pub(super) struct FeedFigures {
     pub(super) stopped: u64,
     /// Describes one of them.
     pub(super) trouble: Option<String>,
+    pub(super) dead_letters: u64,
 }
 
 impl FeedFigures {
@@ -34,6 +35,11 @@ impl FeedFigures {
             "lovebird_feed_stopped",
             "Groups that this node leads, and in which a feed is failing or lost",
             self.stopped as f64,
+        );
+        set(
+            "lovebird_feed_dead_letters",
+            "Records that this node has set aside since its start",
+            self.dead_letters as f64,
         );
         node.set_alarm(&format!("feed {feed}"), self.trouble);
     }

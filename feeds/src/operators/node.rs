@@ -200,6 +200,11 @@ pub(crate) async fn publish_figures(node: &NodeAccess, place: &Place, board: &Bo
                         Some(format!("the feed {} has stopped in group {group}: {error}", status.name));
                 }
             }
+            let letters = own
+                .iter()
+                .find(|feed| feed.shown_name() == status.name)
+                .and_then(|feed| feed.dead_letters.as_ref());
+            figures.dead_letters = letters.map_or(0, |letters| letters.posted());
             figures.publish(node, &status.name);
         }
         runtime::sleep(PUBLISH_INTERVAL).await;

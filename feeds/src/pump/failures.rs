@@ -5,7 +5,7 @@ use std::time::Duration;
 use lovebird_core::client::subscription::reader::RawRecord;
 
 use super::Pump;
-use super::retries::Next;
+use super::retries::{Next, PAUSE_MAX};
 use crate::outlets::Failure;
 use crate::registry::Trouble;
 use crate::sink_failure::Advice;
@@ -74,6 +74,13 @@ impl Pump {
             match next {
                 Next::Retry(pause) => return pause,
                 Next::Report(pause) => {
+                    if let Failure::Explained(_, reason) = &mut failure
+                        && pause > PAUSE_MAX
+                    {
+                        *reason += &format!(
+                            "; it has asked for a pause of {pause:.0?}, which `lovebird feeds resume` ends"
+                        );
+                    }
                     self.show(failure);
                     return pause;
                 }

@@ -4,6 +4,7 @@
 //! are sent without waiting for each other. A sink uses up to four connections.
 //! It keeps nothing in a connection between two transactions, so it works behind a pool such as PgBouncer.
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod connect;
 mod failures;

@@ -9,9 +9,7 @@ use ureq::http::{HeaderMap, StatusCode, header};
 pub(crate) fn of_response(status: StatusCode, headers: &HeaderMap, body: &str) -> SinkError {
     let text = format!("the webhook has answered {status} {body}").trim().to_owned();
     match (status.as_u16(), retry_after(headers)) {
-        (_, Some(pause)) if matches!(status.as_u16(), 403 | 408 | 429 | 503) => {
-            SinkFailure::try_after(pause, text).into()
-        }
+        (403 | 408 | 413 | 425 | 429 | 500.., Some(pause)) => SinkFailure::try_after(pause, text).into(),
         (413, _) => SinkFailure::send_less(text).into(),
         (400 | 422, _) => SinkFailure::bad_record(text).into(),
         // A wrong URL or token, a limit, or a receiver that is down.

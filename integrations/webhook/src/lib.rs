@@ -6,7 +6,7 @@
 //! | status | means |
 //! |---|---|
 //! | 429, 502 to 504, a wrong URL or token, no connection | [try later](lovebird_feeds::SinkFailure). `Retry-After` counts |
-//! | 413 | send less |
+//! | 413 without `Retry-After` | send less |
 //! | 400, 422 | a record is bad |
 //! | any other, such as 500 | nothing certain: the feed names the failing record, and keeps trying |
 #![forbid(unsafe_code)]

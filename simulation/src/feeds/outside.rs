@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lovebird_core::ports::runtime;
-use lovebird_feeds::{Batch, Cursor, Sink, SinkError, SourceId};
+use lovebird_feeds::{Batch, Cursor, Sink, SinkError, SinkFailure, SourceId};
 use madsim::runtime::{Handle, NodeHandle};
 
 use crate::lock;
@@ -87,7 +87,7 @@ impl Outside {
         async move {
             let fault = shared.draw_fault();
             match fault {
-                Some(CallFault::FailsBefore) => return Err("the connection was refused".into()),
+                Some(CallFault::FailsBefore) => return Err(shared.refusal()),
                 Some(CallFault::Panics) => panic_silently("injected panic in a sink"),
                 Some(CallFault::Hangs) => {
                     runtime::sleep(HANG).await;
@@ -121,6 +121,15 @@ impl Shared {
         let (fault, kind) = *rng.one_of(&FAULTS);
         (self.on_fault)(kind);
         Some(fault)
+    }
+
+    /// No refusal calls a record bad, because a feed with dead letters would then leave a good one out.
+    fn refusal(&self) -> SinkError {
+        match lock(&self.rng).below(3) {
+            0 => "the connection was refused".into(),
+            1 => SinkFailure::try_later("the connection was refused").into(),
+            _ => SinkFailure::try_after(Duration::from_millis(200), "there are too many requests").into(),
+        }
     }
 
     fn delay(&self, is_long: bool) -> Duration {

@@ -53,6 +53,8 @@ fn the_metrics_are_those_of_the_table_and_of_the_grafana_dashboard() {
             .into_iter()
             .filter(|name| ["_group", "_limited_", "_feed_", "_job_"].iter().any(|part| name.contains(part))),
     );
+    let of_kafka = metric_names(include_str!("../../../integrations/kafka/src/groups/lag.rs"));
+    served.extend(of_kafka.into_iter().filter(|name| name.contains("kafka_")));
     assert_eq!(served, metric_names(include_str!("../../../docs/monitoring.md")));
     assert_eq!(served, metric_names(include_str!("../../../docs/grafana.json")));
 }

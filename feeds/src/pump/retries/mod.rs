@@ -8,7 +8,7 @@
 //! | try later | is as large as before | when the destination wants it |
 //!
 //! "Try later" may also mean that a batch exceeds a quota, and can never pass. But it may just as well mean that other
-//! pumps use up the requests, and then small batches would starve. So such retries alternate between both guesses.
+//! pumps use up the requests, and then small batches would starve. So such retries take turns with both guesses.
 
 mod size_search;
 mod spacing;
@@ -71,7 +71,7 @@ struct Busy {
 
 impl Busy {
     fn guesses_quota(&self) -> bool {
-        self.round == 1 || self.round.is_multiple_of(2)
+        self.round <= 2 || self.round.is_multiple_of(4)
     }
 }
 
@@ -120,7 +120,10 @@ impl Retries {
             (Some(Advice::TryLater(asked)), _) => self.try_later(asked, records, now),
             (Some(Advice::SendLess), Some(records @ 2..)) => {
                 self.request_size.refused(records);
-                Next::Retry(Duration::ZERO)
+                // The request has passed any limit on their rate.
+                self.spacing.accepted(now);
+                self.busy = None;
+                Next::Retry(self.delay(now))
             }
             (Some(Advice::BadRecord), Some(2..)) => {
                 self.ramp = 1;

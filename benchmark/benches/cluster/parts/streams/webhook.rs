@@ -76,14 +76,16 @@ impl Received {
 pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let [address] = free_ports()?.map(|port| format!("127.0.0.1:{port}"));
     let builder =
-        NodeBuilder::new(Values::default).cluster("webhook").id(1).listen(&address).member(1, &address);
+        NodeBuilder::new(<Values>::default).cluster("webhook").id(1).listen(&address).member(1, &address);
     let mut builder = builder.data_dir(dir).topic::<u64>(TOPIC, 1, Retention::forever());
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let received = RECEIVERS.map(|_| Arc::<Mutex<Received>>::default());
     let mut router = Router::new();
     for (number, (limits, received)) in RECEIVERS.into_iter().zip(received.clone()).enumerate() {
         let receive = move |Json(numbers): Json<Vec<u64>>| {
-            std::future::ready((lock(&received).take(limits, &numbers), [("retry-after", "1")]))
+            let status = lock(&received).take(limits, &numbers);
+            let pause = (status == StatusCode::TOO_MANY_REQUESTS).then_some([("retry-after", "1")]);
+            std::future::ready((status, pause, ()))
         };
         router = router.route(&format!("/{number}"), post(receive));
         let webhook = Webhook::new(&format!("http://{}/{number}", listener.local_addr()?))?;
