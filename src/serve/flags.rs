@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
+use lovebird_core::session::EXPIRY_MS_MAX;
 
 use super::Outcome;
 use super::discovery::{DnsFlags, Place};
@@ -14,9 +15,6 @@ use crate::directory::GROUPS_MAX;
 use crate::host::AutoJoin;
 use crate::security::Identities;
 use crate::{ClientOptions, NodeBuilder, NodeId, Service, Tls};
-
-/// The leader may round the time of a key up by a second.
-const EXPIRY_MS_MAX: u64 = lovebird_core::session::EXPIRY_MS_MAX - 1000;
 
 #[derive(Args)]
 pub(super) struct NodeFlags {

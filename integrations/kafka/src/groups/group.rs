@@ -24,6 +24,9 @@ const SESSION_MAX: Duration = Duration::from_secs(1800);
 /// This is also the session of a member that has not learnt its id yet: it cannot come back once its request has ended.
 pub(super) const SESSION_MIN: Duration = Duration::from_secs(2);
 
+/// A new group waits this long for further members, as with Kafka. kafka-python needs the time to learn its topics.
+const INITIAL_DELAY: Duration = Duration::from_secs(1);
+
 /// What a member and a protocol count beside their texts.
 const MEMBER_BYTES: usize = 2048;
 const PROTOCOL_BYTES: usize = 64;
@@ -38,6 +41,8 @@ pub(super) struct Group {
     pub(super) protocol: String,
     pub(super) leader: String,
     pub(super) members: BTreeMap<String, Member>,
+    /// The first generation does not begin before this.
+    gathers_until: Option<Instant>,
 }
 
 /// At its deadline, a phase ends without the members for which it waits.
@@ -117,7 +122,8 @@ impl Group {
             Phase::Syncing { deadline } => now <= deadline || *id != self.leader,
             Phase::Stable => true,
         });
-        if self.members.len() < before {
+        let has_gathered = self.gathers_until.take_if(|until| now >= *until).is_some();
+        if self.members.len() < before || has_gathered {
             self.rebalance(now);
         }
     }
@@ -147,6 +153,9 @@ impl Group {
         }
         if others().count() >= MEMBERS_MAX {
             return Err(Code::GroupMaxSizeReached);
+        }
+        if self.members.is_empty() {
+            self.gathers_until = Some(now + INITIAL_DELAY.min(member.rebalance_timeout));
         }
         self.members.retain(|id, other| is_other(id, other));
         self.members.insert(id.to_owned(), member);
@@ -232,6 +241,9 @@ impl Group {
         let patience = self.members.values().map(|member| member.rebalance_timeout).max().unwrap_or_default();
         if !matches!(self.phase, Phase::Joining { .. }) {
             self.phase = Phase::Joining { deadline: now + patience };
+        }
+        if self.gathers_until.is_some() {
+            return;
         }
         let leader = self.members.get_key_value(&self.leader).or(self.members.first_key_value());
         let Some((id, leader)) = leader.filter(|_| self.members.values().all(|member| member.is_waiting))

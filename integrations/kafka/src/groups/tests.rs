@@ -20,7 +20,9 @@ impl Story {
     /// `a` leads generation 2, and `b` follows.
     fn with_two_members() -> Story {
         let mut story = Story { group: Group::default(), now: Instant::now() };
-        assert!(story.join("a"));
+        assert!(!story.join("a"));
+        story.pass(1, &[]);
+        assert!(story.has_joined("a"));
         assert!(!story.join("b"));
         assert!(story.join("a") && story.has_joined("b"));
         assert_eq!(story.group.poll_sync(from("b", 2), &[("b", b"all")], story.now), Pending);

@@ -37,7 +37,7 @@ fn a_variable_is_understood_or_named_in_a_warning() {
         "RUST_LOG='info'",
     ];
     start_with(&mut cluster, &odd);
-    assert_eq!(post(&cluster, 1, "/", "first", "x+=1").0, 200);
+    assert_eq!(post(&cluster, 1, "/", "\"first\"", "x+=1").0, 200);
     for text in ["did you mean LOVEBIRD_GROUPS?", "did you mean LOVEBIRD_ZONE?", "--key-expiry-ms must be"] {
         cluster.node(1).wait_for_line(text);
     }
