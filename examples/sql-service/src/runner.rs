@@ -1,16 +1,17 @@
 //! Runs the statements of one request, and collects their results.
 
-use lovebird::store::Result;
-use lovebird_sqlite::rusqlite::params_from_iter;
+use lovebird::store::{Error, Result};
 use lovebird_sqlite::rusqlite::types::ValueRef;
+use lovebird_sqlite::rusqlite::{self, ffi, params_from_iter};
 use lovebird_sqlite::{Connection, Transaction, split_statements};
 
 use crate::messages::{Outcome, Rows, Statement, Value, counted_bytes};
-use crate::rebuilds::{Rebuilds, with_words};
+use crate::rebuilds::{Rebuilds, has_children, orphans, with_words};
 use crate::script::Control;
 use crate::{MAX_RESULT_BYTES, MAX_STEPS};
 
 /// The bytes that the results may still take.
+#[derive(Clone, Copy)]
 pub(crate) struct Room(usize);
 
 impl Default for Room {
@@ -30,30 +31,48 @@ impl Room {
 
 /// What one statement of a command leaves to the next.
 pub(crate) struct Runner<'a> {
-    pub(crate) transaction: &'a Transaction,
-    pub(crate) room: Room,
-    pub(crate) foreign_keys: bool,
+    transaction: &'a Transaction,
+    room: Room,
+    /// What the request's pragmas say.
+    foreign_keys: bool,
     /// `None` before version 2 of the service.
-    pub(crate) rebuilds: Option<Rebuilds>,
+    rebuilds: Option<&'a Rebuilds>,
+    /// Whether the running transaction gets a second attempt, without foreign keys.
+    may_repeat: bool,
 }
 
-impl Runner<'_> {
-    /// Like [`Runner::checked`], for a transaction that is the whole request.
-    pub(crate) fn together<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
-        let transaction = self.transaction;
-        if self.rebuilds.is_some() { transaction.changing_schema(|| self.checked(work)) } else { work(self) }
+impl<'a> Runner<'a> {
+    pub(crate) fn new(
+        transaction: &'a Transaction,
+        foreign_keys: bool,
+        rebuilds: Option<&'a Rebuilds>,
+    ) -> Self {
+        Runner { transaction, room: Room::default(), foreign_keys, rebuilds, may_repeat: false }
     }
 
-    /// Runs one transaction, and checks the foreign keys that it has suspended. The caller undoes it after an error.
-    pub(crate) fn checked<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
-        let result = work(self);
-        if let Some(rebuilds) = &mut self.rebuilds
-            && let Some(orphans_before) = rebuilds.end()
-            && result.is_ok()
-        {
-            without_step_limit(self.transaction, || rebuilds.check(self.transaction, orphans_before))?;
-        }
-        result
+    /// Runs all statements of a request that fails as a whole.
+    pub(crate) fn together<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        let transaction = self.transaction;
+        if self.rebuilds.is_some() { transaction.changing_schema(|| work(self)) } else { work(self) }
+    }
+
+    /// Runs one transaction. A [rebuild](crate::rebuilds) may take a second attempt.
+    pub(crate) fn atomically<T>(&mut self, mut work: impl FnMut(&mut Self) -> Result<T>) -> Result<T> {
+        let Runner { transaction, room, foreign_keys, .. } = *self;
+        let rebuilds = self.rebuilds.filter(|rebuilds| rebuilds.drops_tables());
+        self.may_repeat = rebuilds.is_some();
+        let first = transaction.atomically(|| work(self));
+        self.may_repeat = false;
+        let is_blocked = first.as_ref().is_err_and(is_from_foreign_key) && !transaction.is_rolled_back();
+        let Some(rebuilds) = rebuilds.filter(|_| is_blocked) else { return first };
+        self.room = room;
+        self.foreign_keys = foreign_keys;
+        let before = without_step_limit(transaction, || orphans(transaction))?;
+        transaction.atomically(|| {
+            let result = transaction.without_foreign_keys(|| work(self))?;
+            without_step_limit(transaction, || rebuilds.check(transaction, &before))?;
+            Ok(result)
+        })
     }
 
     /// Runs SQL that may have several statements, and returns the outcome of the last one that is no [`Control`].
@@ -77,8 +96,8 @@ impl Runner<'_> {
     }
 
     fn part(&mut self, sql: &str, words: &[&str], statement: &Statement) -> Result<Option<Outcome>> {
-        let Some(rebuilds) = &self.rebuilds else {
-            return self.run(sql, statement, self.foreign_keys).map(Some);
+        let Some(rebuilds) = self.rebuilds else {
+            return self.run(sql, statement).map(Some);
         };
         match words {
             ["pragma", "defer_foreign_keys", _, "1" | "on" | "true" | "yes", ..] => {
@@ -87,20 +106,30 @@ impl Runner<'_> {
             }
             // The keys are checked at the end of the transaction all the same.
             ["pragma", "defer_foreign_keys", _, "0" | "off" | "false" | "no", ..] => Ok(None),
-            _ if rebuilds.is_indivisible(sql, words) => without_step_limit(self.transaction, || {
-                let suspends = |rebuilds: &mut Rebuilds| rebuilds.suspends_keys(self.transaction, words);
-                let foreign_keys = self.foreign_keys && !self.rebuilds.as_mut().is_some_and(suspends);
-                self.run(sql, statement, foreign_keys).map(Some)
-            }),
-            _ => self.run(sql, statement, self.foreign_keys).map(Some),
+            // SQLite would search the children of each row first, which can take hours without an index.
+            ["drop", "table", .., table]
+                if self.may_repeat && self.foreign_keys && has_children(self.transaction, table)? =>
+            {
+                Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_CONSTRAINT_FOREIGNKEY), None)
+                    .into())
+            }
+            _ if rebuilds.is_indivisible(sql, words) => {
+                without_step_limit(self.transaction, || self.run(sql, statement).map(Some))
+            }
+            _ => self.run(sql, statement).map(Some),
         }
     }
 
-    fn run(&mut self, sql: &str, statement: &Statement, foreign_keys: bool) -> Result<Outcome> {
+    fn run(&mut self, sql: &str, statement: &Statement) -> Result<Outcome> {
         let transaction = self.transaction;
         let mut work = || run(transaction, sql, statement, &mut self.room);
-        if foreign_keys { work() } else { transaction.without_foreign_keys(work) }
+        if self.foreign_keys { work() } else { transaction.without_foreign_keys(work) }
     }
+}
+
+fn is_from_foreign_key(error: &Error) -> bool {
+    let cause = error.downcast_ref().and_then(rusqlite::Error::sqlite_error);
+    cause.is_some_and(|cause| cause.extended_code.get() == ffi::SQLITE_CONSTRAINT_FOREIGNKEY)
 }
 
 /// The node's limits for time and space still hold.

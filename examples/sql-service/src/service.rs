@@ -97,23 +97,28 @@ fn execute(transaction: &Transaction, request: &Request, version: u32) -> Vec<Ou
     };
     let parts = request.statements.iter().flat_map(|statement| split_statements(&statement.sql));
     let rebuilds = (version >= 2).then(|| Rebuilds::of(parts));
-    let mut runner = Runner { transaction, room: Room::default(), foreign_keys: true, rebuilds };
+    let mut runner = Runner::new(transaction, true, rebuilds.as_ref());
     let mut outcomes = Vec::new();
     // Most requests have one statement, and need no savepoint.
     if let [statement] = &request.statements[..] {
-        let mut run = || runner.together(|runner| runner.script(statement));
+        let run = |runner: &mut Runner<'_>| runner.together(|runner| runner.script(statement));
         // A transaction checks its deferred foreign keys only at its end.
-        let result = if is_transaction { transaction.atomically(run) } else { run() };
+        let result = if is_transaction || rebuilds.as_ref().is_some_and(Rebuilds::drops_tables) {
+            runner.atomically(run)
+        } else {
+            run(&mut runner)
+        };
         return vec![result.inspect_err(|_| transaction.roll_back()).unwrap_or_else(failed)];
     }
     for unit in request.statements.chunks(if is_transaction { usize::MAX } else { 1 }) {
         let end = outcomes.len() + unit.len();
-        let run = |runner: &mut Runner<'_>| {
+        let mut run = |runner: &mut Runner<'_>| {
+            outcomes.truncate(end - unit.len());
             unit.iter()
                 .try_for_each(|statement| runner.script(statement).map(|outcome| outcomes.push(outcome)))
         };
-        let result = transaction
-            .atomically(|| if is_transaction { runner.together(run) } else { runner.checked(run) });
+        let result =
+            runner.atomically(|runner| if is_transaction { runner.together(&mut run) } else { run(runner) });
         if let Err(error) = result {
             // A deferred foreign key fails after the last statement, and takes the place of its outcome.
             outcomes.truncate(end - 1);

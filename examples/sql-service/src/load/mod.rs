@@ -16,7 +16,7 @@ use lovebird_sqlite::{Transaction, split_statements};
 use serde::{Deserialize, Serialize};
 
 use crate::rebuilds::Rebuilds;
-use crate::runner::{Room, Runner};
+use crate::runner::Runner;
 use crate::{MAX_STEPS, Outcome, Statement, Value};
 
 /// A command of a load.
@@ -128,15 +128,15 @@ fn install(transaction: &Transaction, pieces: u32) -> Result<u64> {
 
 /// As in plain SQLite, foreign keys are off unless the dump turns them on.
 fn run_dump(transaction: &Transaction, pieces: u32) -> Result<u64> {
-    let mut runner = Runner { transaction, room: Room::default(), foreign_keys: false, rebuilds: None };
+    let rebuilds = Rebuilds::default();
+    let mut runner = Runner::new(transaction, false, Some(&rebuilds));
     consume(transaction, pieces, |piece| {
-        runner.rebuilds = Some(Rebuilds::of(split_statements(&piece.sql)));
-        let run = |runner: &mut Runner<'_>, sql: &str| match runner.script(&Statement::new(sql, [])) {
+        let run = |sql: &str| match runner.script(&Statement::new(sql, [])) {
             Ok(Outcome::Changed { rows, .. }) => Ok(rows),
             Ok(_) => Ok(0),
             Err(error) => Err(format!("{error}, in: {sql:.200}").into()),
         };
-        runner.checked(|runner| split_statements(&piece.sql).map(|sql| run(runner, sql)).sum())
+        split_statements(&piece.sql).map(run).sum()
     })
 }
 

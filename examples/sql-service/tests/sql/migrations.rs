@@ -40,6 +40,23 @@ fn a_rebuild_keeps_the_children_and_their_keys() {
 }
 
 #[test]
+fn a_dropped_table_hides_no_violation_elsewhere_and_takes_its_own_with_it() {
+    let mut replicas = Replicas::with(&pets("DEFERRABLE INITIALLY DEFERRED"));
+    replicas.ok(
+        "CREATE TABLE bill (id INTEGER PRIMARY KEY, earlier REFERENCES bill DEFERRABLE INITIALLY DEFERRED)",
+    );
+    let refill =
+        "DROP TABLE owner; CREATE TABLE owner (id INTEGER PRIMARY KEY); INSERT INTO bill VALUES (1, 9);
+        INSERT INTO owner VALUES (1), (2)";
+    replicas.refuses(refill, "rows of bill");
+    replicas.ok("PRAGMA foreign_keys = OFF; INSERT INTO bill VALUES (1, 9), (2, 9)");
+    replicas.refuses("DROP TABLE bill; DROP TABLE owner", "rows of pet");
+    let outcomes = replicas.request(&Vec::from_iter(rebuild("next").split(';')), true);
+    assert!(outcomes.len() == 4 && !outcomes.concat().contains("error"), "{outcomes:?}");
+    replicas.ok("BEGIN; INSERT INTO pet VALUES (77); DROP TABLE pet; COMMIT");
+}
+
+#[test]
 fn all_keys_can_be_deferred_until_the_end_of_one_transaction() {
     let mut replicas = Replicas::with(&pets(""));
     let child_first = "INSERT INTO pet VALUES (3); INSERT INTO owner VALUES (3)";
