@@ -87,7 +87,7 @@ class Api(unittest.TestCase):
             file.executescript("PRAGMA journal_mode = WAL; CREATE TABLE big (data)")
             file.executemany("INSERT INTO big (rowid, data) VALUES (?, ?)", rows)
         self.assertEqual(cluster.results(1, "/db/load", path.read_bytes()), [{"rows_affected": 180}])
-        for bad in (b"", b"CREATE TABLE t (a);", path.read_bytes()[:8192]):
+        for bad in (b"", b"\x89PNG\r\n\x1a\n\0", path.read_bytes()[:8192]):
             self.assertEqual(cluster.send(1, "/db/load", bad)[0], 400)
         path.write_bytes(cluster.send(2, "/db/backup")[1])
         with closing(sqlite3.connect(path)) as file:
