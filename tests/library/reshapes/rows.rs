@@ -38,7 +38,12 @@ impl DiskStateMachine for Rows {
     }
 
     fn retain_keys(&self, db: &mut Transaction, keys: &OwnedKeys) -> Result<()> {
-        db.retain_rows(r#"the "rows""#, self.1, keys)
+        db.retain_rows(r#"the "rows""#, self.1, keys)?;
+        let mut select = db.prepare(r#"SELECT CAST(owner AS BLOB) FROM "the ""rows""""#)?;
+        for key in select.query_map([], |row| row.get::<_, Vec<u8>>(0))? {
+            assert!(keys.contains(key?), "a row of another group has stayed");
+        }
+        Ok(())
     }
 }
 
@@ -51,7 +56,7 @@ fn check(column: &'static str, name: &'static str, keys: &[&str]) {
 
 #[test]
 fn texts_and_blobs_are_split_by_their_bytes_with_and_without_an_index() {
-    let keys = ["'key-' || n", "'KEY-' || n", "CAST('key-' || n AS BLOB)"];
+    let keys = ["'key-' || n", "'KEY-' || n", "CAST('key-' || n AS BLOB)", "x'ff' || n"];
     for column in ["", "PRIMARY KEY", "TEXT COLLATE NOCASE"] {
         check(column, "owner", &keys);
     }

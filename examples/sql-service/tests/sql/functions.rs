@@ -51,6 +51,9 @@ fn the_replaced_functions_otherwise_agree_with_sqlite() {
     for call in [
         "date('2024-01-31', '+1 month', 'floor')",
         "date(NULL)",
+        "date(CAST(x'ff' AS TEXT))",
+        "date('2024-01-31' || x'00ff', '+1 day')",
+        "zeroblob('3' || x'ff')",
         "date(' now')",
         "date(1, 'now')",
         "strftime()",

@@ -12,6 +12,7 @@ use rusqlite::{Connection, Result, ffi, params_from_iter};
 
 use super::MAX_VALUE_BYTES;
 use super::hooks::{Activity, Shared};
+use super::parameter::Parameter;
 use crate::failure::{error, refusal};
 
 pub(super) const DATE_FUNCTIONS: [&str; 7] =
@@ -77,16 +78,22 @@ pub(super) fn install(raw: &Connection, shared: &Arc<Shared>) -> Result<()> {
     Ok(())
 }
 
-/// Evaluates `sql` with SQLite's own functions.
+/// Evaluates `sql` with SQLite's own functions. Each `?` stands for the list of all `arguments`.
 fn original(sql: &str, arguments: &[ValueRef<'_>]) -> Result<Value> {
     thread_local!(static PLAIN: RefCell<Option<Connection>> = const { RefCell::new(None) });
+    let (placeholders, values): (Vec<String>, Vec<Value>) = (1..)
+        .zip(arguments)
+        .map(|(number, argument)| Parameter::new(number, *argument))
+        .map(|parameter| (parameter.placeholder, parameter.value))
+        .unzip();
+    let sql = sql.replace('?', &placeholders.join(","));
     PLAIN.with_borrow_mut(|plain| {
         let plain = match plain {
             Some(plain) => plain,
             None => plain.insert(Connection::open_in_memory()?),
         };
         plain.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)?;
-        plain.prepare_cached(sql)?.query_row(params_from_iter(arguments), |row| row.get(0))
+        plain.prepare_cached(&sql)?.query_row(params_from_iter(values), |row| row.get(0))
     })
 }
 
@@ -95,7 +102,7 @@ fn numeric(value: ValueRef<'_>) -> Result<Value> {
     match value {
         ValueRef::Integer(number) => Ok(number.into()),
         ValueRef::Real(number) => Ok(number.into()),
-        other => original("SELECT iif(CAST(?1 AS NUMERIC) = ?1, ?1 + 0, NULL)", &[other]),
+        other => original("SELECT iif(CAST(? AS NUMERIC) = ?, ? + 0, NULL)", &[other]),
     }
 }
 
@@ -147,7 +154,7 @@ fn zeros(shared: &Shared, context: &Context<'_>, min_bytes: i64) -> Result<Vec<u
 fn now(shared: &Shared, format: &str) -> Result<Value> {
     shared.call().spend(DATE_STEPS)?;
     let seconds = shared.call().unix_time.as_millis() as f64 / 1000.0;
-    original("SELECT strftime(?, ?, 'unixepoch')", &[format.into(), ValueRef::Real(seconds)])
+    original("SELECT strftime(?, 'unixepoch')", &[format.into(), ValueRef::Real(seconds)])
 }
 
 /// SQLite reads a blob as text here, and stops at a NUL.
@@ -190,5 +197,5 @@ fn date(shared: &Shared, number: usize, context: &Context<'_>) -> Result<Value> 
         log_time = now(shared, "%F %H:%M:%f")?;
         arguments[times].iter_mut().filter(|time| is_now(time)).for_each(|time| *time = (&log_time).into());
     }
-    original(&format!("SELECT {name}(?{})", ",?".repeat(arguments.len() - 1)), &arguments)
+    original(&format!("SELECT {name}(?)"), &arguments)
 }

@@ -30,6 +30,7 @@ mod schema;
 mod migrations;
 mod foreign_keys;
 mod hooks;
+pub(crate) mod parameter;
 mod functions;
 
 use std::fmt;

@@ -5,6 +5,7 @@ use lovebird_core::service::reshaping::OwnedKeys;
 use rusqlite::types::ValueRef;
 
 use super::Transaction;
+use crate::sql::parameter::Parameter;
 use crate::sql::quoted;
 
 /// So many keys are in memory at a time.
@@ -17,8 +18,9 @@ struct Key {
 }
 
 impl Key {
-    fn value(&self) -> ValueRef<'_> {
-        if self.is_text { ValueRef::Text(&self.bytes) } else { ValueRef::Blob(&self.bytes) }
+    fn parameter(&self) -> Parameter {
+        let value = if self.is_text { ValueRef::Text(&self.bytes) } else { ValueRef::Blob(&self.bytes) };
+        Parameter::new(1, value)
     }
 }
 
@@ -39,7 +41,6 @@ impl Transaction {
         let from = |test: &str| {
             format!("SELECT DISTINCT {column} FROM {table} {test} ORDER BY {column} LIMIT {KEYS_AT_ONCE}")
         };
-        let later = from(&format!("WHERE {column} > ?1"));
         let is_sorted = self.is_sorted(&from(""))?;
         if !is_sorted {
             self.execute_batch(&format!("CREATE INDEX {index} ON {table} ({name} COLLATE BINARY)"))?;
@@ -64,11 +65,15 @@ impl Transaction {
             };
             match &last {
                 None => self.prepare(&from(""))?.for_each([], &mut note)?,
-                Some(last) => self.prepare(&later)?.for_each([last.value()], &mut note)?,
+                Some(last) => {
+                    let Parameter { placeholder, value } = last.parameter();
+                    let later = from(&format!("WHERE {column} > {placeholder}"));
+                    self.prepare(&later)?.for_each([value], &mut note)?
+                }
             };
-            let mut delete = self.prepare(&format!("DELETE FROM {table} WHERE {column} = ?1"))?;
             for key in found.iter().filter(|key| !keys.contains(&key.bytes)) {
-                delete.execute([key.value()])?;
+                let Parameter { placeholder, value } = key.parameter();
+                self.execute(&format!("DELETE FROM {table} WHERE {column} = {placeholder}"), [value])?;
             }
             last = found.pop();
             if last.is_none() {
