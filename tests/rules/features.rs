@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-/// Whether a package turns on serde_json's `preserve_order`, which changes the order of JSON in a user's state.
-fn preserves_order(package: &str, features: &[&str]) -> bool {
+/// The dependencies of a package, with their features.
+fn tree(package: &str, features: &[&str]) -> String {
     let tree = Command::new(env!("CARGO"))
         .args(["tree", "--frozen", "--edges=normal", "--format={p} {f}", "--package", package])
         .args(features)
@@ -11,7 +11,20 @@ fn preserves_order(package: &str, features: &[&str]) -> bool {
         .output()
         .unwrap();
     assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
-    String::from_utf8_lossy(&tree.stdout).contains("preserve_order")
+    String::from_utf8_lossy(&tree.stdout).into_owned()
+}
+
+/// Whether a package turns on serde_json's `preserve_order`, which changes the order of JSON in a user's state.
+fn preserves_order(package: &str, features: &[&str]) -> bool {
+    tree(package, features).contains("preserve_order")
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_program_without_default_features_gets_the_same_crates_as_any_other() {
+    for package in ["lovebird", "lovebird-transport"] {
+        assert_eq!(tree(package, &["--no-default-features"]), tree(package, &[]));
+    }
 }
 
 #[test]

@@ -51,7 +51,7 @@ async fn with_tls(mut config: Config, mode: Mode, settings: &TlsSettings) -> Res
 }
 
 fn client_config(mode: Mode, settings: &TlsSettings) -> Result<ClientConfig, SinkError> {
-    let provider = crypto_provider()?;
+    let provider = crypto_provider();
     let verifier = Verifier {
         roots: roots(mode, settings)?,
         checks_name: mode == Mode::VerifyFull,

@@ -60,8 +60,7 @@ impl Webhook {
         let url: Uri = url.trim().parse().ok().filter(is_complete).ok_or_else(invalid)?;
         let mut tls = TlsConfig::builder();
         if url.scheme_str() == Some("https") && CryptoProvider::get_default().is_none() {
-            let provider =
-                lovebird_transport::crypto_provider().map_err(|error| InvalidWebhook(error.to_string()))?;
+            let provider = lovebird_transport::crypto_provider();
             tls = tls.unversioned_rustls_crypto_provider(provider);
         }
         let config = Agent::config_builder()

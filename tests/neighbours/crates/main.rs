@@ -10,7 +10,8 @@ type Rows = DiskTable<String, i64, SqliteStore>;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // This panics if the program has two providers.
+    rustls::crypto::aws_lc_rs::default_provider().install_default().expect("no provider is installed yet");
+    #[allow(deprecated, reason = "many crates still call this, which panics unless one provider is chosen")]
     let _ = rustls::ClientConfig::builder();
     lovebird_webhook::Webhook::new("https://localhost/")?;
 

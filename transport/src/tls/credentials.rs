@@ -45,7 +45,7 @@ impl Files {
         let invalid = |problem: String| {
             TlsError(format!("the certificate in {} {problem}", self.certificate.display()))
         };
-        let provider = crypto_provider()?;
+        let provider = crypto_provider();
         let mut roots = RootCertStore::empty();
         let authorities = read_certificates(&self.ca)?;
         let first_ca_expiry_s = authorities.iter().filter_map(expiry_s).min().unwrap_or(u64::MAX);
