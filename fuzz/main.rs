@@ -5,6 +5,7 @@
 mod clusters;
 mod handlers;
 mod kafka;
+mod pgoutput;
 mod values;
 
 use std::alloc::System;
@@ -28,8 +29,13 @@ static CHOSEN: OnceLock<Target> = OnceLock::new();
 
 fn choose() -> Target {
     let name = std::env::var("LOVEBIRD_FUZZ_TARGET").expect("LOVEBIRD_FUZZ_TARGET names a target");
-    let others: [Target; 4] =
-        [("values", values::run), ("handlers", clusters::run), ("kafka", kafka::run), ("guided", guided)];
+    let others: [Target; 5] = [
+        ("values", values::run),
+        ("handlers", clusters::run),
+        ("kafka", kafka::run),
+        ("pgoutput", pgoutput::run),
+        ("guided", guided),
+    ];
     *ALL.iter()
         .chain(&others)
         .find(|(target, _)| *target == name)

@@ -37,6 +37,8 @@ macro_rules! page {
             "[feeds]: crate::guide::feeds\n",
             "[topics]: crate::guide::topics\n",
             "[tables]: crate::guide::tables\n",
+            "[sources]: crate::guide::sources\n",
+            "[postgres]: crate::guide::postgres\n",
             "[jobs]: crate::guide::jobs\n",
             "[reprocessing]: crate::guide::reprocessing\n",
             "[kafka]: crate::guide::kafka\n",
@@ -115,6 +117,10 @@ pub mod feeds {}
 pub mod topics {}
 #[doc = page!("tables.md")]
 pub mod tables {}
+#[doc = page!("sources.md")]
+pub mod sources {}
+#[doc = page!("postgres.md")]
+pub mod postgres {}
 #[doc = page!("jobs.md")]
 pub mod jobs {}
 #[doc = page!("reprocessing.md")]

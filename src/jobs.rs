@@ -2,5 +2,7 @@
 //! [reprocessing](crate::guide::reprocessing).
 
 pub use lovebird_feeds::jobs::{
-    Comparison, Job, JobClient, JobOperator, JobVersion, Join, Late, Stage, VersionStatus, Window, Windows,
+    Comparison, DiskJob, DiskJoin, Job, JobClient, JobOperator, JobStore, JobVersion, Join, Late,
+    ReadJobEntries, SessionWindows, Stage, StreamJoin, Unmatched, VersionStatus, Window, Windows,
+    WriteJobEntries,
 };

@@ -116,6 +116,7 @@ pub mod check;
 pub mod feeds;
 pub mod jobs;
 pub mod limits;
+pub mod sources;
 pub mod store;
 pub mod tables;
 pub mod topics;

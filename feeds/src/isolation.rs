@@ -42,6 +42,8 @@ pub(crate) struct Threads {
 pub(crate) struct Isolation {
     threads: Arc<Threads>,
     timeout: Duration,
+    /// What the errors call the user's code.
+    callee: &'static str,
     blocked: Blocked,
 }
 
@@ -70,7 +72,11 @@ impl Blocked {
 
 impl Isolation {
     pub(crate) fn new(threads: Arc<Threads>, timeout: Duration) -> Self {
-        Isolation { threads, timeout, blocked: Blocked::default() }
+        Isolation { threads, timeout, callee: "sink", blocked: Blocked::default() }
+    }
+
+    pub(crate) fn of_connector(timeout: Duration) -> Self {
+        Isolation { callee: "connector", ..Isolation::new(Arc::default(), timeout) }
     }
 
     /// Runs a job. If the caller gives up, the job is dropped.
@@ -129,15 +135,19 @@ impl Isolation {
             Ok(Ok(Ok(result))) => result,
             Ok(Ok(Err(text))) => Err(Failure::Refused(format!("the feed's code panicked: {text}"))),
             Ok(Err(_)) => Err(Failure::Unreadable("the feed's thread has ended".to_owned())),
-            Err(_) if call.began.get().is_none() => {
-                Err(Failure::Unreadable("another call of the sink blocks the feed's thread".to_owned()))
-            }
+            Err(_) if call.began.get().is_none() => Err(Failure::Unreadable(format!(
+                "another call of the {} blocks the feed's thread",
+                self.callee
+            ))),
             Err(_) => {
                 if let Some(thread) = thread.filter(|_| call.holds_thread.load(Ordering::Relaxed)) {
                     self.blocked.add(&call);
                     self.threads.leave(&thread, &call);
                 }
-                Err(Failure::Refused(format!("the sink has not answered within {:?}", self.timeout)))
+                Err(Failure::Refused(format!(
+                    "the {} has not answered within {:?}",
+                    self.callee, self.timeout
+                )))
             }
         }
     }

@@ -25,6 +25,7 @@
 //! | `isolation` | the thread that runs a feed's own code |
 //! | `registry` | an ordinary state machine with the names, checkpoints and operators' orders |
 //! | `beginnings` | another one, with the commands with which links begin |
+//! | `sources` | feeds in reverse, from an outside system into a log |
 //! | `reshape` | carries feeds and jobs into a reshaped cluster |
 //! | `runner` | starts and stops the pumps of one process, and tells its node what to hold |
 //! | `operators` | status and changes |
@@ -61,6 +62,7 @@ mod simulated;
 mod sink;
 mod sink_failure;
 mod source;
+pub mod sources;
 pub mod table;
 mod topic;
 mod view;

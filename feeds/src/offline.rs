@@ -6,7 +6,7 @@ use lovebird_core::client::subscription::reader::RawRecord;
 
 use crate::jobs::offline::{JobLane, first_order};
 pub use crate::jobs::offline::{
-    decode_answer, decode_value, encode_query, inputs_of, machine_of, new_inputs,
+    decode_answer, decode_value, encode_query, inputs_of, machine_of, new_inputs, new_inputs_on_disk,
 };
 use crate::outlets::{Failure, Input};
 use crate::runner::Plan;

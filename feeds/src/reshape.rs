@@ -89,6 +89,17 @@ impl Feeds {
         self.plan.jobs.iter().any(|job| job.name() == name && job.sources().any(is_changed))
     }
 
+    /// Checks that a reshape can carry these groups of the old cluster along, if they are a job. The error is a sentence.
+    pub fn check_job(&self, name: &str) -> Result<(), String> {
+        if self.rewrites_job(name) && self.plan.jobs.iter().any(|job| job.name() == name && job.is_on_disk) {
+            return Err(format!(
+                "the job {name} has its state on disk, so its sources must keep their groups: delete this version \
+                 first, and reprocess with a new one afterwards"
+            ));
+        }
+        Ok(())
+    }
+
     /// The feeds that read or feed a group which loses its log.
     fn affected<'a>(&self, registry: &'a Registry) -> impl Iterator<Item = (&'a String, &'a Entry)> {
         registry.feeds.iter().filter(|(_, entry)| {
@@ -104,6 +115,14 @@ impl Feeds {
 
     /// Checks that all feeds can come along. The error is a sentence.
     pub fn check(&self, OldRegistry(registry): &OldRegistry) -> Result<(), String> {
+        let is_moved = |name: &str| self.move_of(name).is_some_and(|one| one.old != one.new);
+        if let Some(source) = self.plan.sources.iter().find(|source| is_moved(source.target_name())) {
+            return Err(format!(
+                "the source {} still writes into {}, which moves: give it the new groups",
+                source.name,
+                label(source.target_name())
+            ));
+        }
         for (name, entry) in self.affected(registry) {
             let Definition { source, only_group, .. } = &entry.definition;
             if entry.mode == Mode::Paused {

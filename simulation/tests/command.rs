@@ -86,7 +86,11 @@ fn runs_with_stores_repeat_exactly_and_import_images() {
 
 #[test]
 fn run_with_a_job_repeats_exactly() {
-    assert_repeats("jobs", "1", &["windows", "late clicks", "reads of the job", "steps of the table"]);
+    assert_repeats(
+        "jobs",
+        "1",
+        &["windows", "late clicks", "reads of the job", "steps of the table", "a source's topic"],
+    );
 }
 
 #[test]

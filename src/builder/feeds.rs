@@ -6,6 +6,7 @@ use lovebird_feeds::Feed;
 use super::NodeBuilder;
 use crate::StateMachine;
 use crate::jobs::JobVersion;
+use crate::sources::SourceFeed;
 
 impl<S: Service> NodeBuilder<S> {
     /// Adds a [feed](crate::guide::feeds). Give all nodes the same feeds: each source group's leader runs them.
@@ -14,6 +15,13 @@ impl<S: Service> NodeBuilder<S> {
     /// the cluster is one with [many groups](crate::guide::groups), and needs this release or a later one.
     pub fn feed(mut self, feed: Feed) -> Self {
         self.settings.program.feeds.add(feed);
+        self
+    }
+
+    /// Adds a [source](crate::guide::sources). Give all nodes the same sources: the leader of the first group runs them.
+    /// The first source has the consequences of a feed, and also adds the group `lovebird.sources` to the cluster.
+    pub fn source(mut self, source: SourceFeed) -> Self {
+        self.settings.program.feeds.add_source(source);
         self
     }
 

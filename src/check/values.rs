@@ -8,9 +8,10 @@ use lovebird_core::service::encoding::Values;
 use lovebird_core::service::outline::Outline;
 use lovebird_feeds::offline;
 
+use super::HasState;
 use super::engine::Types;
-use crate::jobs::Job;
-use crate::{Data, Model, Service, StateMachine};
+use crate::jobs::{DiskJob, Job, JobStore};
+use crate::{Data, DiskStateMachine, Model, OnDisk, Service, StateMachine};
 
 pub(super) fn types_of<S: Service>() -> Types {
     Types {
@@ -45,6 +46,19 @@ pub(super) fn types_of_job<S: StateMachine>() -> Types {
         answer: |bytes| outline::<Job<S>, <Job<S> as Service>::Answer>(bytes).map(without_wrapper),
         state: |job| offline::machine_of::<S>(downcast::<Job<S>>(job)),
         new_inputs: Some(|job, command| offline::new_inputs(downcast::<Job<S>>(job), command)),
+    }
+}
+
+pub(super) fn types_of_job_on_disk<S: DiskStateMachine<Store: JobStore>>() -> Types {
+    Types {
+        id: TypeId::of::<OnDisk<S>>(),
+        name: type_name::<S>(),
+        is_on_disk: true,
+        state: |view| view,
+        new_inputs: Some(|view, command| {
+            offline::new_inputs_on_disk(downcast::<<OnDisk<S> as HasState>::State>(view), command)
+        }),
+        ..types_of_job::<DiskJob<S>>()
     }
 }
 

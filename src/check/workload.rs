@@ -10,11 +10,11 @@ use lovebird_feeds::offline::name_of;
 
 use super::engine::{Declared, Definition, Family, Proposal, Release, Types};
 use super::plain::{self, Settings};
-use super::values::{encode_query, types_of, types_of_job};
+use super::values::{encode_query, types_of, types_of_job, types_of_job_on_disk};
 use super::{Failure, Groups, HasState, Rng, Sender, Step, Summary};
 use crate::feeds::{FIRST, Feed};
-use crate::jobs::JobVersion;
-use crate::{Group, Keyed, Service, StateMachine};
+use crate::jobs::{DiskJob, JobStore, JobVersion};
+use crate::{DiskStateMachine, Group, Keyed, OnDisk, Service, StateMachine};
 
 /// Finds a proposal's group among so many. `None` if a client would refuse the proposal.
 type Route<P> = fn(&P, u32, &mut Rng) -> Option<u32>;
@@ -74,6 +74,14 @@ impl<S: HasState> Workload<S> {
             route: |_, count, rng| Some(rng.below(count.into()) as u32),
             service: PhantomData,
         }
+    }
+
+    fn of_job<J: StateMachine>(version: JobVersion<J>, types: Types) -> Self {
+        let (name, count, make) = version.groups();
+        let mut workload = Self::new(name.clone(), count, types, make);
+        let declared = Declared { name, add: Arc::new(move |plan| plan.add_job(&version)) };
+        workload.definition.current.feeds.push(declared);
+        workload
     }
 
     fn family(&mut self) -> &mut Family {
@@ -211,15 +219,19 @@ impl<S: HasState> Workload<S> {
 impl<S: StateMachine> Workload<S> {
     /// Tests a version of a job, with its inputs and outputs. Add it to the workload of its sources, with
     /// [`Workload::and`]. Its queries and invariants see the job's own state machine.
+    ///
+    /// # Panics
+    /// If the version is on disk. Use [`Workload::job_on_disk`] for that.
     pub fn job(version: JobVersion<S>) -> Self {
-        let (name, count, make) = version.groups();
-        let mut workload = Self::new(name.clone(), count, types_of_job::<S>(), make);
-        workload
-            .definition
-            .current
-            .feeds
-            .push(Declared { name, add: Arc::new(move |plan| plan.add_job(&version)) });
-        workload
+        assert!(!version.is_on_disk(), "this job has its state on disk: use `Workload::job_on_disk`");
+        Self::of_job(version, types_of_job::<S>())
+    }
+}
+
+impl<S: DiskStateMachine<Store: JobStore>> Workload<OnDisk<S>> {
+    /// Like [`Workload::job`], for a version on disk. Its invariants see the view that its queries get.
+    pub fn job_on_disk(version: JobVersion<DiskJob<S>>) -> Self {
+        Self::of_job(version, types_of_job_on_disk::<S>())
     }
 }
 

@@ -8,6 +8,7 @@ use lovebird_core::groups::GroupDefinition;
 use lovebird_core::reshape::{self, Share, StateKind};
 use lovebird_core::service::Erased;
 use lovebird_feeds::reshape::{Feeds, Move, OldRegistry, is_job};
+use lovebird_feeds::sources::SOURCES_NAME;
 
 use super::files::Snapshots;
 use crate::feeds::FIRST;
@@ -84,7 +85,8 @@ impl Plan {
             if !text.starts_with(LIBRARY_PREFIX) {
                 draft.add_name(text, name).map_err(|reason| format!("{text}: {reason}"))?;
             }
-            if text.starts_with(LIBRARY_PREFIX) || is_job(feeds, text) {
+            // The sources stop with the clients.
+            if (text.starts_with(LIBRARY_PREFIX) && text != SOURCES_NAME) || is_job(feeds, text) {
                 fed_groups.extend(name.groups());
             }
         }
@@ -99,6 +101,7 @@ impl Plan {
         let mut plan = Plan { old, new, moves, children, feeds, changes, fed_groups, warnings: Vec::new() };
         let registry = plan.registry(files)?;
         plan.feeds.check(&registry)?;
+        plan.old.live_names().try_for_each(|(name, _)| plan.feeds.check_job(name))?;
         plan.warnings = plan.feeds.undefined(&registry);
         if let Some(catalog) = plan.group_of(JOBS_NAME) {
             let (version, mut state) = files.state(catalog)?;

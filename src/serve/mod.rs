@@ -218,6 +218,11 @@ impl<S: Service> Server<S> {
         self.node(|builder| builder.feed(feed))
     }
 
+    /// Adds a [source](NodeBuilder::source).
+    pub fn source(self, source: crate::sources::SourceFeed) -> Self {
+        self.node(|builder| builder.source(source))
+    }
+
     /// See [`NodeBuilder::fast_failover`].
     pub fn fast_failover(self) -> Self {
         self.node(NodeBuilder::fast_failover)

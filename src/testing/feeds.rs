@@ -7,6 +7,7 @@ use lovebird_core::format::identity::NodeId;
 use lovebird_core::service::Service;
 use lovebird_feeds::Feed;
 use lovebird_feeds::runner::Plan;
+use lovebird_feeds::sources::SourceFeed;
 
 use super::Cluster;
 
@@ -16,6 +17,14 @@ impl<S: Service> Cluster<S> {
     #[must_use]
     pub fn with_feed(self, make: impl Fn(NodeId) -> Feed + Send + Sync + 'static) -> Self {
         self.with_plan(move |id, plan| plan.add(make(id)))
+    }
+
+    /// Like [`NodeBuilder::source`](crate::NodeBuilder::source). [`Cluster::feeds_delivered`] waits until its connector
+    /// has nothing more to read.
+    #[must_use]
+    pub fn with_source(mut self, source: SourceFeed) -> Self {
+        self.untyped.sources.push(source.clone());
+        self.with_plan(move |_, plan| plan.add_source(source.clone()))
     }
 
     /// Like [`NodeBuilder::on_one_node`](crate::NodeBuilder::on_one_node). `work` gets the node's id and the fencing token.

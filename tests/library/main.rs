@@ -24,6 +24,7 @@ mod replication;
 mod reshapes;
 mod restarts;
 mod services;
+mod sources;
 mod subscriptions;
 mod tables;
 mod testing_cluster;

@@ -48,7 +48,7 @@ fn program(source: &str, ledger: &Arc<Ledger>) -> NodeBuilder<Shop> {
     if source == FIRST { builder } else { builder.groups(SHOPS, 2, |_| Shop::default()) }
 }
 
-fn segments(data: &Path) -> impl Iterator<Item = PathBuf> {
+pub(super) fn segments(data: &Path) -> impl Iterator<Item = PathBuf> {
     let files = fs::read_dir(data.join("log")).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|path| path.extension() == Some("segment".as_ref()))
 }

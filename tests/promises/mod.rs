@@ -37,6 +37,7 @@ mod format_8;
 mod format_9;
 mod format_10;
 mod format_11;
+mod format_12;
 
 #[path = "fixtures/writer/diary.rs"]
 mod diary;

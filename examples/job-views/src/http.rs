@@ -15,6 +15,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::counts::{Counts, Hour};
+use crate::members::Owner;
 use crate::model::{Members, Postings, View, Views, now};
 use crate::sample;
 use crate::search::Search;
@@ -22,7 +23,7 @@ use crate::search::Search;
 type Site = State<App<NoService>>;
 type Reply = Result<Json<Value>, Failure>;
 
-pub fn routes(index: Search) -> Router<App<NoService>> {
+pub fn routes(index: Search, members: Owner) -> Router<App<NoService>> {
     Router::new()
         .route("/members/{name}", put(put_member))
         .route("/postings/{number}", put(put_posting).delete(delete_posting))
@@ -31,13 +32,25 @@ pub fn routes(index: Search) -> Router<App<NoService>> {
         .route("/counts/{posting}", get(counts))
         .route("/hours", get(hours))
         .route("/search", get(search).layer(Extension(index)))
+        .layer(Extension(members))
 }
 
 async fn groups<S: Service>(site: &Site, call: &Call, name: &str) -> Result<GroupClient<S>, Failure> {
     Ok(site.node().lazy_groups(name).with_timeout(call.time_left()).connected().await?)
 }
 
-async fn put_member(site: Site, Path(name): Path<String>, call: Call) -> Reply {
+async fn put_member(
+    site: Site,
+    Extension(owner): Extension<Owner>,
+    Path(name): Path<String>,
+    call: Call,
+) -> Reply {
+    if owner == Owner::Postgres {
+        return Err(Failure::new(
+            StatusCode::CONFLICT,
+            "the members come from PostgreSQL: change them there",
+        ));
+    }
     let members = TableClient::from(groups::<Members>(&site, &call, "members").await?);
     Ok(Json(json!({ "index": members.put(&name, &call.json()?).await? })))
 }
@@ -67,10 +80,12 @@ async fn patient<S: Service>(site: &Site, name: &str) -> Result<GroupClient<S>, 
     Ok(site.node().lazy_groups(name).with_timeout(Duration::from_secs(60)).connected().await?)
 }
 
-async fn add_sample(site: Site, _: Call) -> Reply {
-    let members = TableClient::from(patient::<Members>(&site, "members").await?);
-    for (name, member) in sample::members() {
-        members.put(name, &member).await?;
+async fn add_sample(site: Site, Extension(owner): Extension<Owner>, _: Call) -> Reply {
+    if owner == Owner::Routes {
+        let members = TableClient::from(patient::<Members>(&site, "members").await?);
+        for (name, member) in sample::members() {
+            members.put(name, &member).await?;
+        }
     }
     let postings = TableClient::from(patient::<Postings>(&site, "postings").await?);
     for (number, posting) in sample::postings() {

@@ -3,6 +3,7 @@
 mod model;
 mod http;
 mod sample;
+mod members;
 mod counts;
 mod search;
 mod warehouse;
@@ -17,6 +18,7 @@ use lovebird::serve::{CommandLine, Server, clap};
 use lovebird::topics::Retention;
 
 use counts::Hour;
+use members::Owner;
 use model::{Members, Postings, View, Views};
 use search::Search;
 use warehouse::Warehouse;
@@ -26,6 +28,9 @@ struct Flags {
     /// Folder for the Parquet files, which all nodes must share. By default `warehouse`, beside the node's data.
     #[arg(long, value_name = "DIR")]
     warehouse: Option<PathBuf>,
+    /// Take the members from the table `members` of this PostgreSQL database.
+    #[arg(long, value_name = "URL")]
+    postgres: Option<String>,
 }
 
 fn main() -> ExitCode {
@@ -36,7 +41,9 @@ fn main() -> ExitCode {
     let folder = flags.warehouse.unwrap_or_else(|| data.with_file_name("warehouse"));
     let warehouse = Warehouse { folder, pause: Duration::from_secs(5) };
 
-    Server::new(NoService::default)
+    let owner = if flags.postgres.is_some() { Owner::Postgres } else { Owner::Routes };
+
+    let mut server = Server::new(NoService::default)
         .failed_records(lovebird::FailedRecords::skip())
         .fast_failover()
         .trusted_origins([])
@@ -48,7 +55,10 @@ fn main() -> ExitCode {
         .job(counts::version(2))
         .feed(search.feed())
         .feed(commands::<Views>("views").exactly_once("parquet", warehouse).batch_records(50_000))
-        .routes(http::routes(search))
-        .suggestions(&["curl -X POST URL/sample", "curl URL/counts/1", "curl 'URL/search?q=engineer'"])
-        .run(command_line)
+        .routes(http::routes(search, owner))
+        .suggestions(&["curl -X POST URL/sample", "curl URL/counts/1", "curl 'URL/search?q=engineer'"]);
+    if let Some(url) = flags.postgres {
+        server = server.source(members::from_postgres(url));
+    }
+    server.run(command_line)
 }

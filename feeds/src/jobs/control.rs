@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join3;
+use futures_util::future::join4;
 use lovebird_core::client::subscription::reader::Reader;
 use lovebird_core::error::SubscribeError;
 use lovebird_core::format::position::Position;
@@ -46,7 +46,7 @@ pub(crate) async fn run(host: &Host) {
             runtime::sleep(POLL_INTERVAL).await;
         }
     });
-    join3(follow, join_all(look_after), super::flaws::publish(host)).await;
+    join4(follow, join_all(look_after), super::flaws::publish(host), super::figures::publish(host)).await;
 }
 
 fn exists(host: &Host, id: &VersionId) -> bool {

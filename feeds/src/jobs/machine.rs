@@ -1,26 +1,23 @@
-//! The state machine of a job's group. It passes the inputs to the user's state machine, and runs its timers in event time.
+//! The state machine of a job's group. It has the user's state in memory. This file also has the messages of all jobs.
 //!
 //! **These types are a data format.**
 
+use std::convert::Infallible;
 use std::io::{self, Read, Write};
-use std::time::Duration;
+use std::marker::PhantomData;
 
 use bytes::Bytes;
 use lovebird_core::format::codec::{self, CodecError, Data, Encoding};
 use lovebird_core::service::context::Context;
-use lovebird_core::service::detached::is_under_test;
 use lovebird_core::service::encoding::Values;
 use lovebird_core::service::state_machine::{Snapshot, StateMachine};
+use lovebird_core::service::{Erased, Model, Service};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
+use super::calls::{self, UserCode};
+use super::late::LateCounter;
 use super::nanos_of;
 use super::progress::{LaneId, Order, Positions, Progress, Receipt, Span};
-
-/// Maximum number of wakes after one record. Only a `wake` that never removes its timer should reach it.
-const WAKES_MAX: usize = 1 << 20;
-
-/// In a test, a timer that is still set after this many wakes counts as a mistake.
-const FUTILE_WAKES_MAX: usize = 10_000;
 
 /// The service in the groups of a job whose state machine is `S`. A [`JobVersion`](super::JobVersion) creates them.
 ///
@@ -35,12 +32,33 @@ const FUTILE_WAKES_MAX: usize = 10_000;
 pub struct Job<S> {
     pub(super) machine: S,
     pub(super) progress: Progress,
+    late: LateCounter,
+}
+
+/// The service of one group of a job, in memory or on disk.
+#[derive(Debug)]
+pub struct ErasedJob<S>(pub(super) Erased, pub(super) PhantomData<fn() -> S>);
+
+impl<S: StateMachine> Service for ErasedJob<S> {
+    type Proposal = JobCommand<S::Command>;
+    type Command = JobCommand<S::Command>;
+    type Reply = JobAnswer<()>;
+    type Query = JobQuery<S::Query>;
+    type Answer = JobAnswer<S::Answer>;
+    type Snapshot = JobSnapshot<S::Snapshot>;
+
+    const MODEL: Model = Model::StateMachine;
+    const DESCRIBED_SINCE: Option<u32> = Some(1);
+
+    fn erase(self) -> Erased {
+        self.0
+    }
 }
 
 /// A record in the log of a job.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound = "C: Data")]
-pub struct JobCommand<C>(Command<Packed<C>>);
+pub struct JobCommand<C>(pub(super) Command<Packed<C>>);
 
 /// A query to one group of a job.
 #[derive(Debug, Serialize, Deserialize)]
@@ -87,7 +105,7 @@ pub(super) enum Answer<A> {
 
 /// An input that travels as a byte string. So a pump encodes it once, and needs no types to send it.
 #[derive(Debug)]
-struct Packed<C>(C);
+pub(super) struct Packed<C>(pub(super) C);
 
 /// Has the same messages as any [`Job`], for clients that do not know its types. It never runs.
 pub(super) enum AnyJob {}
@@ -113,58 +131,39 @@ impl<'de, C: Data> Deserialize<'de> for Packed<C> {
 }
 
 impl<I> Command<I> {
-    fn version(&self) -> u32 {
+    pub(super) fn version(&self) -> u32 {
         if let Command::Deliver { version, .. } = self { *version } else { 1 }
     }
 }
 
 impl<S: StateMachine> Job<S> {
-    pub(super) fn new(machine: S) -> Self {
-        Job { machine, progress: Progress::default() }
+    pub(super) fn new(machine: S, late: LateCounter) -> Self {
+        Job { machine, progress: Progress::default(), late }
+    }
+}
+
+fn next_timer<S: StateMachine>(machine: &S, context: &Context) -> Option<u64> {
+    (context.version() >= S::TIMERS_SINCE).then(|| machine.next_wake().map(nanos_of))?
+}
+
+struct InMemory<'a, S>(&'a mut S);
+
+impl<S: StateMachine> UserCode for InMemory<'_, S> {
+    type Input = S::Command;
+    type Error = Infallible;
+
+    fn apply(&mut self, context: &Context, input: S::Command) -> Result<(), Infallible> {
+        self.0.apply(context, input);
+        Ok(())
     }
 
-    fn next_timer(&self, context: &Context) -> Option<u64> {
-        (context.version() >= S::TIMERS_SINCE).then(|| self.machine.next_wake().map(nanos_of))?
+    fn next_timer(&self, context: &Context) -> Result<Option<u64>, Infallible> {
+        Ok(next_timer(self.0, context))
     }
 
-    /// The context for the user's code. Only the live version emits.
-    fn gated(&self, context: &Context) -> Context {
-        if self.progress.is_live { context.clone() } else { context.clone().without_events() }
-    }
-
-    fn begin_call(&mut self, context: &mut Context, watermark: u64) {
-        self.progress.calls += 1;
-        context.move_to(self.progress.calls, Duration::from_nanos(watermark.max(self.progress.watermark)));
-    }
-
-    fn take(&mut self, context: &Context, span: &Span, inputs: Vec<Stamped<Packed<S::Command>>>) {
-        let Some(new) = self.progress.admit(span) else { return };
-        let mut context = self.gated(context);
-        for (_, watermark, Packed(input)) in inputs.into_iter().filter(|(index, ..)| new.contains(index)) {
-            self.begin_call(&mut context, watermark);
-            self.machine.apply(&context, input);
-        }
-    }
-
-    fn run_timers(&mut self, context: &Context) {
-        self.progress.advance_watermark();
-        let mut context = self.gated(context);
-        let mut last_due = None;
-        let mut futile_wakes = 0;
-        for _ in 0..WAKES_MAX {
-            let due = if self.progress.turn == 0 { None } else { self.next_timer(&context) };
-            if due.is_none_or(|due| due > self.progress.watermark) {
-                break;
-            }
-            futile_wakes = if due == last_due { futile_wakes + 1 } else { 0 };
-            last_due = due;
-            assert!(
-                futile_wakes < FUTILE_WAKES_MAX || !is_under_test(),
-                "a timer of the job spins: `wake` must remove or move each timer that is due at `Context::time`"
-            );
-            self.begin_call(&mut context, 0);
-            self.machine.wake(&context);
-        }
+    fn wake(&mut self, context: &Context) -> Result<(), Infallible> {
+        self.0.wake(context);
+        Ok(())
     }
 }
 
@@ -183,33 +182,17 @@ impl<S: StateMachine> StateMachine for Job<S> {
     }
 
     fn apply(&mut self, context: &Context, JobCommand(command): Self::Command) -> Self::Reply {
-        JobAnswer(match command {
-            Command::Deliver { span, inputs, .. } => {
-                self.take(context, &span, inputs);
-                self.run_timers(context);
-                Answer::Receipt(self.progress.receipt(&span.lane, &span.needs, self.next_timer(context)))
-            }
-            Command::Order(order) => {
-                self.progress.obey(order);
-                self.run_timers(context);
-                Answer::Progress(self.progress.clone())
-            }
-        })
+        let mut code = InMemory(&mut self.machine);
+        let Ok(reply) =
+            self.late.during(context, || calls::apply(&mut self.progress, &mut code, context, command));
+        JobAnswer(reply)
     }
 
     fn query(&self, context: &Context, JobQuery(query): Self::Query) -> Self::Answer {
-        JobAnswer(match query {
-            Query::IfLive(_) if !self.progress.is_live => Answer::NotLive,
-            Query::IfLive(query) | Query::Always(query) => {
-                let mut context = context.clone();
-                context.move_to(self.progress.calls, Duration::from_nanos(self.progress.watermark));
-                Answer::Value(self.machine.query(&context, query))
-            }
-            Query::Progress => Answer::Progress(self.progress.clone()),
-            Query::Receipt(lane, needs) => {
-                Answer::Receipt(self.progress.receipt(&lane, &needs, self.next_timer(context)))
-            }
-        })
+        let ask = |context: &Context, query| Ok::<_, Infallible>(self.machine.query(context, query));
+        let Ok(answer) =
+            calls::answer(&self.progress, context, query, || next_timer(&self.machine, context), ask);
+        JobAnswer(answer)
     }
 
     fn snapshot(&self, version: u32) -> Self::Snapshot {

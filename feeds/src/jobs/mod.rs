@@ -19,18 +19,24 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `version`, `windows`, `join`, `client` | what a program uses |
+//! | `version`, `windows`, `sessions`, `join`, `stream_join`, `late`, `client` | what a program uses |
 //! | `progress` | the rules by which a group takes inputs, advances its watermark, and stops at a cut |
-//! | `machine` | the state machine around the user's |
+//! | `machine`, `on_disk`, `calls` | the state machine around the user's, in memory and in a store; what both do with a record |
 //! | `input`, `pipe`, `pace` | a lane's side: routing and event time; deliveries and reports of idleness; pauses |
 //! | `catalog` | the state machine that knows the live version of each job |
 //! | `host`, `control`, `switch`, `status` | a node's side: calls to many groups; beginning and deleting; switching and comparing; progress |
-//! | `flaws` | the input that a version has missed or repeated |
+//! | `flaws`, `figures` | the input that a version has missed or repeated; the metrics of event time |
 //! | `reshape` | the lanes of sources that get more groups |
 //! | `operator` | an operator's side |
 
 pub(crate) mod catalog;
 mod client;
+mod calls;
+mod figures;
+mod late;
+mod on_disk;
+mod sessions;
+mod stream_join;
 pub(crate) mod control;
 mod flaws;
 pub(crate) mod host;
@@ -55,14 +61,18 @@ use serde::{Deserialize, Serialize};
 
 pub use client::JobClient;
 pub use join::Join;
+pub use late::Late;
 pub use machine::Job;
 #[doc(hidden)]
-pub use machine::{JobAnswer, JobCommand, JobQuery, JobSnapshot};
+pub use machine::{ErasedJob, JobAnswer, JobCommand, JobQuery, JobSnapshot};
+pub use on_disk::{DiskJob, DiskJoin, JobStore, ReadJobEntries, WriteJobEntries};
 pub use operator::JobOperator;
+pub use sessions::SessionWindows;
 pub use status::{Stage, VersionStatus};
+pub use stream_join::{StreamJoin, Unmatched};
 pub use switch::Comparison;
 pub use version::JobVersion;
-pub use windows::{Late, Window, Windows};
+pub use windows::{Window, Windows};
 
 /// One version of one job. Its text is the name of its groups.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -93,7 +103,7 @@ fn nanos(duration: Duration) -> u64 {
 }
 
 /// Times before 1970 count as 1970, and those after 2554 as 2554.
-fn nanos_of(time: SystemTime) -> u64 {
+pub(crate) fn nanos_of(time: SystemTime) -> u64 {
     time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, nanos)
 }
 

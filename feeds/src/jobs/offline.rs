@@ -10,9 +10,10 @@ use lovebird_core::service::encoding::Values;
 
 use super::input::Routed;
 use super::machine::{Answer, AnyJob, Command, Query, pack, unpack};
+use super::on_disk::machine::Head;
 use super::pipe::JobOutlet;
 use super::progress::{self, Clock, Order, Positions, Progress, Span};
-use super::{Job, nanos};
+use super::{Job, ReadJobEntries, nanos};
 use crate::SourceId;
 use crate::offline::{Lane, Proposals};
 use crate::outlets::{Failure, Input};
@@ -102,6 +103,11 @@ pub fn machine_of<S>(job: &Job<S>) -> &S {
 /// The encoded inputs that a group of a job will take from its next record. A repeated delivery has further ones.
 pub fn new_inputs<S>(job: &Job<S>, command: &[u8]) -> Vec<Bytes> {
     admitted(job.progress.clone(), command)
+}
+
+/// Like [`new_inputs`], for the view of a job on disk.
+pub fn new_inputs_on_disk(view: &impl ReadJobEntries, command: &[u8]) -> Vec<Bytes> {
+    Head::read(view).map(|head| admitted(head.progress, command)).unwrap_or_default()
 }
 
 fn admitted(mut progress: Progress, command: &[u8]) -> Vec<Bytes> {

@@ -2,23 +2,27 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::BoxFuture;
 use lovebird_core::client::{Client, Keyed};
 use lovebird_core::format::codec::Data;
-use lovebird_core::format::directory::check_name;
+use lovebird_core::format::directory::{GROUPS_MAX, check_name};
 use lovebird_core::groups::Group;
 use lovebird_core::ports::transport::Read;
+use lovebird_core::service::on_disk::{DiskStateMachine, OnDisk};
 use lovebird_core::service::state_machine::{Snapshot, StateMachine};
-use lovebird_core::service::{Service, text};
+use lovebird_core::service::{Erased, Service, text};
 
 use super::catalog::Refusal;
 use super::input::route;
+use super::late::LateCounter;
 use super::machine::{Answer, AnyJob, JobQuery, Query};
+use super::on_disk::machine::StoredJob;
 use super::pipe::JobOutlet;
-use super::{Job, VersionId};
+use super::{DiskJob, ErasedJob, Job, JobStore, VersionId};
 use crate::feed::HOLD_BYTES;
 use crate::registry::Definition;
 use crate::table::Change;
@@ -37,7 +41,11 @@ const ANSWER_BYTES_MAX: usize = 256 << 10;
 pub struct JobVersion<S> {
     settings: Settings,
     count: u32,
-    make: Arc<dyn Fn() -> S + Send + Sync>,
+    make: MakeService,
+    is_on_disk: bool,
+    /// One for each group.
+    late: Vec<LateCounter>,
+    machine: PhantomData<fn() -> S>,
     /// Each input, and whether it is a table.
     inputs: Vec<(MakeFeed, bool)>,
     outputs: Vec<Feed>,
@@ -45,6 +53,7 @@ pub struct JobVersion<S> {
     allows_late_start: bool,
 }
 
+type MakeService = Arc<dyn Fn(LateCounter) -> Erased + Send + Sync>;
 type MakeFeed = Arc<dyn Fn(Settings) -> Feed + Send + Sync>;
 
 /// What the pumps of a version need.
@@ -67,9 +76,27 @@ pub(crate) struct Declared {
     /// The names of the feeds of its output, without the views.
     pub(super) outputs: Vec<String>,
     pub(super) ask: Ask,
+    pub(crate) is_on_disk: bool,
+    pub(super) late: Vec<LateCounter>,
     pub(super) allows_late_start: bool,
     /// Why it cannot run.
     fault: Option<&'static str>,
+}
+
+impl<S: DiskStateMachine<Command: Keyed, Store: JobStore>> JobVersion<DiskJob<S>> {
+    /// Like [`JobVersion::new`], for a state machine whose state is in a store. Other versions of the job may be in memory.
+    ///
+    /// The table `lovebird_job` in the store belongs to the library. One transaction holds many inputs, so `S` must
+    /// never roll it back.
+    pub fn on_disk(
+        job: impl Into<String>,
+        version: u32,
+        count: u32,
+        make: impl Fn() -> S + Send + Sync + 'static,
+    ) -> Self {
+        let make = move |late| OnDisk::new(StoredJob { machine: make(), late }).erase();
+        JobVersion { is_on_disk: true, ..Self::of_service(job.into(), version, count, Arc::new(make)) }
+    }
 }
 
 impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
@@ -82,13 +109,20 @@ impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
         count: u32,
         make: impl Fn() -> S + Send + Sync + 'static,
     ) -> Self {
-        let id = VersionId { job: job.into(), number: version };
+        Self::of_service(job.into(), version, count, Arc::new(move |late| Job::new(make(), late).erase()))
+    }
+
+    fn of_service(job: String, number: u32, count: u32, make: MakeService) -> Self {
+        let id = VersionId { job, number };
         let settings =
             Settings { id, lateness: Duration::ZERO, idle_after: Duration::from_secs(5), tables: Vec::new() };
         JobVersion {
             settings,
             count,
-            make: Arc::new(make),
+            make,
+            is_on_disk: false,
+            late: (0..count.min(GROUPS_MAX)).map(|_| LateCounter::default()).collect(),
+            machine: PhantomData,
             inputs: Vec::new(),
             outputs: Vec::new(),
             hold_bytes: HOLD_BYTES,
@@ -199,9 +233,19 @@ impl<S: StateMachine> JobVersion<S> {
 
     /// The arguments for `NodeBuilder::groups`.
     #[doc(hidden)]
-    pub fn groups(&self) -> (String, u32, impl Fn(&Group) -> Job<S> + Send + Sync + use<S>) {
+    pub fn groups(&self) -> (String, u32, impl Fn(&Group) -> ErasedJob<S> + Send + Sync + use<S>) {
         let make = self.make.clone();
-        (self.settings.id.to_string(), self.count, move |_: &Group| Job::new(make()))
+        let late = self.late.clone();
+        let make = move |group: &Group| {
+            ErasedJob(make(late.get(group.number as usize).cloned().unwrap_or_default()), PhantomData)
+        };
+        (self.settings.id.to_string(), self.count, make)
+    }
+
+    /// Whether [`JobVersion::on_disk`] has declared it.
+    #[doc(hidden)]
+    pub fn is_on_disk(&self) -> bool {
+        self.is_on_disk
     }
 
     /// Returns the version, and all its feeds.
@@ -240,6 +284,8 @@ impl<S: StateMachine> JobVersion<S> {
                 sources,
                 outputs,
                 ask: ask::<S>,
+                is_on_disk: self.is_on_disk,
+                late: self.late.clone(),
                 allows_late_start: self.allows_late_start,
                 fault,
             },
@@ -301,6 +347,7 @@ impl<S> Clone for JobVersion<S> {
         JobVersion {
             settings: settings.clone(),
             make: make.clone(),
+            late: self.late.clone(),
             inputs: inputs.clone(),
             outputs: outputs.clone(),
             ..*self

@@ -5,9 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use lovebird_core::service::context::Context;
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
-use super::{nanos, nanos_of, time_of};
+use super::{Late, nanos, nanos_of, time_of};
 
 /// Maximum number of windows that contain one moment.
 const OVERLAP_MAX: u64 = 10_000;
@@ -33,12 +32,6 @@ pub struct Window {
     /// The first moment after it.
     pub end: SystemTime,
 }
-
-/// A record is missing in a window, because the watermark had reached that window's end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("the record is late: the watermark has passed its window")]
-#[non_exhaustive]
-pub struct Late;
 
 impl<K: Ord + Clone, A: Default> Windows<K, A> {
     /// Windows that follow each other without an overlap.
@@ -76,9 +69,7 @@ impl<K: Ord + Clone, A: Default> Windows<K, A> {
         let (size_ns, step_ns, time) = (self.size_ns, self.step_ns, nanos_of(time));
         let starts = std::iter::successors(Some(time - time % step_ns), |start| start.checked_sub(step_ns));
         for start in starts.take_while(|start| time - start < size_ns) {
-            if self.window(start).end <= context.time() {
-                return Err(Late);
-            }
+            Late::check(context, self.window(start).end)?;
             update(self.open.entry(start).or_default().entry(key.clone()).or_default());
         }
         Ok(())

@@ -6,23 +6,23 @@ use lovebird_core::node::access::NodeAccess;
 
 /// The figures of one feed, over the groups for which this node answers.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct FeedFigures {
+pub(crate) struct FeedFigures {
     /// Records that are not delivered yet.
-    pub(super) lag_records: u64,
+    pub(crate) lag_records: u64,
     /// The age of the oldest one.
-    pub(super) lag: Duration,
+    pub(crate) lag: Duration,
     /// Their size in the log.
-    pub(super) held_bytes: u64,
+    pub(crate) held_bytes: u64,
     /// Number of groups in which the feed is failing or lost.
-    pub(super) stopped: u64,
+    pub(crate) stopped: u64,
     /// Describes one of them.
-    pub(super) trouble: Option<String>,
-    pub(super) dead_letters: u64,
+    pub(crate) trouble: Option<String>,
+    pub(crate) dead_letters: u64,
 }
 
 impl FeedFigures {
     /// Shows the figures in the node's metrics, and the trouble in its reports.
-    pub(super) fn publish(self, node: &NodeAccess, feed: &str) {
+    pub(crate) fn publish(self, node: &NodeAccess, feed: &str) {
         let set = |name, help, value| node.set_gauge(name, help, ("feed", feed), value);
         set(
             "lovebird_feed_lag_records",
@@ -58,4 +58,33 @@ pub(crate) fn publish_flaws(node: &NodeAccess, name: &str, missed_records: u64, 
         "Source groups in which an operator has reset the input of a job's version",
         reset_inputs,
     );
+}
+
+/// The figures of a job's version, over the groups that this node leads.
+#[derive(Default)]
+pub(crate) struct EventTime {
+    pub(crate) watermark_lag: Duration,
+    pub(crate) timer_delay: Duration,
+    pub(crate) late_records: u64,
+}
+
+impl EventTime {
+    pub(crate) fn publish(self, node: &NodeAccess, name: &str) {
+        let set = |metric, help, value: f64| node.set_gauge(metric, help, ("name", name), value);
+        set(
+            "lovebird_job_watermark_lag_seconds",
+            "Age of the oldest watermark of a job's version, in the groups that this node leads",
+            self.watermark_lag.as_secs_f64(),
+        );
+        set(
+            "lovebird_job_timer_delay_seconds",
+            "Age of the oldest timer or window end that waits for the watermark of a live version",
+            self.timer_delay.as_secs_f64(),
+        );
+        set(
+            "lovebird_job_late_records",
+            "Late records in the groups that this node has led since its start",
+            self.late_records as f64,
+        );
+    }
 }

@@ -19,6 +19,10 @@ pub(crate) use deletion::reason_to_keep;
 pub(crate) use node::{answer, publish_figures};
 pub(crate) use orders::obey;
 
+/// Stands for the groups that a source reads. No groups can have this name. A new [`Kind`] would keep the clients of
+/// earlier releases from reading any status.
+pub(crate) const OUTSIDE: &str = "(outside)";
+
 /// A feed, as `lovebird feeds` shows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -37,6 +41,15 @@ pub struct FeedStatus {
     pub error: Option<String>,
     /// One item for each source group.
     pub groups: Vec<GroupProgress>,
+}
+
+impl FeedStatus {
+    /// Whether this is a [source](crate::sources). It shows as a link into its target, with one [`GroupProgress`].
+    ///
+    /// There, `cursor` counts its commands, and `lag_records` is known only while it is 0.
+    pub fn is_source(&self) -> bool {
+        self.source == OUTSIDE
+    }
 }
 
 /// How far a feed has come in one source group. The figures may be a fraction of a second old.

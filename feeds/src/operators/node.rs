@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use futures_util::future::join;
 use futures_util::{StreamExt, stream};
 use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::node::access::NodeAccess;
@@ -15,9 +16,10 @@ use super::metrics::FeedFigures;
 use super::{FeedStatus, GroupProgress, Question, decode, encode};
 use crate::place::Place;
 use crate::registry::{Definition, Lane, Query, Registry};
+use crate::runner::Plan;
 use crate::runner::board::Board;
 use crate::scan::{Scan, passed};
-use crate::{Feed, Mode, Start};
+use crate::{Feed, Mode, Start, sources};
 
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -128,10 +130,21 @@ fn progress(group: u32, lane: Lane, backlog: Option<Backlog>, hold_bytes: u64) -
 pub(crate) async fn answer(
     place: &Place,
     board: &Board,
-    own: &[Arc<Feed>],
+    plan: &Plan,
     question: &[u8],
 ) -> Result<Bytes, String> {
     let Question::Status { is_fresh } = decode(question)?;
+    let of_sources = sources::operators::list(place, &plan.sources, is_fresh);
+    let (feeds, sources) = join(statuses(place, board, &plan.feeds, is_fresh), of_sources).await;
+    Ok(encode(&[feeds?, sources].concat()))
+}
+
+async fn statuses(
+    place: &Place,
+    board: &Board,
+    own: &[Arc<Feed>],
+    is_fresh: bool,
+) -> Result<Vec<FeedStatus>, String> {
     let mut registry = Registry::default();
     if place.ids(FEEDS_NAME).is_some() {
         // Without a majority, old figures are better than none.
@@ -168,7 +181,7 @@ pub(crate) async fn answer(
         let groups = stream::iter(lanes).map(describe).buffered(256).collect().await;
         feeds.push(FeedStatus { groups, ..status });
     }
-    Ok(encode(&feeds))
+    Ok(feeds)
 }
 
 /// Each node answers for the groups that it leads, and for its views. So the sum over the nodes counts each group once.

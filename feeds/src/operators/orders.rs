@@ -1,7 +1,5 @@
 //! Checks an operator's order against the source's logs, and passes it to the registry.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lovebird_core::error::ProposeError;
@@ -13,16 +11,22 @@ use lovebird_core::ports::transport::Read;
 use super::{Change, decode, encode};
 use crate::place::Place;
 use crate::registry::{Command, Order, Query};
-use crate::runner::POLL_INTERVAL;
-use crate::{Feed, Start};
+use crate::runner::{POLL_INTERVAL, Plan};
+use crate::{Start, sources};
 
 /// A reset asks so many groups at the same time.
 const GROUPS_AT_ONCE: usize = 32;
 
 /// An error makes the operator try again, so a final refusal is an answer.
-pub(crate) async fn obey(place: &Place, own: &[Arc<Feed>], change: &[u8]) -> Result<Bytes, String> {
+pub(crate) async fn obey(place: &Place, plan: &Plan, change: &[u8]) -> Result<Bytes, String> {
     let Change { feed, id, order } = decode(change)?;
-    let feed = own.iter().find(|own| own.shown_name() == feed).map_or(feed, |own| own.name.clone());
+    let own = plan.feeds.iter().find(|own| own.shown_name() == feed);
+    if own.is_none()
+        && sources::operators::list(place, &plan.sources, false).await.iter().any(|it| it.name == feed)
+    {
+        return Ok(encode(&sources::operators::obey(place, &feed, id, order).await?));
+    }
+    let feed = own.map_or(feed, |own| own.name.clone());
     let refuse = |reason: &str| Ok(encode(&Err::<(), _>(reason)));
     if place.ids(FEEDS_NAME).is_none() {
         return refuse("the cluster has no feeds that take orders");

@@ -37,7 +37,7 @@ type Commands = Vec<(u64, Vec<u8>)>;
 type Route = dyn Fn(&SourceId, Input, u32) -> Result<BTreeMap<u32, Commands>, Failure> + Send + Sync;
 
 /// Encodes the commands again if their target has not switched to its newest encoding yet.
-type Adapt = for<'a> fn(&'a AnyClient, &'a mut Commands) -> BoxFuture<'a, Result<(), String>>;
+pub(crate) type Adapt = for<'a> fn(&'a AnyClient, &'a mut Commands) -> BoxFuture<'a, Result<(), String>>;
 
 pub(crate) struct Link {
     adapt: Adapt,
@@ -88,7 +88,7 @@ impl Link {
     }
 }
 
-fn encode<G: Service>(encoding: Encoding, command: &G::Proposal) -> Result<Vec<u8>, String> {
+pub(crate) fn encode<G: Service>(encoding: Encoding, command: &G::Proposal) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::with_capacity(120);
     match Values::<G>::write_proposal(encoding, command, &mut bytes) {
         Ok(()) if bytes.len() <= PAYLOAD_BYTES_MAX => Ok(bytes),
@@ -99,7 +99,7 @@ fn encode<G: Service>(encoding: Encoding, command: &G::Proposal) -> Result<Vec<u
     }
 }
 
-async fn adapt<G: Service>(target: &AnyClient, commands: &mut Commands) -> Result<(), String> {
+pub(crate) async fn adapt<G: Service>(target: &AnyClient, commands: &mut Commands) -> Result<(), String> {
     if Values::<G>::SWITCHES && target.encoding_of::<G>().await == Encoding::Bincode {
         for (_, bytes) in commands {
             *bytes = encode::<G>(Encoding::Bincode, &Values::<G>::decode(bytes).map_err(|error| error.0)?)?;
@@ -185,7 +185,7 @@ impl Pipe for LinkPipe {
 }
 
 /// Sends the commands that one target lacks. They are those of whole records.
-async fn send(
+pub(crate) async fn send(
     target: AnyClient,
     id: LinkId,
     known: Option<LinkCursor>,

@@ -3,7 +3,7 @@
 mod at_least_once;
 mod exactly_once;
 pub(crate) mod items;
-mod link;
+pub(crate) mod link;
 
 use std::sync::Arc;
 use std::time::Duration;

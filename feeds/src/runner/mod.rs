@@ -33,6 +33,8 @@ use crate::jobs::{JobVersion, control, operator as job_operator};
 use crate::on_one_node::{self, Work};
 use crate::place::Place;
 use crate::registry::Registry;
+use crate::sources::staging::Staging;
+use crate::sources::{self, SOURCES_NAME, SourceFeed};
 use crate::{FIRST, Feed, Kind, operators};
 use board::Board;
 
@@ -44,11 +46,13 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub struct Plan {
     pub(crate) feeds: Vec<Arc<Feed>>,
     works: Vec<Work>,
+    pub(crate) sources: Vec<SourceFeed>,
     pub(crate) jobs: Vec<Arc<Declared>>,
     allows_others: bool,
     has_catalog: bool,
     keeps_registry: bool,
     keeps_beginnings: bool,
+    has_staging: bool,
 }
 
 /// The feeds of one node, from before its start.
@@ -84,6 +88,14 @@ impl Plan {
         feeds.into_iter().for_each(|feed| self.add(feed));
     }
 
+    /// Adds a source.
+    pub fn add_source(&mut self, source: SourceFeed) {
+        self.sources.push(source);
+        self.has_staging = true;
+        // So a source has the same consequences for a cluster as any feed.
+        self.keeps_registry = true;
+    }
+
     /// Adds a task that runs on one node.
     pub fn add_work<F: Future<Output = ()> + Send + 'static>(
         &mut self,
@@ -109,7 +121,8 @@ impl Plan {
     pub fn adopt(&mut self, names: &BTreeSet<String>, returns: bool) {
         self.has_catalog |= names.contains(JOBS_NAME);
         self.keeps_beginnings = names.contains(BEGINNINGS_NAME);
-        self.keeps_registry = returns && names.contains(FEEDS_NAME);
+        self.has_staging |= names.contains(SOURCES_NAME);
+        self.keeps_registry |= returns && names.contains(FEEDS_NAME);
     }
 
     /// Whether the node needs the registry's group.
@@ -133,6 +146,7 @@ impl Plan {
         hosting.definitions.extend(self.has_registry().then(registry));
         hosting.definitions.extend(self.has_catalog.then(catalog));
         hosting.definitions.extend(self.has_beginnings().then(beginnings));
+        hosting.definitions.extend(self.has_staging.then(staging));
         // A node that has had feeds keeps their group.
         let had_groups =
             parts.metadata.load().is_ok_and(|known| known.directory_index > 0 || !known.replicas.is_empty());
@@ -190,6 +204,12 @@ impl Plan {
     fn check(&self) -> Result<(), String> {
         self.jobs.iter().try_for_each(|job| job.check(&self.jobs))?;
         let mut names = BTreeSet::new();
+        for source in &self.sources {
+            source.check()?;
+            if !names.insert(source.name()) {
+                return Err(format!("two sources have the name {}: rename one", source.name));
+            }
+        }
         self.feeds.iter().try_for_each(|feed| {
             let own = BTreeSet::from([feed.name.as_str(), feed.shown_name()]);
             match own.into_iter().find(|name| !names.insert(*name)) {
@@ -209,6 +229,17 @@ impl Plan {
                 .find(|definition| definition.name == name && definition.count > 0)
                 .map(|definition| definition.count),
         };
+        for source in &self.sources {
+            let target = source.target_name();
+            let fault = if self.jobs.iter().any(|job| job.name() == target) {
+                "that is a job: write into a topic or a table, and let the job read it"
+            } else if !is_open && count_of(target).is_none() {
+                "the node has no such groups: correct the name"
+            } else {
+                continue;
+            };
+            return Err(format!("the source {} writes into {target:?}, but {fault}", source.name));
+        }
         for feed @ Feed { name, definition, .. } in self.feeds.iter().map(|feed| &**feed) {
             if let Some(unknown) = feed.names().find(|groups| !is_open && count_of(groups).is_none()) {
                 return Err(format!(
@@ -243,6 +274,12 @@ impl Plan {
             jobs.extend(
                 self.works.iter().map(|work| on_one_node::supervise(node.clone(), work.clone()).boxed()),
             );
+            for source in &self.sources {
+                jobs.push(sources::worker::supervise(source.clone(), node.clone(), place.clone()).boxed());
+            }
+            if self.has_staging || place.ids(SOURCES_NAME).is_some() {
+                jobs.push(sources::operators::publish_figures(node, &place, &self.sources).boxed());
+            }
             if has_registry || !self.feeds.is_empty() {
                 jobs.push(operators::publish_figures(node, &place, &board, &self.feeds).boxed());
             }
@@ -278,6 +315,10 @@ fn beginnings() -> GroupDefinition {
     GroupDefinition::new(BEGINNINGS_NAME, 1, |_| Beginnings::default())
 }
 
+fn staging() -> GroupDefinition {
+    GroupDefinition::new(SOURCES_NAME, 1, |_| Staging::default())
+}
+
 impl Runner {
     /// The parts with which the node must be opened.
     pub fn extras(self: &Arc<Self>) -> Extras {
@@ -285,6 +326,7 @@ impl Runner {
             self.has_spare.then(registry),
             (!self.plan.has_catalog).then(catalog),
             (!self.plan.has_beginnings()).then(beginnings),
+            (!self.plan.has_staging).then(staging),
         ];
         let spare = spare.into_iter().flatten().collect();
         Extras { extension: Some(self.clone()), spare, ..Extras::default() }
@@ -324,6 +366,7 @@ impl Runner {
 impl Extension for Runner {
     fn uses_links(&self) -> bool {
         self.plan.allows_others
+            || !self.plan.sources.is_empty()
             || self.plan.feeds.iter().any(|feed| matches!(feed.definition.kind, Kind::Link(_)))
     }
 
@@ -340,13 +383,13 @@ impl Extension for Runner {
         if question == job_operator::PREFIX {
             return Ok(job_operator::answer(self.host()?).await);
         }
-        operators::answer(&*self.place()?, &self.board, &self.plan.feeds, &question).await
+        operators::answer(&*self.place()?, &self.board, &self.plan, &question).await
     }
 
     async fn change(&self, change: Bytes) -> Result<Bytes, String> {
         match change.strip_prefix(job_operator::PREFIX) {
             Some(request) => job_operator::obey(self.host()?, request).await,
-            None => operators::obey(&*self.place()?, &self.plan.feeds, &change).await,
+            None => operators::obey(&*self.place()?, &self.plan, &change).await,
         }
     }
 
@@ -355,7 +398,11 @@ impl Extension for Runner {
     }
 
     async fn reason_to_keep(&self, name: &str) -> Result<Option<String>, String> {
-        operators::reason_to_keep(&self.host()?, &self.plan.feeds, name).await
+        let host = self.host()?;
+        match sources::operators::reason_to_keep(&host.place, &self.plan.sources, name).await {
+            None => operators::reason_to_keep(&host, &self.plan.feeds, name).await,
+            reason => Ok(reason),
+        }
     }
 }
 

@@ -18,7 +18,7 @@ pub trait TableKey: Data {
     }
 }
 
-pub(super) fn encoded(key: &impl TableKey) -> Vec<u8> {
+pub(crate) fn encoded(key: &impl TableKey) -> Vec<u8> {
     let mut bytes = Vec::new();
     key.encode(&mut bytes);
     bytes

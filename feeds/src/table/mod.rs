@@ -24,7 +24,7 @@ mod changelog;
 mod chunks;
 mod client;
 mod command;
-mod key;
+pub(crate) mod key;
 mod packed;
 mod pages;
 mod query;

@@ -148,6 +148,10 @@ impl<K: TableKey, V: Data> Answer<K, V> {
         self.rows.iter().map(PackedRow::unpack).collect()
     }
 
+    pub(crate) fn keys(&self) -> Result<Vec<K>, CodecError> {
+        self.rows.iter().map(|row| row.key.unpack()).collect()
+    }
+
     /// Whether more rows follow. Ask again, after the last row.
     pub fn has_more(&self) -> bool {
         self.more

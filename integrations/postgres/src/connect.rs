@@ -20,12 +20,17 @@ use crate::settings::{Mode, TlsSettings};
 /// As `sslrootcert`, this stands for the public authorities.
 const PUBLIC_ROOTS: &str = "system";
 
-pub(crate) async fn connect(config: String) -> Result<Client, SinkError> {
-    let (settings, rest) = TlsSettings::take_from(&config)?;
-    let config: Config = rest.parse()?;
+pub(crate) fn parse(config: &str) -> Result<(Config, Mode, TlsSettings), SinkError> {
+    let (settings, rest) = TlsSettings::take_from(config)?;
     let has_public_roots = settings.roots.as_deref() == Some(Path::new(PUBLIC_ROOTS));
     // Anybody can get a certificate from a public authority, so the name must count.
-    match if has_public_roots { Mode::VerifyFull } else { settings.mode.unwrap_or_default() } {
+    let mode = if has_public_roots { Mode::VerifyFull } else { settings.mode.unwrap_or_default() };
+    Ok((rest.parse()?, mode, settings))
+}
+
+pub(crate) async fn connect(config: String) -> Result<Client, SinkError> {
+    let (config, mode, settings) = parse(&config)?;
+    match mode {
         Mode::Disable => without_tls(config).await,
         Mode::Prefer => match with_tls(config.clone(), Mode::Prefer, &settings).await {
             Ok(client) => Ok(client),
@@ -50,7 +55,7 @@ async fn with_tls(mut config: Config, mode: Mode, settings: &TlsSettings) -> Res
     Ok(client)
 }
 
-fn client_config(mode: Mode, settings: &TlsSettings) -> Result<ClientConfig, SinkError> {
+pub(crate) fn client_config(mode: Mode, settings: &TlsSettings) -> Result<ClientConfig, SinkError> {
     let provider = crypto_provider();
     let verifier = Verifier {
         roots: roots(mode, settings)?,

@@ -24,6 +24,7 @@ mod describe;
 mod errors;
 mod files;
 mod image;
+mod job;
 mod limits;
 mod page_set;
 mod store;

@@ -11,6 +11,7 @@ mod limits;
 mod temporary;
 mod sink;
 mod table;
+mod job;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

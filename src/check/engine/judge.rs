@@ -175,7 +175,7 @@ impl Judge {
     fn apply(&mut self, place: Place, content: &Content) -> Result<(), Finding> {
         let inputs = match (content, self.family().types.new_inputs) {
             (Content::Command(command), Some(new_inputs)) => {
-                new_inputs(self.reference.detached.state().expect("a job is in memory"), command)
+                new_inputs(self.reference.detached.state().expect("a job shows its state"), command)
             }
             _ => Vec::new(),
         };

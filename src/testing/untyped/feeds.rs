@@ -17,9 +17,16 @@ impl UntypedCluster {
     pub(crate) fn feeds_delivered(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let (operator, mut feeds) = (self.operator(), Vec::new());
+            // The next read may have begun before this call, so only the one after it counts.
+            let idle_reads: Vec<u64> = self.sources.iter().map(|source| source.idle_reads() + 2).collect();
+            let has_read_all = |feed: &FeedStatus| {
+                let mut sources = self.sources.iter().zip(&idle_reads);
+                sources.all(|(source, needed)| source.name() != feed.name || source.idle_reads() >= *needed)
+            };
             let is_done = |feed: &FeedStatus| {
                 feed.mode != Mode::Running
                     || (!feed.groups.is_empty()
+                        && has_read_all(feed)
                         && feed.groups.iter().all(|group| group.lag_records == Some(0)))
             };
             let waiting = async {

@@ -22,6 +22,7 @@ use lovebird_core::node::{FailedRecords, Options};
 use lovebird_core::ports::runtime;
 use lovebird_core::service::{Erased, Model, NoService};
 use lovebird_feeds::runner::Plan;
+use lovebird_feeds::sources::SourceFeed;
 use lovebird_transport::MemoryNetwork;
 
 use super::quick;
@@ -49,6 +50,7 @@ pub struct UntypedCluster {
     pub define: Box<dyn Fn(NodeId) -> Vec<GroupDefinition> + Send + Sync>,
     pub rebalances: bool,
     pub feeds: Vec<DeclareFeeds>,
+    pub(super) sources: Vec<SourceFeed>,
     pub(super) make: MakeForNode,
     /// The number of replicas for all names, if the test has chosen one.
     pub(super) replicas: Option<u32>,
@@ -86,6 +88,7 @@ impl UntypedCluster {
             define: Box::new(|_| Vec::new()),
             rebalances: false,
             feeds: Vec::new(),
+            sources: Vec::new(),
             make,
             replicas: None,
             zone_of: None,

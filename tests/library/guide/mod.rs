@@ -9,3 +9,6 @@ mod own_sink;
 mod one_node;
 mod table;
 mod reprocessing;
+#[rustfmt::skip]
+mod postgres;
+mod job_on_disk;

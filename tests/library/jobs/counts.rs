@@ -197,13 +197,20 @@ pub struct Site {
 
 impl Site {
     pub async fn start(nodes: u64, versions: impl IntoIterator<Item = JobVersion<Counts>>) -> Site {
+        Site::start_with(nodes, |cluster| versions.into_iter().fold(cluster, Cluster::with_job)).await
+    }
+
+    pub async fn start_with(
+        nodes: u64,
+        add_jobs: impl FnOnce(Cluster<NoService>) -> Cluster<NoService>,
+    ) -> Site {
         let options =
             lovebird::Options { snapshot_records: 50, keep_records: 2, ..lovebird::testing::quick() };
         let cluster = Cluster::new(nodes, |_| NoService::default())
             .with_options(options)
             .with_topic::<Click>("clicks", 2, Retention::forever())
             .with_groups("owners", 1, |_| Owners::default());
-        let cluster = versions.into_iter().fold(cluster, Cluster::with_job).started().await;
+        let cluster = add_jobs(cluster).started().await;
         Site {
             clicks: cluster.groups("clicks").await,
             owners: cluster.groups::<Owners>("owners").await.into(),

@@ -28,7 +28,7 @@ pub(super) struct Row {
     source: Option<String>,
     group: Option<u32>,
     node: Option<u64>,
-    /// `running`, `paused`, `failing`, `lost`, `removed` or `waiting`.
+    /// `running`, `paused`, `failing`, `lost`, `removed` or `waiting`. A source can also be `removing`.
     state: &'static str,
     cursor: u64,
     lag_records: Option<u64>,
@@ -50,14 +50,17 @@ impl Row {
     fn new(feed: &FeedStatus, progress: Option<&GroupProgress>) -> Row {
         let group = progress.cloned().unwrap_or_default();
         let state = match feed.mode {
+            Mode::Removed if feed.is_source() && progress.is_some() => "removing",
             Mode::Removed => "removed",
             _ if group.is_lost => "lost",
             Mode::Paused => "paused",
             _ if group.is_stopped || feed.error.is_some() => "failing",
+            _ if feed.is_source() && group.node.is_some() => "running",
             _ if group.lag_records.is_none() => "waiting",
             _ => "running",
         };
         let kind = match feed.kind {
+            _ if feed.is_source() => "source",
             Kind::ExactlyOnce => "exactly-once",
             Kind::AtLeastOnce => "at-least-once",
             Kind::Link(_) => "link",
@@ -71,7 +74,7 @@ impl Row {
             feed: feed.name.clone(),
             kind,
             source: Some(feed.source.clone()).filter(|source| source != FIRST),
-            group: progress.map(|progress| progress.group),
+            group: progress.filter(|_| !feed.is_source()).map(|progress| progress.group),
             node: group.node,
             state,
             cursor: group.cursor,
@@ -107,6 +110,10 @@ impl Row {
     }
 
     fn notes(&self, cluster: &Cluster) -> Vec<String> {
+        if self.kind == "source" {
+            let mark = if matches!(self.state, "running" | "paused") { "Earlier:" } else { "!" };
+            return self.last_error.iter().map(|error| format!("{mark} {}: {error}", self.feed)).collect();
+        }
         let (feed, group) = (&self.feed, self.group.unwrap_or(0));
         let mark = if self.is_stopped() { "!" } else { "Earlier:" };
         let error = self.last_error.iter().map(|error| format!("{mark} {feed} in group {group}: {error}"));

@@ -15,6 +15,7 @@ use super::clients::{Clients, groups};
 use super::model::Model;
 use super::rows::Reading;
 use super::setup::{JOB, REPORTS};
+use super::source::IMPORTS;
 use super::tally::{Output, Tally};
 use crate::disasters::operator::RECOVERY_TIMEOUT;
 use crate::disasters::supervision::until;
@@ -41,6 +42,7 @@ pub(super) async fn check(clients: &Clients<'_>) -> Result<Vec<&'static str>, Br
         check_versions(clients).await
     })
     .await?;
+    until(async || check_imports(clients).await).await?;
     let reports = groups::<Topic<Output>>(world, REPORTS);
     // Missing output may still come. Wrong output ends the wait.
     until(async || {
@@ -68,6 +70,20 @@ async fn records<T: Data>(group: Client<Topic<T>>) -> Result<Vec<Logged<T>>, Bro
         }
     }
     Ok(records)
+}
+
+async fn check_imports(clients: &Clients<'_>) -> Result<(), Broken> {
+    let topic = groups::<Topic<String>>(clients.world, IMPORTS).connected().await?;
+    let mut numbers = Vec::new();
+    for group in 0..topic.count() {
+        let log = records(topic.group(group)).await?;
+        numbers.push(log.iter().map(|record| record.command.parse()).collect::<Result<_, _>>()?);
+    }
+    clients.setup.numbers.close_and_check(&numbers)?;
+    if numbers.iter().all(|group| !group.is_empty()) {
+        clients.world.journal.count("checks of a source's topic");
+    }
+    Ok(())
 }
 
 async fn read_clicks(clients: &Clients<'_>) -> Result<Model, Broken> {

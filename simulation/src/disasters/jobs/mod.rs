@@ -14,10 +14,11 @@
 //! 6. Readers and sinks of the changelog get each key's values without a gap or a repeat, and end equal to the table.
 //! 7. The topic keeps all clicks. A deleted version leaves all disks, and the next build needs none of it.
 //! 8. No node or replica stops. After the faults, each command of an operator succeeds, and all output arrives without a restart.
+//! 9. A source brings each number of its outside system into a topic once, and in order.
 //!
 //! # What is missing
 //!
-//! Each group is on all nodes. The table is in memory, and a scan reads it in one piece. No record reaches the limit of its retention.
+//! Each group is on all nodes. The job and the table are in memory, and a scan reads the table in one piece. No record reaches the limit of its retention.
 //! Nobody restores a backup, or deletes the live version by force.
 
 mod tally;
@@ -28,6 +29,7 @@ mod operators;
 mod ending;
 mod model;
 mod rows;
+mod source;
 
 pub(super) use setup::Setup;
 pub(super) use story::play;

@@ -10,6 +10,7 @@ use lovebird_feeds::jobs::JobVersion;
 use lovebird_feeds::table::{Change, Table, changes};
 use lovebird_feeds::{InMemory, Topic, commands, runner};
 
+use super::source::{IMPORT_GROUPS, IMPORTS, Numbers};
 use super::tally::{Click, Input, Output, Tally};
 use crate::disasters::Journal;
 use crate::feeds::Outside;
@@ -61,6 +62,7 @@ pub(in crate::disasters) struct Setup {
     /// What a node gets at its next start.
     pub(super) build: Mutex<Build>,
     pub(super) outside: Outside,
+    pub(super) numbers: Numbers,
     pub(super) mirror: InMemory<Vec<PageChange>, PageChange>,
     sink: InMemory<(), Output>,
     /// What `sink` has got from all versions, in the order of arrival.
@@ -89,10 +91,12 @@ impl Setup {
         journal.note(format!("{shape:?}"));
         let (arrived, journal) = (Arc::<Mutex<Vec<Output>>>::default(), journal.clone());
         let outputs = arrived.clone();
+        let outside = Outside::new(rng.any(), move |kind| journal.record("faults of sinks", kind));
         Setup {
             shape,
             build: Mutex::new(Build::First),
-            outside: Outside::new(rng.any(), move |kind| journal.record("faults of sinks", kind)),
+            numbers: Numbers::new(outside.clone()),
+            outside,
             mirror: InMemory::new(|changes: &mut Vec<_>, _, change| changes.push(change)),
             sink: InMemory::new(move |(), _, output| lock(&outputs).push(output)),
             arrived,
@@ -133,6 +137,9 @@ impl Setup {
             let sink = self.outside.sink(self.mirror.clone());
             plan.add(changes::<Pages>(PAGES).exactly_once(MIRROR, sink).batch_records(shape.batch_records));
         }
+        definitions
+            .push(GroupDefinition::new(IMPORTS, IMPORT_GROUPS, |_: &Group| Topic::<String>::default()));
+        plan.add_source(self.numbers.source());
         (definitions, plan)
     }
 

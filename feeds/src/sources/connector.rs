@@ -1,0 +1,102 @@
+//! The interface to an outside system whose changes enter a log.
+
+use std::time::SystemTime;
+
+use lovebird_core::format::codec::Data;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+/// Any error of a [`Connector`]. Operators see its text, so let it name the remedy.
+pub type SourceError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Reads the changes of an outside system. Pass it to [`connect`](super::connect).
+///
+/// After any error, the cluster drops the connector, and tries again with a new one. It does the same if a call
+/// panics, or takes longer than a minute. Two connectors can run for a moment on different nodes.
+pub trait Connector: Send + 'static {
+    /// One change.
+    type Item: Send + 'static;
+    /// A place in the outside system's history, such as an offset. The cluster stores it in a self-describing form.
+    type Position: Data;
+
+    /// Returns the next changes after a position, or the first ones. Returns `None` if there are none now: the next
+    /// call then comes within 100 ms. You can also wait here for a few seconds.
+    ///
+    /// **The cluster has durably stored all changes up to `after`**, so the outside system may forget them. Only the
+    /// first call of a connector can have another position than the one that it has returned last.
+    ///
+    /// Aim at batches of up to 1 MiB. The commands of a batch may take 15 MiB.
+    #[allow(clippy::type_complexity, reason = "implementers write it as an `async fn`")]
+    fn read(
+        &mut self,
+        after: Option<Self::Position>,
+    ) -> impl Future<Output = Result<Option<Changes<Self::Item, Self::Position>>, SourceError>> + Send;
+
+    /// Frees what the outside system keeps for this source. The cluster calls this at least once when an operator
+    /// removes or resets a source that has a position.
+    fn release(&mut self, _last: Self::Position) -> impl Future<Output = Result<(), SourceError>> + Send {
+        async { Ok(()) }
+    }
+
+    /// The item that tells the target of a reset, before all changes come again. By default, there is none.
+    fn reset_item() -> Option<Self::Item> {
+        None
+    }
+}
+
+/// The result of one [`Connector::read`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Changes<T, P> {
+    /// The changes in their order. There may be none, if only the position moves, or if the connector needs more time.
+    pub items: Vec<T>,
+    /// The position after the last item.
+    pub position: P,
+    /// See [`Changes::as_of`].
+    pub time: Option<SystemTime>,
+}
+
+impl<T, P> Changes<T, P> {
+    /// Creates a batch that ends at `position`.
+    pub fn new(items: Vec<T>, position: P) -> Self {
+        Changes { items, position, time: None }
+    }
+
+    /// Says when the outside system was at this position. Status and metrics show the time since then as the lag.
+    #[must_use]
+    pub fn as_of(self, time: SystemTime) -> Self {
+        Changes { time: Some(time), ..self }
+    }
+}
+
+/// An error of a [`Connector`]: it cannot continue without a gap. The source then waits for an operator.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("{0}")]
+pub struct Lost(String);
+
+impl Lost {
+    /// `cause` says what has happened. The cluster adds the command that resets the source.
+    pub fn new(cause: impl Into<String>) -> Lost {
+        Lost(cause.into())
+    }
+}
+
+/// A change of a database's table whose rows have the type `R`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RowChange<R> {
+    /// A new row, or a row of the first copy.
+    Insert(R),
+    /// A row has changed, and perhaps its key.
+    Update {
+        /// The old row.
+        before: R,
+        /// The new row.
+        after: R,
+    },
+    /// This row is gone.
+    Delete(R),
+    /// All rows are gone, or the source was reset.
+    Truncate,
+}

@@ -1,0 +1,264 @@
+//! A [`Sink`] that writes each item of a feed into PostgreSQL, exactly once.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, maybe_done};
+use lovebird_feeds::{Batch, Cursor, CursorMoved, ItemId, Sink, SinkError, SourceId};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, Error};
+
+use crate::connect;
+use crate::failures::{of_items, of_server};
+
+const CONNECTIONS_MAX: usize = 4;
+
+/// A connection whose call was dropped counts for at most this time. Its server may be gone.
+const ABANDONED_MAX: Duration = Duration::from_secs(60);
+
+/// `CREATE TABLE IF NOT EXISTS` can fail beside another one. The number of the lock spells `lovebird`.
+const LOCK: &str = "SELECT pg_advisory_xact_lock(7813594056325952100)";
+const CREATE: &str =
+    "CREATE TABLE IF NOT EXISTS lovebird_cursors (source text PRIMARY KEY, cursor text NOT NULL)";
+
+/// A frozen process must not keep the row of its cursor locked. A commit that is not durable would let the cluster purge records too early.
+/// A server does not notice a closed connection while it waits for a lock.
+const BEGIN: &str =
+    "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '3s'; SET LOCAL lock_timeout = '10s';
+    SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'";
+
+const INSERT: &str = "INSERT INTO lovebird_cursors (source, cursor) VALUES ($1, $2) ON CONFLICT DO NOTHING";
+const UPDATE: &str = "UPDATE lovebird_cursors SET cursor = $2 WHERE source = $1 AND cursor = $3";
+
+/// The values of a statement's parameters. [`params!`](crate::params) creates them.
+pub type Params = Vec<Box<dyn ToSql + Send + Sync>>;
+
+/// Creates [`Params`] from owned values, such as `params![sold.seat, sold.price]`.
+#[macro_export]
+macro_rules! params {
+    ($($value:expr),* $(,)?) => {{
+        let params: $crate::Params = ::std::vec![$(::std::boxed::Box::new($value)),*];
+        params
+    }};
+}
+
+/// The statements of a batch, in their order.
+#[derive(Debug, Default)]
+pub struct Writes(Vec<(&'static str, Params)>);
+
+impl Writes {
+    /// Adds a statement, whose parameters are `$1`, `$2` and so on. It must not end the transaction.
+    pub fn execute(&mut self, statement: &'static str, params: Params) {
+        self.0.push((statement, params));
+    }
+}
+
+type Connect = dyn Fn() -> BoxFuture<'static, Result<Client, SinkError>> + Send + Sync;
+type Apply<T> = dyn Fn(&mut Writes, ItemId, T) + Send + Sync;
+type Clear = dyn Fn(&mut Writes, u32) + Send + Sync;
+
+/// The sink. It connects at the first use, and again after each error.
+///
+/// The cursors are in the table `lovebird_cursors`, which the sink creates if it is missing. A batch is one transaction, whose statements
+/// are sent without waiting for each other. A sink uses up to four connections.
+/// It keeps nothing in a connection between two transactions, so it works behind a pool such as PgBouncer.
+pub struct Postgres<T> {
+    connect: Box<Connect>,
+    schema: String,
+    clear: Option<Box<Clear>>,
+    apply: Box<Apply<T>>,
+    idle: Mutex<Vec<Connection>>,
+    turns: Arc<Semaphore>,
+}
+
+struct Connection {
+    client: Arc<Client>,
+    /// Set while a call uses the connection.
+    turn: Option<OwnedSemaphorePermit>,
+}
+
+/// After a timeout, the server may still work for the call. The turn lasts until it is done, or each retry would add a connection.
+impl Drop for Connection {
+    fn drop(&mut self) {
+        if let (Some(turn), Ok(runtime)) = (self.turn.take(), tokio::runtime::Handle::try_current()) {
+            let client = self.client.clone();
+            runtime.spawn(async move {
+                drop((tokio::time::timeout(ABANDONED_MAX, client.batch_execute("")).await, turn));
+            });
+        }
+    }
+}
+
+impl<T> Postgres<T> {
+    /// `config` is a URL such as `postgres://user:password@host/database`, or has the form `host=… user=…`.
+    /// `apply` adds the statements for one item.
+    ///
+    /// `sslmode`, `sslrootcert`, `sslcert` and `sslkey` work as in libpq. So **only `sslmode=verify-full` makes sure
+    /// that the server is the right one**. Without `sslrootcert`, that mode trusts Mozilla's authorities.
+    pub fn new(
+        config: impl Into<String>,
+        apply: impl Fn(&mut Writes, ItemId, T) + Send + Sync + 'static,
+    ) -> Self {
+        let config = config.into();
+        Postgres::with_connections(move || connect::connect(config.clone()), apply)
+    }
+
+    /// Like [`Postgres::new`], but `connect` opens each connection, for example with a fresh token. It must spawn the connection's task.
+    pub fn with_connections<F: Future<Output = Result<Client, SinkError>> + Send + 'static>(
+        connect: impl Fn() -> F + Send + Sync + 'static,
+        apply: impl Fn(&mut Writes, ItemId, T) + Send + Sync + 'static,
+    ) -> Self {
+        Postgres {
+            connect: Box::new(move || connect().boxed()),
+            schema: String::new(),
+            clear: None,
+            apply: Box::new(apply),
+            idle: Mutex::default(),
+            turns: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+        }
+    }
+
+    /// Runs these statements on each new connection, such as `CREATE TABLE IF NOT EXISTS …`. No two sinks do so at the same time.
+    /// If the role lacks a right for one of them, none has an effect, and the sink goes on with a warning.
+    #[must_use]
+    pub fn schema(self, statements: impl Into<String>) -> Self {
+        Postgres { schema: statements.into(), ..self }
+    }
+
+    /// Calls `clear` with the number of the group when a source [begins](Batch::is_beginning), before the items of that batch.
+    /// A view that starts with a state needs it, and stops without it when it must begin again.
+    #[must_use]
+    pub fn on_beginning(self, clear: impl Fn(&mut Writes, u32) + Send + Sync + 'static) -> Self {
+        Postgres { clear: Some(Box::new(clear)), ..self }
+    }
+
+    /// Only a call that succeeds gives its connection back. Otherwise the connection is closed, which ends its transaction.
+    async fn take(&self) -> Result<Connection, SinkError> {
+        let turn = Some(self.turns.clone().acquire_owned().await?);
+        let idle = std::iter::from_fn(|| self.idle().pop()).find(|idle| !idle.client.is_closed());
+        if let Some(mut connection) = idle {
+            connection.turn = turn;
+            return Ok(connection);
+        }
+        let connection = Connection { client: Arc::new((self.connect)().await?), turn };
+        connection.create_tables(&self.schema).await?;
+        Ok(connection)
+    }
+
+    fn give_back(&self, mut connection: Connection) {
+        let _turn = connection.turn.take();
+        self.idle().push(connection);
+    }
+
+    fn idle(&self) -> std::sync::MutexGuard<'_, Vec<Connection>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Connection {
+    /// PostgreSQL asks for the right to create a table even if the table exists.
+    async fn create_tables(&self, schema: &str) -> Result<(), SinkError> {
+        let is_denied = |error: &Error| error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE);
+        let found =
+            self.client.query_typed("SELECT WHERE to_regclass('lovebird_cursors') IS NOT NULL", &[]).await?;
+        if found.is_empty() {
+            match self.change_schema(CREATE).await {
+                Err(error) if is_denied(&error) => {
+                    return Err(format!(
+                        "the role may not create the table for the cursors. Let an owner run: {CREATE}; \
+                         GRANT SELECT, INSERT, UPDATE ON lovebird_cursors TO the_role"
+                    )
+                    .into());
+                }
+                result => result?,
+            }
+        }
+        match self.change_schema(schema).await {
+            Err(error) if is_denied(&error) => {
+                let reason = error.as_db_error().map(ToString::to_string).unwrap_or_default();
+                tracing::warn!(
+                    "the sink may not run its schema, and expects that an owner has done so: {reason}"
+                );
+                Ok(())
+            }
+            result => Ok(result?),
+        }
+    }
+
+    async fn change_schema(&self, statements: &str) -> Result<(), Error> {
+        self.client.batch_execute(&format!("SET LOCAL lock_timeout = '10s'; {LOCK}; {statements}")).await
+    }
+
+    /// Behind a pool, the next transaction may meet another process of the server. So the prepared statements end here.
+    async fn write(&self, Writes(writes): Writes) -> Result<(), SinkError> {
+        let mut prepared = HashMap::new();
+        for (statement, _) in &writes {
+            if !prepared.contains_key(statement) {
+                prepared.insert(*statement, self.client.prepare(statement).await?);
+            }
+        }
+        let mut sent = Vec::with_capacity(writes.len());
+        for (statement, params) in writes {
+            // The first poll sends a prepared statement. So they leave in their order.
+            let mut execution = Box::pin(maybe_done(self.client.execute_raw(&prepared[statement], params)));
+            execution.as_mut().now_or_never();
+            sent.push(execution);
+        }
+        for mut execution in sent {
+            execution.as_mut().await;
+            execution.as_mut().take_output().transpose().map_err(of_items)?;
+        }
+        Ok(())
+    }
+}
+
+impl<T: Send + 'static> Sink<T> for Postgres<T> {
+    const CHECK_INTERVAL: Option<Duration> = Some(Duration::from_secs(5));
+
+    async fn cursor(&self, source: &SourceId) -> Result<Option<Cursor>, SinkError> {
+        let connection = self.take().await.map_err(of_server)?;
+        let select = "SELECT cursor FROM lovebird_cursors WHERE source = $1";
+        let row = connection
+            .client
+            .query_typed(select, &[(&source.to_string(), Type::TEXT)])
+            .await
+            .map_err(of_server)?
+            .pop();
+        self.give_back(connection);
+        row.map(|row| Ok(row.try_get::<_, &str>(0)?.parse()?)).transpose()
+    }
+
+    async fn deliver(&self, batch: Batch<T>) -> Result<(), SinkError> {
+        let mut writes = Writes::default();
+        let may_write = if self.clear.is_some() { Ok(()) } else { batch.only_adds() };
+        if let Some(clear) = self.clear.as_ref().filter(|_| batch.is_beginning) {
+            clear(&mut writes, batch.source.group());
+        }
+        batch.items.into_iter().for_each(|(id, item)| (self.apply)(&mut writes, id, item));
+        let connection = self.take().await.map_err(of_server)?;
+        connection.client.batch_execute(BEGIN).await.map_err(of_server)?;
+        let advance = if batch.after.is_some() { UPDATE } else { INSERT };
+        let mut texts = vec![batch.source.to_string(), batch.cursor.to_string()];
+        texts.extend(batch.after.map(|after| after.to_string()));
+        let params: Vec<_> = texts.iter().map(|text| (text as &(dyn ToSql + Sync), Type::TEXT)).collect();
+        if connection.client.execute_typed(advance, &params).await.map_err(of_server)? != 1 {
+            return Err(CursorMoved::default().into());
+        }
+        may_write?;
+        connection.write(writes).await?;
+        connection.client.batch_execute("COMMIT").await.map_err(of_items)?;
+        self.give_back(connection);
+        Ok(())
+    }
+}
+
+impl<T> fmt::Debug for Postgres<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Postgres").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,228 @@
+//! Shows one value to serde. The user's type says what it wants, and the column's type decides if it says nothing.
+
+use std::any::type_name;
+use std::borrow::Cow;
+use std::str::FromStr;
+
+use serde::Deserializer;
+use serde::de::value::SeqDeserializer;
+use serde::de::{Error as _, IntoDeserializer, Visitor};
+use serde_json::de::IoRead;
+use tokio_postgres::types::Type;
+
+use super::row::Unfit;
+use super::text::{self, Element};
+
+/// What the text of a value means.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// `t` or `f`.
+    Bool,
+    /// An integer of up to 64 bits.
+    Integer,
+    /// A floating-point number.
+    Float,
+    /// `json` or `jsonb`.
+    Json,
+    /// `bytea`.
+    Bytes,
+    /// A timestamp with or without a zone.
+    Timestamp,
+    /// An array with any number of dimensions.
+    Array {
+        /// The kind of its elements.
+        element: Box<Kind>,
+        /// The letter between them.
+        delimiter: char,
+    },
+    /// Any other type. `numeric` is among them, so that it loses no digit.
+    Text,
+    /// A column whose values are not in the stream.
+    Generated,
+}
+
+impl Kind {
+    /// For the OID of a type that is neither an array nor a domain.
+    pub fn of_scalar(oid: u32) -> Kind {
+        match Type::from_oid(oid) {
+            Some(Type::BOOL) => Kind::Bool,
+            Some(Type::INT2 | Type::INT4 | Type::INT8 | Type::OID) => Kind::Integer,
+            Some(Type::FLOAT4 | Type::FLOAT8) => Kind::Float,
+            Some(Type::JSON | Type::JSONB) => Kind::Json,
+            Some(Type::BYTEA) => Kind::Bytes,
+            Some(Type::TIMESTAMP | Type::TIMESTAMPTZ) => Kind::Timestamp,
+            _ => Kind::Text,
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Value<'a> {
+    pub(super) kind: &'a Kind,
+    pub(super) text: Option<&'a str>,
+}
+
+type Json<'a> = serde_json::Deserializer<IoRead<&'a [u8]>>;
+
+impl<'a> Value<'a> {
+    fn is_null(self) -> bool {
+        self.text.is_none() && *self.kind != Kind::Generated
+    }
+
+    fn text(self) -> Result<&'a str, Unfit> {
+        self.text.ok_or_else(|| match self.kind {
+            Kind::Generated => {
+                Unfit::custom("PostgreSQL does not send generated columns, so leave it out of a struct")
+            }
+            _ => Unfit::custom("it has NULL, which needs an `Option`"),
+        })
+    }
+
+    /// `what` names the result of `convert` for the error.
+    fn read<T>(self, what: &str, convert: impl FnOnce(&'a str) -> Option<T>) -> Result<T, Unfit> {
+        let text = self.text()?;
+        convert(text).ok_or_else(|| Unfit::custom(format!("expected {what}, found {text:?}")))
+    }
+
+    fn number<T: FromStr>(self) -> Result<T, Unfit> {
+        self.read(type_name::<T>(), |text| text.parse().ok())
+    }
+
+    fn json<T>(self, read: impl FnOnce(&mut Json<'a>) -> serde_json::Result<T>) -> Result<T, Unfit> {
+        read(&mut Json::from_reader(self.text()?.as_bytes())).map_err(Unfit::custom)
+    }
+
+    fn array<'de, V: Visitor<'de>>(
+        self,
+        element: &Kind,
+        delimiter: char,
+        visitor: V,
+    ) -> Result<V::Value, Unfit> {
+        let elements = self.read("an array", |text| text::elements(text, delimiter))?;
+        let values = elements.iter().map(|one| match one {
+            Element::Null => Value { kind: element, text: None },
+            Element::Text(text) => Value { kind: element, text: Some(text) },
+            Element::Array(text) => Value { kind: self.kind, text: Some(text) },
+        });
+        SeqDeserializer::new(values).deserialize_any(visitor)
+    }
+}
+
+impl IntoDeserializer<'_, Unfit> for Value<'_> {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+macro_rules! numbers {
+    ($($method:ident $visit:ident),*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
+            visitor.$visit(self.number()?)
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for Value<'_> {
+    type Error = Unfit;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
+        match self.kind {
+            _ if self.is_null() => visitor.visit_unit().map_err(|other| self.text().err().unwrap_or(other)),
+            Kind::Bool => visitor.visit_bool(self.text()? == "t"),
+            Kind::Integer => visitor.visit_i64(self.number()?),
+            // JSON would turn NaN and the infinities into null.
+            Kind::Float if self.number::<f64>()?.is_finite() => visitor.visit_f64(self.number()?),
+            Kind::Json => self.json(|json| json.deserialize_any(visitor)),
+            Kind::Array { element, delimiter } => self.array(element, *delimiter, visitor),
+            _ => self.deserialize_str(visitor),
+        }
+    }
+
+    numbers!(
+        deserialize_i8 visit_i8, deserialize_i16 visit_i16, deserialize_i32 visit_i32, deserialize_i64 visit_i64,
+        deserialize_u8 visit_u8, deserialize_u16 visit_u16, deserialize_u32 visit_u32, deserialize_u64 visit_u64,
+        deserialize_i128 visit_i128, deserialize_u128 visit_u128, deserialize_f32 visit_f32, deserialize_f64 visit_f64
+    );
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
+        let text = self.text()?;
+        let timestamp = if *self.kind == Kind::Timestamp { text::rfc_3339(text) } else { None };
+        visitor.visit_str(&timestamp.map_or(Cow::Borrowed(text), Cow::Owned))
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
+        self.deserialize_str(visitor)
+    }
+
+    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
+        match self.kind {
+            Kind::Bytes => visitor.visit_byte_buf(self.read("bytes", text::bytes)?),
+            _ => self.deserialize_any(visitor),
+        }
+    }
+
+    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
+        self.deserialize_bytes(visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
+        if self.is_null() { visitor.visit_none() } else { visitor.visit_some(self) }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Unfit> {
+        match (self.kind, self.text) {
+            (Kind::Json, Some(_)) => self.json(|json| json.deserialize_newtype_struct(name, visitor)),
+            _ => visitor.visit_newtype_struct(self),
+        }
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
+        match self.kind {
+            Kind::Bytes => {
+                SeqDeserializer::new(self.read("bytes", text::bytes)?.into_iter()).deserialize_any(visitor)
+            }
+            _ => self.deserialize_any(visitor),
+        }
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Unfit> {
+        self.deserialize_seq(visitor)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Unfit> {
+        if (self.kind, name) != (&Kind::Timestamp, "SystemTime") {
+            return self.deserialize_any(visitor);
+        }
+        let parts = self.read("a time from 1970 to 9999", text::unix_time)?;
+        SeqDeserializer::new(parts.into_iter()).deserialize_any(visitor)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Unfit> {
+        match self.kind {
+            Kind::Json => self.json(|json| json.deserialize_enum(name, variants, visitor)),
+            _ => visitor.visit_enum(self.text()?.into_deserializer()),
+        }
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
+        visitor.visit_unit()
+    }
+
+    serde::forward_to_deserialize_any!(bool char unit unit_struct tuple_struct map identifier);
+}

@@ -1,0 +1,95 @@
+//! Sends and receives PostgreSQL's messages on one socket.
+
+use std::io;
+
+use bytes::{Bytes, BytesMut};
+use lovebird_feeds::sources::SourceError;
+use postgres_protocol::message::backend::Header;
+use thiserror::Error;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio_postgres::error::SqlState;
+
+const READ_BYTES: usize = 64 << 10;
+
+/// A tag, and a length that counts itself.
+const HEADER_BYTES: usize = 5;
+
+const ERROR: u8 = b'E';
+const NOTICE: u8 = b'N';
+const PARAMETER: u8 = b'S';
+
+pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for S {}
+
+pub(super) struct Wire {
+    socket: Box<dyn Socket>,
+    received: BytesMut,
+}
+
+/// An error that the server has sent.
+#[derive(Debug, Error)]
+#[error("PostgreSQL says: {text}")]
+pub(super) struct Refusal {
+    pub(super) state: SqlState,
+    text: String,
+}
+
+impl Refusal {
+    /// Each field is a letter and a text that ends with a zero.
+    fn read(body: &[u8]) -> Refusal {
+        let fields = String::from_utf8_lossy(body);
+        let field = |letter: char| fields.split('\0').find_map(|field| field.strip_prefix(letter));
+        let message_detail_and_hint: Vec<&str> = ['M', 'D', 'H'].into_iter().filter_map(field).collect();
+        Refusal {
+            state: SqlState::from_code(field('C').unwrap_or_default()),
+            text: message_detail_and_hint.join(". "),
+        }
+    }
+}
+
+fn broken(error: io::Error) -> SourceError {
+    format!("the connection to PostgreSQL has failed: {error}").into()
+}
+
+impl Wire {
+    pub(super) fn new(socket: Box<dyn Socket>) -> Wire {
+        Wire { socket, received: BytesMut::new() }
+    }
+
+    pub(super) async fn send(
+        &mut self,
+        write: impl FnOnce(&mut BytesMut) -> io::Result<()>,
+    ) -> Result<(), SourceError> {
+        let mut out = BytesMut::new();
+        write(&mut out)?;
+        self.socket.write_all(&out).await.map_err(broken)?;
+        self.socket.flush().await.map_err(broken)
+    }
+
+    /// The tag and the body of the next message. A dropped call loses nothing.
+    pub(super) async fn next(&mut self) -> Result<(u8, Bytes), SourceError> {
+        loop {
+            let whole =
+                Header::parse(&self.received)?.filter(|header| self.received.len() > header.len() as usize);
+            let Some(header) = whole else {
+                self.receive().await?;
+                continue;
+            };
+            let body = self.received.split_to(1 + header.len() as usize).freeze().slice(HEADER_BYTES..);
+            match header.tag() {
+                ERROR => return Err(Refusal::read(&body).into()),
+                NOTICE | PARAMETER => {}
+                tag => return Ok((tag, body)),
+            }
+        }
+    }
+
+    pub(super) async fn receive(&mut self) -> Result<(), SourceError> {
+        self.received.reserve(READ_BYTES);
+        match self.socket.read_buf(&mut self.received).await.map_err(broken)? {
+            0 => Err("PostgreSQL has closed the connection".into()),
+            _ => Ok(()),
+        }
+    }
+}

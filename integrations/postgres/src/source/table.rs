@@ -1,0 +1,231 @@
+//! What the catalog says about the source's table.
+
+use lovebird_feeds::sources::SourceError;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use serde::de::DeserializeOwned;
+use tokio_postgres::{Row, SimpleQueryMessage};
+
+use super::decode::{self, Column, Kind};
+use super::position::Key;
+use super::server::Server;
+
+const TABLE: &str = "
+    SELECT c.oid, format('%I.%I', nspname, relname) AS name, relkind = 'p' AS is_partitioned,
+        relkind = 'r' AND relpersistence = 'p' AS is_logged, relreplident = 'f' AS has_old_rows,
+        has_table_privilege(c.oid, 'SELECT') AS may_read, row_security_active(c.oid) AS hides_rows
+    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)";
+
+/// A deferrable key can be the same in two rows for a moment. So it does not count.
+const COLUMNS: &str = "
+    SELECT attname, atttypid, attgenerated <> '' AS is_generated, array_position(conkey, attnum) AS place_in_key,
+        concat(format_type(atttypid, atttypmod), ' COLLATE ' || nullif(attcollation, 0)::regcollation) AS sql_type
+    FROM pg_attribute LEFT JOIN pg_constraint ON conrelid = attrelid AND contype = 'p' AND NOT condeferrable
+    WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY place_in_key, attnum";
+
+const TYPE: &str =
+    "SELECT typbasetype, typelem, typoutput = 'array_out'::regproc, typdelim FROM pg_type WHERE oid = $1";
+
+/// An error shows at most so much of a value.
+const SHOWN_BYTES_MAX: usize = 300;
+
+#[derive(Clone)]
+pub(super) struct Table {
+    pub(super) oid: u32,
+    /// With its schema, and quoted for SQL.
+    pub(super) name: String,
+    /// The name and the type's OID of each column that the stream has.
+    pub(super) columns: Vec<(String, u32)>,
+    generated: Vec<String>,
+    /// The name and the SQL type of each column of the primary key.
+    key: Vec<(String, String)>,
+}
+
+/// The columns of some rows, in their order. It changes with `ALTER TABLE`.
+pub(super) struct Layout {
+    table: String,
+    columns: Vec<Column>,
+    key: Vec<String>,
+}
+
+impl Table {
+    /// Fails with the remedy if a source cannot read this table.
+    pub(super) async fn find(server: &Server, name: &str) -> Result<Table, SourceError> {
+        let found = server.client.query_opt(TABLE, &[&name]).await.map_err(|error| match error.as_db_error() {
+            Some(refusal) => format!(
+                "cannot look up the table {name}: {}. Write its name as in SQL, and `GRANT USAGE ON SCHEMA` to {}",
+                refusal.message(),
+                server.user
+            )
+            .into(),
+            None => SourceError::from(error),
+        })?;
+        let row = found.ok_or_else(|| {
+            format!(
+                "the database {} has no table {name}: write its name as in SQL, with quotes around capital letters",
+                server.database
+            )
+        })?;
+        let mut table = Table {
+            oid: row.try_get("oid")?,
+            name: row.try_get("name")?,
+            columns: Vec::new(),
+            generated: Vec::new(),
+            key: Vec::new(),
+        };
+        for column in server.client.query(COLUMNS, &[&table.oid]).await? {
+            table.add_column(&column)?;
+        }
+        match table.fault(&row, &escape_identifier(&server.user))? {
+            Some(fault) => Err(format!("the table {} {fault}", table.name).into()),
+            None => Ok(table),
+        }
+    }
+
+    fn add_column(&mut self, column: &Row) -> Result<(), SourceError> {
+        let name: String = column.try_get("attname")?;
+        if column.try_get::<_, Option<i32>>("place_in_key")?.is_some() {
+            self.key.push((name.clone(), column.try_get("sql_type")?));
+        }
+        if column.try_get("is_generated")? {
+            self.generated.push(name);
+        } else {
+            self.columns.push((name, column.try_get("atttypid")?));
+        }
+        Ok(())
+    }
+
+    fn fault(&self, row: &Row, user: &str) -> Result<Option<String>, SourceError> {
+        let is_set = |flag: &str| row.try_get::<_, bool>(flag);
+        let name = &self.name;
+        Ok(Some(if is_set("is_partitioned")? {
+            "is partitioned, and PostgreSQL does not report the rows of attached or dropped partitions: give each \
+             partition a source"
+                .to_owned()
+        } else if !is_set("is_logged")? {
+            "is a view, or is not in the WAL: name an ordinary table that is logged".to_owned()
+        } else if !is_set("may_read")? {
+            format!("cannot be read: run `GRANT SELECT ON {name} TO {user}`")
+        } else if is_set("hides_rows")? {
+            format!("has row security, so the copy would miss rows: run `ALTER ROLE {user} BYPASSRLS`")
+        } else if self.key.is_empty() || self.key.iter().any(|(column, _)| self.generated.contains(column)) {
+            format!(
+                "needs a primary key that is neither deferrable nor computed: run `ALTER TABLE {name} ADD PRIMARY KEY (…)`"
+            )
+        } else if !is_set("has_old_rows")? {
+            format!("does not log whole rows: run `ALTER TABLE {name} REPLICA IDENTITY FULL`")
+        } else {
+            return Ok(None);
+        }))
+    }
+
+    /// Two tables with the same text sort their keys alike.
+    pub(super) fn key_order(&self) -> String {
+        list(self.key.iter().map(|(name, sql_type)| format!("{name} {sql_type}")))
+    }
+
+    /// The query for the rows after a key, in their order.
+    pub(super) fn select_after(&self, key: Option<&Key>) -> String {
+        let columns = list(self.columns.iter().map(|(name, _)| escape_identifier(name)));
+        let order = list(self.key.iter().map(|(name, _)| escape_identifier(name)));
+        let condition = key.map_or("true".to_owned(), |key| format!("({order}) > ({})", self.literals(key)));
+        format!("SELECT {columns} FROM ONLY {} WHERE {condition} ORDER BY {order}", self.name)
+    }
+
+    /// Only the server knows how types and collations sort.
+    pub(super) async fn is_after(
+        &self,
+        server: &Server,
+        key: &Key,
+        other: &Key,
+    ) -> Result<bool, SourceError> {
+        let sql = format!("SELECT 1 WHERE ({}) > ({})", self.literals(key), self.literals(other));
+        let messages = server.client.simple_query(&sql).await?;
+        Ok(messages.iter().any(|message| matches!(message, SimpleQueryMessage::Row(_))))
+    }
+
+    fn literals(&self, key: &Key) -> String {
+        list(
+            key.iter()
+                .zip(&self.key)
+                .map(|(value, (_, sql_type))| format!("{}::{sql_type}", escape_literal(value))),
+        )
+    }
+
+    /// `sent` has the name and the type's OID of each value in a row.
+    pub(super) async fn layout(
+        &self,
+        server: &Server,
+        sent: &[(String, u32)],
+    ) -> Result<Layout, SourceError> {
+        let mut columns = Vec::new();
+        for (name, oid) in sent {
+            columns.push(Column { name: name.clone(), kind: kind_of(server, *oid).await? });
+        }
+        let unsent = self.generated.iter().filter(|name| sent.iter().all(|(sent, _)| sent != *name));
+        columns.extend(unsent.map(|name| Column { name: name.clone(), kind: Kind::Generated }));
+        Ok(Layout {
+            table: self.name.clone(),
+            columns,
+            key: self.key.iter().map(|(name, _)| name.clone()).collect(),
+        })
+    }
+}
+
+fn list(parts: impl Iterator<Item = String>) -> String {
+    parts.collect::<Vec<_>>().join(", ")
+}
+
+/// Looks through domains and arrays. A type that was dropped since counts as text.
+async fn kind_of(server: &Server, mut oid: u32) -> Result<Kind, SourceError> {
+    let mut delimiters = Vec::new();
+    while let Some(row) = server.client.query_opt(TYPE, &[&oid]).await? {
+        let base_of_domain: u32 = row.try_get(0)?;
+        let is_array: bool = row.try_get(2)?;
+        if base_of_domain != 0 {
+            oid = base_of_domain;
+        } else if is_array {
+            oid = row.try_get(1)?;
+            delimiters.push(row.try_get::<_, i8>(3)?.cast_unsigned());
+        } else {
+            break;
+        }
+    }
+    let array_of =
+        |element, delimiter: u8| Kind::Array { element: Box::new(element), delimiter: delimiter.into() };
+    Ok(delimiters.into_iter().rfold(Kind::of_scalar(oid), array_of))
+}
+
+impl Layout {
+    /// Returns `None` for a row from before the table had its present key.
+    pub(super) fn key_of(&self, values: &[Option<&str>]) -> Option<Key> {
+        let value_of =
+            |name: &String| *values.get(self.columns.iter().position(|column| column.name == *name)?)?;
+        self.key.iter().map(|name| value_of(name).map(str::to_owned)).collect()
+    }
+
+    /// The size that a row adds to a batch.
+    pub(super) fn bytes_of(&self, values: &[Option<&str>]) -> usize {
+        self.columns
+            .iter()
+            .zip(values)
+            .map(|(column, value)| column.name.len() + value.map_or(0, str::len))
+            .sum()
+    }
+
+    pub(super) fn decode<R: DeserializeOwned>(&self, values: &[Option<&str>]) -> Result<R, SourceError> {
+        decode::row(&self.columns, values).map_err(|unfit| self.explain(&unfit, values).into())
+    }
+
+    fn explain(&self, unfit: &decode::Unfit, values: &[Option<&str>]) -> String {
+        let shorten =
+            |text: String| text[..text.floor_char_boundary(SHOWN_BYTES_MAX)].escape_debug().to_string();
+        let key = shorten(self.key_of(values).unwrap_or_default().join(", "));
+        let column = unfit.column.as_ref().map(|name| format!(" in the column {name}")).unwrap_or_default();
+        format!(
+            "the row ({key}) of the table {} does not fit the program's type{column}: {}. Deploy a type that fits, or \
+             correct the row and reset the source",
+            self.table,
+            &unfit.reason[..unfit.reason.floor_char_boundary(SHOWN_BYTES_MAX)]
+        )
+    }
+}

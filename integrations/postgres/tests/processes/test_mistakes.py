@@ -1,0 +1,199 @@
+"""Each mistake stops the source with its remedy. The tests follow that remedy to the letter."""
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import unittest
+from pathlib import Path
+
+from servers import ACCOUNTS, Cluster, Postgres, until
+
+PROGRAMS = Path(os.environ["LOVEBIRD_PROGRAMS"])
+OTHER_WRITES = "CREATE TABLE other AS SELECT generate_series(1, 50000)"
+
+
+class Mistakes(unittest.TestCase):
+    def setUp(self):
+        self.postgres = self.enterContext(Postgres())
+        self.sql = self.postgres.sql
+        self.sql(ACCOUNTS)
+        self.insert(1)
+
+    def start(self, url=None):
+        flag = f"--postgres={url or self.postgres.url}"
+        self.cluster = self.enterContext(
+            Cluster(PROGRAMS / "examples/pgbench", PROGRAMS / "lovebird", 1, flag)
+        )
+
+    def follow(self, url=None):
+        self.start(url)
+        self.assert_equal_soon()
+        self.insert(2)
+        self.assert_equal_soon()
+
+    def insert(self, aid):
+        self.sql(f"INSERT INTO pgbench_accounts VALUES ({aid})")
+
+    def restart_postgres(self, line="true"):
+        self.postgres.stop(signal.SIGINT)
+        self.postgres.shell(line)
+        self.postgres.start()
+
+    def keys(self):
+        return [row["aid"] for row in self.cluster.rows("accounts")]
+
+    def assert_equal_soon(self):
+        expected = self.postgres.rows("(SELECT aid, bid, abalance, filler FROM pgbench_accounts ORDER BY 1)")
+        self.cluster.feed(
+            "accounts", lambda row: row["state"] == "running" and self.cluster.rows("accounts") == expected
+        )
+
+    def remedy(self, state, words):
+        row = self.cluster.feed("accounts", lambda row: row["state"] == state and words in row["last_error"])
+        self.assertEqual(row["kind"], "source")
+        return re.findall("`(.*?)`", row["last_error"])[-1]
+
+    def assert_lost_until_reset(self, words, keys):
+        command = self.remedy("lost", words)
+        self.assertEqual(self.keys(), keys)
+        self.cluster.tool(*command.split()[1:])
+        self.insert(99)
+        self.assert_equal_soon()
+
+    def test_an_unprepared_server_with_a_plain_role(self):
+        self.sql("ALTER SYSTEM SET wal_level = replica")
+        self.sql("""CREATE ROLE "Plain" LOGIN; ALTER TABLE pgbench_accounts
+            DROP CONSTRAINT pgbench_accounts_pkey, REPLICA IDENTITY DEFAULT, ENABLE ROW LEVEL SECURITY""")
+        self.restart_postgres()
+        self.start(self.postgres.url.replace("test@", "Plain@"))
+        self.sql(self.remedy("failing", "wal_level is replica"))
+        self.restart_postgres()
+        for words in [
+            "cannot be read",
+            "row security",
+            "primary key",
+            "whole rows",
+            "for replication",
+            "may not publish",
+        ]:
+            self.cluster.tool("feeds", "resume", "accounts")
+            self.sql(self.remedy("failing", words).replace("…", "aid"))
+        self.assert_equal_soon()
+        self.cluster.tool("feeds", "remove", "accounts")
+        self.cluster.feed("accounts", lambda row: row["state"] == "removed")
+
+    def test_tls_and_each_kind_of_password(self):
+        self.sql("""CREATE ROLE scram LOGIN SUPERUSER PASSWORD 'p w'; CREATE ROLE clear LOGIN SUPERUSER PASSWORD 'p w';
+            SET password_encryption = md5; CREATE ROLE md5 LOGIN SUPERUSER PASSWORD 'p w'""")
+        self.restart_postgres(r"""new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc'
+            $new -subj /CN=ca -keyout ca.key -out ca.pem
+            $new -CA ca.pem -CAkey ca.key -subj /CN=db -keyout data/server.key -out data/server.crt \
+                -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE
+            echo ssl=on >>data/postgresql.conf
+            printf 'host all test all trust\nhostssl all clear all password\nhostssl all all all md5\n' >data/pg_hba.conf""")
+        for role in ["scram", "clear", "md5"]:
+            url = self.postgres.url.replace("test@", f"{role}:p%20w@")
+            self.follow(f"{url}?sslmode=verify-full&sslrootcert={self.postgres.folder}/ca.pem")
+            self.cluster.tool("feeds", "remove", "accounts")
+            self.cluster.feed("accounts", lambda row: row["state"] == "removed")
+            self.sql("DELETE FROM pgbench_accounts WHERE aid = 2")
+
+    def test_a_new_column_passes_and_a_row_that_does_not_fit_stops_the_source_before_it(self):
+        self.follow()
+        self.sql(
+            "ALTER TABLE pgbench_accounts ADD note text; INSERT INTO pgbench_accounts VALUES (3, 1), (4, NULL), (5, 1)"
+        )
+        self.remedy(
+            "failing",
+            "row (4) of the table public.pgbench_accounts does not fit the program's type in the column bid",
+        )
+        self.assertEqual(self.keys(), [1, 2, 3])
+        self.sql("UPDATE pgbench_accounts SET bid = 1")
+        self.cluster.tool("feeds", "reset", "accounts", "--from=first")
+        self.assert_equal_soon()
+
+    def test_a_quiet_table_keeps_no_wal_and_a_removal_leaves_nothing(self):
+        self.follow()
+        self.sql(OTHER_WRITES)
+        end = self.sql("SELECT pg_current_wal_lsn()")
+        has_moved = f"CHECKPOINT; SELECT restart_lsn >= '{end}' FROM pg_replication_slots"
+        until("the slot has moved on", lambda: self.sql(has_moved) == "t")
+        self.cluster.tool("feeds", "remove", "accounts")
+        self.cluster.feed("accounts", lambda row: row["state"] == "removed")
+        self.assertEqual(
+            self.sql("SELECT 1 FROM pg_replication_slots UNION SELECT 2 FROM pg_publication"), ""
+        )
+        self.assertEqual(self.keys(), [1, 2])
+
+    def test_a_second_cluster_leaves_the_slot_of_the_first_alone(self):
+        self.follow()
+        first = self.cluster
+        self.start()
+        self.remedy("failing", "of another source or cluster")
+        self.cluster.tool("feeds", "remove", "accounts")
+        self.cluster.feed("accounts", lambda row: row["state"] == "removed")
+        self.cluster = first
+        self.insert(3)
+        self.assert_equal_soon()
+
+    def test_a_dropped_slot(self):
+        self.follow()
+        self.cluster.kill(1)
+        self.restart_postgres()
+        self.sql("SELECT pg_drop_replication_slot('lovebird_accounts'); DELETE FROM pgbench_accounts")
+        self.cluster.start(1)
+        self.assert_lost_until_reset("has no slot", [1, 2])
+
+    def test_a_slot_that_has_lost_its_wal(self):
+        self.follow()
+        self.cluster.kill(1)
+        self.sql("ALTER SYSTEM SET max_slot_wal_keep_size = '16MB'")
+        self.restart_postgres()
+        for aid in range(3, 7):
+            self.insert(aid)
+            self.sql("SELECT pg_switch_wal(); CHECKPOINT")
+        self.cluster.start(1)
+        self.assert_lost_until_reset("max_slot_wal_keep_size", [1, 2])
+
+    def test_a_restored_server_whose_wal_has_grown_past_the_position(self):
+        self.follow()
+        self.restart_postgres("cp -a data backup")
+        self.insert(3)
+        self.assert_equal_soon()
+        self.cluster.kill(1)
+        self.restart_postgres("rm -r data; mv backup data")
+        self.sql(OTHER_WRITES)
+        self.insert(4)
+        self.cluster.start(1)
+        self.assert_lost_until_reset("after its restore", [1, 2, 3])
+
+    def test_a_restored_cluster(self):
+        self.follow()
+        folder = self.cluster.folder
+        self.cluster.tool("export", f"--out={folder}/backups")
+        self.insert(3)
+        self.insert(4)
+        self.assert_equal_soon()
+        self.insert(5)
+        self.assert_equal_soon()
+        self.cluster.kill(1)
+        shutil.rmtree(folder / "1")
+        backup = next(path for path in (folder / "backups").iterdir() if path.is_dir())
+        node = [f"--data={folder}/1", "--cluster=pgbench", "--id=1", f"--address={self.cluster.raft[1]}"]
+        subprocess.check_output([PROGRAMS / "lovebird", "import", backup, *node])
+        self.cluster.start(1)
+        self.assert_lost_until_reset("the cluster was restored", [1, 2])
+
+    def test_changes_that_the_stream_would_hide(self):
+        self.follow()
+        self.sql("""ALTER PUBLICATION lovebird_accounts SET (publish = 'insert');
+            DELETE FROM pgbench_accounts WHERE aid = 1;
+            ALTER PUBLICATION lovebird_accounts SET (publish = 'insert, update, delete, truncate')""")
+        self.assert_lost_until_reset("was altered", [1, 2])
+        self.sql(f"DROP TABLE pgbench_accounts; {ACCOUNTS}")
+        self.assert_lost_until_reset("was replaced", [2, 99])
+        self.sql("""ALTER TABLE pgbench_accounts REPLICA IDENTITY DEFAULT; UPDATE pgbench_accounts SET aid = 7;
+            ALTER TABLE pgbench_accounts REPLICA IDENTITY FULL""")
+        self.assert_lost_until_reset("no REPLICA IDENTITY FULL", [99])
