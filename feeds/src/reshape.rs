@@ -12,10 +12,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
+use std::path::Path;
 
 use lovebird_core::service::state_machine::Snapshot;
 
-use crate::jobs::reshape::{check_catalog, rename_inputs, rewrite_catalog, rewrite_progress};
+use crate::jobs::reshape::{check_catalog, rename_inputs, rewrite_catalog};
 use crate::registry::{Definition, Entry, INHERITED_MARK, Lane, Registry, Stored};
 use crate::runner::Plan;
 use crate::scan::Scan;
@@ -87,17 +88,6 @@ impl Feeds {
     pub fn rewrites_job(&self, name: &str) -> bool {
         let is_changed = |source: &str| self.moves.iter().any(|one| one.new == source && one.changes_lanes());
         self.plan.jobs.iter().any(|job| job.name() == name && job.sources().any(is_changed))
-    }
-
-    /// Checks that a reshape can carry these groups of the old cluster along, if they are a job. The error is a sentence.
-    pub fn check_job(&self, name: &str) -> Result<(), String> {
-        if self.rewrites_job(name) && self.plan.jobs.iter().any(|job| job.name() == name && job.is_on_disk) {
-            return Err(format!(
-                "the job {name} has its state on disk, so its sources must keep their groups: delete this version \
-                 first, and reprocess with a new one afterwards"
-            ));
-        }
-        Ok(())
     }
 
     /// The feeds that read or feed a group which loses its log.
@@ -233,9 +223,10 @@ impl Feeds {
         rewrite_catalog(&self.moves, version, old, out)
     }
 
-    /// Writes the new state of one group of a job.
-    pub fn rewrite_job(&self, old: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
-        rewrite_progress(&self.moves, old, out)
+    /// Writes the new state of one group of the job's version `name`. `scratch` is an empty folder.
+    pub fn rewrite_job(&self, name: &str, scratch: &Path, old: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
+        let job = self.plan.jobs.iter().find(|job| job.name() == name).ok_or(io::ErrorKind::NotFound)?;
+        job.rewrite(&self.moves, scratch, old, out)
     }
 
     fn rewritten(&self, mut registry: Registry) -> Registry {

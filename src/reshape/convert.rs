@@ -52,13 +52,13 @@ impl Conversion {
     /// The old groups that lose their logs. Their snapshots must have all their records.
     pub(super) fn replaced(&self) -> BTreeSet<GroupId> {
         let parents = self.plan.children.iter().map(|child| child.parent);
-        parents.chain(self.jobs()).chain(self.libraries()).collect()
+        parents.chain(self.jobs().map(|(_, group)| group)).chain(self.libraries()).collect()
     }
 
-    /// The groups of the jobs that get new lanes.
-    fn jobs(&self) -> impl Iterator<Item = GroupId> {
+    /// The groups of the jobs that get new lanes, each with its name.
+    fn jobs(&self) -> impl Iterator<Item = (&String, GroupId)> {
         let names = self.plan.old.live_names().filter(|(text, _)| self.plan.feeds.rewrites_job(text));
-        names.flat_map(|(_, name)| name.groups())
+        names.flat_map(|(text, name)| name.groups().map(move |group| (text, group)))
     }
 
     fn libraries(&self) -> impl Iterator<Item = GroupId> {
@@ -143,8 +143,11 @@ impl Conversion {
             written.0.insert(group, path);
             Ok::<(), String>(())
         };
-        for group in self.jobs() {
-            rewrite(group, &|_, old, out| feeds.rewrite_job(old, out))?;
+        for (name, group) in self.jobs() {
+            let scratch = folder.join(format!("store-{group}"));
+            RealDisk.create_dir(&scratch).map_err(cannot("create", &scratch))?;
+            let rewritten = rewrite(group, &|_, old, out| feeds.rewrite_job(name, &scratch, old, out));
+            rewritten.and(self.workspace.remove(&scratch))?;
         }
         if let Some(group) = self.plan.group_of(FEEDS_NAME) {
             rewrite(group, &|version, old, out| feeds.rewrite_registry(version, old, out))?;

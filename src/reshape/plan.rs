@@ -101,7 +101,6 @@ impl Plan {
         let mut plan = Plan { old, new, moves, children, feeds, changes, fed_groups, warnings: Vec::new() };
         let registry = plan.registry(files)?;
         plan.feeds.check(&registry)?;
-        plan.old.live_names().try_for_each(|(name, _)| plan.feeds.check_job(name))?;
         plan.warnings = plan.feeds.undefined(&registry);
         if let Some(catalog) = plan.group_of(JOBS_NAME) {
             let (version, mut state) = files.state(catalog)?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,13 +23,21 @@ impl Declared {
         self.id.to_string()
     }
 
+    /// Writes the new state of one group. A state on disk is built in the empty folder `scratch`.
+    pub(crate) fn rewrite(&self, moves: &[Move], scratch: &Path, old: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
+        match self.rewrite_image {
+            Some(rewrite) => rewrite(moves, scratch, old, out).map_err(io::Error::other),
+            None => rewrite_progress(moves, old, out),
+        }
+    }
+
     pub(crate) fn sources(&self) -> impl Iterator<Item = &str> {
         self.sources.iter().map(|(definition, _)| definition.source.as_str())
     }
 }
 
 /// Each child begins at the position of its parent, with its watermark.
-fn split(lanes: &Lanes, moves: &[Move]) -> Lanes {
+pub(super) fn split(lanes: &Lanes, moves: &[Move]) -> Lanes {
     let mut new = Lanes::new();
     for ((source, number), lane) in lanes {
         match moves.iter().find(|one| one.old == *source) {
@@ -83,7 +92,7 @@ pub(crate) fn rewrite_catalog(
 }
 
 /// The user's state follows the progress, and stays as it is.
-pub(crate) fn rewrite_progress(moves: &[Move], old: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
+fn rewrite_progress(moves: &[Move], old: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
     let mut progress: Progress = unpack(&codec::read_from::<Bytes>(old)?).map_err(io::Error::other)?;
     progress.lanes = split(&progress.lanes, moves);
     codec::write_to(&pack(&progress).map_err(io::Error::other)?, out)?;

@@ -20,6 +20,7 @@ use super::catalog::Refusal;
 use super::input::route;
 use super::late::LateCounter;
 use super::machine::{Answer, AnyJob, JobQuery, Query};
+use super::on_disk::image::{self, RewriteImage};
 use super::on_disk::machine::StoredJob;
 use super::pipe::JobOutlet;
 use super::{DiskJob, ErasedJob, Job, JobStore, VersionId};
@@ -42,7 +43,8 @@ pub struct JobVersion<S> {
     settings: Settings,
     count: u32,
     make: MakeService,
-    is_on_disk: bool,
+    /// Only a version on disk has this.
+    rewrite_image: Option<RewriteImage>,
     /// One for each group.
     late: Vec<LateCounter>,
     machine: PhantomData<fn() -> S>,
@@ -76,7 +78,7 @@ pub(crate) struct Declared {
     /// The names of the feeds of its output, without the views.
     pub(super) outputs: Vec<String>,
     pub(super) ask: Ask,
-    pub(crate) is_on_disk: bool,
+    pub(super) rewrite_image: Option<RewriteImage>,
     pub(super) late: Vec<LateCounter>,
     pub(super) allows_late_start: bool,
     /// Why it cannot run.
@@ -95,7 +97,7 @@ impl<S: DiskStateMachine<Command: Keyed, Store: JobStore>> JobVersion<DiskJob<S>
         make: impl Fn() -> S + Send + Sync + 'static,
     ) -> Self {
         let make = move |late| OnDisk::new(StoredJob { machine: make(), late }).erase();
-        JobVersion { is_on_disk: true, ..Self::of_service(job.into(), version, count, Arc::new(make)) }
+        JobVersion { rewrite_image: Some(image::rewrite::<S::Store>), ..Self::of_service(job.into(), version, count, Arc::new(make)) }
     }
 }
 
@@ -120,7 +122,7 @@ impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
             settings,
             count,
             make,
-            is_on_disk: false,
+            rewrite_image: None,
             late: (0..count.min(GROUPS_MAX)).map(|_| LateCounter::default()).collect(),
             machine: PhantomData,
             inputs: Vec::new(),
@@ -245,7 +247,7 @@ impl<S: StateMachine> JobVersion<S> {
     /// Whether [`JobVersion::on_disk`] has declared it.
     #[doc(hidden)]
     pub fn is_on_disk(&self) -> bool {
-        self.is_on_disk
+        self.rewrite_image.is_some()
     }
 
     /// Returns the version, and all its feeds.
@@ -284,7 +286,7 @@ impl<S: StateMachine> JobVersion<S> {
                 sources,
                 outputs,
                 ask: ask::<S>,
-                is_on_disk: self.is_on_disk,
+                rewrite_image: self.rewrite_image,
                 late: self.late.clone(),
                 allows_late_start: self.allows_late_start,
                 fault,

@@ -135,18 +135,8 @@ impl Writer {
     /// For a batch from before a reshape: the commands that the target lacks, with their new groups. The cursor of an
     /// old group is now in the group with the same number.
     pub(super) fn reroute(&self, batch: &Batch, commands: Commands) -> Result<Commands, Failure> {
-        let mut taken = self.taken_of(batch);
-        let mut rest = Commands::new();
-        for (old_group, command) in commands {
-            match taken.get_mut(old_group as usize) {
-                Some(taken) if *taken > 0 => *taken -= 1,
-                _ => {
-                    let group = (self.target.group_of)(&command, self.groups()).map_err(Failure::Refused)?;
-                    rest.push((group, command));
-                }
-            }
-        }
-        Ok(rest)
+        let route = |command: Bytes| Ok(((self.target.group_of)(&command, self.groups())?, command));
+        untaken(commands, self.taken_of(batch)).map(route).collect::<Result<_, _>>().map_err(Failure::Refused)
     }
 
     /// Sends each group those commands of a staged batch that it lacks.
@@ -181,4 +171,26 @@ impl Writer {
 
 fn unavailable(reason: String) -> Failure {
     Failure::Unreadable(format!("cannot read the target: {reason}"))
+}
+
+/// Leaves out so many of the first commands of each group.
+fn untaken(commands: Commands, mut taken: Vec<u64>) -> impl Iterator<Item = Bytes> {
+    commands.into_iter().filter_map(move |(group, command)| match taken.get_mut(group as usize) {
+        Some(count) if *count > 0 => {
+            *count -= 1;
+            None
+        }
+        _ => Some(command),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rest_of_a_partly_delivered_batch_keeps_its_order() {
+        let commands = [(0, "a"), (1, "b"), (0, "c"), (2, "d"), (1, "e")].map(|(group, text)| (group, text.into()));
+        assert_eq!(Vec::from_iter(untaken(commands.into(), vec![1, 0, 1])), ["b", "c", "e"]);
+    }
 }

@@ -24,10 +24,9 @@ impl UntypedCluster {
                 sources.all(|(source, needed)| source.name() != feed.name || source.idle_reads() >= *needed)
             };
             let is_done = |feed: &FeedStatus| {
-                feed.mode != Mode::Running
-                    || (!feed.groups.is_empty()
-                        && has_read_all(feed)
-                        && feed.groups.iter().all(|group| group.lag_records == Some(0)))
+                !feed.groups.is_empty()
+                    && has_read_all(feed)
+                    && feed.groups.iter().all(|group| group.lag_records == Some(0))
             };
             let waiting = async {
                 let mut earlier = None;
@@ -36,6 +35,8 @@ impl UntypedCluster {
                         .status()
                         .await
                         .unwrap_or_else(|error| panic!("no node shows the feeds: {error}"));
+                    // The lag of a paused feed keeps growing.
+                    feeds.retain(|feed| feed.mode == Mode::Running);
                     // The asked node may be behind, or may have read the end of a log before a link had written to it.
                     let done = feeds.iter().all(is_done).then(|| feeds.clone());
                     if done.is_some() && std::mem::replace(&mut earlier, done.clone()) == done {

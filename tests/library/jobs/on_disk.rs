@@ -6,13 +6,14 @@ use lovebird::check::Workload;
 use lovebird::feeds::commands;
 use lovebird::jobs::{DiskJob, DiskJoin, JobOperator, JobVersion, Late};
 use lovebird::store::Result;
-use lovebird::tables::changes;
+use lovebird::tables::{TableClient, changes};
 use lovebird::topics::{Retention, Topic};
 use lovebird::{Context, DiskStateMachine, NoService, NodeBuilder};
 use lovebird_sqlite::{SqliteStore, Transaction, View};
 use lovebird_tests::in_memory::{restart_all, until};
 
 use super::counts::*;
+use crate::reshapes::site as reshapes;
 
 pub struct SqlCounts(u32);
 
@@ -148,11 +149,22 @@ fn the_plain_check_runs_a_job_on_disk_and_explains_a_rollback() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_reshape_of_its_source_is_refused_before_anything_stops() {
+async fn a_job_on_disk_follows_its_table_into_more_groups() {
     let outside = Outside::default();
-    let site = crate::reshapes::site::Site::new(program(&outside, 1), 3).await;
-    let refusal = site.try_reshape(program(&outside, 2)).await.unwrap_err().to_string();
-    assert!(refusal.contains("counts.v1 has its state on disk"), "{refusal}");
-    site.groups::<Topic<Click>>("clicks").await.propose(click("home", 1)).await.unwrap();
+    let site = reshapes::Site::new(program(&outside, 1), 3).await;
+    let own_and_click = async |site: &reshapes::Site<NoService>, number: u64| {
+        let page = number.to_string();
+        TableClient::from(site.groups::<Owners>("owners").await).put(&page, &number).await.unwrap();
+        site.groups::<Topic<Click>>("clicks").await.propose(click(&page, number)).await.unwrap();
+    };
+    own_and_click(&site, 0).await;
+    let site = site.reshape(program(&outside, 2)).await;
+    for number in 1..8 {
+        own_and_click(&site, number).await;
+    }
+    site.groups::<Topic<Click>>("clicks").await.propose(click("0", 100)).await.unwrap();
+    reshapes::becomes(vec![(0, 1); 8], async || outside.closed()).await;
+    let expected = (0..8).map(|number| (number, Some(number))).chain([(100, Some(0))]);
+    assert_eq!(outside.seen(), Vec::from_iter(expected));
     site.stop().await;
 }

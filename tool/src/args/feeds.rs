@@ -25,7 +25,7 @@ pub(crate) enum FeedsCommand {
         group: u32,
     },
     /// Restarts a feed from a new position. Depending on that position, the destination receives some records
-    /// twice or misses some.
+    /// twice or misses some. A source restarts only as a whole, with `--from first`, and empties its table.
     Reset {
         /// The feed's name.
         feed: String,
@@ -39,6 +39,7 @@ pub(crate) enum FeedsCommand {
     },
     /// Removes a feed, so that the cluster no longer keeps records for it. The feed starts again if you run
     /// `lovebird feeds reset`, or if your program declares a feed with the same name and a different source.
+    /// Removing a source for PostgreSQL drops its replication slot.
     Remove {
         /// The feed's name.
         feed: String,

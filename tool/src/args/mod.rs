@@ -234,7 +234,7 @@ pub(crate) enum Online {
         change: Option<GroupsCommand>,
     },
     /// Shows the progress of each feed in each source shard. The subcommands pause, resume, reset or remove a
-    /// feed, or skip a record.
+    /// feed, or skip a record. A source, which reads an outside system, counts as a feed.
     Feeds {
         #[command(subcommand)]
         change: Option<FeedsCommand>,

@@ -32,6 +32,10 @@ impl Head {
         let bytes = store.job_entry(HEAD_KEY)?.ok_or("the job's code has deleted the library's entries")?;
         Ok(unpack(&bytes)?)
     }
+
+    pub(super) fn write(&self, transaction: &impl WriteJobEntries) -> Result<()> {
+        transaction.set_job_entry(HEAD_KEY, Some(&pack(self)?))
+    }
 }
 
 struct InTransaction<'a, S: DiskStateMachine> {
@@ -68,7 +72,7 @@ impl<S: DiskStateMachine<Store: JobStore>> InTransaction<'_, S> {
 
     fn write_head(&self, progress: Progress, version: u32) -> Result<()> {
         let head = Head { progress, next_timer: self.timer_at_version(version)? };
-        self.transaction.set_job_entry(HEAD_KEY, Some(&pack(&head)?))
+        head.write(self.transaction)
     }
 }
 

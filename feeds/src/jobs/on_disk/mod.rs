@@ -8,6 +8,7 @@
 //! | `j`, the encoded name of a [`DiskJoin`], the encoded key of a row | the row in CBOR |
 
 mod join;
+pub(super) mod image;
 pub(super) mod machine;
 
 use std::convert::Infallible;

@@ -7,7 +7,7 @@ use lovebird_feeds::sources::{Changes, RowChange};
 use super::position::TablePosition;
 
 /// A batch ends with the row that reaches one of these limits.
-const BYTES_MAX: usize = 512 << 10;
+const BYTES_MAX: usize = 256 << 10;
 const ROWS_MAX: usize = 8192;
 const TIME_MAX: Duration = Duration::from_secs(1);
 
