@@ -70,6 +70,22 @@ impl Blocked {
     }
 }
 
+/// Leaves the thread to a call that still holds it when its caller stops waiting, after the timeout or before it.
+struct Waiting<'a> {
+    isolation: &'a Isolation,
+    thread: Option<&'a Thread>,
+    call: &'a Arc<Call>,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        if let Some(thread) = self.thread.filter(|_| self.call.holds_thread.load(Ordering::Relaxed)) {
+            self.isolation.blocked.add(self.call);
+            self.isolation.threads.leave(thread, self.call);
+        }
+    }
+}
+
 impl Isolation {
     pub(crate) fn new(threads: Arc<Threads>, timeout: Duration) -> Self {
         Isolation { threads, timeout, callee: "sink", blocked: Blocked::default() }
@@ -116,6 +132,7 @@ impl Isolation {
             .threads
             .spawn(job)
             .map_err(|error| Failure::Unreadable(format!("cannot start the feed's thread: {error}")))?;
+        let _waiting = Waiting { isolation: self, thread: thread.as_ref(), call: &call };
         // The time in the thread's queue does not count.
         let (mut wait, mut queued) = (self.timeout, 0..QUEUED_TIMEOUTS_MAX);
         let ended = loop {
@@ -139,16 +156,10 @@ impl Isolation {
                 "another call of the {} blocks the feed's thread",
                 self.callee
             ))),
-            Err(_) => {
-                if let Some(thread) = thread.filter(|_| call.holds_thread.load(Ordering::Relaxed)) {
-                    self.blocked.add(&call);
-                    self.threads.leave(&thread, &call);
-                }
-                Err(Failure::Refused(format!(
-                    "the {} has not answered within {:?}",
-                    self.callee, self.timeout
-                )))
-            }
+            Err(_) => Err(Failure::Refused(format!(
+                "the {} has not answered within {:?}",
+                self.callee, self.timeout
+            ))),
         }
     }
 }

@@ -224,7 +224,13 @@ impl Feeds {
     }
 
     /// Writes the new state of one group of the job's version `name`. `scratch` is an empty folder.
-    pub fn rewrite_job(&self, name: &str, scratch: &Path, old: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
+    pub fn rewrite_job(
+        &self,
+        name: &str,
+        scratch: &Path,
+        old: &mut dyn Read,
+        out: &mut dyn Write,
+    ) -> io::Result<()> {
         let job = self.plan.jobs.iter().find(|job| job.name() == name).ok_or(io::ErrorKind::NotFound)?;
         job.rewrite(&self.moves, scratch, old, out)
     }

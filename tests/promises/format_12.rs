@@ -34,7 +34,7 @@ fn values() -> Values {
     join.add_left(&context, at(1), 2, 3, |_, _| ()).unwrap();
     join.add_right(&context, at(2), 2, 4, |_, _| ()).unwrap();
     let position = serde_json::json!({
-        "stage": "Following", "owns_publication": true, "publication": "7/8", "key_order": "id integer", "slot_start": 9,
+        "stage": "Following", "owns_publication": true, "publication": "7/8", "primary_key": 6, "slot_start": 9,
         "parts": [{"snapshot": {"first_unseen": 12, "running": [11]}, "last_key": ["5"]}],
         "awaited_markers": [{"text": "a", "before": 30}],
         "transaction": {"commit_lsn": 20, "time_us": 21, "xid": 11}, "changes": 2,

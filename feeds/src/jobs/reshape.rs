@@ -24,7 +24,13 @@ impl Declared {
     }
 
     /// Writes the new state of one group. A state on disk is built in the empty folder `scratch`.
-    pub(crate) fn rewrite(&self, moves: &[Move], scratch: &Path, old: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
+    pub(crate) fn rewrite(
+        &self,
+        moves: &[Move],
+        scratch: &Path,
+        old: &mut dyn Read,
+        out: &mut dyn Write,
+    ) -> io::Result<()> {
         match self.rewrite_image {
             Some(rewrite) => rewrite(moves, scratch, old, out).map_err(io::Error::other),
             None => rewrite_progress(moves, old, out),

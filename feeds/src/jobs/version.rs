@@ -97,7 +97,10 @@ impl<S: DiskStateMachine<Command: Keyed, Store: JobStore>> JobVersion<DiskJob<S>
         make: impl Fn() -> S + Send + Sync + 'static,
     ) -> Self {
         let make = move |late| OnDisk::new(StoredJob { machine: make(), late }).erase();
-        JobVersion { rewrite_image: Some(image::rewrite::<S::Store>), ..Self::of_service(job.into(), version, count, Arc::new(make)) }
+        JobVersion {
+            rewrite_image: Some(image::rewrite::<S::Store>),
+            ..Self::of_service(job.into(), version, count, Arc::new(make))
+        }
     }
 }
 

@@ -120,6 +120,8 @@ impl Pump {
         let group = self.task.group;
         match &failure {
             Failure::Blocked if self.lane.trouble.is_some() => return,
+            // A job's group does not answer while it waits before a bad input. The operator must still be able to skip that.
+            Failure::Unreadable(_) if self.task.feed.job.is_some() && self.blames_a_record() => return,
             Failure::Lost(reason) if self.task.feed.view.is_some() && self.lane.start == Start::State => {
                 tracing::info!(view = name, group, "a view begins again with the state: {reason}");
                 self.starts_again = true;
@@ -144,6 +146,11 @@ impl Pump {
             self.lane.last_error = Some(text);
             self.report();
         }
+    }
+
+    fn blames_a_record(&self) -> bool {
+        let record = self.lane.trouble.as_ref().and_then(|trouble| trouble.record);
+        record.is_some_and(|record| !self.lane.skips.contains_key(&record))
     }
 
     fn describe(&self, failure: Failure) -> Trouble {

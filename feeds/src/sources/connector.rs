@@ -33,7 +33,7 @@ pub trait Connector: Send + 'static {
     ) -> impl Future<Output = Result<Option<Changes<Self::Item, Self::Position>>, SourceError>> + Send;
 
     /// Frees what the outside system keeps for this source. The cluster calls this at least once when an operator
-    /// removes or resets a source that has a position.
+    /// removes or resets a source that has a position. So it must succeed, or return [`Lost`], if nothing is left.
     fn release(&mut self, _last: Self::Position) -> impl Future<Output = Result<(), SourceError>> + Send {
         async { Ok(()) }
     }
@@ -48,18 +48,27 @@ pub trait Connector: Send + 'static {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Changes<T, P> {
-    /// The changes in their order. There may be none, if only the position moves, or if the connector needs more time.
+    /// The changes in their order. Without any, the source counts as up to date, unless `has_more` is set.
     pub items: Vec<T>,
     /// The position after the last item.
     pub position: P,
     /// See [`Changes::as_of`].
     pub time: Option<SystemTime>,
+    /// See [`Changes::with_more`].
+    pub has_more: bool,
 }
 
 impl<T, P> Changes<T, P> {
     /// Creates a batch that ends at `position`.
     pub fn new(items: Vec<T>, position: P) -> Self {
-        Changes { items, position, time: None }
+        Changes { items, position, time: None, has_more: false }
+    }
+
+    /// Says that the source is not up to date, although this batch may have no items. Use it while you prepare the
+    /// outside system, or pass changes that you do not need.
+    #[must_use]
+    pub fn with_more(self) -> Self {
+        Changes { has_more: true, ..self }
     }
 
     /// Says when the outside system was at this position. Status and metrics show the time since then as the lag.

@@ -8,12 +8,13 @@ use lovebird_core::client::{Keyed, group_of_command};
 use lovebird_core::format::codec::Data;
 use lovebird_core::format::directory::check_name;
 use lovebird_core::service::Service;
+use lovebird_core::service::text::describe;
 
 use super::reader::{MakeReader, Output, erase};
 use super::target::Target;
 use super::{Connector, RowChange};
 use crate::table::key::encoded;
-use crate::table::{AnyTable, Step, Table};
+use crate::table::{AnyTable, Step, Table, TableKey};
 use crate::{FIRST, Topic};
 
 /// Declares a source. `make` creates a connector whenever a node takes the source over, and after each error.
@@ -103,8 +104,7 @@ impl<R, C: Connector<Item = RowChange<R>>> Incoming<C> {
         split: impl Fn(R) -> (T::Key, T::Value) + Send + Sync + 'static,
     ) -> SourceFeed {
         self.feed(Target::table::<T::Key, T::Value>(table.into()), move |change, output| {
-            let mut write =
-                |key, value| push_keyed::<Table<T::Key, T::Value>>(output, &Step::of_change(key, value));
+            let mut write = |key, value| push_step::<T::Key, T::Value>(output, &Step::of_change(key, value));
             match change {
                 RowChange::Insert(row) => {
                     let (key, value) = split(row);
@@ -131,6 +131,16 @@ impl<R, C: Connector<Item = RowChange<R>>> Incoming<C> {
 fn push_keyed<G: Service<Proposal: Keyed>>(output: &mut Output, command: &G::Proposal) -> Result<(), String> {
     let group = group_of_command(command, output.groups).map_err(|error| error.to_string())?;
     output.push::<G>(group, command)
+}
+
+fn push_step<K: TableKey, V: Data>(output: &mut Output, step: &Step<K, V>) -> Result<(), String> {
+    push_keyed::<Table<K, V>>(output, step).map_err(|reason| {
+        let key = step.first_key().map(|key| describe(&key)).unwrap_or_default();
+        format!(
+            "the table cannot take the row {key:.200}: {reason}. Deploy a program that keeps less of it, or correct the \
+             row and reset the source"
+        )
+    })
 }
 
 impl SourceFeed {

@@ -1,7 +1,6 @@
 //! Calls a connector and the user's function on the source's own thread, and hides their types.
 
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -11,9 +10,10 @@ use lovebird_core::service::Service;
 use lovebird_core::service::encoding::Values;
 use tokio::sync::Mutex;
 
-use super::staging::Commands;
+use super::staging::{Advance, Commands};
 use super::{Connector, Lost, SourceError};
 use crate::isolation::Isolation;
+use crate::jobs::nanos_of;
 use crate::outlets::Failure;
 use crate::outlets::link::encode;
 
@@ -32,16 +32,19 @@ pub(super) struct Output {
 }
 
 /// The result of one read.
-pub(super) enum Read {
+pub(super) struct Read {
+    pub(super) found: Found,
+    /// `None` if the position has not moved.
+    pub(super) batch: Option<(Output, Advance)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Found {
+    Items,
     /// The outside system has nothing new.
-    Idle,
+    Nothing,
     /// The connector needs more time.
-    Busy,
-    Changes {
-        output: Output,
-        position: Bytes,
-        time: Option<SystemTime>,
-    },
+    NothingYet,
 }
 
 impl Output {
@@ -88,7 +91,14 @@ fn decode<P: Data>(position: &[u8]) -> Result<P, String> {
 impl<C: Connector> AnyConnector for Typed<C> {
     async fn read(&mut self, after: Option<Bytes>, groups: u32) -> Result<Read, SourceError> {
         let typed = after.as_deref().map(decode).transpose()?;
-        let Some(changes) = self.connector.read(typed).await? else { return Ok(Read::Idle) };
+        let Some(changes) = self.connector.read(typed).await? else {
+            return Ok(Read { found: Found::Nothing, batch: None });
+        };
+        let found = match (changes.items.is_empty(), changes.has_more) {
+            (false, _) => Found::Items,
+            (true, false) => Found::Nothing,
+            (true, true) => Found::NothingYet,
+        };
 
         let position = to_cbor(&changes.position)?;
         if position.len() > POSITION_BYTES_MAX {
@@ -100,7 +110,7 @@ impl<C: Connector> AnyConnector for Typed<C> {
             .map_err(|error| format!("the connector's position cannot be read back: {error}"))?;
         if after.is_some_and(|after| is_same_cbor(&after, &position)) {
             if changes.items.is_empty() {
-                return Ok(Read::Busy);
+                return Ok(Read { found, batch: None });
             }
             return Err(
                 "the connector has returned items without a new position, so they would repeat".into()
@@ -111,12 +121,20 @@ impl<C: Connector> AnyConnector for Typed<C> {
         for item in changes.items {
             (self.map)(item, &mut output)?;
         }
-        Ok(Read::Changes { output, position: position.into(), time: changes.time })
+        let advance = Advance::To {
+            position: position.into(),
+            time_ns: changes.time.map(nanos_of),
+            is_idle: found == Found::Nothing,
+        };
+        Ok(Read { found, batch: Some((output, advance)) })
     }
 
     async fn release(&mut self, last: Bytes) -> Result<(), SourceError> {
         let last = decode(&last)?;
-        self.connector.release(last).await
+        match self.connector.release(last).await {
+            Err(error) if error.is::<Lost>() => Ok(()),
+            released => released,
+        }
     }
 
     fn announce_reset(&self, groups: u32) -> Result<Output, SourceError> {

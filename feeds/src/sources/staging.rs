@@ -35,7 +35,10 @@ pub(crate) struct Entry {
     pub(super) mode: Mode,
     /// The random id of the last order.
     pub(super) last_order: u64,
+    /// A reset has yet to release the outside system.
     pub(super) must_reset: bool,
+    /// The target has not heard of the last reset yet.
+    pub(super) must_announce: bool,
     /// The connector's position after `batch`.
     pub(super) position: Option<Bytes>,
     pub(super) batch: Batch,
@@ -82,9 +85,12 @@ pub(crate) enum Advance {
     To {
         position: Bytes,
         time_ns: Option<u64>,
+        is_idle: bool,
     },
-    /// This completes a reset or a removal.
+    /// The outside system is released, for a reset or a removal.
     ToBeginning,
+    /// The position stays, and the batch tells the target of a reset.
+    Announce,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -173,14 +179,19 @@ impl Entry {
         self.condition = Condition::Reading;
         match advance {
             Advance::Stay => {}
-            Advance::To { position, time_ns } => {
+            Advance::To { position, time_ns, is_idle } => {
+                if is_idle {
+                    self.condition = Condition::Idle;
+                }
                 self.position = Some(position);
                 self.as_of_ns = time_ns.unwrap_or(nanos_of(now));
             }
             Advance::ToBeginning => {
                 self.position = None;
+                self.must_announce |= self.must_reset;
                 self.must_reset = false;
             }
+            Advance::Announce => self.must_announce = false,
         }
     }
 
@@ -257,7 +268,7 @@ mod tests {
         Change::Stage {
             expected: entry.expected(),
             batch: Batch { number: entry.batch.number + 1, ..Batch::default() },
-            advance: Advance::To { position: position.into(), time_ns: None },
+            advance: Advance::To { position: position.into(), time_ns: None, is_idle: false },
         }
     }
 

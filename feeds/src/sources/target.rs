@@ -190,7 +190,8 @@ mod tests {
 
     #[test]
     fn the_rest_of_a_partly_delivered_batch_keeps_its_order() {
-        let commands = [(0, "a"), (1, "b"), (0, "c"), (2, "d"), (1, "e")].map(|(group, text)| (group, text.into()));
+        let commands =
+            [(0, "a"), (1, "b"), (0, "c"), (2, "d"), (1, "e")].map(|(group, text)| (group, text.into()));
         assert_eq!(Vec::from_iter(untaken(commands.into(), vec![1, 0, 1])), ["b", "c", "e"]);
     }
 }

@@ -13,14 +13,13 @@ use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport;
 
 use super::SourceFeed;
-use super::reader::{Output, Read, Reader};
+use super::reader::{Found, Output, Reader};
 use super::staging::{
     self, Advance, Batch, Change, Commands, Condition, Entry, Query, SOURCES_NAME, Staging,
 };
 use super::target::Writer;
 use crate::Mode;
 use crate::isolation::Isolation;
-use crate::jobs::nanos_of;
 use crate::on_one_node::{self, Work};
 use crate::outlets::Failure;
 use crate::place::Place;
@@ -35,6 +34,9 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after a failure doubles from the first time to the second.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(10);
+
+/// A group that starts or elects is unavailable for a moment. That counts as a failure once the pause is this long.
+const RETRY_UNREPORTED: Duration = Duration::from_secs(1);
 
 /// A batch must fit into one record, together with its position.
 const BATCH_BYTES_MAX: usize = 15 << 20;
@@ -89,6 +91,7 @@ struct Worker<'a> {
     staging: Client<Staging>,
     /// A copy of what is stored, except for its time.
     entry: Entry,
+    has_worked: bool,
 }
 
 impl<'a> Worker<'a> {
@@ -104,15 +107,15 @@ impl<'a> Worker<'a> {
         let query = Query::Whole(source.name.clone());
         let mut entries = staging::ask(place, query, transport::Read::Linearizable).await?;
         let entry = entries.remove(&source.name).ok_or("the claim is missing")?;
-        Ok(Worker { source, place, isolation, staging, entry })
+        Ok(Worker { source, place, isolation, staging, entry, has_worked: false })
     }
 
     /// Returns when it is time for another attempt.
     async fn work_and_wait(&mut self, pause: &mut Duration) {
         let Err(failure) = self.work().await else { return pending().await };
-        let is_repeated = self.entry.condition == Condition::Failing;
-        *pause = if is_repeated { RETRY_MAX.min(*pause * 2) } else { RETRY_MIN };
-        if self.report(failure).await.is_ok() && self.entry.condition == Condition::Lost {
+        *pause = if self.has_worked { RETRY_MIN } else { RETRY_MAX.min(*pause * 2) };
+        let may_pass = matches!(failure, Failure::Unreadable(_)) && *pause < RETRY_UNREPORTED;
+        if !may_pass && self.report(failure).await.is_ok() && self.entry.condition == Condition::Lost {
             return pending().await;
         }
         runtime::sleep(*pause).await;
@@ -150,45 +153,38 @@ impl<'a> Worker<'a> {
         }
         if self.entry.must_reset {
             self.release().await?;
+            self.stage(&writer, &Commands::new(), Advance::ToBeginning).await?;
         }
-
-        let reader = Reader::new(self.source.make_reader.clone(), self.isolation).await?;
-        let position = self.entry.position.clone().filter(|_| !self.entry.must_reset);
-        let first = reader.read(position, writer.groups()).await?;
-        // A table loses its rows only now that the outside system has answered.
-        if self.entry.must_reset {
-            let output = Output { clears_table: true, ..reader.announce_reset(writer.groups()).await? };
-            let commands = self.stage_output(&mut writer, output, Advance::ToBeginning).await?;
-            writer.deliver(self.entry.batch.number, commands).await?;
-        }
-        self.follow(&reader, &mut writer, first).await
+        self.follow(&mut writer).await
     }
 
-    async fn follow(
-        &mut self,
-        reader: &Reader<'_>,
-        writer: &mut Writer,
-        mut read: Read,
-    ) -> Result<(), Failure> {
+    async fn follow(&mut self, writer: &mut Writer) -> Result<(), Failure> {
+        let reader = Reader::new(self.source.make_reader.clone(), self.isolation).await?;
         let groups = writer.groups();
         let mut read_at = Instant::now();
+        let mut read = reader.read(self.entry.position.clone(), groups).await?;
         loop {
-            let commands = match read {
-                Read::Changes { output, position, time } => {
-                    let advance = Advance::To { position, time_ns: time.map(nanos_of) };
-                    self.stage_output(writer, output, advance).await?
-                }
-                Read::Idle | Read::Busy => {
-                    self.note_no_changes(matches!(read, Read::Idle)).await?;
-                    runtime::sleep(Instant::now().until(read_at + IDLE_INTERVAL)).await;
-                    Commands::new()
-                }
+            // A table loses its rows only when their replacements come.
+            if self.entry.must_announce && read.found != Found::NothingYet {
+                let output = Output { clears_table: true, ..reader.announce_reset(groups).await? };
+                let commands = self.stage_output(writer, output, Advance::Announce).await?;
+                writer.deliver(self.entry.batch.number, commands).await?;
+            }
+            let rests = read.found == Found::Nothing || read.batch.is_none();
+            let commands = match read.batch {
+                Some((output, advance)) => self.stage_output(writer, output, advance).await?,
+                None => Commands::new(),
             };
+            if rests {
+                self.note_no_changes(read.found == Found::Nothing).await?;
+                runtime::sleep(Instant::now().until(read_at + IDLE_INTERVAL)).await;
+            }
             read_at = Instant::now();
             let reading = reader.read(self.entry.position.clone(), groups);
             let (next, delivered) = join(reading, writer.deliver(self.entry.batch.number, commands)).await;
             delivered?;
             read = next?;
+            self.has_worked |= read.found != Found::NothingYet;
         }
     }
 

@@ -174,6 +174,10 @@ impl<K: TableKey, V: Data> Step<K, V> {
         self.writes.iter().map(Write::parts).chain(self.conditions.iter().map(Condition::parts))
     }
 
+    pub(crate) fn first_key(&self) -> Option<K> {
+        self.parts().next()?.0.packed.unpack().ok()
+    }
+
     pub(super) fn check(&self) -> Result<(), CodecError> {
         let longest = self.parts().map(|(key, _)| key.order.len()).max().unwrap_or(0);
         let bytes =

@@ -30,6 +30,14 @@ pub(crate) fn parse(config: &str) -> Result<(Config, Mode, TlsSettings), SinkErr
 
 pub(crate) async fn connect(config: String) -> Result<Client, SinkError> {
     let (config, mode, settings) = parse(&config)?;
+    connect_to(config, mode, settings).await
+}
+
+pub(crate) async fn connect_to(
+    config: Config,
+    mode: Mode,
+    settings: TlsSettings,
+) -> Result<Client, SinkError> {
     match mode {
         Mode::Disable => without_tls(config).await,
         Mode::Prefer => match with_tls(config.clone(), Mode::Prefer, &settings).await {

@@ -29,6 +29,13 @@ impl TlsSettings {
         let config = config.trim();
         let mut settings = TlsSettings::default();
         let is_url = config.starts_with("postgres://") || config.starts_with("postgresql://");
+        // tokio-postgres would show it as the name of an unknown setting, with its password.
+        if !is_url && config.split('=').next().is_some_and(|name| name.contains([':', '@'])) {
+            return Err(
+                "a URL must begin with postgres:// or postgresql://, without quotes or a driver's name"
+                    .to_owned(),
+            );
+        }
         let rest = if is_url { settings.take_from_url(config)? } else { settings.take_from_pairs(config)? };
         Ok((settings, rest))
     }
@@ -105,6 +112,14 @@ fn first_value(text: &str) -> (String, &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_error_for_a_wrong_url_has_no_password() {
+        for config in ["postgresql+psycopg2://ada:secret@db?port=1", "\"postgres://ada:secret@db?port=1\""] {
+            let error = TlsSettings::take_from(config).unwrap_err();
+            assert!(error.contains("must begin with") && !error.contains("secret"), "{error}");
+        }
+    }
 
     #[test]
     fn both_forms_give_the_same_settings_and_a_password_stays_whole() {

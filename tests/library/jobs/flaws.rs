@@ -103,3 +103,21 @@ fn the_metrics_show_a_reset() {
     }
     lovebird_tests::own_process::alone(test);
 }
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn an_input_that_parks_its_job_can_be_skipped() {
+    use super::counts::{Site, click, without_output};
+    let settings = lovebird::FailedRecords::skip().skips_per_minute(1);
+    let site =
+        Site::start_with(1, |it| it.with_failed_records(settings).with_job(without_output(1, 1))).await;
+    let operator = site.cluster.operator();
+    site.process(0, &[1]).await;
+    site.clicks.group(0).propose(click("breaks version 1", 2)).await.unwrap();
+    until_feed(&operator, "counts.v1.from-clicks", 0, |at| at.failing_record == Some(2)).await;
+    // The second attempt parks the group, and the feed's next questions time out.
+    tokio::time::sleep(std::time::Duration::from_secs(50)).await;
+    FeedOperator::new(&operator).skip("counts.v1.from-clicks", 0, 2).await.unwrap();
+    site.process(0, &[3]).await;
+    assert_eq!(site.home().await, (1, 2));
+}

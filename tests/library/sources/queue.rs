@@ -22,6 +22,8 @@ pub struct State {
     pub is_down: bool,
     pub keeps_position: bool,
     pub releases: usize,
+    /// The next read blocks its thread until the sender is dropped.
+    pub blocker: Option<std::sync::mpsc::Receiver<()>>,
     reads: usize,
 }
 
@@ -64,6 +66,10 @@ impl Connector for Queue {
         after: Option<usize>,
     ) -> Result<Option<Changes<Self::Item, usize>>, SourceError> {
         let after = after.unwrap_or(0);
+        let blocker = self.state().blocker.take();
+        if let Some(blocker) = blocker {
+            blocker.recv().unwrap_err();
+        }
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         let mut state = self.state();
         if state.is_down {
@@ -77,7 +83,7 @@ impl Connector for Queue {
         state.reads += 1;
         let items: Vec<_> = state.changes[after..].iter().take(10 + state.reads % 7).cloned().collect();
         let end = if state.keeps_position { after } else { after + items.len() };
-        Ok((!items.is_empty()).then(|| Changes::new(items, end)))
+        Ok(Some(Changes::new(items, end)))
     }
 
     async fn release(&mut self, _: usize) -> Result<(), SourceError> {

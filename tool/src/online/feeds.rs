@@ -19,6 +19,10 @@ const HEADING: [&str; 9] = ["feed", "kind", "group", "node", "state", "cursor", 
 /// A node waits up to two seconds for other nodes.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// `remove` looks so often whether a source has released its outside system.
+const RELEASE_LOOKS: u32 = 50;
+const RELEASE_INTERVAL: Duration = Duration::from_millis(200);
+
 /// One feed in one group. A feed without groups has one row, too.
 #[derive(Serialize)]
 pub(super) struct Row {
@@ -182,6 +186,29 @@ pub(super) async fn list(cluster: &Cluster) -> Result<Answer, Failure> {
     Ok(Answer { text: lines.join("\n"), json: json!({ "feeds": rows }) })
 }
 
+/// Says what an accepted order still waits for.
+async fn unfinished(operator: FeedOperator<'_>, name: &str, change: &FeedsCommand) -> Option<&'static str> {
+    let source =
+        async || operator.status().await.ok()?.into_iter().find(|it| it.name == name && it.is_source());
+    match change {
+        FeedsCommand::Reset { .. } => {
+            (source().await?.mode == Mode::Paused).then_some("begins again when you resume it")
+        }
+        FeedsCommand::Remove { .. } => {
+            for _ in 0..RELEASE_LOOKS {
+                if source().await?.groups.is_empty() {
+                    return None;
+                }
+                runtime::sleep(RELEASE_INTERVAL).await;
+            }
+            Some(
+                "has stopped, but has not released its outside system yet. Keep it in the program until it is `removed`",
+            )
+        }
+        _ => None,
+    }
+}
+
 pub(super) async fn change(cluster: &Cluster, change: FeedsCommand) -> Result<Answer, Failure> {
     let operator = FeedOperator::new(&cluster.operator);
     let (verb, feed, effect, result) = match &change {
@@ -207,6 +234,7 @@ pub(super) async fn change(cluster: &Cluster, change: FeedsCommand) -> Result<An
     };
     result.map_err(|error| cluster.failure("change the feed", error, "feeds"))?;
     let check = cluster.command_line("feeds");
+    let effect = unfinished(operator, feed, &change).await.map_or(effect, str::to_owned);
     Ok(Answer {
         text: format!("The feed {feed} {effect}.\nCheck: {check}"),
         json: json!({ "done": verb, "feed": feed, "check": check }),

@@ -42,7 +42,7 @@ impl<R> Batch<R> {
     }
 
     pub(super) fn finish(self) -> Option<Changes<RowChange<R>, TablePosition>> {
-        let mut changes = Changes::new(self.items, self.position);
+        let mut changes = Changes::new(self.items, self.position).with_more();
         changes.time = self.as_of;
         (!self.is_idle).then_some(changes)
     }

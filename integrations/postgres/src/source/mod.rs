@@ -3,7 +3,7 @@
 //! | stage | what a read does |
 //! |---|---|
 //! | no position | checks the server, the table and the rights. It creates nothing, so that a removal finds all there is |
-//! | planned | creates the publication and the slot |
+//! | planned, published, waiting | creates the publication; creates the slot; waits for older transactions |
 //! | copying | reads rows in the order of the primary key. After an interruption, it continues under a new snapshot |
 //! | following | reads the slot's stream, and leaves out the changes that the copy has seen |
 //!
@@ -132,7 +132,9 @@ async fn check(
 ) -> Result<Table, SourceError> {
     server.check().await?;
     let table = Table::find(server, &settings.table).await?;
-    if let Some(position) = position.filter(|position| position.stage != Stage::Planned) {
+    if let Some(position) =
+        position.filter(|position| !matches!(position.stage, Stage::Planned | Stage::Published))
+    {
         settings.slot.check(server, &table, position).await?;
     }
     Ok(table)
@@ -154,12 +156,17 @@ impl Session {
                 Replication::connect(&settings.config, &self.server).await?.close().await;
                 settings.slot.plan(&self.server).await?
             }
-            Some(planned) if planned.stage == Stage::Planned => {
-                settings.slot.create(&self.server, &self.table, planned).await?
-            }
-            Some(position) => return self.read_rows(settings, position).await,
+            Some(position) => match position.stage {
+                Stage::Planned => settings.slot.publish(&self.server, &self.table, position).await?,
+                Stage::Published => settings.slot.create(&self.server, position).await?,
+                Stage::Waiting(newest) => {
+                    slot::wait_for_writers(&self.server, newest).await?;
+                    TablePosition { stage: Stage::Copying, ..position }
+                }
+                Stage::Copying | Stage::Following => return self.read_rows(settings, position).await,
+            },
         };
-        Ok(Some(Changes::new(Vec::new(), position)))
+        Ok(Some(Changes::new(Vec::new(), position).with_more()))
     }
 
     async fn read_rows<R: DeserializeOwned>(

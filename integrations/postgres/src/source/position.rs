@@ -30,8 +30,8 @@ pub struct TablePosition {
     pub(super) owns_publication: bool,
     /// Changes whenever the publication, or the table's entry in it, is altered or replaced.
     pub(super) publication: String,
-    /// Describes the columns of the primary key, by which `parts` are ordered.
-    pub(super) key_order: String,
+    /// The OID of the table's primary key. Under another key, rows may sort differently, or be the same.
+    pub(super) primary_key: u32,
     pub(super) slot_start: Lsn,
     /// In the order of their keys, which is also that of their snapshots. Empty once the stream has passed them.
     pub(super) parts: Vec<Part>,
@@ -43,8 +43,13 @@ pub struct TablePosition {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Stage {
+    /// The publication comes next.
     #[default]
     Planned,
+    /// The slot comes next. From here on, a slot with this name belongs to the source.
+    Published,
+    /// The transactions up to this id must end before the copy.
+    Waiting(i64),
     Copying,
     Following,
 }

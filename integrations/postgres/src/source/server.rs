@@ -1,13 +1,12 @@
 //! A connection for SQL, and what a source asks of the server as a whole.
 
-use std::error::Error;
-
 use lovebird_feeds::sources::SourceError;
 use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::PgLsn;
 
 use super::position::{Lsn, Marker};
-use crate::connect::connect;
+use crate::connect::{connect_to, parse};
 
 /// These settings decide the text of values. The copy and the stream must agree on them.
 pub(super) const TEXT_FORMS: [(&str, &str); 5] = [
@@ -19,9 +18,18 @@ pub(super) const TEXT_FORMS: [(&str, &str); 5] = [
 ];
 
 /// A marker must be durable. A frozen node must not keep its snapshot and its lock.
-const SETTINGS: &str =
-    "SET synchronous_commit = local; SET row_security = off; SET statement_timeout = '25s';
-    SET default_transaction_read_only = off; SET idle_in_transaction_session_timeout = '2min';";
+const SETTINGS: [(&str, &str); 5] = [
+    ("synchronous_commit", "local"),
+    ("row_security", "off"),
+    ("statement_timeout", "25s"),
+    ("default_transaction_read_only", "off"),
+    ("idle_in_transaction_session_timeout", "2min"),
+];
+
+/// The `application_name` of the stream, by which the server chooses its synchronous standbys.
+pub(super) const STREAM_NAME: &str = "lovebird_source";
+
+const NO_POOL: &str = "connect to PostgreSQL itself, and not to a pool";
 
 /// `pgoutput` sends markers from this version on.
 const VERSION_MIN: i32 = 14_00_00;
@@ -32,27 +40,32 @@ pub(super) struct Server {
     pub(super) database: String,
 }
 
-/// The text of an error with its cause. tokio-postgres itself says only "db error".
-pub(super) fn text_of(error: &dyn Error) -> String {
-    match error.source() {
-        Some(cause) => format!("{error}: {cause}"),
-        None => error.to_string(),
+fn cannot_connect(error: &SourceError) -> String {
+    // tokio-postgres itself says only "db error".
+    let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
+    match error.downcast_ref().and_then(tokio_postgres::Error::code) {
+        Some(&SqlState::PROTOCOL_VIOLATION) => format!("{NO_POOL}{cause}"),
+        _ => format!("cannot connect to PostgreSQL: {error}{cause}"),
     }
 }
 
 impl Server {
     pub(super) async fn connect(config: &str) -> Result<Server, SourceError> {
-        let connected = connect(config.to_owned()).await;
-        let client =
-            connected.map_err(|error| format!("cannot connect to PostgreSQL: {}", text_of(&*error)))?;
-        let forms = TEXT_FORMS.map(|(name, value)| format!("SET {name} = '{value}';"));
-        client.batch_execute(&(forms.concat() + SETTINGS)).await?;
-        let names = client.query_one("SELECT session_user, current_database()", &[]).await?;
+        // The settings are part of the login. Behind a pool, a `SET` would change the sessions of other programs.
+        let (mut config, mode, tls) = parse(config)?;
+        let mut options = config.get_options().unwrap_or_default().to_owned();
+        options.extend(TEXT_FORMS.iter().chain(&SETTINGS).map(|(name, value)| format!(" -c {name}={value}")));
+        config.options(options);
+        let client = connect_to(config, mode, tls).await.map_err(|error| cannot_connect(&error))?;
+
+        let sql = "SELECT session_user, current_database() FROM pg_settings WHERE name = 'row_security' AND source = 'client'";
+        let names = client.query_typed(sql, &[]).await?.pop().ok_or(NO_POOL)?;
         Ok(Server { client, user: names.try_get(0)?, database: names.try_get(1)? })
     }
 
     pub(super) async fn check(&self) -> Result<(), SourceError> {
-        let sql = "SELECT current_setting('server_version_num')::int, current_setting('wal_level'), pg_is_in_recovery()";
+        let sql = "SELECT current_setting('server_version_num')::int, current_setting('wal_level'), pg_is_in_recovery(),
+            current_setting('synchronous_standby_names')";
         let row = self.client.query_one(sql, &[]).await?;
         if row.try_get::<_, i32>(0)? < VERSION_MIN {
             return Err("a source needs PostgreSQL 14 or later: upgrade the server".into());
@@ -66,6 +79,11 @@ impl Server {
             return Err(
                 "this PostgreSQL server is a standby: give the source the address of the primary".into()
             );
+        }
+        let standbys: &str = row.try_get(3)?;
+        if standbys.contains('*') || standbys.to_lowercase().contains(STREAM_NAME) {
+            return Err("PostgreSQL would count the source as a synchronous standby, and acknowledge commits that no \
+                        replica has: list only the real standbys in synchronous_standby_names, and no *".into());
         }
         Ok(())
     }

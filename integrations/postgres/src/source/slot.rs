@@ -18,14 +18,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const READER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// After this time, the source says that it waits for an open transaction.
-const WRITERS_TIMEOUT: Duration = Duration::from_secs(25);
+const WRITERS_TIMEOUT: Duration = Duration::from_secs(5);
 
-const OPEN_TRANSACTION: &str = "the source waits until the transactions that were writing at its start have ended: \
+const OPEN_TRANSACTION: &str = "the source begins when the open transactions that write to this server have ended: \
     see pg_stat_activity and pg_prepared_xacts";
 
 const SLOT: &str = "
-    SELECT coalesce(database = current_database() AND plugin = 'pgoutput', false),
-        coalesce(wal_status = 'lost', false), confirmed_flush_lsn, active_pid
+    SELECT coalesce(database, '(none)'), coalesce(wal_status = 'lost', false), confirmed_flush_lsn, active_pid
     FROM pg_replication_slots WHERE slot_name = $1";
 
 /// Version 14 has no columns for filters and lists.
@@ -41,7 +40,7 @@ pub(super) struct Slot {
 }
 
 struct SlotState {
-    is_of_this_database: bool,
+    database: String,
     has_lost_wal: bool,
     /// `None` while the server creates the slot.
     confirmed: Option<Lsn>,
@@ -59,11 +58,23 @@ impl Slot {
     async fn state(&self, server: &Server) -> Result<Option<SlotState>, SourceError> {
         let Some(row) = server.client.query_opt(SLOT, &[&self.name]).await? else { return Ok(None) };
         Ok(Some(SlotState {
-            is_of_this_database: row.try_get(0)?,
+            database: row.try_get(0)?,
             has_lost_wal: row.try_get(1)?,
             confirmed: row.try_get::<_, Option<PgLsn>>(2)?.map(Lsn::from),
             reader: row.try_get(3)?,
         }))
+    }
+
+    /// For a slot that the source has created.
+    async fn own_state(&self, server: &Server) -> Result<Option<SlotState>, SourceError> {
+        match self.state(server).await? {
+            Some(SlotState { database, .. }) if database != server.database => Err(format!(
+                "the slot {} belongs to the database {database}: name that one in the URL",
+                self.name
+            )
+            .into()),
+            state => Ok(state),
+        }
     }
 
     async fn has_publication(&self, server: &Server) -> Result<bool, SourceError> {
@@ -77,8 +88,7 @@ impl Slot {
         Ok(row.map(|row| row.try_get(0)).transpose()?)
     }
 
-    /// Returns the first position, with which the source takes the slot's name for itself.
-    pub(super) async fn plan(&self, server: &Server) -> Result<TablePosition, SourceError> {
+    async fn check_free(&self, server: &Server) -> Result<(), SourceError> {
         let name = &self.name;
         if self.state(server).await?.is_some() {
             return Err(format!(
@@ -87,37 +97,53 @@ impl Slot {
             )
             .into());
         }
+        Ok(())
+    }
+
+    /// Returns the first position.
+    pub(super) async fn plan(&self, server: &Server) -> Result<TablePosition, SourceError> {
+        self.check_free(server).await?;
         Ok(TablePosition {
             owns_publication: !self.has_publication(server).await?,
             ..TablePosition::default()
         })
     }
 
-    /// Is safe to repeat. Returns the position at which the copy begins.
-    pub(super) async fn create(
+    /// The stream reads the catalog as it was at each change. So the publication must be older than the slot.
+    pub(super) async fn publish(
         &self,
         server: &Server,
         table: &Table,
         planned: TablePosition,
     ) -> Result<TablePosition, SourceError> {
-        // The stream reads the catalog as it was at each change. So the publication must be the older one.
         let publication = self.create_publication(server, table).await?;
-        if self.state(server).await?.is_none() {
-            let sql = "SELECT FROM pg_create_logical_replication_slot($1, 'pgoutput')";
-            server.client.execute(sql, &[&self.name]).await.map_err(|error| match error.code() {
-                Some(&SqlState::QUERY_CANCELED) => OPEN_TRANSACTION.into(),
-                _ => SourceError::from(error),
-            })?;
+        self.check_free(server).await?;
+        Ok(TablePosition { stage: Stage::Published, publication, primary_key: table.primary_key, ..planned })
+    }
+
+    /// The server waits for open transactions. It goes on after this call has given up, so a later one finds the slot.
+    pub(super) async fn create(
+        &self,
+        server: &Server,
+        published: TablePosition,
+    ) -> Result<TablePosition, SourceError> {
+        let client = &server.client;
+        if self.own_state(server).await?.is_none() {
+            let sql = format!(
+                "SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = 0;
+                SELECT FROM pg_create_logical_replication_slot('{}', 'pgoutput')",
+                self.name
+            );
+            tokio::time::timeout(WRITERS_TIMEOUT, client.batch_execute(&sql))
+                .await
+                .map_err(|_| OPEN_TRANSACTION)??;
         }
-        let slot_start = self.state(server).await?.and_then(|slot| slot.confirmed).ok_or(OPEN_TRANSACTION)?;
-        wait_for_writers(server).await?;
-        Ok(TablePosition {
-            stage: Stage::Copying,
-            publication,
-            key_order: table.key_order(),
-            slot_start,
-            ..planned
-        })
+        let slot_start =
+            self.own_state(server).await?.and_then(|slot| slot.confirmed).ok_or(OPEN_TRANSACTION)?;
+        let newest_writer = client.query_one("SELECT txid_current()", &[]).await?.try_get(0)?;
+        // Otherwise the server could forget that id in a crash.
+        server.write_marker().await?;
+        Ok(TablePosition { stage: Stage::Waiting(newest_writer), slot_start, ..published })
     }
 
     async fn create_publication(&self, server: &Server, table: &Table) -> Result<String, SourceError> {
@@ -145,7 +171,7 @@ impl Slot {
         position: &TablePosition,
     ) -> Result<(), SourceError> {
         let name = &self.name;
-        let cause = match self.state(server).await?.filter(|slot| slot.is_of_this_database) {
+        let cause = match self.own_state(server).await? {
             None => format!(
                 "the database {} has no slot {name}, as after a restore, an upgrade or a failover of PostgreSQL",
                 server.database
@@ -161,8 +187,8 @@ impl Slot {
             _ if self.publication(server, table).await?.as_ref() != Some(&position.publication) => {
                 format!("the table {} was replaced, or the publication {name} was altered", table.name)
             }
-            _ if !position.parts.is_empty() && position.key_order != table.key_order() => {
-                format!("the primary key of {} has changed during the first copy", table.name)
+            _ if position.primary_key != table.primary_key => {
+                format!("the primary key of {} was replaced, or has another type", table.name)
             }
             _ => return Ok(()),
         };
@@ -175,8 +201,8 @@ impl Slot {
         while let Some(process) = self.state(server).await?.and_then(|slot| slot.reader) {
             if began.elapsed() > READER_TIMEOUT {
                 return Err(format!(
-                    "PostgreSQL's process {process} still reads the slot {}. For a failed node, that ends within a \
-                     minute. Otherwise, find the other reader in pg_stat_replication",
+                    "PostgreSQL's process {process} still uses the slot {}. For a failed node, that ends within a \
+                     minute. Otherwise, look it up in pg_stat_activity",
                     self.name
                 )
                 .into());
@@ -187,7 +213,11 @@ impl Slot {
     }
 
     pub(super) async fn release(&self, server: &Server, last: &TablePosition) -> Result<(), SourceError> {
-        if self.state(server).await?.is_some_and(|slot| slot.is_of_this_database) {
+        // Another cluster has taken the name first, and needs the publication.
+        if last.stage == Stage::Planned && self.state(server).await?.is_some() {
+            return Ok(());
+        }
+        if self.own_state(server).await?.is_some() {
             self.wait_until_unused(server).await?;
             server.client.execute("SELECT FROM pg_drop_replication_slot($1)", &[&self.name]).await?;
         }
@@ -203,8 +233,7 @@ impl Slot {
 }
 
 /// A commit is in the WAL before snapshots see it. If it lies before the slot's start, only the copy can bring it.
-async fn wait_for_writers(server: &Server) -> Result<(), SourceError> {
-    let newest: i64 = server.client.query_one("SELECT txid_current()", &[]).await?.try_get(0)?;
+pub(super) async fn wait_for_writers(server: &Server, newest: i64) -> Result<(), SourceError> {
     let have_ended = "SELECT txid_snapshot_xmin(txid_current_snapshot()) > $1";
     let began = Instant::now();
     while !server.client.query_one(have_ended, &[&newest]).await?.try_get::<_, bool>(0)? {

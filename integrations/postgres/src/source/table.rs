@@ -12,7 +12,9 @@ use super::server::Server;
 const TABLE: &str = "
     SELECT c.oid, format('%I.%I', nspname, relname) AS name, relkind = 'p' AS is_partitioned,
         relkind = 'r' AND relpersistence = 'p' AS is_logged, relreplident = 'f' AS has_old_rows,
-        has_table_privilege(c.oid, 'SELECT') AS may_read, row_security_active(c.oid) AS hides_rows
+        has_table_privilege(c.oid, 'SELECT') AS may_read, row_security_active(c.oid) AS hides_rows,
+        EXISTS (SELECT FROM pg_inherits WHERE inhparent = c.oid) AS has_children,
+        coalesce((SELECT oid FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p'), 0) AS primary_key
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)";
 
 /// A deferrable key can be the same in two rows for a moment. So it does not count.
@@ -31,6 +33,8 @@ const SHOWN_BYTES_MAX: usize = 300;
 #[derive(Clone)]
 pub(super) struct Table {
     pub(super) oid: u32,
+    /// The OID of the constraint.
+    pub(super) primary_key: u32,
     /// With its schema, and quoted for SQL.
     pub(super) name: String,
     /// The name and the type's OID of each column that the stream has.
@@ -67,6 +71,7 @@ impl Table {
         })?;
         let mut table = Table {
             oid: row.try_get("oid")?,
+            primary_key: row.try_get("primary_key")?,
             name: row.try_get("name")?,
             columns: Vec::new(),
             generated: Vec::new(),
@@ -101,6 +106,8 @@ impl Table {
             "is partitioned, and PostgreSQL does not report the rows of attached or dropped partitions: give each \
              partition a source"
                 .to_owned()
+        } else if is_set("has_children")? {
+            "has child tables, whose rows the source would miss: give each child a source".to_owned()
         } else if !is_set("is_logged")? {
             "is a view, or is not in the WAL: name an ordinary table that is logged".to_owned()
         } else if !is_set("may_read")? {
@@ -116,11 +123,6 @@ impl Table {
         } else {
             return Ok(None);
         }))
-    }
-
-    /// Two tables with the same text sort their keys alike.
-    pub(super) fn key_order(&self) -> String {
-        list(self.key.iter().map(|(name, sql_type)| format!("{name} {sql_type}")))
     }
 
     /// The query for the rows after a key, in their order.

@@ -8,7 +8,7 @@ import subprocess
 import unittest
 from pathlib import Path
 
-from servers import ACCOUNTS, Cluster, Postgres, until
+from servers import ACCOUNTS, HOST, SERVER_USER, Cluster, Postgres, reserve_port, until
 
 PROGRAMS = Path(os.environ["LOVEBIRD_PROGRAMS"])
 OTHER_WRITES = "CREATE TABLE other AS SELECT generate_series(1, 50000)"
@@ -197,3 +197,76 @@ class Mistakes(unittest.TestCase):
         self.sql("""ALTER TABLE pgbench_accounts REPLICA IDENTITY DEFAULT; UPDATE pgbench_accounts SET aid = 7;
             ALTER TABLE pgbench_accounts REPLICA IDENTITY FULL""")
         self.assert_lost_until_reset("no REPLICA IDENTITY FULL", [99])
+
+    def test_a_time_without_the_primary_key(self):
+        self.follow()
+        self.sql("ALTER TABLE pgbench_accounts DROP CONSTRAINT pgbench_accounts_pkey, ADD PRIMARY KEY (aid)")
+        self.assert_lost_until_reset("the primary key", [1, 2])
+
+    def failure(self, words):
+        self.cluster.feed("accounts", lambda row: row["state"] == "failing" and words in row["last_error"])
+
+    def test_setups_that_would_lose_data_stop_a_running_source(self):
+        self.follow()
+        self.sql("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'")
+        self.sql("SELECT pg_reload_conf()")
+        self.failure("synchronous standby")
+        until("the stream has ended", lambda: self.sql("SELECT count(*) FROM pg_stat_replication") == "0")
+        self.sql("ALTER SYSTEM RESET synchronous_standby_names")
+        self.sql("SELECT pg_reload_conf()")
+        self.sql("CREATE TABLE child () INHERITS (pgbench_accounts)")
+        self.failure("has child tables")
+        self.sql("DROP TABLE child; INSERT INTO pgbench_accounts VALUES (3, 1, 0, repeat('x', 5000000))")
+        self.failure("cannot take the row 3")
+
+    def test_a_reset_keeps_the_rows_and_its_place_in_line_while_a_transaction_is_open(self):
+        self.sql("ALTER SYSTEM SET max_prepared_transactions = 1")
+        self.restart_postgres()
+        self.follow()
+        self.sql("BEGIN; DELETE FROM pgbench_accounts WHERE aid = 1; PREPARE TRANSACTION 'open'")
+        self.cluster.tool("feeds", "reset", "accounts", "--from=first")
+        self.failure("pg_prepared_xacts")
+        self.assertEqual(self.keys(), [1, 2])
+        self.assertEqual(self.sql("SELECT active FROM pg_replication_slots"), "t")
+        self.sql("COMMIT PREPARED 'open'")
+        self.assert_equal_soon()
+
+    def test_of_two_clusters_that_wait_for_the_publication_one_gets_the_slot(self):
+        self.sql("CREATE ROLE plain LOGIN REPLICATION; GRANT SELECT ON pgbench_accounts TO plain")
+        url = self.postgres.url.replace("test@", "plain@")
+        self.start(url)
+        create = self.remedy("failing", "may not publish")
+        slower = self.cluster
+        slower.kill(1)
+        self.sql(create)
+        self.follow(url)
+        self.cluster.kill(1)
+        self.cluster = slower
+        slower.start(1)
+        self.failure("of another source or cluster")
+        slower.tool("feeds", "remove", "accounts")
+        slower.feed("accounts", lambda row: row["state"] == "removed")
+        self.assertEqual(self.sql("SELECT count(*) FROM pg_replication_slots"), "1")
+
+    def test_the_url_of_another_database_does_not_orphan_the_slot(self):
+        self.follow()
+        self.cluster.kill(1)
+        self.cluster.flags = [f"--postgres={self.postgres.url.removesuffix('postgres')}template1"]
+        self.cluster.start(1)
+        self.cluster.tool("feeds", "remove", "accounts")
+        row = self.cluster.feed("accounts", lambda row: "belongs to the database postgres" in str(row))
+        self.assertEqual(row["state"], "removing")
+
+    def test_a_pool_is_refused_and_keeps_the_settings_of_its_other_clients(self):
+        port = reserve_port(self.postgres)
+        settings = self.postgres.folder / "pool.ini"
+        lines = ["[databases]", f"postgres = host={HOST} port={self.postgres.port} user=test", "[pgbouncer]"]
+        lines += [f"listen_addr = {HOST}", f"listen_port = {port}", "unix_socket_dir =", "auth_type = any"]
+        lines += ["pool_mode = transaction", "default_pool_size = 1", "ignore_startup_parameters = options"]
+        settings.write_text("\n".join(lines))
+        pool = self.enterContext(subprocess.Popen(["/usr/sbin/pgbouncer", "-q", settings], user=SERVER_USER))
+        self.addCleanup(pool.kill)
+        self.postgres.url = f"postgres://test@{HOST}:{port}/postgres"
+        self.start()
+        self.failure("not to a pool")
+        self.assertEqual(self.sql("SHOW synchronous_commit"), "on")

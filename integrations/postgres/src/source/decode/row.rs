@@ -106,6 +106,12 @@ mod tests {
     }
 
     #[test]
+    fn the_null_of_json_fits_an_option() {
+        assert_eq!(read(Kind::Json, Some("null")), Ok(None::<Vec<u8>>));
+        assert_eq!(read(Kind::Text, Some("null")), Ok(Some("null".to_owned())));
+    }
+
+    #[test]
     fn a_timestamp_is_rfc_3339_or_a_system_time() {
         let text = Some("2001-09-09 01:46:40.25+00");
         assert_eq!(read(Kind::Timestamp, text), Ok("2001-09-09T01:46:40.25Z".to_owned()));

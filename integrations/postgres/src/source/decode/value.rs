@@ -168,7 +168,8 @@ impl<'de> Deserializer<'de> for Value<'_> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
-        if self.is_null() { visitor.visit_none() } else { visitor.visit_some(self) }
+        let is_json_null = *self.kind == Kind::Json && self.text.map(str::trim) == Some("null");
+        if self.is_null() || is_json_null { visitor.visit_none() } else { visitor.visit_some(self) }
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(

@@ -17,7 +17,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use super::wire::{Refusal, Socket, Wire};
 use crate::connect::{client_config, parse};
 use crate::settings::{Mode, TlsSettings};
-use crate::source::server::{Server, TEXT_FORMS};
+use crate::source::server::{STREAM_NAME, Server, TEXT_FORMS};
 
 const DEFAULT_PORT: u16 = 5432;
 
@@ -57,9 +57,6 @@ pub(super) async fn open(config: &str, server: &Server) -> Result<Wire, SourceEr
             Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
                 format!(". Run `ALTER ROLE {} REPLICATION`", escape_identifier(&server.user))
             }
-            Some(&SqlState::PROTOCOL_VIOLATION) => {
-                ". Connect to PostgreSQL itself, and not to a pool".to_owned()
-            }
             _ => String::new(),
         };
         format!("cannot connect for replication: {error}{remedy}").into()
@@ -77,7 +74,7 @@ async fn attempt(
         ("user", server.user.as_str()),
         ("database", server.database.as_str()),
         ("replication", "database"),
-        ("application_name", config.get_application_name().unwrap_or("lovebird")),
+        ("application_name", STREAM_NAME),
         ("client_encoding", "UTF8"),
         ("wal_sender_timeout", SILENCE_MAX),
     ];

@@ -6,7 +6,7 @@
 mod login;
 mod wire;
 
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::FutureExt;
@@ -32,15 +32,25 @@ const WAL_HEADER_BYTES: usize = 24;
 
 const NO_LSN: Lsn = 0;
 
+/// After so long a silence, the server is asked for a sign of life, and then given up.
+const PING_AFTER: Duration = Duration::from_secs(5);
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
 pub(super) struct Replication {
     wire: Wire,
     sent_until: Lsn,
+    /// How long we have waited since the last bytes.
+    silence: Duration,
 }
 
 impl Replication {
     /// Logs in as the user of `server`, in the same database.
     pub(super) async fn connect(config: &str, server: &Server) -> Result<Replication, SourceError> {
-        Ok(Replication { wire: login::open(config, server).await?, sent_until: NO_LSN })
+        Ok(Replication {
+            wire: login::open(config, server).await?,
+            sent_until: NO_LSN,
+            silence: Duration::ZERO,
+        })
     }
 
     pub(super) async fn close(mut self) {
@@ -73,6 +83,7 @@ impl Replication {
     /// The next message of `pgoutput`, if it takes no waiting.
     pub(super) fn next_arrived(&mut self) -> Result<Option<Bytes>, SourceError> {
         while let Some((tag, mut body)) = self.wire.next().now_or_never().transpose()? {
+            self.silence = Duration::ZERO;
             match (tag, body.try_get_u8()) {
                 (COPY_DATA, Ok(WAL_DATA)) if body.len() > WAL_HEADER_BYTES => {
                     return Ok(Some(body.slice(WAL_HEADER_BYTES..)));
@@ -86,21 +97,31 @@ impl Replication {
 
     /// Waits until more bytes have arrived, or until the deadline.
     pub(super) async fn wait_until(&mut self, deadline: Instant) -> Result<(), SourceError> {
-        tokio::time::timeout_at(deadline.into(), self.wire.receive()).await.unwrap_or(Ok(()))
+        let began = Instant::now();
+        if let Ok(received) = tokio::time::timeout_at(deadline.into(), self.wire.receive()).await {
+            self.silence = Duration::ZERO;
+            return received;
+        }
+        self.silence += deadline.saturating_duration_since(began);
+        if self.silence >= SILENCE_MAX {
+            return Err(format!("PostgreSQL's stream has been silent for {SILENCE_MAX:?}").into());
+        }
+        Ok(())
     }
 
     /// Lets the slot forget the transactions that end before this place. Also tells the server that we are alive.
     pub(super) async fn confirm(&mut self, stored_until: Lsn) -> Result<(), SourceError> {
         let now = SystemTime::now().duration_since(postgres_epoch()).unwrap_or_default();
-        // The slot always stays one transaction behind. A shutdown of the server and a synchronous commit would wait
-        // for that one, unless our last word is that we flush nothing.
+        // The slot always stays one transaction behind. A shutdown of the server would wait for that one, unless our
+        // last word is that we flush nothing.
+        let wants_reply = self.silence >= PING_AFTER;
         let statuses = [stored_until, NO_LSN].map(|flushed| {
             let mut status = vec![STATUS];
             status.put_u64(self.sent_until);
             status.put_u64(flushed);
             status.put_u64(NO_LSN);
             status.put_u64(now.as_micros() as u64);
-            status.put_u8(false.into());
+            status.put_u8(wants_reply.into());
             status
         });
         self.wire
