@@ -118,6 +118,15 @@ impl Slot {
     ) -> Result<TablePosition, SourceError> {
         let publication = self.create_publication(server, table).await?;
         self.check_free(server).await?;
+        // A source that waited for room in the next stage could take another cluster's slot for its own.
+        let has_room =
+            "SELECT count(*) < current_setting('max_replication_slots')::int FROM pg_replication_slots";
+        if !server.client.query_one(has_room, &[]).await?.try_get::<_, bool>(0)? {
+            return Err(
+                "all replication slots are in use: raise max_replication_slots, and restart PostgreSQL"
+                    .into(),
+            );
+        }
         Ok(TablePosition { stage: Stage::Published, publication, primary_key: table.primary_key, ..planned })
     }
 
@@ -198,11 +207,15 @@ impl Slot {
     /// Never ends the reader: this cluster may be a restored copy of one that still runs.
     pub(super) async fn wait_until_unused(&self, server: &Server) -> Result<(), SourceError> {
         let began = Instant::now();
-        while let Some(process) = self.state(server).await?.and_then(|slot| slot.reader) {
+        while let Some(SlotState { reader: Some(process), confirmed, .. }) = self.state(server).await? {
             if began.elapsed() > READER_TIMEOUT {
+                let outlook = match confirmed {
+                    Some(_) => "For a failed node, that ends within a minute",
+                    None => "It creates the slot, and waits for open transactions",
+                };
                 return Err(format!(
-                    "PostgreSQL's process {process} still uses the slot {}. For a failed node, that ends within a \
-                     minute. Otherwise, look it up in pg_stat_activity",
+                    "PostgreSQL's process {process} still uses the slot {}. {outlook}. If pg_stat_activity shows that \
+                     it is not of another cluster, you can run `SELECT pg_terminate_backend({process})`",
                     self.name
                 )
                 .into());

@@ -270,3 +270,24 @@ class Mistakes(unittest.TestCase):
         self.start()
         self.failure("not to a pool")
         self.assertEqual(self.sql("SHOW synchronous_commit"), "on")
+
+    def test_a_source_that_waits_for_room_does_not_adopt_a_new_slot(self):
+        self.sql("SELECT pg_create_physical_replication_slot('other' || n) FROM generate_series(1, 10) n")
+        self.start()
+        self.failure("max_replication_slots")
+        self.cluster.kill(1)
+        self.sql("SELECT pg_drop_replication_slot('other1')")
+        self.sql("SELECT pg_create_logical_replication_slot('lovebird_accounts', 'pgoutput')")
+        self.cluster.start(1)
+        self.failure("of another source or cluster")
+
+    def test_a_removal_while_the_slot_is_being_created(self):
+        self.sql("ALTER SYSTEM SET max_prepared_transactions = 1")
+        self.restart_postgres()
+        self.sql("BEGIN; CREATE TABLE other (); PREPARE TRANSACTION 'open'")
+        self.start()
+        self.failure("pg_prepared_xacts")
+        self.cluster.tool("feeds", "remove", "accounts")
+        self.sql(self.remedy("removing", "waits for open transactions"))
+        self.cluster.feed("accounts", lambda row: row["state"] == "removed")
+        self.assertEqual(self.sql("SELECT count(*) FROM pg_replication_slots"), "0")
