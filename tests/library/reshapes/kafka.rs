@@ -1,13 +1,14 @@
 //! The committed offsets of Kafka's clients.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use lovebird::{Caller, NoService, NodeBuilder, OnDisk};
 use lovebird_kafka::{Offsets, Port, events};
+use lovebird_tests::in_memory::LONG;
 use wallet::{Payment, WALLETS, on_sqlite};
 
 use super::site::*;
-use crate::kafka::wire::Consumer;
+use crate::kafka::wire::{Consumer, Fetched};
 
 type Disk = OnDisk<on_sqlite::Wallet>;
 
@@ -21,9 +22,30 @@ fn program(count: u32) -> NodeBuilder<NoService> {
     wallets(on_disk, count).groups(Offsets::NAME, 1, |_| Offsets::default())
 }
 
+/// Its responses are small, so that each run needs several fetches.
 fn consumer(site: &Site<NoService>) -> Consumer {
     let stream = port().in_memory(&site.node, Caller::default());
-    Consumer { stream, topic: "payments", wait_ms: 0, bytes_min: 1, bytes_max: i32::MAX }
+    Consumer { stream, topic: "payments", wait_ms: 0, bytes_min: 1, bytes_max: 200 }
+}
+
+/// Fetches until each partition is at its end or has an error. One response need not have all that the logs have.
+async fn read_to_end(reader: &mut Consumer, mut offsets: Vec<i64>) -> Vec<Fetched> {
+    let deadline = Instant::now() + LONG;
+    let mut all = Vec::from_iter(offsets.iter().map(|_| Fetched::default()));
+    loop {
+        let mut is_done = true;
+        for (number, part) in reader.fetch_all(&offsets).await.into_iter().enumerate() {
+            offsets[number] = part.next.unwrap_or(offsets[number]);
+            is_done &= part.code != 0 || offsets[number] == part.end;
+            all[number].code = part.code;
+            all[number].offsets.extend(part.offsets);
+            all[number].values.extend(part.values);
+        }
+        if is_done {
+            return all;
+        }
+        assert!(Instant::now() < deadline, "the consumer stays at {offsets:?}, with {all:?}");
+    }
 }
 
 #[tokio::test]
@@ -35,7 +57,7 @@ async fn a_consumer_continues_in_all_new_partitions_or_learns_that_it_has_missed
     done(&old, pay("ada", "nobody", 1, Duration::ZERO)).await;
     let mut reader = consumer(&site);
     let first = reader.seek(-2).await;
-    let fetched = reader.fetch(first).await;
+    let fetched = read_to_end(&mut reader, vec![first]).await.remove(0);
     assert_eq!(fetched.values.len(), 1, "{fetched:?}");
     assert_eq!(reader.commit("prompt", 1, fetched.offsets[0] + 1, "").await, 0);
     assert_eq!(reader.commit("late", 1, first, "").await, 0);
@@ -59,10 +81,10 @@ async fn a_consumer_continues_in_all_new_partitions_or_learns_that_it_has_missed
     }
     let mut reader = consumer(&site);
     let offsets = reader.all_committed("prompt", 2).await;
-    let fetched = reader.fetch_all(&offsets).await;
+    let fetched = read_to_end(&mut reader, offsets).await;
     assert!(fetched.iter().all(|part| part.code == 0 && !part.values.is_empty()), "{fetched:?}");
     assert_eq!(fetched.iter().map(|part| part.values.len()).sum::<usize>(), names.len());
     let offset = reader.committed("late").await;
-    assert_eq!(reader.fetch(offset).await.code, OFFSET_OUT_OF_RANGE);
+    assert_eq!(read_to_end(&mut reader, vec![offset]).await[0].code, OFFSET_OUT_OF_RANGE);
     site.stop().await;
 }
