@@ -8,27 +8,11 @@ import json
 import os
 import subprocess
 import tomllib
+from graphlib import TopologicalSorter
 from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[3]
-
-# The published packages and their folders. Each package depends only on earlier ones.
-PUBLISHED = {
-    "lovebird-sometimes": "sometimes",
-    "lovebird-core": "core",
-    "lovebird-storage": "storage",
-    "lovebird-transport": "transport",
-    "lovebird-feeds": "feeds",
-    "lovebird-sqlite": "integrations/sqlite",
-    "lovebird-redb": "integrations/redb",
-    "lovebird-postgres": "integrations/postgres",
-    "lovebird-webhook": "integrations/webhook",
-    "lovebird-kafka": "integrations/kafka",
-    "lovebird": ".",
-    "lovebird-tool": "tool",
-    "lovebird-simulation": "simulation",
-}
 
 # The file of each library, by the name of its crate.
 Crates = dict[str, Path]
@@ -40,6 +24,23 @@ def crate_of(package: str) -> str:
 
 def read_toml(path: Path) -> dict[str, Any]:
     return tomllib.loads(path.read_text())
+
+
+def find_published() -> dict[str, str]:
+    """The published packages and their folders. Each package depends only on earlier ones."""
+    folders: dict[str, str] = {}
+    order: TopologicalSorter[str] = TopologicalSorter()
+    for folder in [".", *read_toml(ROOT / "Cargo.toml")["workspace"]["members"]]:
+        manifest = read_toml(ROOT / folder / "Cargo.toml")
+        if manifest["package"].get("publish", True):
+            package = manifest["package"]["name"]
+            folders[package] = folder
+            for section in [manifest, *manifest.get("target", {}).values()]:
+                order.add(package, *section.get("dependencies", {}))
+    return {package: folders[package] for package in order.static_order() if package in folders}
+
+
+PUBLISHED = find_published()
 
 
 class Built:

@@ -15,6 +15,27 @@ from pathlib import Path
 
 from built import ROOT, Built, crate_of
 
+# A released test may expect the lack of something that was added later. Only those expectations are changed, and never a
+# program. Each entry has a commit, a file, a text in it, and its replacement.
+REFUSALS = "sql-service/tests/sql/refusals.rs"
+OUTDATED_EXPECTATIONS = [
+    # Deferred foreign keys work from library version 6 on. The present tests check the refusal before that version.
+    ("ed78cb42", REFUSALS, '"CREATE TABLE u (a REFERENCES t DEFERRABLE INITIALLY /**/ deferred)",', ""),
+    ("ed78cb42", REFUSALS, '"ALTER TABLE t ADD a REFERENCES t DEFERRABLE INITIALLY DEFERRED",', ""),
+    # Only commands refuse EXPLAIN. Queries may use it.
+    ("ed78cb42", REFUSALS, '"EXPLAIN SELECT * FROM t",', ""),
+    # A store has two more files in its own folder.
+    ("ed78cb42", "sql-service/tests/sql/files.rs", '3, "the copy is gone"', '5, "the copy is gone"'),
+]
+
+
+def update_expectations(commit: str, examples: Path) -> None:
+    for release, file, old, new in OUTDATED_EXPECTATIONS:
+        if commit.startswith(release):
+            text = (examples / file).read_text()
+            assert text.count(old) == 1, f"{file} must have {old} once"
+            (examples / file).write_text(text.replace(old, new))
+
 
 def has_tests(folder: Path) -> bool:
     return any("#[cfg(test)]" in file.read_text() for file in folder.rglob("*.rs"))
@@ -69,6 +90,7 @@ def check_release(built: Built, commit: str) -> bool:
     with tempfile.TemporaryDirectory() as name, ThreadPoolExecutor(os.cpu_count()) as pool:
         archive = subprocess.run(["git", "archive", commit, "examples"], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
         subprocess.run(["tar", "-x", "-C", name], input=archive, check=True)
+        update_expectations(commit, Path(name, "examples"))
         examples = sorted(Path(name, "examples").iterdir())
         return all(list(pool.map(lambda example: check(built, example, Path(name, "out")), examples)))
 

@@ -19,7 +19,11 @@ from built import PUBLISHED, ROOT, Built, Crates, crate_of
 from syntax import Api, Generics, Json, Syntax, Unnameable, angled, kind_of
 
 OUT = ROOT / "tests/promises/api"
-CRATES = [crate_of(package) for package in PUBLISHED]
+
+# Only Lovebird's own crates use these, so their interfaces may change.
+INTERNAL = ("lovebird-backup", "lovebird-sqlite-vfs")
+PROMISED = {package: folder for package, folder in PUBLISHED.items() if package not in INTERNAL}
+CRATES = [crate_of(package) for package in PROMISED]
 
 # Traits that only the compiler can name.
 UNSTABLE = ("Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone")
@@ -346,13 +350,13 @@ def write(commit: str, builds: dict[str, tuple[Api, Built]], scratch: Path) -> N
     closed = sorted({name for api, _ in builds.values() for name in closed_types(api, updates)})
     (OUT / "closed_types.txt").write_text("\n".join([f"# {notice}", *closed, ""]))
     _, ordinary = builds["featured"]
-    features = [f"{package}/{name}" for package in PUBLISHED for name in ordinary.features(package)]
+    features = [f"{package}/{name}" for package in PROMISED for name in ordinary.features(package)]
     (OUT / "features.txt").write_text("\n".join([f"# {notice}", *features, ""]))
 
 
 def describe(built: Built, out: Path, with_features: bool) -> Api:
     """Lets rustdoc describe each published crate of a build as JSON."""
-    for package, folder in PUBLISHED.items():
+    for package, folder in PROMISED.items():
         name = crate_of(package)
         crates = built.crates(package)
         if not crates.pop(name, None):
@@ -370,7 +374,7 @@ def main(commit: str) -> None:
     release = Path(subprocess.run([ROOT / ".ci/extract", commit], check=True, stdout=subprocess.PIPE, text=True).stdout.strip())
     target = release.parents[1]
     check = ["cargo", "check", "--locked", "--lib", "--manifest-path", str(release / "Cargo.toml")]
-    ordinary = Built(release, [*check, *(f"--package={package}" for package in PUBLISHED), "--all-features", f"--target-dir={target}"])
+    ordinary = Built(release, [*check, *(f"--package={package}" for package in PROMISED), "--all-features", f"--target-dir={target}"])
     os.environ["RUSTFLAGS"] = "--cfg madsim"
     simulated = ["--package=lovebird", "--package=lovebird-simulation", "--profile=simulation", f"--target-dir={target}/madsim"]
     madsim = Built(release, [*check, *simulated])
