@@ -41,7 +41,9 @@ class Benchmark:
         theirs = []
         with database() as postgres, self.cluster(postgres, size, "changes") as cluster:
             wait_until_idle(cluster, 0)
-            postgres.sql("SELECT pg_copy_logical_replication_slot('lovebird_changes', 'probe')")
+            postgres.sql(
+                "SELECT pg_copy_logical_replication_slot(slot_name, 'probe') FROM pg_replication_slots"
+            )
             for last in range(count, ROUNDS * count + 1, count):
                 cluster.tool("feeds", "pause", "changes")
                 postgres.sql(f"""DO $$ BEGIN FOR low IN {last - count + 1}..{last} BY {TRANSACTION_ROWS} LOOP

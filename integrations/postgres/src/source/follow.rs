@@ -36,10 +36,10 @@ impl Follow {
         table: &Table,
         position: &TablePosition,
     ) -> Result<Follow, SourceError> {
-        let slot = &settings.slot;
+        let slot = settings.slot(position);
         slot.wait_until_unused(server).await?;
         let mut stream = Replication::connect(&settings.config, server).await?;
-        stream.start(&slot.name, position.needed_from()).await?;
+        stream.start(&slot.name, &settings.publication.name, position.needed_from()).await?;
         // If the slot has moved meanwhile, the server begins later without a word. From now on, nobody else can move it.
         slot.check(server, table, position).await?;
         // So even a restored server has a transaction to send.

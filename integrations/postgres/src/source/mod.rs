@@ -10,7 +10,7 @@
 //! | module | job |
 //! |---|---|
 //! | `position` | what the cluster stores, and the rules that find a repeat or a gap |
-//! | `server`, `table`, `slot` | SQL: the server's settings; the table's columns; the slot and the publication |
+//! | `server`, `table`, `publication`, `slot` | the SQL for each of these |
 //! | `copy`, `follow`, `batch` | the two last stages, and their result |
 //! | `replication` | the connection for the stream |
 //! | `decode` | the stream's messages, and rows as serde values |
@@ -20,6 +20,7 @@ mod copy;
 pub mod decode;
 mod follow;
 mod position;
+mod publication;
 mod replication;
 mod server;
 mod slot;
@@ -37,6 +38,7 @@ use copy::Copy;
 use follow::Follow;
 use position::Stage;
 pub use position::TablePosition;
+use publication::Publication;
 use replication::Replication;
 use server::Server;
 use slot::Slot;
@@ -49,7 +51,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// that you need. `lovebird::guide::postgres` says how to prepare the server.
 ///
 /// `config` is as for [`Postgres::new`](crate::Postgres::new), with one host. `table` is written as in SQL, such as
-/// `shop."Orders"`. The source creates a replication slot and a publication, both named `lovebird_NAME`.
+/// `shop."Orders"`. The source creates the publication `lovebird_NAME`, and a replication slot whose name begins likewise.
 #[doc(alias("cdc", "logical_replication", "source"))]
 pub fn rows<R: DeserializeOwned + Send + 'static>(
     name: impl Into<String>,
@@ -57,7 +59,8 @@ pub fn rows<R: DeserializeOwned + Send + 'static>(
     table: impl Into<String>,
 ) -> Incoming<TableRows<R>> {
     let name = name.into();
-    let settings = Settings { config: config.into(), table: table.into(), slot: Slot::of_source(&name) };
+    let settings =
+        Settings { config: config.into(), table: table.into(), publication: Publication::of_source(&name) };
     sources::connect(name, move || TableRows { settings: settings.clone(), session: None, rows: PhantomData })
 }
 
@@ -72,7 +75,13 @@ pub struct TableRows<R> {
 struct Settings {
     config: String,
     table: String,
-    slot: Slot,
+    publication: Publication,
+}
+
+impl Settings {
+    fn slot(&self, position: &TablePosition) -> Slot<'_> {
+        Slot::new(&self.publication, position)
+    }
 }
 
 /// The connections of one connector.
@@ -116,7 +125,7 @@ impl<R: DeserializeOwned + Send + 'static> Connector for TableRows<R> {
 
     async fn release(&mut self, last: TablePosition) -> Result<(), SourceError> {
         self.session = None;
-        self.settings.slot.release(&Server::connect(&self.settings.config).await?, &last).await
+        self.settings.slot(&last).release(&Server::connect(&self.settings.config).await?, &last).await
     }
 
     fn reset_item() -> Option<RowChange<R>> {
@@ -135,7 +144,7 @@ async fn check(
     if let Some(position) =
         position.filter(|position| !matches!(position.stage, Stage::Planned | Stage::Published))
     {
-        settings.slot.check(server, &table, position).await?;
+        settings.slot(position).check(server, &table, position).await?;
     }
     Ok(table)
 }
@@ -154,11 +163,16 @@ impl Session {
         let position = match self.position.clone() {
             None => {
                 Replication::connect(&settings.config, &self.server).await?.close().await;
-                settings.slot.plan(&self.server).await?
+                slot::plan(&self.server, &settings.publication).await?
             }
             Some(position) => match position.stage {
-                Stage::Planned => settings.slot.publish(&self.server, &self.table, position).await?,
-                Stage::Published => settings.slot.create(&self.server, position).await?,
+                Stage::Planned => TablePosition {
+                    stage: Stage::Published,
+                    publication: settings.publication.create_if_missing(&self.server, &self.table).await?,
+                    primary_key: self.table.primary_key,
+                    ..position
+                },
+                Stage::Published => settings.slot(&position).create(&self.server, position).await?,
                 Stage::Waiting(newest) => {
                     slot::wait_for_writers(&self.server, newest).await?;
                     TablePosition { stage: Stage::Copying, ..position }

@@ -32,6 +32,9 @@ pub struct TablePosition {
     pub(super) publication: String,
     /// The OID of the table's primary key. Under another key, rows may sort differently, or be the same.
     pub(super) primary_key: u32,
+    /// The random end of the slot's name.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) slot_suffix: String,
     pub(super) slot_start: Lsn,
     /// In the order of their keys, which is also that of their snapshots. Empty once the stream has passed them.
     pub(super) parts: Vec<Part>,
@@ -46,7 +49,7 @@ pub(super) enum Stage {
     /// The publication comes next.
     #[default]
     Planned,
-    /// The slot comes next. From here on, a slot with this name belongs to the source.
+    /// The slot comes next. The stream reads the catalog as it was at each change, so the publication must be older.
     Published,
     /// The transactions up to this id must end before the copy.
     Waiting(i64),

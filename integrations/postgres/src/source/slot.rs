@@ -1,4 +1,7 @@
-//! Creates, checks and drops the replication slot and the publication of a source. Both have the same name.
+//! Creates, checks and drops the replication slot of a source.
+//!
+//! The slot's name is that of the publication, with a random suffix. The cluster stores the suffix before it creates the
+//! slot. So it finds its own slot after each crash, and never takes or drops that of another cluster.
 
 use std::time::{Duration, Instant};
 
@@ -7,10 +10,12 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::PgLsn;
 
 use super::position::{Lsn, Stage, TablePosition, restored};
+use super::publication::{NAME_BYTES_MAX, Publication};
 use super::server::Server;
 use super::table::Table;
 
-const NAME_BYTES_MAX: usize = 63;
+const NEW_SUFFIX: &str = "SELECT '_' || left(gen_random_uuid()::text, 8)";
+const ANY_SUFFIX: &str = "(_[0-9a-f]{8})?";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -23,20 +28,18 @@ const WRITERS_TIMEOUT: Duration = Duration::from_secs(5);
 const OPEN_TRANSACTION: &str = "the source begins when the open transactions that write to this server have ended: \
     see pg_stat_activity and pg_prepared_xacts";
 
+const NO_ROOM: &str = "all replication slots are in use: raise max_replication_slots, and restart PostgreSQL";
+
 const SLOT: &str = "
     SELECT coalesce(database, '(none)'), coalesce(wal_status = 'lost', false), confirmed_flush_lsn, active_pid
     FROM pg_replication_slots WHERE slot_name = $1";
 
-/// Version 14 has no columns for filters and lists.
-const PUBLICATION: &str = "
-    SELECT p.xmin || '/' || r.oid FROM pg_publication p JOIN pg_publication_rel r ON prpubid = p.oid
-    WHERE pubname = $1 AND prrelid = $2 AND pubinsert AND pubupdate AND pubdelete AND pubtruncate AND NOT pubviaroot
-        AND to_jsonb(r) ->> 'prqual' IS NULL AND to_jsonb(r) ->> 'prattrs' IS NULL";
-
-#[derive(Clone)]
-pub(super) struct Slot {
+pub(super) struct Slot<'a> {
     /// It needs no quotes in SQL.
     pub(super) name: String,
+    /// The name without its suffix.
+    stem: &'a str,
+    publication: &'a Publication,
 }
 
 struct SlotState {
@@ -47,12 +50,23 @@ struct SlotState {
     reader: Option<i32>,
 }
 
-impl Slot {
-    /// Two sources can get the same name. The second one is then refused, because the slot exists.
-    pub(super) fn of_source(source: &str) -> Slot {
-        let letters =
-            source.chars().map(|it| if it.is_ascii_alphanumeric() { it.to_ascii_lowercase() } else { '_' });
-        Slot { name: "lovebird_".chars().chain(letters).take(NAME_BYTES_MAX).collect() }
+/// Returns the first position.
+pub(super) async fn plan(server: &Server, publication: &Publication) -> Result<TablePosition, SourceError> {
+    let position = TablePosition {
+        owns_publication: !publication.exists(server).await?,
+        slot_suffix: server.client.query_one(NEW_SUFFIX, &[]).await?.try_get(0)?,
+        ..TablePosition::default()
+    };
+    Slot::new(publication, &position).check_no_namesake(server).await?;
+    Ok(position)
+}
+
+impl<'a> Slot<'a> {
+    pub(super) fn new(publication: &'a Publication, position: &TablePosition) -> Slot<'a> {
+        let suffix = &position.slot_suffix;
+        let room = NAME_BYTES_MAX.saturating_sub(suffix.len());
+        let stem = publication.name.get(..room).unwrap_or(&publication.name);
+        Slot { name: format!("{stem}{suffix}"), stem, publication }
     }
 
     async fn state(&self, server: &Server) -> Result<Option<SlotState>, SourceError> {
@@ -77,20 +91,17 @@ impl Slot {
         }
     }
 
-    async fn has_publication(&self, server: &Server) -> Result<bool, SourceError> {
-        let sql = "SELECT FROM pg_publication WHERE pubname = $1";
-        Ok(server.client.query_opt(sql, &[&self.name]).await?.is_some())
+    /// Another slot of this database whose source has the same name.
+    async fn namesake(&self, server: &Server) -> Result<Option<String>, SourceError> {
+        let sql = "SELECT min(slot_name::text) FROM pg_replication_slots
+            WHERE slot_name ~ $1 AND slot_name <> $2 AND database = current_database()";
+        let pattern = format!("^{}{ANY_SUFFIX}$", self.stem);
+        Ok(server.client.query_one(sql, &[&pattern, &self.name]).await?.try_get(0)?)
     }
 
-    /// See [`TablePosition::publication`]. Returns `None` unless it publishes all changes of the table.
-    async fn publication(&self, server: &Server, table: &Table) -> Result<Option<String>, SourceError> {
-        let row = server.client.query_opt(PUBLICATION, &[&self.name, &table.oid]).await?;
-        Ok(row.map(|row| row.try_get(0)).transpose()?)
-    }
-
-    async fn check_free(&self, server: &Server) -> Result<(), SourceError> {
-        let name = &self.name;
-        if self.state(server).await?.is_some() {
+    /// A namesake may be left from a deleted cluster. Unnoticed, it would keep all WAL.
+    async fn check_no_namesake(&self, server: &Server) -> Result<(), SourceError> {
+        if let Some(name) = self.namesake(server).await? {
             return Err(format!(
                 "PostgreSQL has a slot {name} of another source or cluster: give this source another name. If the \
                  other one is gone for good, run `SELECT pg_drop_replication_slot('{name}')`"
@@ -98,36 +109,6 @@ impl Slot {
             .into());
         }
         Ok(())
-    }
-
-    /// Returns the first position.
-    pub(super) async fn plan(&self, server: &Server) -> Result<TablePosition, SourceError> {
-        self.check_free(server).await?;
-        Ok(TablePosition {
-            owns_publication: !self.has_publication(server).await?,
-            ..TablePosition::default()
-        })
-    }
-
-    /// The stream reads the catalog as it was at each change. So the publication must be older than the slot.
-    pub(super) async fn publish(
-        &self,
-        server: &Server,
-        table: &Table,
-        planned: TablePosition,
-    ) -> Result<TablePosition, SourceError> {
-        let publication = self.create_publication(server, table).await?;
-        self.check_free(server).await?;
-        // A source that waited for room in the next stage could take another cluster's slot for its own.
-        let has_room =
-            "SELECT count(*) < current_setting('max_replication_slots')::int FROM pg_replication_slots";
-        if !server.client.query_one(has_room, &[]).await?.try_get::<_, bool>(0)? {
-            return Err(
-                "all replication slots are in use: raise max_replication_slots, and restart PostgreSQL"
-                    .into(),
-            );
-        }
-        Ok(TablePosition { stage: Stage::Published, publication, primary_key: table.primary_key, ..planned })
     }
 
     /// The server waits for open transactions. It goes on after this call has given up, so a later one finds the slot.
@@ -138,14 +119,19 @@ impl Slot {
     ) -> Result<TablePosition, SourceError> {
         let client = &server.client;
         if self.own_state(server).await?.is_none() {
+            self.check_no_namesake(server).await?;
             let sql = format!(
                 "SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = 0;
                 SELECT FROM pg_create_logical_replication_slot('{}', 'pgoutput')",
                 self.name
             );
-            tokio::time::timeout(WRITERS_TIMEOUT, client.batch_execute(&sql))
-                .await
-                .map_err(|_| OPEN_TRANSACTION)??;
+            match tokio::time::timeout(WRITERS_TIMEOUT, client.batch_execute(&sql)).await {
+                Err(_) => return Err(OPEN_TRANSACTION.into()),
+                Ok(Err(error)) if error.code() == Some(&SqlState::CONFIGURATION_LIMIT_EXCEEDED) => {
+                    return Err(NO_ROOM.into());
+                }
+                Ok(created) => created?,
+            }
         }
         let slot_start =
             self.own_state(server).await?.and_then(|slot| slot.confirmed).ok_or(OPEN_TRANSACTION)?;
@@ -153,23 +139,6 @@ impl Slot {
         // Otherwise the server could forget that id in a crash.
         server.write_marker().await?;
         Ok(TablePosition { stage: Stage::Waiting(newest_writer), slot_start, ..published })
-    }
-
-    async fn create_publication(&self, server: &Server, table: &Table) -> Result<String, SourceError> {
-        let create = format!("CREATE PUBLICATION {} FOR TABLE ONLY {}", self.name, table.name);
-        if !self.has_publication(server).await? {
-            server.client.batch_execute(&create).await.map_err(|error| match error.code() {
-                Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
-                    format!("{} may not publish the table: let an administrator run `{create}`", server.user)
-                        .into()
-                }
-                _ => SourceError::from(error),
-            })?;
-        }
-        self.publication(server, table).await?.ok_or_else(|| {
-            let name = &self.name;
-            format!("the publication {name} leaves out changes of the table: run `DROP PUBLICATION {name}; {create}`").into()
-        })
     }
 
     /// Fails with [`Lost`] unless the server still has all changes after this position.
@@ -193,8 +162,11 @@ impl Slot {
                  read the slot"
             ),
             _ if server.wal_end().await? < position.seen_until() => return Err(restored().into()),
-            _ if self.publication(server, table).await?.as_ref() != Some(&position.publication) => {
-                format!("the table {} was replaced, or the publication {name} was altered", table.name)
+            _ if self.publication.version(server, table).await?.as_ref() != Some(&position.publication) => {
+                format!(
+                    "the table {} was replaced, or the publication {} was altered",
+                    table.name, self.publication.name
+                )
             }
             _ if position.primary_key != table.primary_key => {
                 format!("the primary key of {} was replaced, or has another type", table.name)
@@ -226,20 +198,12 @@ impl Slot {
     }
 
     pub(super) async fn release(&self, server: &Server, last: &TablePosition) -> Result<(), SourceError> {
-        // Another cluster has taken the name first, and needs the publication.
-        if last.stage == Stage::Planned && self.state(server).await?.is_some() {
-            return Ok(());
-        }
         if self.own_state(server).await?.is_some() {
             self.wait_until_unused(server).await?;
             server.client.execute("SELECT FROM pg_drop_replication_slot($1)", &[&self.name]).await?;
         }
-        if last.owns_publication {
-            match server.client.batch_execute(&format!("DROP PUBLICATION IF EXISTS {}", self.name)).await {
-                // An administrator has created it after the source had failed to.
-                Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {}
-                dropped => dropped?,
-            }
+        if last.owns_publication && self.namesake(server).await?.is_none() {
+            self.publication.drop_if_allowed(server).await?;
         }
         Ok(())
     }

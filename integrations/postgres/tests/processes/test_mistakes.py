@@ -142,7 +142,8 @@ class Mistakes(unittest.TestCase):
         self.follow()
         self.cluster.kill(1)
         self.restart_postgres()
-        self.sql("SELECT pg_drop_replication_slot('lovebird_accounts'); DELETE FROM pgbench_accounts")
+        self.sql("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
+        self.sql("DELETE FROM pgbench_accounts")
         self.cluster.start(1)
         self.assert_lost_until_reset("has no slot", [1, 2])
 
@@ -247,6 +248,38 @@ class Mistakes(unittest.TestCase):
         slower.tool("feeds", "remove", "accounts")
         slower.feed("accounts", lambda row: row["state"] == "removed")
         self.assertEqual(self.sql("SELECT count(*) FROM pg_replication_slots"), "1")
+
+    def test_a_cluster_that_stops_before_it_has_a_slot_neither_takes_nor_drops_that_of_another(self):
+        self.sql("ALTER SYSTEM SET max_prepared_transactions = 1")
+        self.restart_postgres()
+        self.sql("BEGIN; CREATE TABLE other (); PREPARE TRANSACTION 'open'")
+        self.start()
+        self.failure("pg_prepared_xacts")
+        slower = self.cluster
+        slower.kill(1)
+        self.restart_postgres()
+        self.sql("COMMIT PREPARED 'open'")
+        self.follow()
+        self.cluster.kill(1)
+        slower.start(1)
+        slower.feed("accounts", lambda row: "of another source or cluster" in str(row))
+        slower.tool("feeds", "remove", "accounts")
+        slower.feed("accounts", lambda row: row["state"] == "removed")
+        self.cluster.start(1)
+        self.insert(3)
+        self.assert_equal_soon()
+
+    def test_a_stream_that_falls_silent_is_given_up(self):
+        self.follow()
+        sender = int(self.sql("SELECT pid FROM pg_stat_replication"))
+        os.kill(sender, signal.SIGSTOP)
+        try:
+            self.insert(3)
+            until("the source fails", lambda: self.cluster.feed("accounts")["state"] == "failing", 240)
+            self.failure(f"process {sender} still uses the slot")
+        finally:
+            os.kill(sender, signal.SIGCONT)
+        self.assert_equal_soon()
 
     def test_the_url_of_another_database_does_not_orphan_the_slot(self):
         self.follow()

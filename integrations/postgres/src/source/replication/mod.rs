@@ -62,8 +62,13 @@ impl Replication {
     }
 
     /// Asks for the transactions whose commits begin at `from` or later.
-    pub(super) async fn start(&mut self, slot: &str, from: Lsn) -> Result<(), SourceError> {
-        let options = format!("proto_version '1', publication_names '{slot}', messages 'true'");
+    pub(super) async fn start(
+        &mut self,
+        slot: &str,
+        publication: &str,
+        from: Lsn,
+    ) -> Result<(), SourceError> {
+        let options = format!("proto_version '1', publication_names '{publication}', messages 'true'");
         let command = format!("START_REPLICATION SLOT {slot} LOGICAL {} ({options})", PgLsn::from(from));
         self.wire.send(|out| frontend::query(&command, out)).await?;
         match self.wire.next().await? {
