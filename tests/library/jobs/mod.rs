@@ -7,6 +7,7 @@ mod joins;
 mod metrics;
 mod models;
 pub mod on_disk;
+mod on_redb;
 mod reprocessing;
 mod deletion;
 mod time;

@@ -82,11 +82,16 @@ fn on_disk(outside: &Outside, version: u32, groups: u32) -> JobVersion<DiskJob<S
         .output("out", |name, events| events.exactly_once(name, outside.clone()))
 }
 
+pub fn inputs(owner_groups: u32) -> NodeBuilder<NoService> {
+    NodeBuilder::only_groups().topic::<Click>("clicks", 1, Retention::forever()).groups(
+        "owners",
+        owner_groups,
+        |_| Owners::default(),
+    )
+}
+
 pub fn program(outside: &Outside, owner_groups: u32) -> NodeBuilder<NoService> {
-    NodeBuilder::only_groups()
-        .topic::<Click>("clicks", 1, Retention::forever())
-        .groups("owners", owner_groups, |_| Owners::default())
-        .job(on_disk(outside, 1, 1))
+    inputs(owner_groups).job(on_disk(outside, 1, 1))
 }
 
 #[tokio::test(start_paused = true)]
@@ -150,6 +155,10 @@ fn the_plain_check_runs_a_job_on_disk_and_explains_a_rollback() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_job_on_disk_follows_its_table_into_more_groups() {
+    follows_its_table_into_more_groups(program).await;
+}
+
+pub async fn follows_its_table_into_more_groups(program: fn(&Outside, u32) -> NodeBuilder<NoService>) {
     let outside = Outside::default();
     let site = reshapes::Site::new(program(&outside, 1), 3).await;
     let own_and_click = async |site: &reshapes::Site<NoService>, number: u64| {
