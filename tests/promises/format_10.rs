@@ -59,6 +59,7 @@ async fn the_restored_directory_of_the_fixture_opens() {
 #[tokio::test]
 #[ignore = "writes the fixture, which must never change"]
 async fn create_the_fixture() {
+    assert!(!fixture("").exists(), "the fixture exists");
     let archive = Archive::new();
     let site = Site::new(Program { skips: true, ..MANY }).await;
     for round in 0..3 {

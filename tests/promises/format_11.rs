@@ -112,6 +112,7 @@ async fn the_reshaped_cluster_of_the_fixture_continues() {
 #[tokio::test]
 #[ignore = "writes the fixture, which must never change"]
 async fn create_the_fixture() {
+    assert!(!fixture("").exists(), "the fixture exists");
     let ledger = Ledger::new();
     let site = Site::new(program(FIRST, &ledger), 2).await;
     for number in SOLD {

@@ -75,6 +75,7 @@ async fn the_source_and_the_job_of_the_fixture_continue() {
 #[tokio::test]
 #[ignore = "writes the fixture, which must never change"]
 async fn create_the_fixture() {
+    assert!(!fixture("").exists(), "the fixture exists");
     let queue = Queue::default();
     queue.insert(0..30);
     let builder = program(&Outside::default(), 1).source(queue.to_owners()).snapshot_every(3, 1 << 20);

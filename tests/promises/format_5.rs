@@ -84,6 +84,7 @@ async fn the_receipts_of_the_fixture_show_a_changed_rule() {
 #[tokio::test]
 #[ignore = "writes the fixture, which must never change"]
 async fn create_the_fixture() {
+    assert!(!fixture().exists(), "the fixture exists");
     let data = tempfile::tempdir().unwrap();
     let (node, operator) = start(data.path(), 0).await;
     node.advance_log_time(NOW.as_nanos() as u64);

@@ -52,6 +52,7 @@ async fn the_values_and_keys_of_the_fixture_are_read() {
 #[tokio::test]
 #[ignore = "writes the fixture, which must never change"]
 async fn create_the_fixture() {
+    assert!(!fixture().exists(), "the fixture exists");
     let data = tempfile::tempdir().unwrap();
     let (node, operator) = start::<First>(data.path()).await;
     let client = node.client().with_timeout(LONG);

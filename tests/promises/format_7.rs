@@ -103,6 +103,7 @@ async fn the_images_of_the_fixture_are_imported() {
 #[tokio::test]
 #[ignore = "writes the fixture, which must never change"]
 async fn create_the_fixture() {
+    assert!(!fixture("").exists(), "the fixture exists");
     let (data, address) = (tempfile::tempdir().unwrap(), ports::free_address());
     let (node, lines) = start(data.path(), &address).await;
     let operator = |group| operate([address.clone()]).for_group(group);

@@ -131,6 +131,7 @@ async fn the_backup_of_the_fixture_is_imported() {
 #[tokio::test]
 #[ignore = "writes the fixture, which must never change"]
 async fn create_the_fixture() {
+    assert!(!fixture("").exists(), "the fixture exists");
     let data = tempfile::tempdir().unwrap();
     let address = ports::free_address();
     let running = Running::start(data.path(), &address, Build::Faulty).await;

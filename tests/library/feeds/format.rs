@@ -72,6 +72,7 @@ async fn ids(site: &Site, client: &Client<Shop>) -> String {
 #[tokio::test]
 #[ignore = "writes the fixture, which must never change"]
 async fn create_the_fixture() {
+    assert!(!fixture().exists(), "the fixture exists");
     let site = Site::new();
     let (node, operator) = (site.start("data").await, site.operator());
     let feeds = FeedOperator::new(&operator);

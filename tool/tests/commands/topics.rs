@@ -259,6 +259,7 @@ fn a_backup_with_damaged_or_missing_records_is_refused() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "writes the fixture, which must never change"]
 async fn create_the_fixture() {
+    assert!(!fixture().exists(), "the fixture exists");
     let site = Site::new();
     let node = site.start_filled().await;
     copy_files(site.export("--out", "backups")["file"].as_str().unwrap().as_ref(), &fixture());
