@@ -3,6 +3,7 @@
 rows=()
 part=
 running=
+ahead=
 scratch=$(mktemp -d)
 
 # Sets `cpu` to the processor seconds that all ended child processes have used. In a subshell, `times` would start from zero.
@@ -33,6 +34,20 @@ step() {
     printf '== done in %d s, %d s in all\n' $((SECONDS - step_begun)) "$SECONDS"
 }
 
+# Runs a build in the background, with only the processor time that the steps leave over. A later step must repeat the
+# command: that step waits for cargo's lock, and shows any error. The table adds the CPU time to the step in which it ends.
+work_ahead() {
+    # Gives the build a process group of its own, so that the run can end it whole.
+    set -m
+    (chrt --idle --pid 0 "$BASHPID" && "$@") </dev/null >/dev/null 2>&1 &
+    ahead=$!
+    set +m
+}
+
+stop_work_ahead() {
+    if [ -n "$(jobs -rp)" ]; then kill -- "-$ahead" || true; fi
+}
+
 # A run ends with this table, also after a failure.
 print_times() {
     [ -z "$running" ] || add_row "FAILED: $running"
@@ -43,7 +58,7 @@ print_times() {
     [ -z "$running" ] || echo "Check your fix with \`.ci/run $part\`: the next commit takes another further part."
     rm -r "$scratch"
 }
-trap print_times EXIT
+trap 'stop_work_ahead; print_times' EXIT
 
 # Runs `cargo test` with the caller's `flags`, and repeats the failures at the end. They would otherwise lie among thousands of lines.
 tests() {
