@@ -35,7 +35,8 @@ step() {
 }
 
 # Runs a build in the background, with only the processor time that the steps leave over. A later step must repeat the
-# command: that step waits for cargo's lock, and shows any error. The table adds the CPU time to the step in which it ends.
+# command, to show any error. Steps in the same target folder wait for cargo's lock. The table adds the CPU time to the step
+# in which the build ends.
 work_ahead() {
     # Gives the build a process group of its own, so that the run can end it whole.
     set -m

@@ -1,5 +1,6 @@
 //! Turns the slot's stream into changes. A batch may end within a transaction, so no transaction is too large.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use lovebird_feeds::sources::{Lost, RowChange, SourceError};
@@ -8,7 +9,7 @@ use serde::de::DeserializeOwned;
 use super::Settings;
 use super::batch::Batch;
 use super::decode::{self, Message, TableChange, Transaction, Values};
-use super::position::{Copied, Lsn, TablePosition, restored};
+use super::position::{Copied, Key, Lsn, TablePosition, restored};
 use super::replication::Replication;
 use super::server::Server;
 use super::table::{Layout, Table};
@@ -16,6 +17,9 @@ use super::table::{Layout, Table};
 /// The position is always a transaction. So after this time without one, the source commits a marker. Otherwise the
 /// slot of a quiet table would keep all WAL.
 const MARKER_INTERVAL: Duration = Duration::from_secs(10);
+
+/// One query compares the keys of at most so many messages.
+const COMPARED_MAX: usize = 500;
 
 pub(super) struct Follow {
     stream: Replication,
@@ -27,6 +31,8 @@ pub(super) struct Follow {
     /// The source is idle once the server has sent everything up to here.
     idle_at: Lsn,
     last_transaction: Instant,
+    /// Whether the first key is after the second one, for the keys of the last query.
+    compared: BTreeMap<(Key, Key), bool>,
 }
 
 impl Follow {
@@ -51,6 +57,7 @@ impl Follow {
             repeats: position.changes,
             idle_at: marker.before,
             last_transaction: Instant::now(),
+            compared: BTreeMap::new(),
         })
     }
 
@@ -130,7 +137,7 @@ impl Follow {
 
     /// What is left of a change without the part that the copy has seen.
     async fn without_copied<'a>(
-        &self,
+        &mut self,
         mut change: TableChange<'a>,
         server: &Server,
         table: &Table,
@@ -145,7 +152,7 @@ impl Follow {
                     let key = self.layout()?.key_of(values);
                     let key =
                         key.ok_or_else(|| Lost::new("the primary key has changed during the first copy"))?;
-                    if table.is_after(server, &key, boundary).await? {
+                    if self.is_after(server, table, key, boundary).await? {
                         *row = None;
                     }
                 }
@@ -153,6 +160,41 @@ impl Follow {
             _ => {}
         }
         Ok(Some(change))
+    }
+
+    /// A round trip for each change would be slow. So the server also compares the keys that come next.
+    async fn is_after(
+        &mut self,
+        server: &Server,
+        table: &Table,
+        key: Key,
+        boundary: &Key,
+    ) -> Result<bool, SourceError> {
+        let pair = (key.clone(), boundary.clone());
+        if !self.compared.contains_key(&pair) {
+            let mut keys = self.next_keys(table)?;
+            keys.push(key);
+            keys.dedup();
+            let answers = table.are_after(server, &keys, boundary).await?;
+            self.compared = keys.into_iter().map(|key| (key, boundary.clone())).zip(answers).collect();
+        }
+        Ok(*self.compared.get(&pair).ok_or("PostgreSQL has not compared all keys")?)
+    }
+
+    /// The keys of the changes that have arrived, as far as they have the present layout.
+    fn next_keys(&self, table: &Table) -> Result<Vec<Key>, SourceError> {
+        let layout = self.layout()?;
+        let mut keys = Vec::new();
+        for bytes in self.stream.peek().take(COMPARED_MAX) {
+            match decode::message(bytes, table.oid) {
+                Ok(Message::Change(TableChange::Row { before, after })) => {
+                    keys.extend(before.iter().chain(&after).filter_map(|values| layout.key_of(values)));
+                }
+                Ok(Message::Columns(_)) | Err(_) => break,
+                Ok(_) => {}
+            }
+        }
+        Ok(keys)
     }
 
     fn push<R: DeserializeOwned>(

@@ -141,9 +141,7 @@ async fn check(
 ) -> Result<Table, SourceError> {
     server.check().await?;
     let table = Table::find(server, &settings.table).await?;
-    if let Some(position) =
-        position.filter(|position| !matches!(position.stage, Stage::Planned | Stage::Published))
-    {
+    if let Some(position) = position.filter(|position| position.has_slot()) {
         settings.slot(position).check(server, &table, position).await?;
     }
     Ok(table)
@@ -172,7 +170,9 @@ impl Session {
                     primary_key: self.table.primary_key,
                     ..position
                 },
-                Stage::Published => settings.slot(&position).create(&self.server, position).await?,
+                Stage::Published => {
+                    settings.slot(&position).create(&self.server, &self.table, position).await?
+                }
                 Stage::Waiting(newest) => {
                     slot::wait_for_writers(&self.server, newest).await?;
                     TablePosition { stage: Stage::Copying, ..position }

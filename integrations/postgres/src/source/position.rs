@@ -32,7 +32,7 @@ pub struct TablePosition {
     pub(super) publication: String,
     /// The OID of the table's primary key. Under another key, rows may sort differently, or be the same.
     pub(super) primary_key: u32,
-    /// The random end of the slot's name.
+    /// The random end of the slot's name. It is empty in a position that was stored without one.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) slot_suffix: String,
     pub(super) slot_start: Lsn,
@@ -98,6 +98,10 @@ impl Snapshot {
 }
 
 impl TablePosition {
+    pub(super) fn has_slot(&self) -> bool {
+        !matches!(self.stage, Stage::Planned | Stage::Published)
+    }
+
     /// The slot must send all transactions whose commits begin here or later.
     pub(super) fn needed_from(&self) -> Lsn {
         self.transaction.map_or(self.slot_start, |transaction| transaction.commit_lsn)

@@ -2,6 +2,7 @@
 
 use lovebird_feeds::sources::SourceError;
 use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type;
 
 use super::server::Server;
 use super::table::Table;
@@ -40,7 +41,10 @@ impl Publication {
         server: &Server,
         table: &Table,
     ) -> Result<Option<String>, SourceError> {
-        let row = server.client.query_opt(VERSION, &[&self.name, &table.oid]).await?;
+        let row = server
+            .client
+            .query_typed_opt(VERSION, &[(&self.name, Type::TEXT), (&table.oid, Type::OID)])
+            .await?;
         Ok(row.map(|row| row.try_get(0)).transpose()?)
     }
 

@@ -18,12 +18,14 @@ pub(super) const TEXT_FORMS: [(&str, &str); 5] = [
 ];
 
 /// A marker must be durable. A frozen node must not keep its snapshot and its lock.
-const SETTINGS: [(&str, &str); 5] = [
+const SETTINGS: [(&str, &str); 6] = [
     ("synchronous_commit", "local"),
     ("row_security", "off"),
     ("statement_timeout", "25s"),
     ("default_transaction_read_only", "off"),
     ("idle_in_transaction_session_timeout", "2min"),
+    // No other timeout ends a process of the server that waits to send.
+    ("tcp_user_timeout", "2min"),
 ];
 
 /// The `application_name` of the stream, by which the server chooses its synchronous standbys.
@@ -66,7 +68,7 @@ impl Server {
     pub(super) async fn check(&self) -> Result<(), SourceError> {
         let sql = "SELECT current_setting('server_version_num')::int, current_setting('wal_level'), pg_is_in_recovery(),
             current_setting('synchronous_standby_names')";
-        let row = self.client.query_one(sql, &[]).await?;
+        let row = self.client.query_typed_one(sql, &[]).await?;
         if row.try_get::<_, i32>(0)? < VERSION_MIN {
             return Err("a source needs PostgreSQL 14 or later: upgrade the server".into());
         }
@@ -90,14 +92,14 @@ impl Server {
 
     /// The end of the durable WAL.
     pub(super) async fn wal_end(&self) -> Result<Lsn, SourceError> {
-        let row = self.client.query_one("SELECT pg_current_wal_flush_lsn()", &[]).await?;
+        let row = self.client.query_typed_one("SELECT pg_current_wal_flush_lsn()", &[]).await?;
         Ok(row.try_get::<_, PgLsn>(0)?.into())
     }
 
     /// Commits a marker, which also makes all earlier commits durable.
     pub(super) async fn write_marker(&self) -> Result<Marker, SourceError> {
         let sql = "SELECT id, pg_logical_emit_message(true, 'lovebird', id) FROM CAST(gen_random_uuid() AS text) id";
-        let text = self.client.query_one(sql, &[]).await?.try_get(0)?;
+        let text = self.client.query_typed_one(sql, &[]).await?.try_get(0)?;
         Ok(Marker { text, before: self.wal_end().await? })
     }
 }

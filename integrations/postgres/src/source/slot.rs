@@ -2,18 +2,23 @@
 //!
 //! The slot's name is that of the publication, with a random suffix. The cluster stores the suffix before it creates the
 //! slot. So it finds its own slot after each crash, and never takes or drops that of another cluster.
+//!
+//! A *namesake* is a slot of the same database with another suffix. It may be left from a restore, or from a deleted
+//! cluster, and would then keep all WAL. Only an operator can know that. So the source reports it, and waits.
 
 use std::time::{Duration, Instant};
 
+use futures_util::future::try_join4;
 use lovebird_feeds::sources::{Lost, SourceError};
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::PgLsn;
+use tokio_postgres::types::{PgLsn, Type};
 
 use super::position::{Lsn, Stage, TablePosition, restored};
 use super::publication::{NAME_BYTES_MAX, Publication};
 use super::server::Server;
 use super::table::Table;
 
+/// The pattern below must match each result of this query.
 const NEW_SUFFIX: &str = "SELECT '_' || left(gen_random_uuid()::text, 8)";
 const ANY_SUFFIX: &str = "(_[0-9a-f]{8})?";
 
@@ -50,6 +55,23 @@ struct SlotState {
     reader: Option<i32>,
 }
 
+struct Namesake {
+    name: String,
+    is_in_use: bool,
+}
+
+impl Namesake {
+    fn refusal(self) -> SourceError {
+        let name = self.name;
+        format!(
+            "PostgreSQL has a slot {name}. If it is that of another source or cluster, remove this source, and give it \
+             another name. If it is left from before a restore, or from a deleted cluster, run \
+             `SELECT pg_drop_replication_slot('{name}')`"
+        )
+        .into()
+    }
+}
+
 /// Returns the first position.
 pub(super) async fn plan(server: &Server, publication: &Publication) -> Result<TablePosition, SourceError> {
     let position = TablePosition {
@@ -70,7 +92,9 @@ impl<'a> Slot<'a> {
     }
 
     async fn state(&self, server: &Server) -> Result<Option<SlotState>, SourceError> {
-        let Some(row) = server.client.query_opt(SLOT, &[&self.name]).await? else { return Ok(None) };
+        let Some(row) = server.client.query_typed_opt(SLOT, &[(&self.name, Type::TEXT)]).await? else {
+            return Ok(None);
+        };
         Ok(Some(SlotState {
             database: row.try_get(0)?,
             has_lost_wal: row.try_get(1)?,
@@ -91,35 +115,35 @@ impl<'a> Slot<'a> {
         }
     }
 
-    /// Another slot of this database whose source has the same name.
-    async fn namesake(&self, server: &Server) -> Result<Option<String>, SourceError> {
-        let sql = "SELECT min(slot_name::text) FROM pg_replication_slots
-            WHERE slot_name ~ $1 AND slot_name <> $2 AND database = current_database()";
+    /// Prefers one that is not in use.
+    async fn namesake(&self, server: &Server) -> Result<Option<Namesake>, SourceError> {
+        let sql = "SELECT slot_name, active FROM pg_replication_slots
+            WHERE slot_name ~ $1 AND slot_name <> $2 AND database = current_database() ORDER BY 2, 1 LIMIT 1";
         let pattern = format!("^{}{ANY_SUFFIX}$", self.stem);
-        Ok(server.client.query_one(sql, &[&pattern, &self.name]).await?.try_get(0)?)
+        let found =
+            server.client.query_typed_opt(sql, &[(&pattern, Type::TEXT), (&self.name, Type::TEXT)]).await?;
+        let Some(row) = found else { return Ok(None) };
+        Ok(Some(Namesake { name: row.try_get(0)?, is_in_use: row.try_get(1)? }))
     }
 
-    /// A namesake may be left from a deleted cluster. Unnoticed, it would keep all WAL.
     async fn check_no_namesake(&self, server: &Server) -> Result<(), SourceError> {
-        if let Some(name) = self.namesake(server).await? {
-            return Err(format!(
-                "PostgreSQL has a slot {name} of another source or cluster: give this source another name. If the \
-                 other one is gone for good, run `SELECT pg_drop_replication_slot('{name}')`"
-            )
-            .into());
-        }
-        Ok(())
+        self.namesake(server).await?.map_or(Ok(()), |namesake| Err(namesake.refusal()))
     }
 
     /// The server waits for open transactions. It goes on after this call has given up, so a later one finds the slot.
     pub(super) async fn create(
         &self,
         server: &Server,
+        table: &Table,
         published: TablePosition,
     ) -> Result<TablePosition, SourceError> {
         let client = &server.client;
         if self.own_state(server).await?.is_none() {
             self.check_no_namesake(server).await?;
+            if self.publication.version(server, table).await?.as_ref() != Some(&published.publication) {
+                let owns_publication = published.owns_publication || !self.publication.exists(server).await?;
+                return Ok(TablePosition { stage: Stage::Planned, owns_publication, ..published });
+            }
             let sql = format!(
                 "SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = 0;
                 SELECT FROM pg_create_logical_replication_slot('{}', 'pgoutput')",
@@ -149,9 +173,18 @@ impl<'a> Slot<'a> {
         position: &TablePosition,
     ) -> Result<(), SourceError> {
         let name = &self.name;
-        let cause = match self.own_state(server).await? {
+        // These queries share one round trip.
+        let (state, wal_end, version, namesake) = try_join4(
+            self.own_state(server),
+            server.wal_end(),
+            self.publication.version(server, table),
+            self.namesake(server),
+        )
+        .await?;
+        let cause = match state {
             None => format!(
-                "the database {} has no slot {name}, as after a restore, an upgrade or a failover of PostgreSQL",
+                "the database {} has no slot {name}, as after a restore of either side, or an upgrade or a failover \
+                 of PostgreSQL",
                 server.database
             ),
             Some(slot) if slot.has_lost_wal => {
@@ -161,8 +194,8 @@ impl<'a> Slot<'a> {
                 "the slot {name} is ahead of this cluster, because the cluster was restored, or another program has \
                  read the slot"
             ),
-            _ if server.wal_end().await? < position.seen_until() => return Err(restored().into()),
-            _ if self.publication.version(server, table).await?.as_ref() != Some(&position.publication) => {
+            _ if wal_end < position.seen_until() => return Err(restored().into()),
+            _ if version.as_ref() != Some(&position.publication) => {
                 format!(
                     "the table {} was replaced, or the publication {} was altered",
                     table.name, self.publication.name
@@ -171,7 +204,7 @@ impl<'a> Slot<'a> {
             _ if position.primary_key != table.primary_key => {
                 format!("the primary key of {} was replaced, or has another type", table.name)
             }
-            _ => return Ok(()),
+            _ => return namesake.map_or(Ok(()), |namesake| Err(namesake.refusal())),
         };
         Err(Lost::new(cause).into())
     }
@@ -202,10 +235,11 @@ impl<'a> Slot<'a> {
             self.wait_until_unused(server).await?;
             server.client.execute("SELECT FROM pg_drop_replication_slot($1)", &[&self.name]).await?;
         }
-        if last.owns_publication && self.namesake(server).await?.is_none() {
-            self.publication.drop_if_allowed(server).await?;
+        match self.namesake(server).await? {
+            Some(namesake) if last.has_slot() && !namesake.is_in_use => Err(namesake.refusal()),
+            None if last.owns_publication => self.publication.drop_if_allowed(server).await,
+            _ => Ok(()),
         }
-        Ok(())
     }
 }
 

@@ -1,9 +1,11 @@
 //! What the catalog says about the source's table.
 
+use futures_util::future::try_join_all;
 use lovebird_feeds::sources::SourceError;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use serde::de::DeserializeOwned;
-use tokio_postgres::{Row, SimpleQueryMessage};
+use tokio_postgres::Row;
+use tokio_postgres::types::Type;
 
 use super::decode::{self, Column, Kind};
 use super::position::Key;
@@ -54,7 +56,8 @@ pub(super) struct Layout {
 impl Table {
     /// Fails with the remedy if a source cannot read this table.
     pub(super) async fn find(server: &Server, name: &str) -> Result<Table, SourceError> {
-        let found = server.client.query_opt(TABLE, &[&name]).await.map_err(|error| match error.as_db_error() {
+        let found = server.client.query_typed_opt(TABLE, &[(&name, Type::TEXT)]).await;
+        let found = found.map_err(|error| match error.as_db_error() {
             Some(refusal) => format!(
                 "cannot look up the table {name}: {}. Write its name as in SQL, and `GRANT USAGE ON SCHEMA` to {}",
                 refusal.message(),
@@ -77,7 +80,7 @@ impl Table {
             generated: Vec::new(),
             key: Vec::new(),
         };
-        for column in server.client.query(COLUMNS, &[&table.oid]).await? {
+        for column in server.client.query_typed(COLUMNS, &[(&table.oid, Type::OID)]).await? {
             table.add_column(&column)?;
         }
         match table.fault(&row, &escape_identifier(&server.user))? {
@@ -133,16 +136,16 @@ impl Table {
         format!("SELECT {columns} FROM ONLY {} WHERE {condition} ORDER BY {order}", self.name)
     }
 
-    /// Only the server knows how types and collations sort.
-    pub(super) async fn is_after(
+    /// Tells for each key whether it is after `other`. Only the server knows how types and collations sort.
+    pub(super) async fn are_after(
         &self,
         server: &Server,
-        key: &Key,
+        keys: &[Key],
         other: &Key,
-    ) -> Result<bool, SourceError> {
-        let sql = format!("SELECT 1 WHERE ({}) > ({})", self.literals(key), self.literals(other));
-        let messages = server.client.simple_query(&sql).await?;
-        Ok(messages.iter().any(|message| matches!(message, SimpleQueryMessage::Row(_))))
+    ) -> Result<Vec<bool>, SourceError> {
+        let other = self.literals(other);
+        let comparisons = list(keys.iter().map(|key| format!("({}) > ({other})", self.literals(key))));
+        Ok(server.client.query_typed_one(&format!("SELECT ARRAY[{comparisons}]"), &[]).await?.try_get(0)?)
     }
 
     fn literals(&self, key: &Key) -> String {
@@ -159,10 +162,9 @@ impl Table {
         server: &Server,
         sent: &[(String, u32)],
     ) -> Result<Layout, SourceError> {
-        let mut columns = Vec::new();
-        for (name, oid) in sent {
-            columns.push(Column { name: name.clone(), kind: kind_of(server, *oid).await? });
-        }
+        let kinds = try_join_all(sent.iter().map(|(_, oid)| kind_of(server, *oid))).await?;
+        let mut columns: Vec<Column> =
+            sent.iter().zip(kinds).map(|((name, _), kind)| Column { name: name.clone(), kind }).collect();
         let unsent = self.generated.iter().filter(|name| sent.iter().all(|(sent, _)| sent != *name));
         columns.extend(unsent.map(|name| Column { name: name.clone(), kind: Kind::Generated }));
         Ok(Layout {
@@ -180,7 +182,7 @@ fn list(parts: impl Iterator<Item = String>) -> String {
 /// Looks through domains and arrays. A type that was dropped since counts as text.
 async fn kind_of(server: &Server, mut oid: u32) -> Result<Kind, SourceError> {
     let mut delimiters = Vec::new();
-    while let Some(row) = server.client.query_opt(TYPE, &[&oid]).await? {
+    while let Some(row) = server.client.query_typed_opt(TYPE, &[(&oid, Type::OID)]).await? {
         let base_of_domain: u32 = row.try_get(0)?;
         let is_array: bool = row.try_get(2)?;
         if base_of_domain != 0 {

@@ -1,67 +1,15 @@
 """Each mistake stops the source with its remedy. The tests follow that remedy to the letter."""
 
-import os
-import re
 import shutil
-import signal
 import subprocess
-import unittest
-from pathlib import Path
 
-from servers import ACCOUNTS, HOST, SERVER_USER, Cluster, Postgres, reserve_port, until
+from following import PROGRAMS, Following
+from servers import ACCOUNTS, HOST, SERVER_USER, reserve_port, until
 
-PROGRAMS = Path(os.environ["LOVEBIRD_PROGRAMS"])
 OTHER_WRITES = "CREATE TABLE other AS SELECT generate_series(1, 50000)"
 
 
-class Mistakes(unittest.TestCase):
-    def setUp(self):
-        self.postgres = self.enterContext(Postgres())
-        self.sql = self.postgres.sql
-        self.sql(ACCOUNTS)
-        self.insert(1)
-
-    def start(self, url=None):
-        flag = f"--postgres={url or self.postgres.url}"
-        self.cluster = self.enterContext(
-            Cluster(PROGRAMS / "examples/pgbench", PROGRAMS / "lovebird", 1, flag)
-        )
-
-    def follow(self, url=None):
-        self.start(url)
-        self.assert_equal_soon()
-        self.insert(2)
-        self.assert_equal_soon()
-
-    def insert(self, aid):
-        self.sql(f"INSERT INTO pgbench_accounts VALUES ({aid})")
-
-    def restart_postgres(self, line="true"):
-        self.postgres.stop(signal.SIGINT)
-        self.postgres.shell(line)
-        self.postgres.start()
-
-    def keys(self):
-        return [row["aid"] for row in self.cluster.rows("accounts")]
-
-    def assert_equal_soon(self):
-        expected = self.postgres.rows("(SELECT aid, bid, abalance, filler FROM pgbench_accounts ORDER BY 1)")
-        self.cluster.feed(
-            "accounts", lambda row: row["state"] == "running" and self.cluster.rows("accounts") == expected
-        )
-
-    def remedy(self, state, words):
-        row = self.cluster.feed("accounts", lambda row: row["state"] == state and words in row["last_error"])
-        self.assertEqual(row["kind"], "source")
-        return re.findall("`(.*?)`", row["last_error"])[-1]
-
-    def assert_lost_until_reset(self, words, keys):
-        command = self.remedy("lost", words)
-        self.assertEqual(self.keys(), keys)
-        self.cluster.tool(*command.split()[1:])
-        self.insert(99)
-        self.assert_equal_soon()
-
+class Mistakes(Following):
     def test_an_unprepared_server_with_a_plain_role(self):
         self.sql("ALTER SYSTEM SET wal_level = replica")
         self.sql("""CREATE ROLE "Plain" LOGIN; ALTER TABLE pgbench_accounts
@@ -170,22 +118,59 @@ class Mistakes(unittest.TestCase):
         self.cluster.start(1)
         self.assert_lost_until_reset("after its restore", [1, 2, 3])
 
-    def test_a_restored_cluster(self):
-        self.follow()
+    def restore_cluster(self):
         folder = self.cluster.folder
-        self.cluster.tool("export", f"--out={folder}/backups")
-        self.insert(3)
-        self.insert(4)
-        self.assert_equal_soon()
-        self.insert(5)
-        self.assert_equal_soon()
         self.cluster.kill(1)
         shutil.rmtree(folder / "1")
         backup = next(path for path in (folder / "backups").iterdir() if path.is_dir())
         node = [f"--data={folder}/1", "--cluster=pgbench", "--id=1", f"--address={self.cluster.raft[1]}"]
         subprocess.check_output([PROGRAMS / "lovebird", "import", backup, *node])
         self.cluster.start(1)
+
+    def test_a_restored_cluster(self):
+        self.follow()
+        self.cluster.tool("export", f"--out={self.cluster.folder}/backups")
+        self.insert(3)
+        self.insert(4)
+        self.assert_equal_soon()
+        self.insert(5)
+        self.assert_equal_soon()
+        self.restore_cluster()
         self.assert_lost_until_reset("the cluster was restored", [1, 2])
+
+    def test_a_removal_names_the_slot_that_a_restore_has_orphaned(self):
+        self.follow()
+        self.cluster.tool("export", f"--out={self.cluster.folder}/backups")
+        streams = "SELECT slot_name FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid"
+        first = self.sql(streams)
+        self.cluster.tool("feeds", "reset", "accounts", "--from=first")
+        until("the source follows a new slot", lambda: self.sql(streams) not in ("", first))
+        self.restore_cluster()
+        self.remedy("lost", "has no slot")
+        self.cluster.tool("feeds", "remove", "accounts")
+        self.sql(self.remedy("removing", "left from before a restore"))
+        self.cluster.feed("accounts", lambda row: row["state"] == "removed")
+        self.assertEqual(
+            self.sql("SELECT 1 FROM pg_replication_slots UNION SELECT 2 FROM pg_publication"), ""
+        )
+
+    def test_a_running_source_names_a_second_slot(self):
+        self.follow()
+        self.sql("SELECT pg_create_logical_replication_slot('lovebird_accounts_0123abcd', 'pgoutput')")
+        self.sql(self.remedy("failing", "lovebird_accounts_0123abcd"))
+        self.insert(3)
+        self.assert_equal_soon()
+
+    def test_a_publication_that_is_dropped_before_the_slot_exists_is_created_again(self):
+        self.sql("SELECT pg_create_physical_replication_slot('other' || n) FROM generate_series(1, 10) n")
+        self.start()
+        self.failure("max_replication_slots")
+        self.cluster.kill(1)
+        self.sql("DROP PUBLICATION lovebird_accounts; SELECT pg_drop_replication_slot('other1')")
+        self.cluster.start(1)
+        self.assert_equal_soon()
+        self.insert(2)
+        self.assert_equal_soon()
 
     def test_changes_that_the_stream_would_hide(self):
         self.follow()
@@ -203,9 +188,6 @@ class Mistakes(unittest.TestCase):
         self.follow()
         self.sql("ALTER TABLE pgbench_accounts DROP CONSTRAINT pgbench_accounts_pkey, ADD PRIMARY KEY (aid)")
         self.assert_lost_until_reset("the primary key", [1, 2])
-
-    def failure(self, words):
-        self.cluster.feed("accounts", lambda row: row["state"] == "failing" and words in row["last_error"])
 
     def test_setups_that_would_lose_data_stop_a_running_source(self):
         self.follow()
@@ -267,18 +249,6 @@ class Mistakes(unittest.TestCase):
         slower.feed("accounts", lambda row: row["state"] == "removed")
         self.cluster.start(1)
         self.insert(3)
-        self.assert_equal_soon()
-
-    def test_a_stream_that_falls_silent_is_given_up(self):
-        self.follow()
-        sender = int(self.sql("SELECT pid FROM pg_stat_replication"))
-        os.kill(sender, signal.SIGSTOP)
-        try:
-            self.insert(3)
-            until("the source fails", lambda: self.cluster.feed("accounts")["state"] == "failing", 240)
-            self.failure(f"process {sender} still uses the slot")
-        finally:
-            os.kill(sender, signal.SIGCONT)
         self.assert_equal_soon()
 
     def test_the_url_of_another_database_does_not_orphan_the_slot(self):

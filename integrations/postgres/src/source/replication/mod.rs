@@ -100,6 +100,14 @@ impl Replication {
         Ok(None)
     }
 
+    /// Some of the messages that the next calls of `next_arrived` will return, in their order.
+    pub(super) fn peek(&self) -> impl Iterator<Item = &[u8]> {
+        self.wire.peek().filter_map(|message| match message {
+            (COPY_DATA, [WAL_DATA, body @ ..]) => body.get(WAL_HEADER_BYTES..),
+            _ => None,
+        })
+    }
+
     /// Waits until more bytes have arrived, or until the deadline.
     pub(super) async fn wait_until(&mut self, deadline: Instant) -> Result<(), SourceError> {
         let began = Instant::now();

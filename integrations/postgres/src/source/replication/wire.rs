@@ -85,6 +85,16 @@ impl Wire {
         }
     }
 
+    /// The whole messages in the buffer. They stay there.
+    pub(super) fn peek(&self) -> impl Iterator<Item = (u8, &[u8])> {
+        let mut rest = &self.received[..];
+        std::iter::from_fn(move || {
+            let header = Header::parse(rest).ok()??;
+            let message = rest.split_off(..1 + header.len() as usize)?;
+            Some((header.tag(), &message[HEADER_BYTES..]))
+        })
+    }
+
     pub(super) async fn receive(&mut self) -> Result<(), SourceError> {
         self.received.reserve(READ_BYTES);
         match self.socket.read_buf(&mut self.received).await.map_err(broken)? {
