@@ -28,7 +28,13 @@ fn is_spread(directory: &Directory) -> bool {
 #[tokio::test(start_paused = true)]
 async fn all_groups_serve_without_any_one_zone_and_none_moves() {
     let mut cluster = six_nodes().with_zones(zone_of).in_place().await;
-    let (client, placements) = (cluster.counts().await.with_timeout(LONG), cluster.directory().placements);
+    let client = cluster.counts().await.with_timeout(LONG);
+    // The directory may learn the versions of a group after that group is in place.
+    let without_versions = |mut directory: Directory| {
+        directory.placements.values_mut().for_each(|placement| placement.versions = Default::default());
+        directory.placements
+    };
+    let placements = without_versions(cluster.directory());
     assert!(is_spread(&cluster.directory()));
     for id in 1..=6 {
         assert_eq!(cluster.replicas(id).len(), 8, "node {id}");
@@ -43,7 +49,7 @@ async fn all_groups_serve_without_any_one_zone_and_none_moves() {
         tokio::time::sleep(std::time::Duration::from_secs(20)).await;
         cluster.start_all(zone).await;
         cluster.until_in_place().await;
-        assert_eq!(cluster.directory().placements, placements);
+        assert_eq!(without_versions(cluster.directory()), placements);
     }
 }
 
