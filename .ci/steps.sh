@@ -56,7 +56,7 @@ print_times() {
     printf '\n%7s %7s  %-16s %s\n' seconds 'CPU s' part step
     printf '%s\n' "${rows[@]}"
     printf '%7d %7d  in all\n' "$SECONDS" $((cpu - first_cpu))
-    [ -z "$running" ] || echo "Check your fix with \`.ci/run $part\`: the next commit takes another further part."
+    [ -z "$running" ] || echo "Check your fix with \`.ci/run $part\`."
     rm -r "$scratch"
 }
 trap 'stop_work_ahead; print_times' EXIT
