@@ -4,11 +4,11 @@
 use std::path::{Path, PathBuf};
 
 #[allow(dead_code)]
-#[path = "../../fuzz/storage/mod.rs"]
+#[path = "../../tests/fuzz/storage/mod.rs"]
 mod targets;
 
 fn inputs(target: &str) -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus").join(target);
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/corpus").join(target);
     let files = std::fs::read_dir(&folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
     let mut files: Vec<PathBuf> = files.map(|file| file.unwrap().path()).collect();
     files.sort();

@@ -17,7 +17,7 @@ const PUBLISHED: [(&str, &str); 13] = [
     ("lovebird_kafka", "integrations/kafka/src"),
     ("lovebird_tool", "tool/src"),
     ("lovebird_simulation", "simulation/src"),
-    ("lovebird_sometimes", "sometimes/src"),
+    ("lovebird_sometimes", "core/sometimes/src"),
 ];
 
 /// The paths of the closed types that are released already.

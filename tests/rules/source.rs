@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 const SOURCES: [&str; 8] = [
     "core/src",
     "feeds/src",
-    "backup/src",
+    "storage/backup/src",
     "storage/src",
     "transport/src",
     "src/host",

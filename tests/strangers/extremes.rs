@@ -7,7 +7,7 @@ use std::path::Path;
 
 use lovebird::Primary;
 
-#[path = "../../fuzz/handlers/mod.rs"]
+#[path = "../fuzz/handlers/mod.rs"]
 #[allow(unreachable_pub)]
 mod handlers;
 
@@ -34,7 +34,7 @@ async fn an_honest_client_is_served_despite_random_extreme_messages() {
 
 #[tokio::test(start_paused = true)]
 async fn an_honest_client_is_served_despite_the_saved_inputs_of_the_fuzzer() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus/handlers");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/handlers");
     let mut files: Vec<_> = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect();
     files.sort();
     let mut victim = Victim::<Primary<Counter>>::start().await;
