@@ -38,7 +38,8 @@
 //!
 //! | panic in | effect |
 //! |---|---|
-//! | `apply`, `next_wake`, `wake`, `restore` | the node stops: its state may be half-changed |
+//! | `apply`, `wake` | the node stops: its state may be half-changed. With [`FailedRecords`](crate::node::FailedRecords), it keeps running |
+//! | `next_wake`, `restore` | the node stops |
 //! | `query` | the caller gets an error. The node continues |
 //! | `snapshot`, [`Snapshot::write`] | there is no new snapshot. The node continues, keeps its log, and tries again later |
 //! | `version_needed` | the leader refuses the command |
@@ -100,9 +101,13 @@ use crate::service::{on_disk, text};
 ///
 /// # A record that panics
 ///
-/// If `apply` panics on a committed record, every replica stops at this record. After each restart, every replica stops at the same record
-/// again. The error is [`Stopped::StateMachine`](crate::error::Stopped::StateMachine), with the log index of the record. No acknowledged
-/// write is lost. The client that proposed the record gets an error, which says that the outcome is unknown. Do this:
+/// If a command makes `apply` panic, it does so on every replica. No acknowledged write is lost. With
+/// [`FailedRecords`](crate::node::FailedRecords), the nodes keep running, and the cluster can skip the command without a new build.
+///
+/// Without that setting, every replica stops at this record, and stops there again after each restart. The error is
+/// [`Stopped::StateMachine`](crate::error::Stopped::StateMachine), with the log index of the record. The client that proposed the record
+/// gets an error, which says that the outcome is unknown. Either turn the setting on and skip the record, as `docs/recovery.md` describes,
+/// or deploy a fix:
 ///
 /// 1. Look at the record with `lovebird-log dump`.
 /// 2. Change `apply` so that it returns a reply for this command. Do not change the effect of earlier records.
@@ -226,8 +231,8 @@ pub trait StateMachine: Send + 'static {
     ///   method uses this state.
     /// - **Refusals** are replies. If the service cannot carry out a command, return a `Reply` that says so. The command stays in the log,
     ///   and every replica returns the same reply.
-    /// - **Panic**: the node stops. Panic only if the state of this node is damaged. If the command itself causes the panic, all nodes
-    ///   stop; see [A record that panics](StateMachine#a-record-that-panics).
+    /// - **Panic**: by default, the node stops. Panic only if the state of this node is damaged. If the command itself causes the panic,
+    ///   it hits all nodes; see [A record that panics](StateMachine#a-record-that-panics).
     /// - **Do not** use anything that may differ between nodes, such as a clock. Do not send or write anything: every replica would send or
     ///   write it, and would do so again after each restart.
     /// - **Do not** take long. Later commands and all queries of this node wait until `apply` returns. If a leader gets stuck for three
