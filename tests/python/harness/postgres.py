@@ -1,0 +1,77 @@
+"""A PostgreSQL server from Debian's package, on loopback."""
+
+import json
+import os
+import signal
+import subprocess
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from .ports import HOST, Ports, port_of
+from .processes import Process, attempt, log_ends, run
+from .waiting import until
+
+# PostgreSQL refuses to run as root.
+SERVER_USER = 65534 if os.geteuid() == 0 else None
+
+# A start may have to recover from a crash, and a statement may write gigabytes or wait for a lock.
+START_SECONDS = 180
+STATEMENT_SECONDS = 3600
+
+
+class Postgres(ExitStack):
+    """A running server with logical replication. The settings are further lines of `postgresql.conf`."""
+
+    def __init__(self, *settings: str) -> None:
+        super().__init__()
+        self.programs = max(Path("/usr/lib/postgresql").iterdir()) / "bin"
+        self.folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        self.log = self.folder / "postgres.log"
+        self.ports = self.enter_context(Ports())
+        self.port = port_of(self.ports.reserve())
+        self.url = f"postgres://test@{HOST}:{self.port}/postgres"
+        # No `with` block has begun yet that would clean up after a failure.
+        try:
+            if SERVER_USER:
+                os.chown(self.folder, SERVER_USER, -1)
+            self.shell(f"{self.programs}/initdb data -N --auth=trust --username=test --locale=C -E UTF8")
+            with (self.folder / "data/postgresql.conf").open("a") as file:
+                print("wal_level=logical", *settings, sep="\n", file=file)
+            self.start()
+        except BaseException:
+            self.close()
+            raise
+
+    def shell(self, line: str) -> None:
+        """Runs a command as the server's user, in the folder that has `data`."""
+        run("sh", "-ec", line, cwd=self.folder, user=SERVER_USER, seconds=START_SECONDS)
+
+    def start(self) -> None:
+        command = [self.programs / "postgres", "-D", "data", "-h", HOST, "-k", "", "-p", self.port]
+        self.process = Process(*command, log=self.log, cwd=self.folder, user=SERVER_USER)
+        # After SIGKILL, the server's children and its shared memory would be left behind.
+        self.callback(self.process.stop, signal.SIGQUIT, START_SECONDS)
+
+        def is_ready() -> bool:
+            assert self.process.poll() is None, f"PostgreSQL has ended\n{log_ends(self.folder)}"
+            return attempt(self.programs / "pg_isready", "-d", self.url).returncode == 0
+
+        until("PostgreSQL runs", is_ready, START_SECONDS)
+
+    def stop(self, how: signal.Signals = signal.SIGQUIT) -> None:
+        """By default, the server ends without a checkpoint. The next start recovers as after a crash."""
+        self.process.stop(how, START_SECONDS)
+
+    def sql(self, statements: str) -> str:
+        return run(
+            self.programs / "psql", "-XqAt", self.url, "-c", statements, seconds=STATEMENT_SECONDS
+        ).strip()
+
+    def rows(self, table: str) -> list[Any]:
+        return [json.loads(line) for line in self.sql(f"SELECT to_json(t) FROM {table} t").splitlines()]
+
+    def pgbench(self, *arguments: str) -> Process:
+        command = [self.programs / "pgbench", *arguments, self.url]
+        return self.enter_context(Process(*command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
