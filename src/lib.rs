@@ -69,7 +69,7 @@
 //!
 //! | to do this | see |
 //! |---|---|
-//! | write a service | [`StateMachine`], [`Context`]; [`PrimaryBackup`] if a command needs a clock, random numbers or other services |
+//! | write a service | [`StateMachine`]; [`Context`] for the time and random numbers; [`PrimaryBackup`] if a command needs I/O |
 //! | keep a large state in SQLite or redb | [`guide::on_disk`], [`DiskStateMachine`], [`store`] |
 //! | act at a time | [`StateMachine::next_wake`], [`guide::timers`] |
 //! | run it as a server with JSON over HTTP | the module `serve`, with the feature of that name |
@@ -90,7 +90,8 @@
 //!
 //! This crate exports everything that a service needs, and combines the default parts from the other crates. `lovebird-core` has the
 //! interfaces and the engine. `lovebird-storage` stores the log and the snapshots on disk. `lovebird-transport` connects the nodes with
-//! gRPC. To replace one of these parts, combine the parts yourself, in the same way as [`NodeBuilder::start`].
+//! gRPC. To replace one of these parts, give your own to `lovebird_core::node::Node::open`. Such a node lacks what
+//! [`NodeBuilder::start`] adds with code that is not public, such as feeds and the repair at startup.
 
 // These modules use real sockets, files and threads. The simulator replaces all three, so a simulated build leaves these modules out.
 #[cfg(not(madsim))]

@@ -53,6 +53,7 @@ impl<S: Service> NodeBuilder<S> {
     ///
     /// `work` gets a *fencing token*, which is larger for each turn. A node that is paused or cut off notices the end of its turn late.
     /// So **two futures can overlap**: pass the token along, and let the other system refuse a smaller token than it has seen.
+    /// The restore of an unsharded cluster can lower the token, so that system must then forget the tokens that it has seen.
     #[doc(alias("singleton", "leader_election"))]
     pub fn on_one_node<F: Future<Output = ()> + Send + 'static>(
         mut self,

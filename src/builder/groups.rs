@@ -60,8 +60,9 @@ impl<S: Service> NodeBuilder<S> {
     /// run a program with this name. So a rolling restart can add a name. [`Node::groups`](crate::Node::groups) and
     /// [`connect_groups`](crate::connect_groups) return clients.
     ///
-    /// **Only a [reshape](crate::guide::growing) changes the number of groups**, to a multiple and with a short stop. A cluster has at most 4,096 groups. With a `count` of 0, the cluster creates no
-    /// groups, but an operator can create names that use this state machine.
+    /// **Only a [reshape](crate::guide::growing) changes the number of groups**, to a multiple, and the cluster takes no commands
+    /// meanwhile. A cluster has at most 4,096 groups. With a `count` of 0, the cluster creates no groups, but an operator can create
+    /// names that use this state machine.
     #[doc(alias("shards", "partitions", "multi_raft"))]
     pub fn groups<G: Service>(
         mut self,

@@ -1,4 +1,5 @@
-//! Moves a service from memory to disk, or into more groups, with a short stop. [The guide](crate::guide::growing)
+//! Moves a service from memory to disk, or into more groups. The cluster takes no commands meanwhile.
+//! [The guide](crate::guide::growing)
 //! walks through it.
 //!
 //! A reshape makes the first data directory of a new cluster from a running one. It needs your types, so it runs in your
