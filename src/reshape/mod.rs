@@ -163,7 +163,7 @@ impl Reshape {
 
     /// Like [`Reshape::abort`], but also for a retired cluster. **First stop the new cluster, and delete its data. All
     /// commands that it has taken are lost.** If it has written to a sink, keep the clients away until you have
-    /// cleaned that sink, and have reset its feed.
+    /// cleaned that sink, and have reset its feed. Do not reset links.
     ///
     /// # Errors
     /// Fails if a group does not answer.
