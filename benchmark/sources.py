@@ -4,17 +4,19 @@ Needs Python 3.11, Linux, Debian's package postgresql, and about 15 GB of disk.
 """
 
 import argparse
-import re
 import statistics
-import subprocess
 import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parent.parent))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests/python"))
 
-from integrations.postgres.tests.processes.servers import ACCOUNTS, Cluster, Postgres, until
+from harness.postgres import Postgres
+from harness.processes import run
+from harness.programs import program
+from harness.waiting import until
+from postgres.cluster import ACCOUNTS, SourceCluster
 
 # The size of a row for the figures of memory.
 ROW_BYTES = 1000
@@ -32,8 +34,9 @@ class Benchmark:
     # All sizes are divided by this.
     divisor: int
 
-    def cluster(self, postgres: Postgres, size: int, parts: str) -> Cluster:
-        return Cluster(self.program, self.tool, size, f"--postgres={postgres.url}", f"--with={parts}")
+    def cluster(self, postgres: Postgres, size: int, parts: str) -> SourceCluster:
+        flags = [f"--postgres={postgres.url}", f"--with={parts}"]
+        return SourceCluster(self.program, *flags, size=size, tool=self.tool).start()
 
     def backlog(self, size: int) -> None:
         count = 500_000 // self.divisor
@@ -103,7 +106,7 @@ class Benchmark:
             with self.cluster(postgres, 1, "accounts,job") as cluster:
 
                 def has(keys: range) -> bool:
-                    return all(cluster.call("/jobs/lookup/queries", list(keys))["answers"][0])
+                    return all(cluster.find("/jobs/lookup/queries", list(keys))["answers"][0])
 
                 until("the job has its table", lambda: has(range(count - 20, count + 1)), LOAD_SECONDS_MAX)
                 assert all(has(range(first, count, count // 500)) for first in range(1, 21))
@@ -121,7 +124,7 @@ def fill(postgres: Postgres, count: int) -> None:
     postgres.sql(f"INSERT INTO pgbench_accounts {rows}")
 
 
-def wait_until_idle(cluster: Cluster, count: int) -> None:
+def wait_until_idle(cluster: SourceCluster, count: int) -> None:
     cluster.feed("changes", lambda row: row["cursor"] == count and row["lag_records"] == 0)
 
 
@@ -137,14 +140,12 @@ def seconds_of_pg_recvlogical(postgres: Postgres) -> float:
     command += ["-o", "proto_version=1", "-o", "publication_names=lovebird_changes"]
     command += [f"--endpos={postgres.sql('SELECT pg_current_wal_lsn()')}", f"--file={postgres.folder}/probe"]
     began = time.monotonic()
-    subprocess.check_call(command)
+    run(*command, seconds=LOAD_SECONDS_MAX)
     return time.monotonic() - began
 
 
-def peak_memory(cluster: Cluster) -> str:
-    status = Path(f"/proc/{cluster.processes[1].pid}/status").read_text()
-    kibibytes = int(re.findall(r"VmHWM:\s*(\d+)", status)[0])
-    return f"the node peaks at {kibibytes >> 10} MiB"
+def peak_memory(cluster: SourceCluster) -> str:
+    return f"the node peaks at {cluster.processes[1].peak_mib()} MiB"
 
 
 def show(figure: str, measured: str) -> None:
@@ -154,12 +155,12 @@ def show(figure: str, measured: str) -> None:
 def main() -> None:
     rows = ["backlog", "delay", "source-memory", "job-memory"]
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("program", type=Path, help="the example pgbench of lovebird-postgres")
+    parser.add_argument("build", type=Path, help="the folder with test-program, such as target/release")
     parser.add_argument("tool", type=Path, help="the tool lovebird")
     parser.add_argument("--only", nargs="+", choices=rows, default=rows)
     parser.add_argument("--smoke", action="store_true", help="only check that the benchmark works")
     options = parser.parse_args()
-    benchmark = Benchmark(options.program, options.tool, 100 if options.smoke else 1)
+    benchmark = Benchmark(program("pgbench", options.build), options.tool, 100 if options.smoke else 1)
     if "backlog" in options.only:
         benchmark.backlog(1)
         benchmark.backlog(3)

@@ -1,6 +1,6 @@
 """Measures the slow worlds of `docs/sizing.md`, each in a network namespace of its own. Needs Linux, root, iproute2 and a C compiler.
 
-    python3 -B benchmark/slow_world target/release/examples/arithmetic [WORLD …]
+python3 -B benchmark/slow_world target/release/examples/arithmetic [WORLD …]
 """
 
 import asyncio
@@ -8,68 +8,74 @@ import ctypes
 import itertools
 import random
 import string
-import subprocess
 import sys
-import tempfile
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 from time import monotonic
 
-from cluster import NODES, Cluster, raft_port, replicas, status, until, write
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/python"))
 
-SHIM = Path(__file__).resolve().parents[2] / "tests/src/harness/shim.c"
+from harness.ports import port_of
+from harness.processes import run
+from harness.programs import ROOT
+from slow_cluster import NODES, SlowCluster, until
+
+SHIM = ROOT / "tests/src/harness/shim.c"
 CLONE_NEWNET = 0x40000000
 WORLD_SECONDS_MAX = 900
 
 
-def run(*lines: str) -> None:
+def run_lines(*lines: str) -> None:
     for line in lines:
-        subprocess.run(line.split(), check=True)
+        run(*line.split())
 
 
-async def rate(variables: list[str], callers: int, seconds: float) -> float:
+async def rate(cluster: SlowCluster, variables: list[str], callers: int, seconds: float) -> float:
     begun = monotonic()
     in_time = itertools.takewhile(lambda _: monotonic() < begun + seconds, itertools.cycle(variables))
-    return await write(in_time, callers) / (monotonic() - begun)
+    return await cluster.add(in_time, callers) / (monotonic() - begun)
 
 
-async def syncs(cluster: Cluster) -> str:
-    subprocess.run(["cc", "-shared", "-fPIC", SHIM, "-ldl", "-o", cluster.folder / "shim.so"], check=True)
-    cluster.command[:0] = ["env", f"LD_PRELOAD={cluster.folder}/shim.so", f"SHIM_DIR={cluster.folder}"]
+async def syncs(cluster: SlowCluster) -> str:
+    run("cc", "-shared", "-fPIC", SHIM, "-ldl", "-o", cluster.folder / "shim.so")
+    cluster.environment = {"LD_PRELOAD": f"{cluster.folder}/shim.so", "SHIM_DIR": str(cluster.folder)}
     cluster.start(*NODES)
-    await write("x", 1)
+    await cluster.add("x", 1)
     (cluster.folder / "sync_ms").symlink_to("2000")
-    await write("xxx", 1)
+    await cluster.add("xxx", 1)
     cluster.kill(await until(cluster.leader))
     begun = monotonic()
     await until(cluster.leader)
     return f"a new leader after {(monotonic() - begun) / 2:.1f} syncs of 2 s"
 
 
-async def link(flags: list[str], cluster: Cluster) -> str:
-    cluster.command += flags
-    run("ip link set lo mtu 1500 gso_max_size 1500")
+async def link(flags: list[str], cluster: SlowCluster) -> str:
+    cluster.flags += flags
+    run_lines("ip link set lo mtu 1500 gso_max_size 1500")
     cluster.start(*NODES)
-    await write("xxx", 3)
+    await cluster.add("xxx", 3)
     leader = await until(cluster.leader)
     cluster.kill(follower := leader % 3 + 1)
-    await write(("".join(random.choices(string.ascii_letters, k=4000)) for _ in range(400)), 1, (leader,))
-    last = (await status(leader))["applied"]
-    run(
+    await cluster.add(
+        ("".join(random.choices(string.ascii_letters, k=4000)) for _ in range(400)), 1, (leader,)
+    )
+    last = (await cluster.status(leader))["applied"]
+    port = port_of(cluster.raft[follower])
+    run_lines(
         "tc qdisc add dev lo root handle 1: htb",
         "tc class add dev lo parent 1: classid 1:1 htb rate 256kbit",
         "tc qdisc add dev lo parent 1:1 bfifo limit 30000",
-        f"tc filter add dev lo parent 1: protocol ip u32 match ip dport {raft_port(follower)} 0xffff flowid 1:1",
+        f"tc filter add dev lo parent 1: protocol ip u32 match ip dport {port} 0xffff flowid 1:1",
     )
     begun = monotonic()
     cluster.start(follower)
-    while (await status(follower)).get("applied", 0) < last:
+    while (await cluster.status(follower)).get("applied", 0) < last:
         await asyncio.sleep(0.1)
     return f"caught up in {(monotonic() - begun) / 50:.2f} times the 50 s that 1.6 MB need"
 
 
-async def starved(cluster: Cluster) -> str:
+async def starved(cluster: SlowCluster) -> str:
     variables = await cluster.start_groups(1000)
     cluster.throttle(0.1)
     await asyncio.sleep(8)
@@ -77,49 +83,54 @@ async def starved(cluster: Cluster) -> str:
     await asyncio.sleep(3)
     cluster.paused.clear()
     begun = monotonic()
-    await write(variables, 48)
+    await cluster.add(variables, 48)
     served = monotonic() - begun
     await until(cluster.sleeps, 3)
     return f"each group has taken a write {served:.0f} s after the pause, and all sleep after {monotonic() - begun:.0f} s"
 
 
-async def overload(share: float | None, cluster: Cluster) -> str:
+async def overload(share: float | None, cluster: SlowCluster) -> str:
     async def terms() -> int:
-        return sum(replica["term"] for replica in [await status(1), *await replicas([1])])
+        return sum(replica["term"] for replica in [await cluster.status(1), *await cluster.replicas([1])])
 
     variables, before = await cluster.start_groups(256), await terms()
     if share:
         cluster.throttle(share)
-    rates = {callers: round(await rate(variables, callers, 10)) for callers in (750, 24, 75, 240)}
+    rates = {callers: round(await rate(cluster, variables, callers, 10)) for callers in (750, 24, 75, 240)}
     return f"{await terms() - before} new terms; {rates[750] / max(rates.values()):.2f} of the best rate; by callers: {rates}"
 
 
-async def files(groups: int, cluster: Cluster) -> str:
-    cluster.command = ["prlimit", "--nofile=1024", *cluster.command, "--snapshot-records=3", "--keep-records=0"]
+async def files(groups: int, cluster: SlowCluster) -> str:
+    cluster.wrapper = ["prlimit", "--nofile=1024"]
+    cluster.flags += ["--snapshot-records=3", "--keep-records=0"]
     variables = await cluster.start_groups(groups)
     cluster.kill(3)
-    await write(variables * 3, 24, (1, 2))
-    wanted, peak = [replica["applied"] for replica in await replicas([1])], 0
+    await cluster.add(variables * 3, 24, (1, 2))
+    wanted, peak = [replica["applied"] for replica in await cluster.replicas([1])], 0
     begun = monotonic()
     cluster.start(3)
-    while sum(replica["applied"] >= last for replica, last in zip(await replicas([3]), wanted)) < groups:
+
+    async def caught_up() -> int:
+        return sum(replica["applied"] >= last for replica, last in zip(await cluster.replicas([3]), wanted))
+
+    while await caught_up() < groups:
         for _ in range(20):
-            peak = max(peak, *(len(list(cluster.proc(node, "fd").iterdir())) for node in NODES))
+            peak = max(peak, *(len(list(cluster.processes[node].proc("fd").iterdir())) for node in NODES))
             await asyncio.sleep(0.05)
-    stopped = (cluster.folder / "log").read_text().count("is stopping")
+    stopped = sum(cluster.log(node).read_text().count("is stopping") for node in NODES)
     return f"{stopped} replicas have stopped; at most {peak} open files; caught up after {monotonic() - begun:.0f} s"
 
 
-async def memory(groups: int, cluster: Cluster) -> str:
+async def memory(groups: int, cluster: SlowCluster) -> str:
     variables = await cluster.start_groups(groups)
     peaks = [cluster.peak_mib()]
     for _ in range(5):
-        await write(variables * (100_000 // groups), 240)
+        await cluster.add(variables * (100_000 // groups), 240)
         peaks.append(cluster.peak_mib())
     return f"a node's peak in MiB, before and after each 100,000 writes: {peaks}"
 
 
-WORLDS: dict[str, Callable[[Cluster], Awaitable[str]]] = {
+WORLDS: dict[str, Callable[[SlowCluster], Awaitable[str]]] = {
     "syncs": syncs,
     "link": partial(link, []),
     "link-snapshot": partial(link, ["--snapshot-records=100", "--keep-records=0"]),
@@ -139,15 +150,13 @@ def main() -> None:
     for name in sys.argv[2:] or WORLDS:
         if ctypes.CDLL(None).unshare(CLONE_NEWNET) != 0:
             sys.exit("cannot create a network namespace: run this as root")
-        run("ip link set lo up")
-        with tempfile.TemporaryDirectory() as folder:
-            cluster = Cluster(str(Path(sys.argv[1]).resolve()), Path(folder))
+        run_lines("ip link set lo up")
+        with SlowCluster(Path(sys.argv[1])) as cluster:
             try:
-                print(f"{name}: {asyncio.run(asyncio.wait_for(WORLDS[name](cluster), WORLD_SECONDS_MAX))}", flush=True)
+                result = asyncio.run(asyncio.wait_for(WORLDS[name](cluster), WORLD_SECONDS_MAX))
             except TimeoutError:
-                sys.exit(f"{name}: no result in {WORLD_SECONDS_MAX} s\n{(cluster.folder / 'log').read_text()[-4000:]}")
-            finally:
-                cluster.kill(*cluster.processes)
+                sys.exit(f"{name}: no result in {WORLD_SECONDS_MAX} s")
+            print(f"{name}: {result}", flush=True)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-//! A bank in eight groups, with a reader of each kind that a cluster runs. `tests/kafka_clients` restores it.
+//! A bank in eight groups, with a reader of each kind that a cluster runs. `tests/python/kafka_clients` restores it.
 //!
 //! A transfer is a debit in one group, whose event a link turns into a credit in another group of the same name.
 //! The debit draws its amount at random, so a replay with another seed would create money.

@@ -1,4 +1,4 @@
-//! A server that follows the tables of `pgbench`. The tests in `tests/processes` and `benchmark/sources.py` run it.
+//! A server that follows the tables of `pgbench`. The tests in `tests/python/postgres` and `benchmark/sources.py` run it.
 //!
 //! | `--with` | what the nodes keep | route |
 //! |---|---|---|

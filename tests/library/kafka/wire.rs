@@ -1,4 +1,4 @@
-//! A minimal client, so that a test decides each field. `tests/kafka_clients` checks the bytes with Kafka's real clients.
+//! A minimal client, so that a test decides each field. `tests/python/kafka_clients` checks the bytes with Kafka's real clients.
 
 use bytes::{Buf, BufMut, Bytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};

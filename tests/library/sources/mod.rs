@@ -1,4 +1,4 @@
-//! Sources. Those with PostgreSQL and real processes are in `integrations/postgres/tests/processes`.
+//! Sources. Those with PostgreSQL and real processes are in `tests/python/postgres`.
 
 mod delivery;
 mod orders;

@@ -1,4 +1,4 @@
-//! A server in two builds, for the tests in `tool/tests/commands/serve` and `tests/kafka_clients`.
+//! A server in two builds, for the tests in `tool/tests/commands/serve` and `tests/python/kafka_clients`.
 #![allow(missing_docs, unreachable_pub)]
 
 mod service;

@@ -17,6 +17,9 @@ from .ports import Ports
 from .processes import Process, attempt, log_ends, run
 from .waiting import PATIENCE_SECONDS, NotYet, eventually, until
 
+# A write outlasts an election, but fails before the connection times out.
+WRITE_TIMEOUT_MS = 50_000
+
 T = TypeVar("T")
 
 
@@ -131,6 +134,12 @@ class Cluster(ExitStack):
     def send(self, node: int, path: str, body: str | bytes | None = None, **options: Any) -> http.Reply:
         """Sends one request. The options are those of `http.stream`."""
         return http.send(self.http[node], path, body, **{"seconds": self.patience} | options)
+
+    def write(self, body: str | bytes, path: str = "/") -> Any:
+        """Sends a request that must not be repeated to the first node that runs. Returns the reply's JSON."""
+        reply = self.send(self.running()[0], f"{path}?timeout_ms={WRITE_TIMEOUT_MS}", body)
+        assert reply.status == 200, reply
+        return reply.json()
 
     def ask(self, path: str, value: object = None, *, node: int | None = None, **options: Any) -> http.Reply:
         """Sends a value as JSON, and repeats that while the cluster is unavailable.

@@ -11,11 +11,11 @@ EXAMPLES = {"arithmetic"}
 
 
 def program(name: str, build: Path | None = None) -> Path:
-    """The path of a program in a folder such as `target/debug`. The default folder is LOVEBIRD_PROGRAMS.
+    """The path of a program in a folder such as `target/debug`, by default in LOVEBIRD_TEST_PROGRAMS.
 
     Do not resolve the path. `test-program` chooses its subcommand by the name of the link that starts it.
     """
-    folder = (build or Path(os.environ["LOVEBIRD_PROGRAMS"])).absolute()
+    folder = (build or Path(os.environ["LOVEBIRD_TEST_PROGRAMS"])).absolute()
     if (folder / name).is_file():
         return folder / name
     if name not in EXAMPLES and (folder / "test-program").is_file():

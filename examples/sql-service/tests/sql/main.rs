@@ -1,4 +1,4 @@
-//! Tests of the service and of its store, without a network. `tests/clients` tests the HTTP API.
+//! Tests of the service and of its store, without a network. Lovebird's `tests/python/sql` tests the HTTP API.
 
 mod replicas;
 mod functions;

@@ -1,4 +1,4 @@
-//! The forms that frameworks write. Lovebird's `tests/neighbours` runs the frameworks themselves.
+//! The forms that frameworks write. Lovebird's `tests/python/neighbours` runs the frameworks themselves.
 
 use lovebird::DiskStateMachine;
 use sql_service::{Command, Database, Outcome, Statement};

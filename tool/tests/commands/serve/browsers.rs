@@ -1,4 +1,4 @@
-//! What browsers and proxies need. `tests/neighbours` runs the real ones.
+//! What browsers and proxies need. `tests/python/neighbours` runs the real ones.
 
 use super::*;
 

@@ -1,54 +1,41 @@
-//! Runs the stories of `deployment.py` with the settings of each file in `deploy`.
+//! Runs the suite `tests/python/deployment`, which follows the operator's recipes with each file in `deploy`.
 
 use super::*;
 
-fn deploy(story: &str, file: &str) {
-    let root = env!("CARGO_MANIFEST_DIR");
-    let mut test = Command::new("unshare");
-    test.args([
-        "--map-root-user",
-        "--net",
-        "--mount",
-        "python3",
-        "-B",
-        &format!("{root}/tests/commands/serve/deployment.py"),
-        story,
-    ]);
-    let printed = output(
-        test.arg(format!("{root}/../deploy/{file}"))
-            .arg(program::example("seats"))
-            .arg(env!("CARGO_BIN_EXE_lovebird")),
-    );
-    // The progress lines of the tool follow, because they go to the standard error.
-    assert!(printed.starts_with("passed\n"), "{printed}");
+fn deploy(test: &str) {
+    let runner = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/python/run");
+    let programs = std::path::Path::new(env!("CARGO_BIN_EXE_lovebird")).parent().unwrap();
+    let test = format!("deployment.test_recipes.Recipes.{test}");
+    let ended = Command::new(runner).arg(programs).arg(test).output().unwrap();
+    assert!(ended.status.success(), "{}", String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()));
 }
 
 #[test]
 #[ignore = "slow"]
 fn the_nodes_of_the_stateful_set_find_each_other() {
-    deploy("growth", "statefulset.yaml");
+    deploy("test_stateful_set_growth");
 }
 
 #[test]
 #[ignore = "slow"]
 fn the_nodes_of_the_stateful_set_return_after_a_restore() {
-    deploy("restore", "statefulset.yaml");
+    deploy("test_stateful_set_restore");
 }
 
 #[test]
 #[ignore = "slow"]
 fn the_nodes_of_the_systemd_unit_return_after_a_restore() {
-    deploy("restore", "seats.service");
+    deploy("test_systemd_restore");
 }
 
 #[test]
 #[ignore = "slow"]
 fn the_nodes_of_the_stateful_set_return_after_a_rescue() {
-    deploy("rescue", "statefulset.yaml");
+    deploy("test_stateful_set_rescue");
 }
 
 #[test]
 #[ignore = "slow"]
 fn the_nodes_of_the_systemd_unit_return_after_a_rescue() {
-    deploy("rescue", "seats.service");
+    deploy("test_systemd_rescue");
 }

@@ -1,4 +1,4 @@
-//! Two clients that must not trust each other. `tests/neighbours` tests the Kafka port.
+//! Two clients that must not trust each other. `tests/python/neighbours` tests the Kafka port.
 
 #[path = "../../../../tests/programs/market/types.rs"]
 mod types;

@@ -1,0 +1,46 @@
+"""A distant server, a frozen server and a frozen node. These tests wait for timeouts of minutes."""
+
+import os
+import signal
+
+from .following import Following
+
+COPIES = "SELECT wait_event FROM pg_stat_activity WHERE query LIKE 'FETCH%'"
+
+
+class SlowLinks(Following):
+    def fill(self, count, width):
+        self.sql(f"""INSERT INTO pgbench_accounts
+            SELECT n, 1, 0, repeat('x', {width}) FROM generate_series(2, {count}) n""")
+
+    def test_a_stream_that_falls_silent_is_given_up(self):
+        self.follow()
+        sender = int(self.sql("SELECT pid FROM pg_stat_replication"))
+        os.kill(sender, signal.SIGSTOP)
+        try:
+            self.insert(3)
+            self.failure(f"process {sender} still uses the slot")
+        finally:
+            os.kill(sender, signal.SIGCONT)
+        self.assert_equal_soon()
+
+    def test_a_node_that_freezes_within_the_copy_loses_its_lock(self):
+        self.fill(1900, 200_000)
+        self.start()
+        self.cluster.until("the server waits for the node", lambda: self.sql(COPIES) == "ClientWrite")
+        self.cluster.processes[1].send_signal(signal.SIGSTOP)
+        self.sql("SET lock_timeout = '5min'; ALTER TABLE pgbench_accounts ADD note text")
+        self.assertEqual(self.sql("SELECT count(note) FROM pgbench_accounts"), "0")
+
+    def test_changes_during_an_interrupted_copy_share_their_round_trips(self):
+        self.sql("ALTER SYSTEM SET log_statement = 'all'")
+        self.sql("SELECT pg_reload_conf()")
+        self.fill(1000, 10)
+        self.sql("UPDATE pgbench_accounts SET bid = NULL WHERE aid = 500")
+        self.start()
+        self.failure("does not fit")
+        self.sql("UPDATE pgbench_accounts SET bid = 2")
+        self.assert_equal_soon()
+        lines = self.postgres.log.read_text().splitlines()
+        comparisons = [line for line in lines if "> ('499'" in line and "DECLARE" not in line]
+        self.assertIn(len(comparisons), range(1, 200))

@@ -1,0 +1,1 @@
+"""Tests the example sql-service over HTTP. Needs user namespaces."""
