@@ -34,7 +34,8 @@ class SourceCluster(Cluster):
         """The items of the topic with these log indexes, as they arrive."""
         address = self.http[min(self.processes)]
         with http.stream(address, f"/topics/changes/events?from={first}", seconds=self.patience) as response:
-            for event in http.events(response):
+            # An event without data only tells the stream's position.
+            for event in (event for event in http.events(response) if "data" in event):
                 record = json.loads(event["data"])
                 yield record["command"]
                 if record["index"] == last:
