@@ -1,4 +1,4 @@
-// Written by `scripts/generate.py ed78cb42`. Do not edit.
+// Written by `scripts/generate.py c6d1059e`. Do not edit.
 
 #[cfg(any(plain, featured))]
 mod plain_featured {
@@ -21,8 +21,10 @@ const _: () = { fn f<S>(a0: impl std::convert::Into<std::string::String>) -> Exa
 const _: () = { fn f<S>(a0: lovebird_kafka::BoundPort, a1: &lovebird_core::node::Node<S>) -> Exactly<()> where S: lovebird_core::service::Service { call2(Exactly((a0, a1, )), <lovebird_kafka::BoundPort>::serve::<S>) } };
 const _: () = { fn f<T, K>(a0: lovebird_kafka::Messages<T>, a1: impl std::ops::Fn(&T) -> K + std::marker::Send + std::marker::Sync + 'static) -> Exactly<lovebird_kafka::Messages<T>> where T: lovebird_core::format::codec::Data, K: std::convert::AsRef<[u8]> { call2(Exactly((a0, a1, )), <lovebird_kafka::Messages<T>>::key::<K>) } };
 const _: () = { fn f<T>() { fn g<T>() where lovebird_kafka::Messages<T>: std::fmt::Debug + std::marker::Send + std::marker::Sync + std::marker::Unpin {} g::<T>() } };
+const _: () = { fn f<T>(a0: impl std::convert::Into<std::string::String>) -> Exactly<lovebird_kafka::Messages<lovebird_feeds::table::Change<<T as lovebird_feeds::table::AnyTable>::Key, <T as lovebird_feeds::table::AnyTable>::Value>>> where T: lovebird_feeds::table::AnyTable { call1(Exactly((a0, )), lovebird_kafka::table::<T>) } };
 const _: () = { fn f<T>(a0: lovebird_kafka::Messages<T>) -> Exactly<lovebird_kafka::Messages<T>> where T: lovebird_core::format::codec::Data, T: lovebird_core::client::Keyed { call1(Exactly((a0, )), <lovebird_kafka::Messages<T>>::keyed) } };
 const _: () = { fn f<T>(a0: lovebird_kafka::Messages<T>, a1: impl std::convert::Into<std::string::String>) -> Exactly<lovebird_kafka::Messages<T>> where T: lovebird_core::format::codec::Data { call2(Exactly((a0, a1, )), <lovebird_kafka::Messages<T>>::named) } };
+const _: () = { fn f<T>(a0: lovebird_kafka::Messages<T>, a1: u32) -> Exactly<lovebird_kafka::Messages<T>> where T: lovebird_core::format::codec::Data { call2(Exactly((a0, a1, )), <lovebird_kafka::Messages<T>>::offsets_per_record) } };
 const _: () = { fn f<T>(a0: lovebird_kafka::Port, a1: lovebird_kafka::Messages<T>) -> Exactly<lovebird_kafka::Port> where T: lovebird_core::format::codec::Data { call2(Exactly((a0, a1, )), <lovebird_kafka::Port>::topic::<T>) } };
 use lovebird_kafka::BoundPort as _;
 use lovebird_kafka::Messages as _;
@@ -30,4 +32,5 @@ use lovebird_kafka::Offsets as _;
 use lovebird_kafka::Port as _;
 use lovebird_kafka::commands as _;
 use lovebird_kafka::events as _;
+use lovebird_kafka::table as _;
 }

@@ -1,4 +1,4 @@
-// Written by `scripts/generate.py ed78cb42`. Do not edit.
+// Written by `scripts/generate.py c6d1059e`. Do not edit.
 
 #[cfg(any(plain, featured))]
 mod plain_featured {

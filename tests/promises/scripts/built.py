@@ -26,12 +26,12 @@ def read_toml(path: Path) -> dict[str, Any]:
     return tomllib.loads(path.read_text())
 
 
-def find_published() -> dict[str, str]:
+def find_published(root: Path) -> dict[str, str]:
     """The published packages and their folders. Each package depends only on earlier ones."""
     folders: dict[str, str] = {}
     order: TopologicalSorter[str] = TopologicalSorter()
-    for folder in [".", *read_toml(ROOT / "Cargo.toml")["workspace"]["members"]]:
-        manifest = read_toml(ROOT / folder / "Cargo.toml")
+    for folder in [".", *read_toml(root / "Cargo.toml")["workspace"]["members"]]:
+        manifest = read_toml(root / folder / "Cargo.toml")
         if manifest["package"].get("publish", True):
             package = manifest["package"]["name"]
             folders[package] = folder
@@ -40,14 +40,13 @@ def find_published() -> dict[str, str]:
     return {package: folders[package] for package in order.static_order() if package in folders}
 
 
-PUBLISHED = find_published()
-
-
 class Built:
     """The libraries of one cargo command in the workspace `root`."""
 
     def __init__(self, root: Path, command: list[str]) -> None:
         self.root = root
+        # A release may have its packages in other folders than the present commit.
+        self.published = find_published(root)
         self.locked: list[dict[str, Any]] = read_toml(root / "Cargo.lock")["package"]
         self.libraries: dict[tuple[str, str], tuple[str, Path]] = {}
         self.flags: list[str] = ["--edition", "2024", *os.environ.get("RUSTFLAGS", "").split()]
@@ -87,17 +86,17 @@ class Built:
     def environment(self, package: str) -> dict[str, str]:
         """The variables with which cargo compiles a published package."""
         version = read_toml(self.root / "Cargo.toml")["workspace"]["package"]["version"]
-        folder = self.root / PUBLISHED[package]
+        folder = self.root / self.published[package]
         return os.environ | {"CARGO_PKG_NAME": package, "CARGO_PKG_VERSION": version, "CARGO_MANIFEST_DIR": str(folder)}
 
     def features(self, package: str) -> list[str]:
         """All features that a published package declares."""
-        return list(read_toml(self.root / PUBLISHED[package] / "Cargo.toml").get("features", {}))
+        return list(read_toml(self.root / self.published[package] / "Cargo.toml").get("features", {}))
 
     def without_features(self, out: Path) -> Crates:
         """Type-checks the published crates without their features. The tests turn the features on, so cargo has not done that."""
         plain: Crates = {}
-        for package, folder in PUBLISHED.items():
+        for package, folder in self.published.items():
             name = crate_of(package)
             crates = {other: file for other, file in self.crates(package).items() if not other.startswith("lovebird")}
             arguments = ["--crate-type=lib", f"--crate-name={name}", "--emit=metadata", "--cap-lints=allow", "-Cmetadata=plain"]

@@ -4,9 +4,11 @@
 examples' simulators instead.
 
 Each program and each test is type-checked. Linking takes several times as long, so the script builds and runs only the tests.
+An example that has the same files in several releases is checked once.
 """
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -14,6 +16,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from built import ROOT, Built, crate_of
+
+# The path and the content of each file of an example.
+Files = frozenset[tuple[Path, bytes]]
 
 # A released test may expect the lack of something that was added later. Only those expectations are changed, and never a
 # program. Each entry has a commit, a file, a text in it, and its replacement.
@@ -38,14 +43,14 @@ def update_expectations(commit: str, examples: Path) -> None:
 
 
 def has_tests(folder: Path) -> bool:
-    return any("#[cfg(test)]" in file.read_text() for file in folder.rglob("*.rs"))
+    return any(re.search(r"#\[(tokio::)?test\b", file.read_text()) for file in folder.rglob("*.rs"))
 
 
 def check(built: Built, example: Path, out: Path) -> bool:
     out = out / example.name
     is_simulated = any("madsim" in flag for flag in built.flags)
     is_package = (example / "Cargo.toml").exists()
-    if is_simulated and not (example / "src/simulation.rs").exists():
+    if is_simulated and not (is_package and "#[cfg(madsim)]" in (example / "src/main.rs").read_text()):
         return True
     crates = built.crates(example.name if is_package else "lovebird")
     told = os.environ | {"CARGO_PKG_NAME": example.name, "CARGO_PKG_VERSION": "0.0.0", "CARGO_MANIFEST_DIR": str(example)}
@@ -85,19 +90,26 @@ def check(built: Built, example: Path, out: Path) -> bool:
     return True
 
 
-def check_release(built: Built, commit: str) -> bool:
+def files_of(example: Path) -> Files:
+    return frozenset((file.relative_to(example.parent), file.read_bytes()) for file in example.rglob("*") if file.is_file())
+
+
+def check_release(built: Built, commit: str, checked: set[Files]) -> bool:
+    """Leaves out the examples in `checked`, and adds the others to it."""
     print(f"the examples of {commit}", flush=True)
     with tempfile.TemporaryDirectory() as name, ThreadPoolExecutor(os.cpu_count()) as pool:
         archive = subprocess.run(["git", "archive", commit, "examples"], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
         subprocess.run(["tar", "-x", "-C", name], input=archive, check=True)
         update_expectations(commit, Path(name, "examples"))
-        examples = sorted(Path(name, "examples").iterdir())
+        examples = [example for example in sorted(Path(name, "examples").iterdir()) if files_of(example) not in checked]
+        checked.update(map(files_of, examples))
         return all(list(pool.map(lambda example: check(built, example, Path(name, "out")), examples)))
 
 
 def main(commits: str, *command: str) -> bool:
     built = Built(ROOT, list(command))
-    return all([check_release(built, commit) for commit in commits.split(",")])
+    checked: set[Files] = set()
+    return all([check_release(built, commit, checked) for commit in commits.split(",")])
 
 
 if __name__ == "__main__":

@@ -15,21 +15,21 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from built import PUBLISHED, ROOT, Built, Crates, crate_of
+from built import ROOT, Built, Crates, crate_of, find_published
 from syntax import Api, Generics, Json, Syntax, Unnameable, angled, kind_of
 
 OUT = ROOT / "tests/promises/api"
 
 # Only Lovebird's own crates use these, so their interfaces may change.
 INTERNAL = ("lovebird-backup", "lovebird-sqlite-vfs")
-PROMISED = {package: folder for package, folder in PUBLISHED.items() if package not in INTERNAL}
+PROMISED = [package for package in find_published(ROOT) if package not in INTERNAL]
 CRATES = [crate_of(package) for package in PROMISED]
 
 # Traits that only the compiler can name.
 UNSTABLE = ("Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone")
 
 # Traits that programs get from a blanket impl, and cannot implement.
-SEALED = ("lovebird_core::service::Service", "lovebird_core::format::codec::Data")
+SEALED = ("lovebird_core::service::Service", "lovebird_core::format::codec::Data", "lovebird_feeds::jobs::JobStore")
 
 
 class Guess(str):
@@ -356,12 +356,13 @@ def write(commit: str, builds: dict[str, tuple[Api, Built]], scratch: Path) -> N
 
 def describe(built: Built, out: Path, with_features: bool) -> Api:
     """Lets rustdoc describe each published crate of a build as JSON."""
-    for package, folder in PROMISED.items():
+    for package in PROMISED:
         name = crate_of(package)
         crates = built.crates(package)
         if not crates.pop(name, None):
             continue
-        _, *arguments = built.rustc(built.root / folder / "src/lib.rs", crates, f"--crate-name={name}", f"--out-dir={out}")
+        source = built.root / built.published[package] / "src/lib.rs"
+        _, *arguments = built.rustc(source, crates, f"--crate-name={name}", f"--out-dir={out}")
         if with_features:
             arguments += [f'--cfg=feature="{feature}"' for feature in built.features(package)]
         command = ["rustdoc", *arguments, "-Zunstable-options", "--output-format=json", "--cap-lints=allow"]

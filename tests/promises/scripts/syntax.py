@@ -18,6 +18,7 @@ FOREIGN = {
     "tokio::net": "tokio::net",
     "axum_core::response": "axum::response",
     "axum_core::extract": "axum::extract",
+    "proptest::strategy": "proptest::strategy",
     "madsim::sim::task": "madsim::task",
     "madsim::sim::runtime": "madsim::runtime",
 }
