@@ -3,31 +3,35 @@
 A *tour* (`tours.py`) uses the programs as a script would, and notes *facts*, such as `lovebird status: .nodes[].term is a number`.
 `tests/promises/interface` holds the facts of the releases. Each of them must still hold. New facts are welcome.
 
-    interface.py check  TOUR,… NAME=PROGRAM…
-    interface.py record TOUR,… NAME=PROGRAM…     with the programs of a new release; adds its facts
+    interface.py check  TOUR,… FOLDER
+    interface.py record TOUR,… FOLDER     with the programs of a new release; adds its facts
+
+FOLDER has the programs, as `target/debug` does. PYTHONPATH must have `tests/python`.
 """
 
-import http.client
 import json
 import re
-import socket
 import subprocess
 import sys
 import tempfile
-import time
 import traceback
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
+
+from harness import http
+from harness.ports import Ports
+from harness.processes import Process, attempt
+from harness.programs import program
+from harness.waiting import PATIENCE_SECONDS
 
 FACTS = Path(__file__).resolve().parents[1] / "interface"
 
 # A field can be null or a list empty for a moment, for example during an election. So a release's facts are those of all these runs, and a
 # check has this many runs to see each fact.
 RUNS = 3
-
-WAIT_SECONDS = 60
 
 # Scripts compare the values of these fields with fixed words.
 WORDS = {"done", "standing", "outcome", "health", "kind", "model", "verdict", "operation", "type", "result"}
@@ -58,52 +62,33 @@ def holds(fact: str, seen: set[str]) -> bool:
     return fact in seen or (fact.endswith(" exists") and any(other.startswith(fact.removesuffix("exists") + "is ") for other in seen))
 
 
-def until(what: str, condition: Callable[[], Any]) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"waited in vain until {what}")
-        time.sleep(0.05)
+class Tour(ExitStack):
+    """Runs programs in a temporary folder, and notes what they do. In a command line, `{name}` stands for a free address."""
 
-
-class Tour:
-    """Runs programs in a temporary folder, and notes what they do. In a command line or a path, `{name}` stands for a free address."""
-
-    def __init__(self, programs: dict[str, str], folder: Path) -> None:
-        self.programs, self.folder = programs, folder
+    def __init__(self, build: Path) -> None:
+        super().__init__()
+        self.build = build
+        self.folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        self.ports = self.enter_context(Ports())
         self.facts: set[str] = set()
         self.addresses: dict[str, str] = {}
-        self.reserved: list[socket.socket] = []
-        self.running: dict[str, subprocess.Popen[bytes]] = {}
-
-    def close(self) -> None:
-        for name in list(self.running):
-            self.kill(name)
-        for reserved in self.reserved:
-            reserved.close()
+        self.running: dict[str, Process] = {}
 
     def address(self, name: str) -> str:
-        # A socket that is bound but does not listen keeps other processes from being given the port. A node can still listen there.
         if name not in self.addresses:
-            reserved = socket.socket()
-            reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            reserved.bind(("127.0.0.1", 0))
-            self.reserved.append(reserved)
-            self.addresses[name] = f"127.0.0.1:{reserved.getsockname()[1]}"
+            self.addresses[name] = self.ports.reserve()
         return self.addresses[name]
 
-    def command(self, line: str) -> list[str]:
-        program, *arguments = re.sub(r"\{(\w+)\}", lambda found: self.address(found[1]), line).split()
-        return [self.programs[program], *arguments]
+    def command(self, line: str) -> list[object]:
+        name, *arguments = re.sub(r"\{(\w+)\}", lambda found: self.address(found[1]), line).split()
+        return [program(name, self.build), *arguments]
 
     def note(self, subject: str, facts: Iterator[str] | list[str]) -> None:
         self.facts.update(f"{subject}: {fact}" for fact in facts)
 
     def quietly(self, line: str) -> subprocess.CompletedProcess[str]:
         """Runs a command without noting anything."""
-        return subprocess.run(
-            self.command(line), cwd=self.folder, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=2 * WAIT_SECONDS
-        )
+        return attempt(*self.command(line), cwd=self.folder, seconds=2 * PATIENCE_SECONDS)
 
     def run(self, line: str, case: str = "", progress: bool = False, depth: int = 99) -> list[Any]:
         """Notes the exit code and all JSON of a command. Whether a command has time to print progress is mostly chance."""
@@ -141,33 +126,36 @@ class Tour:
                 self.note(line, facts)
 
     def start(self, name: str, line: str) -> None:
-        with open(self.folder / f"{name}.log", "ab") as log:
-            self.running[name] = subprocess.Popen(self.command(line), cwd=self.folder, stdin=subprocess.PIPE, stdout=log, stderr=log)
+        process = Process(*self.command(line), log=self.folder / f"{name}.log", cwd=self.folder)
+        self.running[name] = self.enter_context(process)
 
     def stop(self, name: str, subject: str) -> None:
         """Notes the exit code after SIGTERM."""
-        self.running[name].terminate()
-        self.note(subject, [f"exits with {self.running[name].wait(WAIT_SECONDS)} after SIGTERM"])
-        self.kill(name)
+        self.note(subject, [f"exits with {self.running.pop(name).stop()} after SIGTERM"])
 
     def kill(self, name: str) -> None:
-        with self.running.pop(name) as process:
-            process.kill()
+        self.running.pop(name).close()
+
+    def printed(self, name: str) -> list[Any]:
+        """The lines of JSON that a started program has printed."""
+        lines = (self.folder / f"{name}.log").read_text().splitlines()
+        return [json.loads(line) for line in lines if line.startswith("{")]
 
     def send(self, server: str, request: str, headers: dict[str, str] | None = None) -> tuple[int, str, str]:
-        """Sends `METHOD PATH [BODY]`. Returns status, content type and body, or the first event of a stream. Status 0 is no answer."""
-        method, path, *body = request.split(" ", 2)
-        connection = http.client.HTTPConnection(self.address(server), timeout=WAIT_SECONDS)
+        """Sends `METHOD PATH [BODY]`. Returns status, content type and body. Status 0 is no answer.
+
+        Each character of BODY is one byte. Of a stream, the result has the fields of the first event, as JSON.
+        """
+        method, path, *rest = request.split(" ", 2)
+        body = rest[0].encode("latin-1") if rest else None
         try:
-            connection.request(method, path, *body, headers=headers or {})
-            reply = connection.getresponse()
-            content = reply.getheader("content-type", "").split(";")[0]
-            text = b"".join(iter(reply.readline, b"\n")) if content == "text/event-stream" else reply.read()
-            return reply.status, content, text.decode(errors="replace")
+            with http.stream(self.address(server), path, body, method=method, headers=headers) as reply:
+                content = reply.getheader("content-type", "").split(";")[0]
+                if content == "text/event-stream":
+                    return reply.status, content, json.dumps(next(http.events(reply)))
+                return reply.status, content, reply.read().decode(errors="replace")
         except ConnectionError:
             return 0, "", ""
-        finally:
-            connection.close()
 
     def ask(self, server: str, request: str, case: str = "", headers: dict[str, str] | None = None) -> None:
         """Notes the status, the content type and the JSON of a reply."""
@@ -177,24 +165,21 @@ class Tour:
         if content == "application/json":
             self.note(subject, shape(json.loads(text)))
         elif content == "text/event-stream":
-            event = dict(line.split(": ", 1) for line in text.splitlines())
+            event = json.loads(text)
             # An id that is more than a log index differs from run to run.
             first = f"the id {event['id']}" if event["id"].isdigit() else "an id"
             self.note(subject, [f"begins with {first}", *shape(json.loads(event["data"]), "data")])
 
 
-def facts_of(tour: Callable[[Tour], None], programs: dict[str, str]) -> tuple[set[str], bool]:
+def facts_of(tour: Callable[[Tour], None], build: Path) -> tuple[set[str], bool]:
     """The facts of one run, and whether the run has reached its end."""
-    with tempfile.TemporaryDirectory() as folder:
-        state = Tour(programs, Path(folder))
+    with Tour(build) as state:
         try:
             tour(state)
             return state.facts, True
         except Exception:
             traceback.print_exc()
             return state.facts, False
-        finally:
-            state.close()
 
 
 def released(name: str) -> set[str]:
@@ -202,11 +187,11 @@ def released(name: str) -> set[str]:
     return set(file.read_text().splitlines()) if file.exists() else set()
 
 
-def check(tour: Callable[[Tour], None], programs: dict[str, str]) -> bool:
+def check(tour: Callable[[Tour], None], build: Path) -> bool:
     missing = released(tour.__name__)
     assert missing, f"the tour {tour.__name__} has no facts"
     for run in range(1, RUNS + 1):
-        seen, _ = facts_of(tour, programs)
+        seen, _ = facts_of(tour, build)
         missing = {fact for fact in missing if not holds(fact, seen)}
         if not missing:
             print(f"the released interface, {tour.__name__}: kept (run {run})", flush=True)
@@ -215,8 +200,8 @@ def check(tour: Callable[[Tour], None], programs: dict[str, str]) -> bool:
     return False
 
 
-def record(tour: Callable[[Tour], None], programs: dict[str, str]) -> bool:
-    runs = [facts_of(tour, programs) for _ in range(RUNS)]
+def record(tour: Callable[[Tour], None], build: Path) -> bool:
+    runs = [facts_of(tour, build) for _ in range(RUNS)]
     if not all(has_ended for _, has_ended in runs):
         return False
     facts = {fact for seen, _ in runs for fact in seen if all(holds(fact, other) for other, _ in runs)}
@@ -224,13 +209,12 @@ def record(tour: Callable[[Tour], None], programs: dict[str, str]) -> bool:
     return True
 
 
-def main(action: str, names: str, *given: str) -> bool:
+def main(action: str, names: str, folder: str) -> bool:
     import tours
 
-    programs = {name: str(Path(path).resolve(strict=True)) for name, path in (each.split("=", 1) for each in given)}
     act = {"check": check, "record": record}[action]
     with ThreadPoolExecutor() as pool:
-        return all(list(pool.map(lambda name: act(getattr(tours, name), programs), names.split(","))))
+        return all(list(pool.map(lambda name: act(getattr(tours, name), Path(folder)), names.split(","))))
 
 
 if __name__ == "__main__":

@@ -1,26 +1,35 @@
-"""Upgrades clusters with feeds, a stream job and states on disk under load, and rolls them back.
+"""Upgrades clusters with feeds, stream jobs, a source and states on disk under load, and rolls them back.
 
-    test_upgrade.py OLD_FOLDER NEW_FOLDER [WORKLOAD …]
+    test_upgrade.py RELEASE OLD_FOLDER NEW_FOLDER [WORKLOAD …]
 
 Each folder has the programs `lovebird`, `ledger`, `sql-service` and `pipeline`. `.ci/upgrade` builds them.
+From release 0.2.2 on, an archive follows each cluster, and there is the workload `source`. That one needs
+the program `pgbench`, and Debian's packages postgresql and kcat. PYTHONPATH must have `tests/python`.
+
 A client repeats each write with its key until it is acknowledged, so each result can be checked exactly.
 """
 
-import http.client
-import itertools
 import json
+import re
 import shutil
 import sys
-import tempfile
 import threading
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
+from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
+from subprocess import DEVNULL, PIPE
 
-from interface import WAIT_SECONDS, Tour, until
-from tours import PEERS
+from harness import http
+from harness.cluster import Cluster
+from harness.postgres import Postgres
+from harness.processes import Process, run
+from harness.programs import program
+from harness.waiting import eventually, until
+from tours import ACCOUNTS
 
 NODES = (1, 2, 3)
 
@@ -29,49 +38,65 @@ def others(node):
     return [other for other in NODES if other != node]
 
 
-def eventually(check):
-    """Repeats a function until its assertions hold, and returns its result."""
-    deadline = time.monotonic() + WAIT_SECONDS
-    while True:
-        try:
-            return check()
-        except AssertionError:
-            if time.monotonic() > deadline:
-                raise
-        time.sleep(0.1)
-
-
 def assert_equal(found, expected):
     assert found == expected, f"found {found}, expected {expected}"
 
 
-class Ledger:
+class Workload:
+    """A program with its client. A subclass defines `write`, `operate` and `check`, and any of these."""
+
+    has_many_groups = True
+    flags = ()
+
+    # The steps follow `group`. At a node's restart, `further_groups` get a snapshot too.
+    group = "0"
+    further_groups = ()
+
+    # Whether a restored cluster can take further writes.
+    continues_after_restore = True
+
+    def set_up(self, cluster):
+        """Runs before the first node starts."""
+
+    def node_flags(self, node):
+        return []
+
+    def prepare(self, cluster):
+        """Runs before the first write."""
+
+    def check_output(self, cluster, count):
+        """Checks what the feeds have delivered, also under load."""
+
+    def check_at_rest(self, cluster):
+        """Runs once after each period of load, and after each restore."""
+
+    def check_new_rules(self, cluster):
+        """Runs after the hold has ended."""
+
+    def end_clients(self):
+        """Runs before the upgraded cluster stops. Only restores follow."""
+
+
+class Ledger(Workload):
     """A state on disk, whose events a feed delivers exactly once into a file."""
 
     program = "ledger"
-    has_many_groups = True
 
     def __init__(self, flags, group):
-        self.flags = f"{flags} --sink sink"
+        self.flags = (*flags.split(), "--sink=sink")
         self.group = group
-
-    def prepare(self, cluster):
-        """The service creates its table by itself."""
 
     def write(self, cluster, number):
         answer = cluster.post("/commands", {"account": "ann", "bytes": 100}, key=number)
         assert_equal(answer["reply"], number)
 
     def operate(self, cluster):
-        cluster.tool("feeds pause entries", build="old")
+        cluster.operate("feeds pause entries", build="old")
         cluster.wait_for_writes()
-        cluster.tool("feeds resume entries", build="new")
+        cluster.operate("feeds resume entries", build="new")
 
     def check(self, cluster, node, count):
-        assert_equal(cluster.request(node, 'POST /queries?read=stale&key=ann "ann"')["answer"], count)
-
-    def check_new_rules(self, cluster):
-        """This service behaves the same under all rules."""
+        assert_equal(cluster.call("/queries?read=stale&key=ann", "ann", node=node)["answer"], count)
 
     def check_output(self, cluster, count):
         file = cluster.folder / "sink/events.json"
@@ -80,13 +105,11 @@ class Ledger:
         assert_equal(events, [["ann", number] for number in range(1, max(count, len(events)) + 1)])
 
 
-class Sql:
+class Sql(Workload):
     """SQL statements, whose random numbers and times must be the same in both builds."""
 
     program = "sql-service"
     has_many_groups = False
-    flags = ""
-    group = "0"
 
     def __init__(self):
         self.rows = {}
@@ -103,11 +126,13 @@ class Sql:
         assert_equal(row, self.rows[number])
 
     def operate(self, cluster):
-        assert "error" in self.defer(cluster)
-        assert_equal(cluster.tool("audit", build="old")["difference"], None)
+        is_refused = "error" in self.defer(cluster)
+        assert_equal(is_refused, cluster.operate("versions")["in_force"]["library"] < 6)
+        assert_equal(is_refused, cluster.release == "0.2.1")
+        assert_equal(cluster.operate("audit", build="old")["difference"], None)
 
     def check(self, cluster, node, count):
-        answer = cluster.request(node, 'POST /db/query?level=none ["SELECT * FROM draws ORDER BY id"]')
+        answer = cluster.call("/db/query?level=none", ["SELECT * FROM draws ORDER BY id"], node=node)
         assert_equal(answer["results"][0].get("values"), [self.rows[at] for at in range(1, count + 1)])
 
     def defer(self, cluster):
@@ -118,16 +143,11 @@ class Sql:
     def check_new_rules(self, cluster):
         eventually(lambda: assert_equal(self.defer(cluster), {}))
 
-    def check_output(self, cluster, count):
-        """This service has no feed."""
 
-
-class Pipeline:
+class Pipeline(Workload):
     """A stream job that joins a topic with a table, and sums it by windows. `pipeline.rs` is the program."""
 
     program = "pipeline"
-    has_many_groups = True
-    flags = ""
     group = "revenue.v1/0"
     prices = (("tea", 3), ("jam", 50), ("rye", 700), ("fig", 9000))
 
@@ -143,22 +163,19 @@ class Pipeline:
         cluster.post("/sales", {"item": item, "second": number})
 
     def operate(self, cluster):
-        cluster.tool("jobs reprocess revenue 2", build="new")
-        cluster.tool("jobs switch revenue 2", build="old")
+        cluster.operate("jobs reprocess revenue 2", build="new")
+        cluster.operate("jobs switch revenue 2", build="old")
         cluster.wait_for_writes()
-        cluster.tool("jobs switch revenue 1", build="new")
+        cluster.operate("jobs switch revenue 1", build="new")
 
     def check(self, cluster, node, count):
         sales = Counter(self.sale(number) for number in range(1, count + 1))
         for (item, price), sold in sales.items():
-            assert_equal(cluster.request(node, f'POST /totals "{item}"'), price * sold)
-        assert_equal(sorted(cluster.request(node, "GET /reports")), self.reports(count))
-
-    def check_new_rules(self, cluster):
-        """This job behaves the same under all rules."""
+            assert_equal(cluster.call("/totals", item, node=node), price * sold)
+        assert_equal(sorted(cluster.call("/reports", node=node)), self.reports(count))
 
     def check_output(self, cluster, count):
-        assert_equal(set(self.reports(count)) - set(cluster.request(1, "GET /reports")), set())
+        assert_equal(set(self.reports(count)) - set(cluster.call("/reports", node=1)), set())
 
     def reports(self, count):
         """The lines of the windows after which every item was sold again. Those are surely closed."""
@@ -170,72 +187,192 @@ class Pipeline:
         return sorted(f"{item} {start} {total}" for (item, start), total in sums.items())
 
 
-class Cluster(Tour):
+class Source(Workload):
+    """Two sources follow a table of PostgreSQL. One feeds a job on disk, and one a topic that Kafka's consumers read.
+
+    The consumer group `steady` has two members that run all the time. The group `rounds` reads only at rest, so
+    it needs the offset that it has committed under the previous build.
+    """
+
+    program = "pgbench"
+    group = "lookup.v1/0"
+    further_groups = ("lovebird.sources/0", "lovebird.kafka/0", "accounts/0", "changes/0")
+
+    # The slots in PostgreSQL are ahead of a restored cluster.
+    continues_after_restore = False
+
+    def set_up(self, cluster):
+        self.postgres = cluster.enter_context(Postgres("fsync=off"))
+        self.postgres.sql(ACCOUNTS)
+        # A process for each write would take more processor time than the nodes do.
+        psql = [self.postgres.programs / "psql", "-XqAt", "--set=ON_ERROR_STOP=1", self.postgres.url]
+        self.psql = cluster.enter_context(Process(*psql, stdout=PIPE, bufsize=0))
+        self.flags = (f"--postgres={self.postgres.url}", "--with=accounts,changes,job")
+        self.kafka = cluster.reserve_addresses()
+        self.read_in_rounds = 0
+        self.is_restored = False
+
+    def node_flags(self, node):
+        return [f"--kafka={self.kafka[node]}"]
+
+    def prepare(self, cluster):
+        until("each source has a slot", lambda: len(self.slots()) == 2)
+        for source in ("accounts", "changes"):
+            cluster.feed(source, lambda row: row["state"] == "running")
+        self.first_slots = self.slots()
+        assert re.fullmatch(r"lovebird_accounts_[0-9a-f]{8}", self.first_slots[0]), self.first_slots
+        until("the offsets have a group", lambda: "lovebird.kafka/0" in cluster.groups())
+        self.outputs = [cluster.folder / f"steady-{member}" for member in "ab"]
+        self.members = []
+        for output in self.outputs:
+            with output.open("w") as file:
+                member = Process(*self.consumer("steady"), stdout=file, stderr=DEVNULL)
+            self.members.append(cluster.enter_context(member))
+
+    def slots(self):
+        return self.postgres.sql("SELECT slot_name FROM pg_replication_slots ORDER BY 1").split()
+
+    def consumer(self, group, *flags):
+        settings = ["auto.offset.reset=earliest", "fetch.wait.max.ms=100", "reconnect.backoff.max.ms=500"]
+        settings += ["session.timeout.ms=10000", "heartbeat.interval.ms=1000"]
+        options = [part for setting in settings for part in ("-X", setting)]
+        return ["kcat", "-quE", *flags, "-b", ",".join(self.kafka.values()), *options, "-G", group, "changes"]
+
+    def read_to_the_end(self, group):
+        return self.numbers(run(*self.consumer(group, "-e")))
+
+    def numbers(self, text):
+        """The rows in a consumer's output. Its last line may be unfinished."""
+        return [json.loads(line)["insert"]["aid"] for line in text.split("\n")[:-1]]
+
+    def write(self, cluster, number):
+        if not self.is_restored:
+            insert = f"INSERT INTO pgbench_accounts VALUES ({number}, 1, {7 * number}) ON CONFLICT DO NOTHING"
+            self.psql.stdin.write(f"{insert}; SELECT 'done';\n".encode())
+            assert_equal(self.psql.stdout.readline(), b"done\n")
+
+    def operate(self, cluster):
+        cluster.operate("feeds pause accounts", build="old")
+        cluster.wait_for_writes()
+        cluster.operate("feeds resume accounts", build="new")
+
+    def check_job(self, cluster, node, keys, count):
+        [rows] = cluster.call("/jobs/lookup/queries", keys, node=node)["answers"]
+        expected = [7 * key if key <= count else None for key in keys]
+        assert_equal([row and row["abalance"] for row in rows], expected)
+
+    def check(self, cluster, node, count):
+        self.check_job(cluster, node, list(range(1, count + 2)), count)
+        keys = [0]
+        while rows := cluster.call(f"/tables/accounts/rows?read=stale&after={keys[-1]}", node=node)["rows"]:
+            keys += [row["key"] for row in rows]
+        assert_equal(keys[1:], list(range(1, count + 1)))
+
+    def check_output(self, cluster, count):
+        self.check_job(cluster, None, list(range(1, count + 1)), count)
+        # After the loss of its coordinator, a group may get a message twice.
+        seen = {number for output in self.outputs for number in self.numbers(output.read_text())}
+        assert_equal(set(range(1, count + 1)) - seen, set())
+
+    def check_at_rest(self, cluster):
+        rows = list(range(1, cluster.written + 1))
+        if self.is_restored:
+            # At each restored moment, `rounds` had read everything.
+            assert_equal(self.read_to_the_end("rounds"), [])
+            assert_equal(self.read_to_the_end("new"), rows)
+            return
+        assert_equal(self.read_to_the_end("rounds"), rows[self.read_in_rounds :])
+        self.read_in_rounds = cluster.written
+        # A source that had begun again would have another slot.
+        assert_equal(self.slots(), self.first_slots)
+
+    def end_clients(self):
+        for member in self.members:
+            member.close()
+        self.postgres.stop()
+        self.is_restored = True
+
+
+@dataclass
+class Moment:
+    """A moment at rest, to which a cluster can be restored."""
+
+    name: str
+    written: int
+    time: datetime
+
+
+class Deployment(Cluster):
     """The nodes of one workload, its client, and the steps of an operator."""
 
-    def __init__(self, folders, folder, workload):
-        programs = {}
-        for build, source in folders.items():
-            programs[f"{build}-node"] = str(source / workload.program)
-            programs[f"{build}-tool"] = str(source / "lovebird")
-        super().__init__(programs, folder)
+    def __init__(self, release, folders, workload):
+        super().__init__(program(workload.program, folders["old"]), tool=program("lovebird", folders["new"]))
+        self.release = release
+        self.folders = folders
         self.workload = workload
         self.written = 0
-        self.turns = itertools.cycle(NODES)
         self.load = None
-        (folder / "sink").mkdir()
-
-    def request(self, node, line, headers=None):
-        try:
-            status, _, text = self.send(f"http{node}", line, headers)
-        except http.client.HTTPException as error:
-            raise AssertionError(f"node {node} broke off its answer") from error
-        if status not in (0, 200, 503, 504):
-            raise RuntimeError(f"node {node} refuses `{line}` with {status}: {text}")
-        assert status == 200, f"node {node} answers `{line}` with {status}: {text}"
-        return json.loads(text)
+        self.follower = None
+        self.metrics = self.ports.reserve()
+        # A node that repairs itself would hide that it cannot read the other build's files.
+        self.flags = ["--cluster=upgrade", "--election-ms=1000", "--keep-records=2", "--no-repair"]
+        (self.folder / "sink").mkdir()
 
     def post(self, path, body, key=None):
-        """Tries the nodes in turn until one acknowledges the request."""
-        headers = {} if key is None else {"Idempotency-Key": f"write-{key}"}
-        return eventually(lambda: self.request(next(self.turns), f"POST {path} {json.dumps(body)}", headers))
+        return self.call(path, body, headers={} if key is None else {"Idempotency-Key": f"write-{key}"})
 
-    def tool(self, command, nodes=NODES, build="new"):
-        """Repeats a command until it succeeds: on a busy machine, a leader may refuse a successor."""
-        addresses = " ".join(f"--node {{raft{node}}}" for node in nodes)
-
-        def attempt():
-            done = self.quietly(f"{build}-tool {command} --json {addresses}")
-            assert done.returncode == 0, f"the {build} tool fails at `{command}`: {done.stderr}"
-            return json.loads(done.stdout.splitlines()[-1])
-
-        return eventually(attempt)
+    def operate(self, command, nodes=None, build="new"):
+        return self.tool(*command.split(), nodes=nodes, program=program("lovebird", self.folders[build]))
 
     def status(self, node):
-        answer = self.tool(f"status --group {self.workload.group}", [node])
+        answer = self.operate(f"status --group {self.workload.group}", [node])
         return answer["nodes"][0]["status"]
 
-    def snapshot(self, node):
-        self.tool(f"snapshot --group {self.workload.group}", [node])
+    def snapshot(self, node, *further_groups):
+        for group in (self.workload.group, *further_groups):
+            self.operate(f"snapshot --group {group}", [node])
 
-    def start_node(self, node, build, data="data", peers=PEERS):
-        own = f"--id {node} --data {data}{node} --http {{http{node}}} --raft {{raft{node}}} {peers}"
-        common = "--cluster upgrade --election-ms 1000 --keep-records 2 --until-stdin-ends"
-        # A node that repairs itself would hide that it cannot read the other build's files.
-        self.start(f"node{node}", f"{build}-node node {own} {common} --no-repair {self.workload.flags}")
-
-    def wait_until_ready(self, node):
-        def is_ready():
-            assert self.running[f"node{node}"].poll() is None, f"node {node} has ended"
-            return self.send(f"http{node}", "GET /ready")[0] == 200
-
-        until(f"node {node} is ready", is_ready)
+    def start_node(self, node, build):
+        flags = [*self.workload.flags, *self.workload.node_flags(node)]
+        self.start(node, program=program(self.workload.program, self.folders[build]), flags=flags)
 
     def stop_node(self, node):
-        process = self.running[f"node{node}"]
-        process.terminate()
-        assert_equal(process.wait(WAIT_SECONDS), 0)
-        self.kill(f"node{node}")
+        assert_equal(self.stop(node), 0)
+
+    def has_archive(self):
+        return self.release != "0.2.1"
+
+    def follow(self, build):
+        """Lets the tool of a build continue the archive, in the place of the one that runs."""
+        if not self.has_archive():
+            return
+        self.stop_following()
+        arguments = ["export", "--follow", "--out=archive", "--every=1s", f"--metrics={self.metrics}"]
+        command = self.tool_command(*arguments, program=program("lovebird", self.folders[build]))
+        self.follower = self.enter_context(
+            Process(*command, log=self.folder / "archive.log", cwd=self.folder)
+        )
+
+    def stop_following(self):
+        if self.follower:
+            assert_equal(self.follower.stop(), 0)
+        self.follower = None
+
+    def remember(self, name):
+        """Waits until the archive has all writes, and keeps a copy of the sink."""
+        begun = time.monotonic()
+
+        def is_archived():
+            assert self.follower.poll() is None, "the archive's tool has ended"
+            waited = time.monotonic() - begun
+            metrics = http.send(self.metrics, "/metrics").text()
+            ages = re.findall(r"^lovebird_archive_restore_point_age_seconds (.+)", metrics, re.MULTILINE)
+            return ages and float(ages[0]) < waited
+
+        if self.follower:
+            until("the archive is up to date", is_archived)
+        shutil.copytree(self.folder / "sink", self.folder / f"sink-{name}")
+        return Moment(name, self.written, datetime.now(UTC))
 
     @contextmanager
     def under_load(self):
@@ -263,14 +400,14 @@ class Cluster(Tour):
 
     def switch(self, node, build, crash=False):
         """Restarts a node with a build that must read the other's snapshot, and the records after it."""
-        self.snapshot(node)
+        self.snapshot(node, *self.workload.further_groups)
         self.wait_for_writes()
         if crash:
-            self.kill(f"node{node}")
+            self.kill(node)
         else:
             self.stop_node(node)
         self.start_node(node, build)
-        self.wait_until_ready(node)
+        self.ready(node)
 
     def catch_up_by_snapshot(self, node, build):
         """Keeps a node down until only a snapshot of the others can bring it back."""
@@ -285,13 +422,13 @@ class Cluster(Tour):
 
         until("the missing records are purged", is_purged)
         self.start_node(node, build)
-        self.wait_until_ready(node)
+        self.ready(node)
         until(f"node {node} has the snapshot", lambda: self.status(node)["snapshot"] > held)
 
     def lead(self, node, rest):
         """Lets `node` lead the workload's group, and `rest` all others. Their feeds must go on from there."""
         for group in self.groups():
-            self.tool(f"transfer {node if group == self.workload.group else rest} --group {group}")
+            self.operate(f"transfer {node if group == self.workload.group else rest} --group {group}")
         self.wait_for_writes()
         count = self.written
         eventually(lambda: self.workload.check_output(self, count))
@@ -299,34 +436,53 @@ class Cluster(Tour):
     def groups(self):
         if not self.workload.has_many_groups:
             return ["0"]
-        return ["0", "directory", *(group["group"] for group in self.tool("groups --all")["groups"])]
+        return ["0", "directory", *(group["group"] for group in self.operate("groups --all")["groups"])]
 
-    def check(self, nodes=NODES):
+    def check(self):
         """Without load: repeated writes have no effect, and each node has exactly the acknowledged ones."""
         for number in (1, self.written):
             self.workload.write(self, number)
-        for node in nodes:
+        for node in self.nodes:
             eventually(lambda node=node: self.workload.check(self, node, self.written))
         eventually(lambda: self.workload.check_output(self, self.written))
-        assert_equal(self.tool(f"audit --group {self.workload.group}", nodes)["difference"], None)
+        self.workload.check_at_rest(self)
+        assert_equal(self.operate(f"audit --group {self.workload.group}")["difference"], None)
         assert_equal(list(self.folder.glob("*/aside")), [])
+
+    def continue_from(self, moment, *source):
+        """Restores one node with the new build. The sink goes back to the same moment."""
+        self.restore(*source, name="upgrade")
+        self.written = moment.written
+        shutil.copytree(self.folder / f"sink-{moment.name}", self.folder / "sink", dirs_exist_ok=True)
+        self.start_node(1, "new")
+        self.ready()
+        if self.workload.continues_after_restore:
+            with self.under_load():
+                self.wait_for_writes()
+        self.check()
+        print(f"restored the moment {moment.name} from {source[0]}", flush=True)
 
 
 def upgrade_and_roll_back(cluster):
+    cluster.workload.set_up(cluster)
     for node in NODES:
         cluster.start_node(node, "old")
-    for node in NODES:
-        cluster.wait_until_ready(node)
+    cluster.ready()
     cluster.workload.prepare(cluster)
+    cluster.follow("old")
     with cluster.under_load():
         cluster.wait_for_writes()
     cluster.check()
-    backup = cluster.tool("export --out backups", build="old")["file"]
-    in_backup = cluster.written
-    shutil.copytree(cluster.folder / "sink", cluster.folder / "sink-of-backup")
+    backup = cluster.operate("export --out backups", build="old")["file"]
+    before = cluster.remember("before")
     has_many_groups = cluster.workload.has_many_groups
-    cluster.tool("versions --hold-all" if has_many_groups else "versions --hold 1", build="old")
+    if has_many_groups:
+        cluster.operate("versions --hold-all", build="old")
+    else:
+        in_force = cluster.operate("versions", build="old")["in_force"]["service"]
+        cluster.operate(f"versions --hold {in_force}", build="old")
 
+    # The old tool keeps the archive throughout the upgrade.
     with cluster.under_load():
         # One new node. It starts from an old node's crash, and later from an old node's snapshot.
         cluster.switch(1, "new", crash=True)
@@ -342,57 +498,49 @@ def upgrade_and_roll_back(cluster):
     cluster.check()
 
     # The hold allows the way back, even after all nodes have run the new build.
+    cluster.follow("new")
     with cluster.under_load():
         for node in NODES:
             cluster.switch(node, "old", crash=node == 1)
     cluster.check()
 
+    cluster.follow("old")
     with cluster.under_load():
         for node in NODES:
             cluster.switch(node, "new")
-        cluster.tool("versions --all --release" if has_many_groups else "versions --release")
+        cluster.follow("new")
+        cluster.operate("versions --all --release" if has_many_groups else "versions --release")
         cluster.wait_for_writes()
         cluster.workload.check_new_rules(cluster)
     cluster.check()
+    after = cluster.remember("after")
+    cluster.stop_following()
+    cluster.workload.end_clients()
     for node in NODES:
         cluster.stop_node(node)
     print(f"upgraded, rolled back and upgraded again, with {cluster.written} writes", flush=True)
 
-    # The new build continues from the old build's backup. The sink goes back to the same moment.
-    cluster.written = in_backup
-    shutil.copytree(cluster.folder / "sink-of-backup", cluster.folder / "sink", dirs_exist_ok=True)
-    cluster.tool(f"import {backup} --data restored1 --cluster upgrade --id 1 --address {{raft1}}", nodes=[])
-    cluster.start_node(1, "new", data="restored", peers="--peer 1={raft1}")
-    cluster.wait_until_ready(1)
-    cluster.turns = itertools.repeat(1)
-    with cluster.under_load():
-        cluster.wait_for_writes()
-    cluster.check([1])
-    print("restored from the old backup", flush=True)
+    # Both tools have written the archive. Its point from before the upgrade is all the work of the old build.
+    if cluster.has_archive():
+        run(cluster.lovebird(), "backups", cluster.folder / "archive", "--check")
+        cluster.continue_from(after, "archive")
+        cluster.continue_from(before, "archive", f"--until={before.time.isoformat(timespec='milliseconds')}")
+    cluster.continue_from(before, backup)
 
 
-WORKLOADS = {
-    "redb": Ledger("--store redb", "0"),
-    "sqlite": Ledger("--store sqlite --groups 1", "accounts/0"),
-    "sql": Sql(),
-    "job": Pipeline(),
-}
-
-
-def main(old, new, *names):
-    folders = {"old": Path(old).resolve(), "new": Path(new).resolve()}
-    for name in names or WORKLOADS:
-        print(f"the workload {name}", flush=True)
-        with (
-            tempfile.TemporaryDirectory() as folder,
-            closing(Cluster(folders, Path(folder), WORKLOADS[name])) as cluster,
-        ):
-            try:
-                upgrade_and_roll_back(cluster)
-            except Exception:
-                for log in sorted(cluster.folder.glob("*.log")):
-                    print(f"-- {log.name}", *log.read_text().splitlines()[-20:], sep="\n", flush=True)
-                raise
+def main(release, old, new, *names):
+    workloads = {
+        "redb": Ledger("--store redb", "0"),
+        "sqlite": Ledger("--store sqlite --groups 1", "accounts/0"),
+        "sql": Sql(),
+        "job": Pipeline(),
+    }
+    if release != "0.2.1":
+        workloads["source"] = Source()
+    for name in names or workloads:
+        print(f"the workload {name}, from release {release}", flush=True)
+        with Deployment(release, {"old": Path(old), "new": Path(new)}, workloads[name]) as cluster:
+            upgrade_and_roll_back(cluster)
 
 
 if __name__ == "__main__":

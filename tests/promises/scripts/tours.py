@@ -5,9 +5,16 @@ import shutil
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
 
-from interface import Tour, shape, until
+from harness.postgres import Postgres
+from harness.waiting import until
+from interface import Tour, shape
 
 PEERS = "--peer 1={raft1} --peer 2={raft2} --peer 3={raft3}"
+
+# The table that the program `pgbench` follows.
+ACCOUNTS = """
+    CREATE TABLE pgbench_accounts (aid int PRIMARY KEY, bid int DEFAULT 1, abalance int DEFAULT 0, filler text);
+    ALTER TABLE pgbench_accounts REPLICA IDENTITY FULL"""
 
 
 def flags(tour: Tour) -> None:
@@ -51,7 +58,7 @@ def dashboard(tour: Tour) -> None:
     view = json.loads(tour.send("page", "GET /view.json")[2])
     tour.note("GET /view.json", shape(view | {"events": [], "history": []}))
     tour.kill("dashboard")
-    tour.note("lovebird dashboard --json", shape(json.loads((tour.folder / "dashboard.log").read_text().splitlines()[0])))
+    tour.note("lovebird dashboard --json", shape(tour.printed("dashboard")[0]))
 
 
 def top_under_load(tour: Tour) -> None:
@@ -234,12 +241,14 @@ def sql(tour: Tour) -> None:
         *('POST /db/query ["SELECT a FROM t"]', 'POST /db/query ["DELETE FROM t"]', "POST /db/execute {"),
         *(f"GET /db/query?q=SELECT+*+FROM+t{option}" for option in options),
         *("GET /db/backup", "POST /db/load nonsense"),
+        *("GET /readyz", "GET /readyz?noleader", "GET /nodes", "GET /nodes?nonvoters&ver=2"),
+        *("GET /db/query?q=SELECT+*+FROM+t&raw_times", 'POST /db/execute ["EXPLAIN QUERY PLAN SELECT a FROM t"]'),
+        "POST /db/load CREATE TABLE dumped (a);",
     ):
         tour.ask("http1", request)
     tool(tour, "status", "export state")
     tour.run("lovebird unpack state state.sqlite --json")
     tour.run("lovebird unpack nowhere other.sqlite --json")
-    # `http.client` sends a text as Latin-1, so each byte arrives as it is.
     status, content, text = tour.send("http1", "POST /db/load " + (tour.folder / "state.sqlite").read_bytes().decode("latin-1"))
     tour.note("POST /db/load", [f"answers {status} with {content}", *shape(json.loads(text))])
     tour.stop("node1", "sql-service node")
@@ -304,6 +313,105 @@ def jobs(tour: Tour) -> None:
     tool(tour, "jobs reprocess nothing 1", "jobs reprocess revenue 2", 'jobs compare revenue 2 "tea"', "jobs switch revenue 2", "jobs")
     tool(tour, "feeds", "jobs delete revenue 2", "jobs delete revenue 1")
     tool(tour, "jobs", case="a version is deleted")
+
+
+def mounts(tour: Tour) -> None:
+    """The routes of a topic, a table, a job and a further service, and the rule for web pages."""
+    start_server(tour, "market", "--zone west --trusted-origin https://shop.example")
+    order = 'POST /topics/orders {"item":"tea","count":1}'
+    price = "PUT /tables/prices/rows/tea 3"
+    visit = 'POST /services/visits/commands "tea"'
+    total = 'POST /jobs/totals/queries "tea"'
+    for request in (order, price, visit, total):
+        until_taken(tour, request)
+    for request in (
+        *(order, "POST /topics/orders {", "GET /topics/orders/events?from=1", "POST /topics/nothing 1"),
+        *(price, "PUT /tables/prices/rows/tea {", "DELETE /tables/prices/rows/jam"),
+        *(f"GET /tables/prices/rows{rest}" for rest in ("", "/tea", "/jam", "?after=a&limit=1", "?limit=0")),
+        'POST /tables/prices/commands {"put":{"key":"tea","value":4}}',
+        *('POST /tables/prices/queries {"get":{"key":"tea"}}', "GET /tables/prices/events?from=1"),
+        *(total, "POST /jobs/totals/queries 1", visit, 'POST /services/visits/queries "tea"'),
+    ):
+        tour.ask("http1", request)
+    for origin in ("https://shop.example", "https://other.example"):
+        tour.ask("http1", order, f"Origin: {origin}", {"Origin": origin})
+    tool(tour, "keys --all", "keys --group orders --max-keys 2000000", "keys --max-keys 2000000", "use-reserve")
+    tool(tour, "status", "members", "groups --all", case="with zones")
+
+
+def archives(tour: Tour) -> None:
+    start_server(tour, "arithmetic")
+    until_taken(tour, "POST / x+=1")
+    tour.start("follower", "lovebird export --follow --out archive --every 1s --metrics {metrics} --json --node {raft1}")
+    until("the archive has a point", lambda: '"event":"point"' in (tour.folder / "follower.log").read_text())
+    tour.ask("metrics", "GET /metrics", "archive")
+    tour.note("GET /metrics (archive)", metric_names(tour.send("metrics", "GET /metrics")[2]))
+    tour.stop("follower", "lovebird export --follow")
+    for line in tour.printed("follower"):
+        tour.note("lovebird export --follow --json", shape(line))
+
+    tool(tour, "export --out backups")
+    for place in ("archive", "backups", "nowhere"):
+        tour.run(f"lovebird backups {place} --json")
+        tour.run(f"lovebird backups {place} --check --json")
+    tour.run("lovebird backups archive --check --since 2020-01-01T00:00:00Z --json")
+    new_node = "--json --cluster copy --id 1 --address {copy}"
+    for data, until_flag in (("newest", ""), ("by-index", "--until 1 "), ("too-early", "--until 2020-01-01T00:00:00Z ")):
+        tour.run(f"lovebird import archive {until_flag}--data {data} {new_node}")
+    next((tour.folder / "archive").glob("*/snapshots/*.0")).write_text("damaged")
+    tour.run("lovebird backups archive --check --json", "damaged")
+
+
+def metric_names(text: str) -> list[str]:
+    return [f"has {line.split()[0]}" for line in text.splitlines() if line.startswith("lovebird_")]
+
+
+def skips(tour: Tour) -> None:
+    """A command panics, and its replica waits until the operator skips it."""
+    start_server(tour, "ledger", "--failed-records park")
+    until_taken(tour, ENTRY)
+    until_shown(tour, "versions", '"in_force":{"service":1,"library":6')
+    record = json.loads(tour.send("http1", ENTRY)[2])["index"] + 1
+    tour.addresses["record"] = str(record)
+    fails = '{"account":"panic","bytes":1}'
+    key = {"Idempotency-Key": "ann/1"}
+    until("the command is sent", lambda: tour.send("http1", f"POST /commands?timeout_ms=500 {fails}", key)[0] == 504)
+    until_shown(tour, "skip", f'"index":{record}')
+    tool(tour, "skip", "status", case="parked")
+    tool(tour, "skip 999", "skip {record}")
+    tour.ask("http1", f"POST /commands {fails}", "skipped", key)
+    tool(tour, "skip", case="skipped")
+    tour.quietly("lovebird export state --node {raft1}")
+    tour.run("ledger history retry data1/skips/group-0-record-{record} --file state")
+
+
+def reshapes(tour: Tour) -> None:
+    """A cluster forms with `init`, and grows from one shard to two."""
+    tour.run("table init --data data1")
+    start_server(tour, "table", "--groups 1 --auto-join")
+    put = 'POST /commands {"put":{"key":"a","value":1}}'
+    until_taken(tour, put)
+    tour.run("table init --data data1", "it has data")
+    reshape = "table reshape --cluster tour --node {raft1}"
+    tour.run(f"{reshape} --groups 2 --data grown")
+    tour.ask("http1", "GET /ready", "replaced")
+    tour.run(f"{reshape} --go-back")
+    until_taken(tour, put)
+    tour.run(f"{reshape} --groups 2 --data grown", "the directory is not empty")
+
+
+def sources(tour: Tour) -> None:
+    """This tour needs PostgreSQL."""
+    with Postgres() as postgres:
+        postgres.sql(f"{ACCOUNTS}; INSERT INTO pgbench_accounts VALUES (1)")
+        start_server(tour, "pgbench", f"--postgres {postgres.url} --with accounts,job")
+        lookup = "POST /jobs/lookup/queries [1]"
+        until("the job has the row", lambda: '"aid":1' in tour.send("http1", lookup)[2])
+        tour.ask("http1", lookup)
+        tool(tour, "feeds", "jobs", case="with a source")
+        tool(tour, "feeds pause accounts", "feeds resume accounts", "feeds reset accounts --from first")
+        tool(tour, "feeds remove accounts")
+        until_shown(tour, "feeds", '"state":"removed"')
 
 
 def user_simulator(tour: Tour) -> None:
