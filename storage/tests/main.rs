@@ -12,4 +12,6 @@ mod full_disk;
 mod descriptors;
 mod corpora;
 mod rescue;
+// `cargo test --workspace` turns the feature on.
+#[cfg(feature = "tool")]
 mod tool;

@@ -2,20 +2,23 @@
 //! them off from one another. The tests that need a process of their own are here, too.
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub)]
 
-// A client of the library needs the types of the example.
+// The modules of the example bring their unit tests, and a client of the library needs their types.
+#[path = "../../examples/arithmetic/parse.rs"]
+#[allow(dead_code)]
+mod parse;
+#[path = "../../examples/arithmetic/workload.rs"]
+#[allow(dead_code)]
+mod workload;
 #[path = "../../examples/arithmetic/primary.rs"]
 mod primary;
 #[path = "../../examples/arithmetic/service.rs"]
 mod service;
 
-mod exactly_once;
 mod example;
 mod failover;
 mod harness;
 mod identity;
 mod membership_churn;
-#[cfg(target_os = "linux")]
-mod on_disk;
 mod one_way_links;
 mod quorum_loss;
 mod restart;
@@ -23,7 +26,6 @@ mod rolling_restart;
 #[cfg(target_os = "linux")]
 mod slow_world;
 mod snapshots;
-mod table;
 
 mod backlog_memory;
 mod cache_memory;

@@ -37,7 +37,7 @@ struct Fixture {
 
 impl Fixture {
     fn read(name: &str) -> Fixture {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("promises/fixtures").join(name);
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../promises/fixtures").join(name);
         let expected = serde_json::from_slice(&fs::read(folder.join("expected.json")).unwrap()).unwrap();
         let (place, address) = (tempfile::tempdir().unwrap(), ports::free_address());
         Fixture { folder, expected, is_format_1: name.starts_with("format-1/"), place, address }

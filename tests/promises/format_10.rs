@@ -8,13 +8,13 @@ use lovebird_tests::harness::ports;
 
 use super::data::{pack, unpack};
 use crate::backups::site::*;
-use crate::failed_records::fragile::assert_skipped;
 use crate::on_disk::till::{Command, sell};
+use lovebird_tests::services::fragile::assert_skipped;
 
 const IMPORTED_SEGMENT_BYTES: u64 = 1 << 20;
 
 fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("promises/fixtures/format-10").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../promises/fixtures/format-10").join(name)
 }
 
 async fn content(site: &Site) -> String {

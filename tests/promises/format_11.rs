@@ -10,14 +10,14 @@ use lovebird::{NodeBuilder, Read};
 use lovebird_tests::in_memory::LONG;
 
 use super::data::{pack, unpack};
-use crate::feeds::shop::{Ledger, Shop, numbers_in, sales, sell};
 use crate::reshapes::site::{Site, Successor, becomes};
+use lovebird_tests::services::shop::{Ledger, Shop, numbers_in, sales, sell};
 
 const SHOPS: &str = "shops";
 const SOLD: std::ops::Range<u64> = 0..10;
 
 fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("promises/fixtures/format-11").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../promises/fixtures/format-11").join(name)
 }
 
 /// Once the fixture exists, this sink begins with the cursor that it had at the reshape, but without numbers.
@@ -64,7 +64,7 @@ async fn open(name: &str, source: &str) -> (Site<Shop>, Arc<Ledger>) {
     (cluster.start().await, ledger)
 }
 
-fn sorted(numbers: crate::feeds::shop::Numbers) -> Vec<u64> {
+fn sorted(numbers: lovebird_tests::services::shop::Numbers) -> Vec<u64> {
     let mut numbers: Vec<u64> = numbers.into_values().flatten().collect();
     numbers.sort_unstable();
     numbers

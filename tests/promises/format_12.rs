@@ -13,14 +13,14 @@ use lovebird_postgres::TablePosition;
 
 use super::data::{pack, unpack};
 use super::format_11::segments;
-use crate::feeds::shop::until_feed;
-use crate::jobs::counts::{Click, Outside, Owners, at, click};
 use crate::jobs::on_disk::program;
 use crate::reshapes::site::{Site, Successor, becomes};
 use crate::sources::queue::{Queue, SOURCE};
+use lovebird_tests::services::counts::{Click, Outside, Owners, at, click};
+use lovebird_tests::services::shop::until_feed;
 
 fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("promises/fixtures/format-12").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../promises/fixtures/format-12").join(name)
 }
 
 /// The values that a job's snapshot or a source's position can have.

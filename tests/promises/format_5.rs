@@ -8,14 +8,14 @@ use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::LONG;
 
 use super::data::{pack, unpack};
-use crate::history::unsound_programs::Account;
+use lovebird_tests::services::account::Account;
 
 /// The log time of the fixture, in the year 2096. So its keys do not expire before that.
 const NOW: Duration = Duration::from_secs(4_000_000_000);
 const DAY: Duration = Duration::from_secs(86_400);
 
 fn fixture() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("promises/fixtures/format-5")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../promises/fixtures/format-5")
 }
 
 async fn start(data: &Path, fee: u64) -> (Node<Account>, Operator) {

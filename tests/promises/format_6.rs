@@ -15,7 +15,7 @@ use crate::encodings::seats::{Fields, First, Seats, Second};
 const NOW_NS: u64 = 4_000_000_000_000_000_000;
 
 fn fixture() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("promises/fixtures/format-6")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../promises/fixtures/format-6")
 }
 
 async fn start<More: Fields>(data: &Path) -> (Node<Seats<More>>, Operator) {

@@ -42,7 +42,7 @@ impl DiskStateMachine for Lines {
 }
 
 fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("promises/fixtures/format-7").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../promises/fixtures/format-7").join(name)
 }
 
 fn backup() -> [PathBuf; 3] {

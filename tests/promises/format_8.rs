@@ -20,7 +20,7 @@ use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::LONG;
 
 use super::data::{pack, unpack};
-use crate::jobs::counts::{Click, Counts, Output, Owners, click, without_output};
+use lovebird_tests::services::counts::{Click, Counts, Output, Owners, click, without_output};
 
 type InRedb = DiskTable<u32, String, lovebird_redb::RedbStore>;
 type InSqlite = DiskTable<u32, String, lovebird_sqlite::SqliteStore>;
@@ -36,7 +36,7 @@ const LINES: [&str; 6] = [
 ];
 
 fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("promises/fixtures/format-8").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../promises/fixtures/format-8").join(name)
 }
 
 fn files(folder: &Path) -> Vec<PathBuf> {

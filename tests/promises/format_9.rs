@@ -15,8 +15,8 @@ use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::{LONG, until};
 
 use super::data::{pack, unpack};
-use crate::failed_records::fragile::{Fragile, POISON, Weak, assert_skipped};
 use crate::on_disk::till::{Command, Service, Till, sales, sell, service};
+use lovebird_tests::services::fragile::{Fragile, POISON, Weak, assert_skipped};
 
 /// The log time of the fixture, in the year 2096. So nothing expires before that.
 const NOW_NS: u64 = 4_000_000_000_000_000_000;
@@ -29,7 +29,7 @@ const KEYS: u64 = 2_000_000;
 const NAME_BYTES: u64 = 1 << 30;
 
 fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("promises/fixtures/format-9").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../promises/fixtures/format-9").join(name)
 }
 
 fn backup() -> [PathBuf; 3] {

@@ -7,7 +7,7 @@
 //! | the releases' examples | `scripts/examples.py` builds them against the present crates, and runs their tests |
 //! | flags, routes, exit codes, JSON fields | `interface/` lists them. `scripts/interface.py` uses the programs, and compares |
 //! | no new closed type | `tests/rules/open_types.rs` |
-//! | data directories and backups | [`data`] and `format_5` to `format_12` open `fixtures/`. Those of 0.1 are in `tests/library/upgrades`. `tests/library/feeds` opens format 3, and `tool/tests/commands/feeds_restored.rs` format 4 |
+//! | data directories and backups | [`data`] and `format_5` to `format_12` open `fixtures/`. Those of 0.1 are in `tests/library/upgrades`. `tests/extended/library/feeds` opens format 3, and `tool/tests/commands/feeds_restored.rs` format 4 |
 //! | old and new nodes in one cluster | `.ci/upgrade` builds the old programs, and runs `tool/tests/commands/upgrades` |
 //! | the same with feeds, a stream job and states on disk | `.ci/upgrade` also runs `scripts/test_upgrade.py`, from 0.2.1 |
 //!

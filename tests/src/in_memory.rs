@@ -9,7 +9,7 @@ pub use lovebird_core::ports::runtime::rest;
 
 pub use crate::gate::{Gate, GateGuard};
 use crate::harness::ports::free_address;
-pub use crate::services::{HookedSnapshot, HookedSum, List, ServiceCall, Sizes, Sum};
+pub use crate::services::sums::{HookedSnapshot, HookedSum, List, ServiceCall, Sizes, Sum};
 
 /// Timeout for everything that must succeed. Only failing tests wait this long.
 pub const LONG: Duration = Duration::from_secs(60);

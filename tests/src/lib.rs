@@ -17,6 +17,7 @@ pub mod fake_node;
 
 pub mod network;
 pub mod own_process;
-pub mod turnover;
+pub mod check;
+pub mod kafka;
+pub mod services;
 mod gate;
-mod services;

@@ -6,7 +6,7 @@
 //! While these calls are still open, an honest client writes once, and reads linearizably from every node. It must find each of its
 //! commands exactly once. No node may stop. Under the fuzzer, a panic in any thread is a failure, too.
 //!
-//! `tests/strangers/extremes.rs` runs the saved inputs and random inputs without a fuzzer.
+//! `tests/library/strangers/extremes.rs` runs the saved inputs and random inputs without a fuzzer.
 //!
 //! # Limits
 //!

@@ -9,7 +9,7 @@ use lovebird::{Change, Event, FailedRecords, OnceKey, Read, Standing};
 use lovebird_tests::in_memory::{ALL, Cluster, Gate, HookedSum, ServiceCall, restart_all};
 use tokio::time::Instant;
 
-use super::fragile::*;
+use lovebird_tests::services::fragile::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_panic_in_the_middle_of_a_batch_costs_only_its_own_command() {

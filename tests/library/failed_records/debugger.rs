@@ -4,7 +4,7 @@ use lovebird::FailedRecords;
 use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{Cluster, LONG};
 
-use super::fragile::{POISON, Weak, assert_skipped};
+use lovebird_tests::services::fragile::{POISON, Weak, assert_skipped};
 
 #[tokio::test]
 async fn a_skipped_command_fails_again_in_the_debugger_until_the_build_is_corrected() {

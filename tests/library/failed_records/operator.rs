@@ -6,7 +6,7 @@ use lovebird::feeds::events;
 use lovebird::{Change, FailedRecords, FailureKind, Primary, Read, Standing};
 use lovebird_tests::in_memory::{ALL, Cluster, restart_all};
 
-use super::fragile::*;
+use lovebird_tests::services::fragile::*;
 
 #[tokio::test(start_paused = true)]
 async fn parked_nodes_name_the_record_and_serve_their_other_groups_also_after_a_restart() {

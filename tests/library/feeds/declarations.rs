@@ -8,7 +8,7 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::in_memory::Cluster;
 use tokio::time::sleep;
 
-use super::shop::*;
+use lovebird_tests::services::shop::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_node_refuses_to_start_with_a_feed_that_cannot_work() {

@@ -12,7 +12,7 @@ use lovebird_tests::harness::soak::Rng;
 use lovebird_tests::in_memory::{ALL, Cluster, quick, until};
 use tokio::time::{Instant, sleep};
 
-use super::shop::*;
+use lovebird_tests::services::shop::*;
 
 async fn a_chain_survives_faults<S: AnyShop>(seed: u64, replicas: u32) {
     let (report, mails) = (Ledger::new(), Ledger::new());

@@ -10,7 +10,7 @@ use lovebird_tests::in_memory::{Cluster, steady, until};
 use lovebird_tests::network::{Fault, faulty_network};
 use tokio::time::sleep;
 
-use super::shop::*;
+use lovebird_tests::services::shop::*;
 
 fn refusal(result: Result<(), OperatorError>) -> String {
     let Err(OperatorError::Refused(reason)) = result else { panic!("not refused: {result:?}") };

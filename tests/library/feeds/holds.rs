@@ -11,7 +11,7 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::in_memory::{ALL, Cluster, quick, until};
 use tokio::time::sleep;
 
-use super::shop::*;
+use lovebird_tests::services::shop::*;
 
 fn purging(size: u64) -> Cluster<Shop> {
     Cluster::new(size, |_| Shop::default()).with_options(Options {

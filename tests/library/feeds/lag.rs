@@ -6,7 +6,7 @@ use lovebird::feeds::FeedOperator;
 use lovebird_tests::in_memory::{ALL, Cluster};
 use tokio::time::{Instant, sleep};
 
-use super::shop::*;
+use lovebird_tests::services::shop::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_backlog_keeps_its_age_through_a_restart_of_all_nodes() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lovebird_tests::in_memory::{Cluster, until};
 
-use super::shop::Shop;
+use lovebird_tests::services::shop::Shop;
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]

@@ -4,7 +4,7 @@ use lovebird::OperatorError;
 use lovebird::feeds::{FIRST, FeedOperator, InMemory, Start};
 use lovebird_tests::in_memory::Cluster;
 
-use super::shop::{Ledger, Shop, sales, sell};
+use lovebird_tests::services::shop::{Ledger, Shop, sales, sell};
 
 #[tokio::test(start_paused = true)]
 async fn a_mirror_keeps_its_rows_at_a_reset_that_does_not_deliver_them_again() {

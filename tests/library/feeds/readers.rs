@@ -6,7 +6,7 @@ use lovebird::{Context, Event, Keep, Key, Options, Read, StateMachine};
 use lovebird_tests::in_memory::{ALL, Cluster, quick, until};
 use tokio::time::sleep;
 
-use super::shop::*;
+use lovebird_tests::services::shop::*;
 
 const FOREVER: Keep = Keep { time: Duration::MAX, bytes: u64::MAX, records: u64::MAX };
 

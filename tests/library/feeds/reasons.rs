@@ -3,37 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird::feeds::{DeadLetter, FIRST, Feed, SinkFailure};
-use lovebird::topics::{Retention, Topic};
-use lovebird::{Event, Read};
+use lovebird::feeds::{FIRST, SinkFailure};
 use lovebird_tests::in_memory::{Cluster, until};
 use tokio::time::{Instant, sleep};
 
-use super::shop::*;
+use lovebird_tests::services::shop::*;
 
 const SECOND: Duration = Duration::from_secs(1);
-
-pub fn shop_with(feeds: &[Feed]) -> Cluster<Shop> {
-    let cluster = Cluster::new(1, |_| Shop::default()).with_topic::<DeadLetter<u64>>(
-        "refused",
-        1,
-        Retention::forever(),
-    );
-    feeds.iter().cloned().fold(cluster, |cluster, feed| cluster.with_feed(move |_| feed.clone()))
-}
-
-pub async fn letters(cluster: &Cluster<Shop>) -> Vec<DeadLetter<u64>> {
-    let topic = cluster.groups::<Topic<DeadLetter<u64>>>("refused").await.group(0);
-    let mut subscription = topic.subscribe(1);
-    let mut letters = Vec::new();
-    for _ in 0..topic.query((), Read::Linearizable).await.unwrap().answer {
-        let Event::Record(record) = subscription.next().await.unwrap() else {
-            panic!("a topic has no state")
-        };
-        letters.push(record.command);
-    }
-    letters
-}
 
 async fn sell_each(cluster: &Cluster<Shop>, numbers: impl Iterator<Item = u64>) {
     cluster.client().propose_all(&Vec::from_iter(numbers.map(|number| sell([number])))).await.unwrap();

@@ -8,7 +8,7 @@ use lovebird::Options;
 use lovebird::feeds::{FIRST, InMemory, View};
 use lovebird_tests::in_memory::{Cluster, quick, until};
 
-use super::shop::*;
+use lovebird_tests::services::shop::*;
 
 type Index = InMemory<Vec<u64>, u64>;
 

@@ -1,50 +1,13 @@
 //! A program that breaks the rules of a state machine is named as the cause. No node is stopped for it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-use lovebird::{Context, Health, Options, Read, StateMachine};
+use lovebird::{Health, Options, Read};
 use lovebird_tests::in_memory::{ALL, Cluster, LONG, operator};
+use lovebird_tests::services::account::Account;
 
 use super::audit::options;
 use super::service::EVERYTHING;
-
-/// A sum, whose clones share their state. It adds `fee` to each reply.
-#[derive(Clone, Default)]
-pub(crate) struct Account {
-    sum: Arc<AtomicU64>,
-    fee: u64,
-}
-
-impl Account {
-    pub(crate) fn with_fee(fee: u64) -> Account {
-        Account { fee, ..Account::default() }
-    }
-}
-
-impl StateMachine for Account {
-    type Command = u64;
-    type Reply = u64;
-    type Query = ();
-    type Answer = u64;
-    type Snapshot = u64;
-
-    fn apply(&mut self, _: &Context, add: u64) -> u64 {
-        self.sum.fetch_add(add, SeqCst) + add + self.fee
-    }
-
-    fn query(&self, _: &Context, (): ()) -> u64 {
-        self.sum.load(SeqCst)
-    }
-
-    fn snapshot(&self, _version: u32) -> u64 {
-        self.sum.load(SeqCst)
-    }
-
-    fn restore(&mut self, _version: u32, sum: u64) {
-        self.sum.store(sum, SeqCst);
-    }
-}
 
 async fn alarms(cluster: &Cluster<Account>, node: u64) -> String {
     operator(cluster, &[node]).reports().await.remove(0).1.unwrap().troubles.join("\n")

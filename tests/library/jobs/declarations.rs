@@ -5,7 +5,7 @@ use lovebird::jobs::Job;
 use lovebird::topics::Topic;
 use lovebird_feeds::runner::Plan;
 
-use super::counts::*;
+use lovebird_tests::services::counts::*;
 
 #[test]
 fn each_mistake_is_named() {

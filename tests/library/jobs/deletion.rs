@@ -9,7 +9,7 @@ use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::{LONG, until};
 use tokio::time::{sleep, timeout};
 
-use super::counts::*;
+use lovebird_tests::services::counts::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_deletion_during_a_hold_says_what_it_has_done_and_can_be_finished() {

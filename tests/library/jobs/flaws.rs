@@ -6,8 +6,8 @@ use lovebird::jobs::{JobOperator, JobVersion, VersionStatus};
 use lovebird_tests::in_memory::{Cluster, quick, restart_all, until};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
-use super::counts::{Counts, Input, click, without_inputs};
-use crate::feeds::shop::{Shop, sales, sell, until_feed};
+use lovebird_tests::services::counts::{Counts, Input, click, without_inputs};
+use lovebird_tests::services::shop::{Shop, sales, sell, until_feed};
 
 const INPUT: &str = "counts.v1.from-0";
 
@@ -107,7 +107,7 @@ fn the_metrics_show_a_reset() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn an_input_that_parks_its_job_can_be_skipped() {
-    use super::counts::{Site, click, without_output};
+    use lovebird_tests::services::counts::{Site, click, without_output};
     let settings = lovebird::FailedRecords::skip().skips_per_minute(1);
     let site =
         Site::start_with(1, |it| it.with_failed_records(settings).with_job(without_output(1, 1))).await;

@@ -6,7 +6,7 @@ use lovebird::feeds::FeedOperator;
 use lovebird::jobs::JobOperator;
 use tokio::time::sleep;
 
-use super::counts::*;
+use lovebird_tests::services::counts::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_waits_for_a_table_that_is_behind() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use metrics_exporter_prometheus::PrometheusBuilder;
 
-use super::counts::*;
+use lovebird_tests::services::counts::*;
 
 #[test]
 fn the_nodes_together_show_each_late_record_once_and_the_age_of_the_watermark() {

@@ -8,7 +8,7 @@ use lovebird_core::format::codec::{from_cbor, to_cbor};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::counts::at;
+use lovebird_tests::services::counts::at;
 
 #[derive(Clone, Copy, Debug)]
 struct Record {

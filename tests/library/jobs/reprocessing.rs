@@ -12,8 +12,8 @@ use lovebird_tests::harness::soak::Rng;
 use lovebird_tests::in_memory::{Cluster, quick, until};
 use tokio::time::{sleep, timeout};
 
-use super::counts::*;
-use crate::feeds::shop::{Shop, sell};
+use lovebird_tests::services::counts::*;
+use lovebird_tests::services::shop::{Shop, sell};
 
 fn refusal<T: std::fmt::Debug>(result: Result<T, OperatorError>) -> String {
     match result {

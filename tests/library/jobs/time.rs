@@ -8,7 +8,7 @@ use lovebird::{Context, ReplicaActivity};
 use lovebird_tests::in_memory::until;
 use tokio::time::sleep;
 
-use super::counts::*;
+use lovebird_tests::services::counts::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 

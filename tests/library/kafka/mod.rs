@@ -1,6 +1,5 @@
 //! The Kafka port, on virtual time: what real clients cannot show.
 
-pub mod wire;
 mod compaction;
 
 use std::time::Duration;
@@ -11,9 +10,9 @@ use lovebird::topics::{Retention, Topic};
 use lovebird::{Action, Caller, Client, Denied, Limits, Options};
 use lovebird_kafka::{Offsets, Port, commands, events};
 use lovebird_tests::in_memory::{ALL, Sum};
+use lovebird_tests::kafka::Consumer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
-use wire::Consumer;
 
 use crate::groups::support::{Cluster, Groups};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use lovebird::{Client, Options, connect, operate};
 use lovebird_tests::in_memory::{Cluster, LONG, on_machine, quick, until};
 
-use crate::feeds::shop::{Sell, Shop, sell};
+use lovebird_tests::services::shop::{Sell, Shop, sell};
 
 /// Writes 6 MB, which is more than the window of a stream.
 async fn fill(client: Client<Shop>) {

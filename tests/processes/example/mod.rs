@@ -6,5 +6,3 @@ mod http;
 mod launcher;
 mod models;
 mod monitoring;
-#[cfg(target_os = "linux")]
-mod surroundings;

@@ -1,28 +1,28 @@
 //! Paths of the programs that tests run. They are built with the same profile as the test.
 
-use std::path::PathBuf;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 
 /// The path of the arithmetic example. Panics if it is not built.
 pub fn arithmetic() -> PathBuf {
-    example("arithmetic")
+    built("examples/arithmetic", "cargo build --example arithmetic")
 }
 
-/// The path of `tests/programs/points`, a service in two builds. Panics if it is not built.
-pub fn points() -> PathBuf {
-    example("points")
+/// The path of a link that runs this subcommand of `tests/extended/programs`. Panics if that program is not built.
+pub fn named(subcommand: &str) -> PathBuf {
+    let links = built("test-program", "cargo test --workspace --no-run").with_file_name("programs");
+    let link = links.join(subcommand);
+    std::fs::create_dir_all(&links).unwrap();
+    match std::os::unix::fs::symlink("../test-program", &link) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => panic!("{}: {error}", link.display()),
+        _ => link,
+    }
 }
 
-/// The path of an example. Panics if it is not built.
-pub fn example(name: &str) -> PathBuf {
-    // Tests are in target/<profile>/deps/<test>-<hash>, examples in target/<profile>/examples/<example>.
+fn built(name: &str, command: &str) -> PathBuf {
+    // A test is at target/<profile>/deps/<test>-<hash>.
     let test = std::env::current_exe().unwrap();
-    let profile = test.parent().and_then(|deps| deps.parent()).unwrap();
-    let program = profile.join("examples").join(format!("{name}{}", std::env::consts::EXE_SUFFIX));
-    assert!(
-        program.exists(),
-        "{} is not built: `cargo test --workspace` builds it, `cargo test --test …` does not; run \
-         `cargo build --workspace --example {name}` with the same profile",
-        program.display(),
-    );
+    let program = test.parent().and_then(Path::parent).unwrap().join(name);
+    assert!(program.exists(), "{} is not built: run `{command}` with the same profile", program.display());
     program
 }

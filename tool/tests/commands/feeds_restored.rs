@@ -1,9 +1,5 @@
 //! Feeds continue after the restore of a backup that the tool has made. All of it runs with TLS.
 
-#[path = "../../../tests/library/feeds/shop.rs"]
-#[allow(unreachable_pub, dead_code)]
-mod shop;
-
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,11 +9,11 @@ use lovebird::tables::{Change, Table, TableClient, changes};
 use lovebird::{Node, NodeBuilder, Operator, Read, operate_tls};
 use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::LONG;
+use lovebird_tests::services::shop::*;
 use serde_json::{Value, json};
 
 use crate::support::json;
 use crate::tls::Certificates;
-use shop::*;
 
 /// One node, whose first state machine is linked to `b`, and `b` to `c`.
 struct Site {

@@ -1,7 +1,6 @@
 //! Tests of the operator's command line with real nodes.
 //!
-//! The nodes run the examples `arithmetic`, `points`, `seats` and `guide` of other packages. `cargo test --workspace` builds them. To test only this
-//! package, run `cargo build --workspace --examples` with the same profile first.
+//! The nodes run the example `arithmetic` and the test program of `tests/extended`. So run these tests with `cargo test --workspace`.
 
 #![allow(clippy::unwrap_used)]
 

@@ -88,10 +88,10 @@ fn the_arithmetic_service_grows_as_a_primary_with_backups() {
 #[ignore = "slow"]
 fn a_server_without_keyed_commands_stays_unsharded() {
     let mut cluster = Cluster::stopped_shared(1, &[]);
-    cluster.node(1).program = program::example("noisy");
+    cluster.node(1).program = program::named("noisy");
     cluster.start_all();
     cluster.node(1).wait_for_readiness(200);
-    let mut command = Command::new(program::example("noisy"));
+    let mut command = Command::new(program::named("noisy"));
     command.args([
         "reshape",
         "--cluster",

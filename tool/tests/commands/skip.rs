@@ -7,7 +7,7 @@ use serde_json::json;
 
 fn ledgers(store: &str, mode: &str) -> Cluster {
     let mut cluster = Cluster::stopped_shared(3, &["--store", store, "--failed-records", mode]);
-    cluster.nodes.iter_mut().for_each(|node| node.program = program::example("ledger"));
+    cluster.nodes.iter_mut().for_each(|node| node.program = program::named("ledger"));
     cluster.start_all();
     until("the first command has its reply", || {
         add(&cluster, "ann", "first").filter(|status| *status == 200)
@@ -58,7 +58,7 @@ fn an_operator_skips_a_panic_and_the_developer_runs_it_again_on_a_backup() {
     cluster.node(1).wait_for_metric("skipped_records_total", "", 1.0);
     cluster.node(1).wait_for_metric("parked_replicas", "", 0.0);
 
-    let mut retry = Command::new(program::example("ledger"));
+    let mut retry = Command::new(program::named("ledger"));
     retry
         .args(["history", "retry", "--file", &backup])
         .arg(cluster.node(1).data.join("skips/group-0-record-2"));

@@ -61,7 +61,7 @@ fn keys_and_streams_continue_on_another_node() {
     let group = format!("seats/{}", held.1["group"]);
     let history = |words: &[&str]| {
         output(
-            Command::new(program::example("seats"))
+            Command::new(program::named("seats"))
                 .args(["history", "--node", &cluster.nodes[1].raft, "--group", &group])
                 .args(words),
         )
@@ -131,7 +131,7 @@ fn the_curl_and_the_python_of_the_guide_work() {
         format!("--http-port={http}"),
         format!("--raft-port={raft}"),
     ];
-    let mut launcher = Process::start(&program::example("guide"), &flags, &folder.path().join("output"));
+    let mut launcher = Process::start(&program::named("guide"), &flags, &folder.path().join("output"));
     until("the nodes run", || launcher.output().contains("curl").then_some(()));
     let pages = [
         include_str!("../../../../docs/guide/first-service.md"),

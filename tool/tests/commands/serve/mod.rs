@@ -22,7 +22,7 @@ fn stopped(size: u64) -> Cluster {
 
 fn stopped_with(name: &str, size: u64) -> Cluster {
     let mut cluster = Cluster::stopped_shared(size, &FLAGS);
-    cluster.nodes.iter_mut().for_each(|node| node.program = program::example(name));
+    cluster.nodes.iter_mut().for_each(|node| node.program = program::named(name));
     cluster
 }
 

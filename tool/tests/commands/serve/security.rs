@@ -40,7 +40,7 @@ fn beyond_loopback_http_needs_tls_and_a_role() {
         for (program, flags) in [("seats", "--insecure-http --fresh"), ("arithmetic", "--fresh")] {
             cluster.node(1).kill();
             let before = cluster.node(1).output().len();
-            cluster.node(1).program = program::example(program);
+            cluster.node(1).program = program::named(program);
             certificates.give_to(&mut cluster, 1, flags);
             start(&mut cluster);
             assert_eq!(cluster.http(1).get("/status").unwrap().status, 200);

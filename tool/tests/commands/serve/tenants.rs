@@ -1,6 +1,6 @@
 //! Two clients that must not trust each other. `tests/python/neighbours` tests the Kafka port.
 
-#[path = "../../../../tests/programs/market/types.rs"]
+#[path = "../../../../tests/extended/programs/market/types.rs"]
 mod types;
 
 use futures_util::{StreamExt, stream};

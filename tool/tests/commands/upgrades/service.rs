@@ -1,9 +1,9 @@
 //! A service gets a new version, with another rule, a new command, timers and another layout of its snapshots.
 
-#[path = "../../../../tests/programs/points/new.rs"]
+#[path = "../../../../tests/extended/programs/points/new.rs"]
 #[allow(unreachable_pub)]
 mod new;
-#[path = "../../../../tests/programs/points/old.rs"]
+#[path = "../../../../tests/extended/programs/points/old.rs"]
 #[allow(unreachable_pub)]
 mod old;
 
@@ -140,7 +140,8 @@ fn upgrade_and_roll_back(deployment: &mut Deployment, old: &Build, new: &Build) 
 #[test]
 #[ignore = "slow"]
 fn a_service_is_upgraded_under_a_hold_rolled_back_and_upgraded_for_good() {
-    let [old, new] = ["--build old", "--build new"].map(|flags| Build { program: program::points(), flags });
+    let [old, new] =
+        ["--build old", "--build new"].map(|flags| Build { program: program::named("points"), flags });
     let mut deployment = Deployment::start(&old);
     let load = Load::start(&deployment);
     run(&deployment.tool("versions --hold 1")).done();

@@ -1,0 +1,31 @@
+//! A store skips a record, and keeps the other records of its transaction.
+
+use futures_util::future::join_all;
+use lovebird::FailedRecords;
+use lovebird_tests::in_memory::restart_all;
+
+use crate::on_disk::till::{Command, Till, sales, tills};
+use lovebird_tests::services::fragile::assert_skipped;
+
+#[tokio::test(start_paused = true)]
+async fn an_error_of_a_service_on_disk_costs_only_its_own_command() {
+    let mut cluster = tills(3, &Till::default()).with_failed_records(FailedRecords::skip()).started().await;
+    let client = cluster.client();
+    let commands =
+        [Command::Sell(0), Command::Fail, Command::Sell(1), Command::Ruin, Command::Fail, Command::Sell(2)];
+    let outcomes = join_all(commands.map(|command| client.propose(command))).await;
+    let replies: Vec<_> =
+        outcomes.iter().map(|outcome| outcome.as_ref().ok().map(|done| done.reply)).collect();
+    assert_eq!(replies, [Some(1), None, Some(2), Some(0), None, Some(3)]);
+    assert_skipped(outcomes[1].as_ref().unwrap_err());
+    for _ in 0..2 {
+        assert_eq!(sales(&client).await, [0, 1, 2]);
+        let mut outputs = client.outputs::<u64>(1);
+        for (index, events) in [(1, &[0][..]), (3, &[1]), (4, &[]), (6, &[2])] {
+            let output = outputs.next().await.unwrap();
+            assert_eq!((output.index, &output.events[..]), (index, events));
+        }
+        cluster.assert_equal_states().await;
+        restart_all(&mut cluster).await;
+    }
+}

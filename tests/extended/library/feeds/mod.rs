@@ -1,0 +1,9 @@
+//! Feeds into real sinks, and after restores.
+
+mod format;
+mod postgres_setups;
+mod restores;
+pub mod servers;
+mod sinks;
+mod soak;
+mod transfers;

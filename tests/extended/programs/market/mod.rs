@@ -1,0 +1,50 @@
+//! A server with a topic, a table, a job and a further service, and with JSON routes for each.
+//!
+//! With `MARKET_SECRET`, it has tenants: `app` may use all services, and `guest` only the first one and `prices`. With
+//! `MARKET_WEBHOOK`, it posts the orders there, and puts those that are refused into the topic `refused`.
+
+mod types;
+
+use lovebird::Primary;
+use lovebird::feeds::{DeadLetter, FIRST, commands};
+use lovebird::jobs::JobVersion;
+use lovebird::security::{Target, Tenants};
+use lovebird::serve::{Server, kafka};
+use lovebird::tables::Table;
+use lovebird::topics::{Retention, Topic};
+use lovebird_webhook::Webhook;
+use serde_json::Value;
+use types::{Order, Totals};
+
+type Prices = Table<String, Value>;
+
+pub fn main() -> std::process::ExitCode {
+    let orders = || commands::<Topic<Order>>("orders");
+    let mut server = Server::new(Primary::<Totals>::default)
+        .name("market")
+        .kafka_keys()
+        .topic::<Order>("orders", 2, Retention::forever())
+        .topic_routes::<Order>("orders")
+        .other_groups("prices", 2, |_| Prices::default())
+        .table_routes::<Prices>("prices")
+        .kafka(kafka::table::<Prices>("prices"))
+        .job(
+            JobVersion::new("totals", 1, 2, Totals::default).stream_by_log_time(orders(), |_, order| [order]),
+        )
+        .job_routes::<Totals>("totals")
+        .other_groups("visits", 1, |_| Primary::<Totals>::default())
+        .service_routes::<Primary<Totals>, ()>("visits");
+    if let Ok(secret) = std::env::var("MARKET_SECRET") {
+        server = server.tenants(Tenants::new(secret, |caller, _, target| match (&*caller.name, target) {
+            ("app", Target::Service(_)) | ("guest", Target::Service(FIRST | "prices")) => true,
+            (name, Target::ConsumerGroup(id)) => name == id,
+            _ => false,
+        }));
+    }
+    if let Ok(url) = std::env::var("MARKET_WEBHOOK") {
+        let webhook = Webhook::new(&url).expect("the URL is valid");
+        let feed = webhook.at_least_once("hook", orders().dead_letters("refused"), |_, order| order);
+        server = server.topic::<DeadLetter<Order>>("refused", 1, Retention::forever()).feed(feed);
+    }
+    server.main()
+}
