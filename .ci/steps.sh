@@ -57,7 +57,7 @@ print_times() {
     printf '%s\n' "${rows[@]}"
     printf '%7d %7d  in all\n' "$SECONDS" $((cpu - first_cpu))
     [ -z "$running" ] || echo "Check your fix with \`.ci/run $part\`."
-    rm -r "$scratch"
+    rm -rf "$scratch"
 }
 trap 'stop_work_ahead; print_times' EXIT
 
