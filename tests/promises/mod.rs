@@ -1,5 +1,5 @@
 //! The two promises of each release: programs keep working, and data keeps opening. `.ci/promises` runs all checks that need more than
-//! `cargo test`. The releases are 0.2.0 (commit f63b0d3f) and 0.2.1 (commit ed78cb42).
+//! `cargo test`. The releases are 0.2.0 (commit f63b0d3f), 0.2.1 (commit ed78cb42) and 0.2.2 (commit c6d1059e).
 //!
 //! | promise | check |
 //! |---|---|
@@ -7,27 +7,30 @@
 //! | the releases' examples | `scripts/examples.py` builds them against the present crates, and runs their tests |
 //! | flags, routes, exit codes, JSON fields | `interface/` lists them. `scripts/interface.py` uses the programs, and compares |
 //! | no new closed type | `tests/rules/open_types.rs` |
-//! | data directories and backups | [`data`] and `format_5` to `format_12` open `fixtures/`. Those of 0.1 are in `tests/library/upgrades`. `tests/extended/library/feeds` opens format 3, and `tool/tests/commands/feeds_restored.rs` format 4 |
+//! | data directories, backups and archives | [`data`], `format_5` to `format_12` and `release_0_2_2` open `fixtures/`. Those of 0.1 are in `tests/library/upgrades`. `tests/extended/library/feeds` opens format 3, and `tool/tests/commands/feeds_restored.rs` format 4 |
 //! | old and new nodes in one cluster | `.ci/upgrade` builds the old programs, and runs `tool/tests/commands/upgrades` |
-//! | the same with feeds, a stream job and states on disk | `.ci/upgrade` also runs `scripts/test_upgrade.py`, from 0.2.1 |
+//! | the same with feeds, a stream job and states on disk | `.ci/upgrade` also runs `scripts/test_upgrade.py`, from 0.2.1 and 0.2.2 |
+//! | the same with sources, a job on disk, consumer groups and an archive | `scripts/test_upgrade.py`, from 0.2.2 |
 //!
-//! Release 0.2.1 writes formats up to 8. The fixtures of formats 3 to 8 come from commits before it. What the
-//! release itself writes is checked by `scripts/test_upgrade.py`, which opens its directories and restores its backups.
+//! Release 0.2.1 writes formats up to 8, and 0.2.2 up to 12. The fixtures of formats 3 to 12 come from commits before these releases, and
+//! `fixtures/0.2.2` from that release. `scripts/test_upgrade.py` also opens the directories that both releases write, and restores their
+//! backups and archives.
 //!
 //! # Not checked
 //!
 //! - The API of the integrations and of the tool in the simulated build.
 //! - The routes of `job-views`, and the consoles of the other examples.
-//! - Upgrades with TLS, with Kafka's clients, or with the sinks for SQLite, PostgreSQL and webhooks.
+//! - Upgrades with TLS, with an archive in S3, in the middle of a reshape, or with the sinks for SQLite, PostgreSQL and webhooks.
 //!
 //! # After a release
 //!
 //! 1. `python3 tests/promises/scripts/generate.py COMMIT` adds the release to `api/`. Add a new crate to
-//!    `scripts/built.py`, `api/lib.rs` and `tests/rules/open_types.rs` first.
+//!    `api/lib.rs` and `tests/rules/open_types.rs` first. If a crate exports a type from a hidden module, use it in `api/lib.rs`.
 //! 2. Extend `scripts/tours.py` by the new commands and routes. `scripts/interface.py record` adds what the release's programs do.
 //!    Delete the new facts that depend on timing, such as a latency that is `null` in an idle second.
 //! 3. If the release writes a new format, extend `fixtures/writer`, and run `fixtures/write COMMIT VERSION`.
-//! 4. Add the commit to `.ci/promises` and `.ci/upgrade`.
+//! 4. Add the commit to `.ci/promises`, and to `newest` in `.ci/upgrade`, whose previous release moves to `older`. Give it two tests in
+//!    `tool/tests/commands/upgrades/releases.rs`, and a workload for its new features in `scripts/test_upgrade.py`.
 
 pub mod data;
 mod format_5;
@@ -38,6 +41,7 @@ mod format_9;
 mod format_10;
 mod format_11;
 mod format_12;
+mod release_0_2_2;
 
 #[path = "fixtures/writer/diary.rs"]
 mod diary;
