@@ -46,6 +46,27 @@ mod futures {
     }
 }
 
+/// `lovebird` exports these types from hidden modules, which the generator cannot see into.
+mod failed_records {
+    use lovebird::{FailedRecord, FailureKind, Operator};
+
+    async fn records(operator: &Operator) -> Vec<(String, Option<Vec<FailedRecord>>)> {
+        let answers = operator.failed_records().await;
+        answers.into_iter().map(|(address, answer)| (address, answer.ok())).collect()
+    }
+
+    fn fields(record: FailedRecord) -> (u64, Option<FailureKind>, bool) {
+        (record.index, record.failure, record.is_skipped)
+    }
+
+    const KINDS: &[FailureKind] = &[
+        FailureKind::Panic,
+        FailureKind::Time,
+        FailureKind::Space,
+        FailureKind::Abort,
+    ];
+}
+
 /// The generator knows only the paths of macros.
 mod macros {
     fn marks(condition: bool) {

@@ -144,7 +144,7 @@ class Tour(ExitStack):
     def send(self, server: str, request: str, headers: dict[str, str] | None = None) -> tuple[int, str, str]:
         """Sends `METHOD PATH [BODY]`. Returns status, content type and body. Status 0 is no answer.
 
-        Each character of BODY is one byte. Of a stream, the result has the fields of the first event, as JSON.
+        Each character of BODY is one byte. Of a stream, the result has the fields of the first event with data, as JSON.
         """
         method, path, *rest = request.split(" ", 2)
         body = rest[0].encode("latin-1") if rest else None
@@ -152,7 +152,7 @@ class Tour(ExitStack):
             with http.stream(self.address(server), path, body, method=method, headers=headers) as reply:
                 content = reply.getheader("content-type", "").split(";")[0]
                 if content == "text/event-stream":
-                    return reply.status, content, json.dumps(next(http.events(reply)))
+                    return reply.status, content, json.dumps(next(event for event in http.events(reply) if "data" in event))
                 return reply.status, content, reply.read().decode(errors="replace")
         except ConnectionError:
             return 0, "", ""
@@ -196,6 +196,7 @@ def check(tour: Callable[[Tour], None], build: Path) -> bool:
         if not missing:
             print(f"the released interface, {tour.__name__}: kept (run {run})", flush=True)
             return True
+        print(f"run {run} of {tour.__name__} has not shown {len(missing)} facts, such as `{min(missing)}`", flush=True)
     print(f"the released interface, {tour.__name__}: BROKEN. These facts no longer hold:", *sorted(missing), sep="\n  ", flush=True)
     return False
 

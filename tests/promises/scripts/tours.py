@@ -295,8 +295,11 @@ def repairs(tour: Tour) -> None:
     lost = max(tool(tour, "groups accounts/0")[-1]["groups"][0]["voters"])
     tour.stop(f"node{lost}", "ledger node")
     tour.addresses["lost"] = str(lost)
-    # The first attempt can fail so soon after the repair and the loss.
-    until("the group is revived", lambda: any("done" in line for line in tool(tour, "groups revive accounts/0 --lost {lost}")))
+    # The first attempt can fail so soon after the repair and the loss. If it has revived the group all the same, later
+    # attempts are refused. The facts of a success must then come from another run of this tour.
+    for _ in range(3):
+        if any("done" in line for line in tool(tour, "groups revive accounts/0 --lost {lost}")):
+            break
     for name in list(tour.running):
         tour.kill(name)
     tour.run("lovebird rescue --json --data data1 --data data2 --look")
