@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use lovebird_core::client::operator::Operator;
 use lovebird_core::client::{Client, ClientOptions, GroupClient, LazyGroups};
+use lovebird_core::collections::SharedSort;
 use lovebird_core::error::{GroupsError, StartError};
 use lovebird_core::format::identity::ClusterName;
 use lovebird_core::ports::runtime;
@@ -137,7 +138,7 @@ fn lazy<S: Service>(
 
 fn shuffled(addresses: impl IntoIterator<Item = impl Into<String>>) -> Vec<String> {
     let mut addresses: Vec<String> = addresses.into_iter().map(Into::into).collect();
-    addresses.sort_by_cached_key(|_| runtime::random_u64());
+    addresses.shared_sort_by_key(|_| runtime::random_u64());
     addresses
 }
 

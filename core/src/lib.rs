@@ -4,6 +4,7 @@
 //!
 //! | folder | content |
 //! |---|---|
+//! | `collections` | a map and a sort that generate little code |
 //! | [`service`] | the traits that users implement: state machines in both models, in memory or on disk |
 //! | [`mod@format`] | the data in the log, on the network and on disk: identities, records, entries, versions, the directory of the groups |
 //! | [`session`] | exactly-once commands: the rules and the table of sessions |
@@ -80,6 +81,8 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+#[doc(hidden)]
+pub mod collections;
 pub mod service;
 pub mod format;
 pub mod session;

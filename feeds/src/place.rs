@@ -1,9 +1,9 @@
 //! How feeds reach the groups: from a node, or from a process that is no node.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use lovebird_core::client::{Client, ClientOptions, GroupClient};
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::node::access::NodeAccess;
@@ -26,7 +26,7 @@ pub(crate) struct Outside {
     transport: Arc<dyn Transport>,
     addresses: Vec<String>,
     options: ClientOptions,
-    known: Mutex<BTreeMap<String, Groups>>,
+    known: Mutex<SmallMap<String, Groups>>,
 }
 
 /// The groups of a name.

@@ -1,7 +1,6 @@
 //! The settings of a node's further groups.
 
-use std::collections::BTreeMap;
-
+use lovebird_core::collections::SmallMap;
 use lovebird_core::error::StartError;
 use lovebird_core::format::directory::GroupLimits;
 use lovebird_core::node::groups::{Group, GroupDefinition};
@@ -16,8 +15,8 @@ use crate::topics::{Retention, Topic};
 pub(super) struct GroupSettings {
     definitions: Vec<GroupDefinition>,
     replicas: Option<u32>,
-    limits: BTreeMap<String, GroupLimits>,
-    pub(super) retentions: BTreeMap<String, Retention>,
+    limits: SmallMap<String, GroupLimits>,
+    pub(super) retentions: SmallMap<String, Retention>,
     pub(super) rebalances: bool,
 }
 

@@ -25,10 +25,10 @@ mod origin;
 mod commands;
 mod retry;
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::{Arc, mpsc};
 
+use lovebird_core::collections::SmallMap;
 use lovebird_core::history::MakeService;
 use lovebird_core::ports::runtime::Worker;
 use lovebird_core::service::encoding::Values;
@@ -76,13 +76,13 @@ impl Subject {
 #[must_use]
 pub struct Debugger {
     first: Subject,
-    names: BTreeMap<String, Subject>,
+    names: SmallMap<String, Subject>,
 }
 
 impl Debugger {
     /// `make` creates the first state machine, and that of all names which you do not add.
     pub fn new<S: Service>(make: impl Fn() -> S + Send + Sync + 'static) -> Self {
-        Debugger { first: Subject::new(move |_| make()), names: BTreeMap::new() }
+        Debugger { first: Subject::new(move |_| make()), names: SmallMap::new() }
     }
 
     /// Adds the service of a name, as in [`NodeBuilder::groups`](crate::NodeBuilder::groups).

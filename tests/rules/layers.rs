@@ -4,7 +4,8 @@ use super::none;
 use super::source::sources;
 
 /// The folders of core, in order. Each folder may import only from earlier folders.
-const FOLDERS: [&str; 21] = [
+const FOLDERS: [&str; 22] = [
+    "collections",
     "format",
     "session",
     "ports",

@@ -12,7 +12,6 @@ use super::verdict::{Ballot, Poll, Verdict};
 use super::{Audit, Audited, Auditor, Finding, alarm_subject};
 use crate::format::entry::EntryKind;
 use crate::format::identity::{NodeId, RaftId};
-use crate::format::maps::CollectMap;
 use crate::format::record::records_in;
 use crate::format::reply::{Reply, replies};
 use crate::monitoring::metrics;
@@ -181,7 +180,7 @@ impl Auditor {
                 },
             ))
         };
-        Some(Poll { membership, own, ballots: answers.iter().filter_map(ballot).collect_map() })
+        Some(Poll { membership, own, ballots: answers.iter().filter_map(ballot).collect() })
     }
 
     /// Describes a difference. If both replicas still have the replies and events of its entry, finds the exact record.

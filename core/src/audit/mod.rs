@@ -25,11 +25,11 @@ mod trial;
 mod inquiry;
 mod verdict;
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::client::history::ask_node;
+use crate::collections::SmallMap;
 use crate::format::directory::{GROUPS_MAX, is_on_disk};
 use crate::format::identity::{ClusterName, GroupId, NodeId, RaftId};
 use crate::history::History;
@@ -92,7 +92,7 @@ pub(crate) struct Audited {
 
 #[derive(Default)]
 struct State {
-    cursors: BTreeMap<RaftId, Cursor>,
+    cursors: SmallMap<RaftId, Cursor>,
     /// The replica's last record and last mark, at a time when nothing was left to compare.
     done_at: (u64, u64),
     findings: Vec<Finding>,
@@ -188,7 +188,7 @@ impl Audited {
     pub(crate) fn resume(&self, is_pardoned: bool) {
         self.forget(|_| true);
         let mut state = lock(&self.state);
-        (state.cursors, state.is_pardoned) = (BTreeMap::new(), is_pardoned);
+        (state.cursors, state.is_pardoned) = (SmallMap::new(), is_pardoned);
         drop(state);
         ["audit", "receipt"].iter().for_each(|subject| self.replica.telemetry().end_alarm(subject));
         self.stop.suspend(None);
@@ -265,7 +265,7 @@ pub(crate) struct Auditor {
     mode: Audit,
     election: Duration,
     /// For each other node, whether its last answer was a testimony.
-    answers: Mutex<BTreeMap<RaftId, bool>>,
+    answers: Mutex<SmallMap<RaftId, bool>>,
 }
 
 /// The comparisons for one other node, each with this node's replica.
@@ -296,7 +296,7 @@ impl Auditor {
         {
             runtime::sleep(self.election / 2).await;
             let (mut open, mut differing) = (Vec::new(), Vec::new());
-            let mut batches: BTreeMap<RaftId, Batch> = BTreeMap::new();
+            let mut batches: SmallMap<RaftId, Batch> = SmallMap::new();
             let replicas = (self.replicas)();
             let has_diverged = replicas.iter().any(|audited| audited.replica.is_suspended());
             diverged.set(u8::from(has_diverged));

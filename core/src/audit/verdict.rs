@@ -1,7 +1,8 @@
 //! Decides from the digests of the replicas and of their replays who is wrong. Pure functions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use crate::collections::SmallMap;
 use crate::format::identity::{Membership, RaftId};
 
 /// The digest of one replica.
@@ -17,7 +18,7 @@ pub(super) struct Ballot {
 pub(super) struct Poll {
     pub(super) membership: Membership,
     pub(super) own: RaftId,
-    pub(super) ballots: BTreeMap<RaftId, Ballot>,
+    pub(super) ballots: SmallMap<RaftId, Ballot>,
 }
 
 /// The result of a replica's replays.

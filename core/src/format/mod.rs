@@ -25,4 +25,3 @@ pub mod skip;
 #[doc(hidden)]
 pub mod restored;
 pub(crate) mod once;
-pub(crate) mod maps;

@@ -9,9 +9,9 @@ use tokio::sync::OwnedRwLockReadGuard;
 
 use super::claims::{bind, next_number};
 use super::{Formation, IfEmpty};
+use crate::collections::SmallMap;
 use crate::error::Stopped;
 use crate::format::identity::{Identity, Membership, NodeId, RaftId};
-use crate::format::maps::CollectMap;
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::metadata_store::Claim;
@@ -254,8 +254,7 @@ impl Formation {
         let next = next_number(own, answers.iter().filter_map(|answer| answer.claim));
         self.next_claim.store(next, Ordering::Relaxed);
         let bound = answers.iter().filter(|answer| !answer.formed && is_bound(answer));
-        let mut members: BTreeMap<NodeId, RaftId> =
-            bound.map(|answer| (answer.id.node, answer.id)).collect_map();
+        let mut members: SmallMap<NodeId, RaftId> = bound.map(|answer| (answer.id.node, answer.id)).collect();
         members.insert(id.node, *id);
         initial_members
             .iter()

@@ -21,7 +21,7 @@ mod claims;
 mod old_copies;
 mod founding;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -31,10 +31,10 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{Stream, StreamExt};
 use tokio::sync::RwLock;
 
+use crate::collections::SmallMap;
 use crate::error::StartError;
 use crate::format::entry::EntryId;
 use crate::format::identity::{Identity, NodeId, RaftId};
-use crate::format::maps::CollectMap;
 use crate::format::versions::Versions;
 use crate::peers::Peers;
 use crate::peers::cluster::Cluster;
@@ -213,7 +213,7 @@ impl Formation {
             node != own && (!self.is_formed() || membership.members.keys().any(|member| member.node == node))
         };
         let given = peers.configured().iter().filter(|(node, _)| is_expected(**node));
-        let given: BTreeMap<&String, NodeId> = given.map(|(node, address)| (address, *node)).collect_map();
+        let given: SmallMap<&String, NodeId> = given.map(|(node, address)| (address, *node)).collect();
         let members_at = version.filter(|_| is_member || was_member).map(id);
         let others = peers.others(&membership);
         let mut round = self.send_hellos(

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Groups;
+use crate::collections::SharedSort;
 use crate::instance::{Instance, Options};
 use crate::ports::runtime;
 
@@ -64,7 +65,7 @@ fn cuts<T>(sizes: impl Iterator<Item = (T, u64)>, budget: u64) -> Vec<(T, u64)> 
     let mut sizes: Vec<_> = sizes.collect();
     let mut sum: u64 = sizes.iter().map(|(_, size)| size).sum();
     let divisor = sum.div_ceil(budget.max(1)).max(4);
-    sizes.sort_by_key(|(_, size)| Reverse(*size));
+    sizes.shared_sort_by_key(|(_, size)| Reverse(*size));
     let cut = |(part, size): (T, u64)| {
         (sum > budget).then(|| {
             sum -= size - size / divisor;

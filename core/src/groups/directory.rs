@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex};
 
 use serde::{Deserialize, Serialize};
 
+use crate::collections::CollectMap;
 use crate::format::directory::{
     ClusterNode, DIRECTORY_GROUP, Directory, GROUPS_MAX, GroupLimits, Intent, NAMES_MAX, Name, Placement,
     check_name, deleted_reason, replica_id, tombstone,
 };
 use crate::format::identity::{ClusterId, GroupId, NodeId, RaftId};
-use crate::format::maps::CollectMap;
 use crate::format::versions::Versions;
 use crate::history::Archive;
 use crate::ports::past::Past;

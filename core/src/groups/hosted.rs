@@ -1,6 +1,6 @@
 //! One replica of a further group. It has the same [`Lifecycle`] as the replica of the first group.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,10 +12,10 @@ use super::directory::DirectoryMachine;
 use super::leading::ReturnPace;
 use super::sleep::{ELECTIONS_AT_ONCE, Founding, Sleeper};
 use super::stores::OpenStores;
+use crate::collections::SmallMap;
 use crate::error::{StartError, Stopped};
 use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, Identity, RaftId};
-use crate::format::maps::CollectMap;
 use crate::history::{MakeService, Retention};
 use crate::instance::{Foundation, GroupKind, Instance, Lifecycle, Options, spawn_critical};
 use crate::monitoring::journal::Severity;
@@ -55,7 +55,7 @@ pub(crate) struct SharedParts {
 /// The groups that have stopped on this node, or have not started since the node's own start. The node's pulses list them.
 pub(super) struct NotRunning {
     /// Each with whether it has failed.
-    groups: Mutex<BTreeMap<GroupId, bool>>,
+    groups: Mutex<SmallMap<GroupId, bool>>,
     /// The groups that have failed because of their files, until a repair begins.
     pub(super) damaged: Mutex<BTreeSet<GroupId>>,
     /// Raised when the node should send a pulse at once.
@@ -65,7 +65,7 @@ pub(super) struct NotRunning {
 impl NotRunning {
     pub(super) fn new(groups: BTreeSet<GroupId>) -> Self {
         NotRunning {
-            groups: Mutex::new(groups.into_iter().map(|group| (group, false)).collect_map()),
+            groups: Mutex::new(groups.into_iter().map(|group| (group, false)).collect()),
             damaged: Mutex::default(),
             changes: Signal::default(),
         }

@@ -1,7 +1,7 @@
 //! The duties of a further group's leader: it makes the members match the directory, returns the leadership to the node that the
 //! directory names, and measures the state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::Groups;
 use super::directory::{Command, Settled};
 use super::hosted::Hosted;
+use crate::collections::SmallMap;
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Name};
 use crate::format::identity::{GroupId, RaftId};
 use crate::instance::Instance;
@@ -195,7 +196,7 @@ impl Groups {
     pub(super) async fn return_leaderships(self: Arc<Self>) {
         let election = self.parts.options.election;
         // The term in which this node has led each group in the last round.
-        let mut terms = BTreeMap::new();
+        let mut terms = SmallMap::new();
         loop {
             runtime::sleep(election).await;
             let before = std::mem::take(&mut terms);

@@ -65,11 +65,12 @@ mod survey;
 mod budgets;
 mod readiness;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use crate::client::{Client, Core};
+use crate::collections::SmallMap;
 use crate::error::StartError;
 use crate::format::directory::{DIRECTORY_GROUP, Directory, GROUPS_MAX, check_name};
 use crate::format::identity::{GroupId, RaftId};
@@ -136,7 +137,7 @@ pub(crate) fn check(
 /// The further groups of one node.
 pub(crate) struct Groups {
     parts: SharedParts,
-    definitions: Arc<BTreeMap<String, GroupDefinition>>,
+    definitions: Arc<SmallMap<String, GroupDefinition>>,
     rebalances: bool,
     transport: Arc<dyn Transport>,
     /// The latest state of this node's replica of the directory.
@@ -144,14 +145,14 @@ pub(crate) struct Groups {
     directory_client: Client<DirectoryMachine>,
     pub(crate) replicas: Arc<Replicas>,
     /// The reports that this node's leaders have for the directory.
-    settled: Mutex<BTreeMap<GroupId, Settled>>,
+    settled: Mutex<SmallMap<GroupId, Settled>>,
     has_settled: Signal,
     /// Whether this node may be writing the first entry of the directory.
     is_founding: AtomicBool,
     /// The groups that this node does not want to lead now.
     declined: Mutex<Vec<GroupId>>,
     /// The members that have failed to send pulses, and whether they have said that their program has no groups.
-    silent: Mutex<BTreeMap<RaftId, bool>>,
+    silent: Mutex<SmallMap<RaftId, bool>>,
     /// Whether the further groups have caught up since the node's start. The node's monitor reads this.
     are_ready: Arc<AtomicBool>,
     tasks: Tasks,
@@ -181,7 +182,7 @@ impl Groups {
             }
         }
         let definitions = definitions.into_iter().map(|definition| (definition.name.clone(), definition));
-        let definitions = Arc::new(BTreeMap::from_iter(definitions));
+        let definitions = Arc::new(SmallMap::from_iter(definitions));
         let replicas = Arc::new(Replicas::new(parts.clone(), definitions.clone(), local.clone(), directory));
         let client = connect(replicas.directory.life.servers.clone());
         let groups = Arc::new(Groups {

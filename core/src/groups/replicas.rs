@@ -21,10 +21,10 @@ use super::directory::{DirectoryMachine, LocalDirectory};
 use super::hosted::{Hosted, NewReplica, SharedParts, damage_subject};
 use super::sleep::Founding;
 use super::{Group, GroupDefinition, deletion};
+use crate::collections::{CollectMap, SmallMap};
 use crate::error::{StartError, Stopped};
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Name, Placement};
 use crate::format::identity::{GroupId, RaftId};
-use crate::format::maps::CollectMap;
 use crate::history::MakeService;
 use crate::instance::{Servers, spawn_critical};
 use crate::monitoring::metrics;
@@ -46,7 +46,7 @@ pub(super) const STARTING: &str = crate::ports::transport::ReplicaActivity::STAR
 /// The replicas of a node's further groups.
 pub(crate) struct Replicas {
     parts: SharedParts,
-    definitions: Arc<BTreeMap<String, GroupDefinition>>,
+    definitions: Arc<SmallMap<String, GroupDefinition>>,
     local: Arc<LocalDirectory>,
     pub(super) directory: Arc<Hosted>,
     /// The replicas of the groups that have a name.
@@ -57,8 +57,8 @@ pub(crate) struct Replicas {
 
 #[derive(Default)]
 struct State {
-    slots: BTreeMap<GroupId, Slot>,
-    quotas: BTreeMap<String, Arc<NameQuota>>,
+    slots: SmallMap<GroupId, Slot>,
+    quotas: SmallMap<String, Arc<NameQuota>>,
     is_closed: bool,
     /// The stopped replicas that should open again.
     repairs: BTreeMap<GroupId, Mend>,
@@ -86,7 +86,7 @@ impl Replicas {
 
     pub(super) fn new(
         parts: SharedParts,
-        definitions: Arc<BTreeMap<String, GroupDefinition>>,
+        definitions: Arc<SmallMap<String, GroupDefinition>>,
         local: Arc<LocalDirectory>,
         directory: Arc<Hosted>,
     ) -> Self {

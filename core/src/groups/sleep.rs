@@ -21,10 +21,10 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::hosted::SharedParts;
+use crate::collections::{CollectMap, SharedSort};
 use crate::error::Stopped;
 use crate::format::directory::{Placement, mix};
 use crate::format::identity::RaftId;
-use crate::format::maps::CollectMap;
 use crate::instance::Instance;
 use crate::peers::liveness::Liveness;
 use crate::planted::{self, Bug};
@@ -46,7 +46,7 @@ impl Founding {
     /// `None` if the replica `own` is no founder of a new group. The intended leader goes first.
     pub(super) fn of(placement: &Placement, own: RaftId) -> Option<Self> {
         let mut founders: Vec<RaftId> = placement.founders.iter().copied().collect();
-        founders.sort_by_key(|founder| founder.node != placement.leader);
+        founders.shared_sort_by_key(|founder| founder.node != placement.leader);
         let rank = founders.iter().position(|founder| *founder == own)? as u32;
         Some(Founding { founders: placement.founders.clone(), rank })
     }

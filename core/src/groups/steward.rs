@@ -20,10 +20,10 @@ use super::directory::Command;
 use super::leading::wanted;
 use super::planner::{Availability, Planner};
 use super::{GroupDefinition, Groups};
+use crate::collections::{CollectMap, SharedSort};
 use crate::error::ProposeError;
 use crate::format::directory::{ClusterNode, DIRECTORY_GROUP, Directory, GroupLimits, MOVES_AT_ONCE};
 use crate::format::identity::{ClusterId, NodeId, RaftId};
-use crate::format::maps::CollectMap;
 use crate::members::replace_lost_disk::is_replacing;
 use crate::ports::runtime;
 use crate::ports::transport::Role;
@@ -174,7 +174,7 @@ impl Groups {
         };
         let mut missing: Vec<_> = self.definitions.values().filter(is_missing).collect();
         // The program's names get the same group ids with the library's names as without.
-        missing.sort_by_key(|definition| definition.is_created_last());
+        missing.shared_sort_by_key(|definition| definition.is_created_last());
         let is_other = |disk: &RaftId| *disk != self.disk() && self.parts.liveness.is_node_up(*disk);
         for definition in missing {
             let (name, count) = (&definition.name, definition.count);

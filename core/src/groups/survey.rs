@@ -10,9 +10,9 @@ use super::hosted::Hosted;
 use super::leading::keep_state_limit;
 use super::readiness::Readiness;
 use super::replicas::STARTING;
+use crate::collections::{CollectMap, SmallMap};
 use crate::format::directory::{Directory, Name, tombstone};
 use crate::format::identity::GroupId;
-use crate::format::maps::CollectMap;
 use crate::instance::Instance;
 use crate::monitoring::keys::KeyGauges;
 use crate::monitoring::metrics;
@@ -35,7 +35,7 @@ impl Groups {
     pub(super) async fn survey(self: Arc<Self>) {
         let (mut readiness, mut next_metrics) = (Readiness::default(), Instant::now());
         // The names that have gauges. Those of a deleted name must fall to 0.
-        let mut measured = BTreeMap::new();
+        let mut measured = SmallMap::new();
         loop {
             let (changes, leaderships) = (self.local.changes.count(), self.parts.leaderships.count());
             let replicas = self.replicas.all();
@@ -127,10 +127,10 @@ impl Groups {
         statuses.map(|status| (status.group, status)).collect_map()
     }
 
-    fn set_gauges(&self, directory: &Directory, measured: &mut BTreeMap<String, Name>) {
+    fn set_gauges(&self, directory: &Directory, measured: &mut SmallMap<String, Name>) {
         let mut statuses = self.statuses();
         statuses.retain(|group, _| directory.placements.contains_key(group));
-        let live = directory.live_names().map(|(text, name)| (text.clone(), name.clone())).collect_map();
+        let live = directory.live_names().map(|(text, name)| (text.clone(), name.clone())).collect();
         let before = std::mem::replace(measured, live);
         let hosted =
             self.replicas.all().into_iter().map(|hosted| (hosted.instance.group, hosted)).collect_map();

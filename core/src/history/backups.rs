@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::collections::SmallMap;
 use crate::format::identity::GroupId;
 use crate::ports::runtime::{self, Instant, Signal, lock};
 use crate::ports::transport::backups::{BackupHold, HOLD_TIME};
@@ -21,9 +22,9 @@ pub(crate) const DELAY_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(crate) struct Backups {
-    holds: Mutex<BTreeMap<u64, Held>>,
+    holds: Mutex<SmallMap<u64, Held>>,
     /// The end of the delay of each cut.
-    delays: Mutex<BTreeMap<u64, Instant>>,
+    delays: Mutex<SmallMap<u64, Instant>>,
     /// Whether `delays` has an entry. It spares the leaders the lock.
     has_delays: AtomicBool,
     releases: Signal,

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::collections::CollectMap;
 use crate::format::identity::GroupId;
-use crate::format::maps::CollectMap;
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::limits::{SUBSCRIBER_NAME_BYTES_MAX, SUBSCRIBERS_MAX};
 use crate::ports::metadata_store::Need;

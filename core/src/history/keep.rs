@@ -23,7 +23,6 @@
 
 mod for_backups;
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -32,9 +31,9 @@ use super::bookmarks::Estimate;
 use super::holds::oldest_held;
 use super::stamps::Stamps;
 use super::{LivePast, NodeHistory, Retention};
+use crate::collections::SmallMap;
 use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
-use crate::format::maps::CollectMap;
 use crate::ports::extension::Hold;
 use crate::ports::metadata_store::Need;
 use crate::ports::past::{Base, Past};
@@ -149,7 +148,7 @@ pub(crate) struct Keeper {
 #[derive(Default)]
 struct State {
     /// For each snapshot, a moment and its age at that moment.
-    ages: BTreeMap<EntryId, (Instant, Duration)>,
+    ages: SmallMap<EntryId, (Instant, Duration)>,
     /// The raft index of the first entry of the oldest stretch that stays.
     first_entry: u64,
     /// Whether the store keeps more than its newest two snapshots for the sake of feeds or a retention alone.
@@ -175,7 +174,7 @@ impl Keeper {
             let ages =
                 ages_at_start(&taken, time, |taken| age_at_start(taken, (settings.wall_clock)(), last_time));
             let known = |(file, age): (&Base, Duration)| Some((file.last?, (Instant::now(), age)));
-            state.ages = files.iter().zip(ages).filter_map(known).collect_map();
+            state.ages = files.iter().zip(ages).filter_map(known).collect();
         }
         let keeper = Keeper { past, stamps: Arc::default(), node, settings, state: Mutex::new(state) };
         if keeper.keeps_old_snapshots() {

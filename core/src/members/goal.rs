@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::collections::CollectMap;
 use crate::format::identity::{Membership, NodeId, RaftId};
-use crate::format::maps::CollectMap;
 use crate::ports::transport::{Change, Standing};
 use crate::raft::Refusal;
 

@@ -7,8 +7,8 @@ use tokio::sync::mpsc;
 
 use super::changer::Changer;
 use super::goal::Goal;
+use crate::collections::CollectMap;
 use crate::format::identity::{Membership, RaftId};
-use crate::format::maps::CollectMap;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::Confirm;
 use crate::raft::Refusal;

@@ -3,10 +3,10 @@
 //! Dashboards get every beginning and every end. The log gets at most one warning a minute for each trouble, and a line when a logged
 //! trouble ends. If a trouble lasts, the log gets a reminder every ten minutes.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::troubles::{Sample, Trouble};
+use crate::collections::SmallMap;
 use crate::ports::throttle::LOG_INTERVAL;
 
 const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
@@ -27,9 +27,9 @@ pub(crate) struct Lines {
 /// The troubles of one node. All times count from the start of the node.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
-    open: BTreeMap<Trouble, OpenTrouble>,
+    open: SmallMap<Trouble, OpenTrouble>,
     /// The time of the last warning about each trouble.
-    warned: BTreeMap<Trouble, Duration>,
+    warned: SmallMap<Trouble, Duration>,
 }
 
 #[derive(Debug, Default)]

@@ -1,8 +1,8 @@
 //! Finds the troubles in a sample of a node, and describes them in plain words.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::collections::SmallMap;
 use crate::format::identity::NodeId;
 use crate::ports::transport::Health;
 
@@ -76,7 +76,7 @@ pub(crate) struct Sample {
     /// Whether the node is a member of a formed cluster.
     pub(crate) is_member: bool,
     /// Time since each peer's last answer. Empty unless this node leads.
-    pub(crate) silences: BTreeMap<NodeId, Duration>,
+    pub(crate) silences: SmallMap<NodeId, Duration>,
     /// A peer is lost after this silence.
     pub(crate) silence_max: Duration,
     /// The longest recent wait for the disk.
@@ -91,8 +91,8 @@ pub(crate) struct Sample {
 
 impl Sample {
     /// Returns each trouble with a sentence that describes it.
-    pub(super) fn troubles(&self) -> BTreeMap<Trouble, String> {
-        let mut troubles = BTreeMap::new();
+    pub(super) fn troubles(&self) -> SmallMap<Trouble, String> {
+        let mut troubles = SmallMap::new();
         let mut add = |trouble, text: &str| drop(troubles.insert(trouble, text.to_owned()));
         match self.health {
             Health::NoLeader if self.is_member => {

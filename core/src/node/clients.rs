@@ -1,12 +1,12 @@
 //! The clients that a node gives to its own program. They reach this node without the network, and end with it.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::oneshot;
 
 use super::handler::Handler;
 use crate::client::{ClientOptions, Core, NameClients};
+use crate::collections::SmallMap;
 use crate::error::{GroupsError, Stopped};
 use crate::instance::Instance;
 use crate::ports::runtime::{self, Spawner, lock};
@@ -25,7 +25,7 @@ pub(super) fn local_client(handler: Handler, options: ClientOptions) -> Core {
 /// The client of the first group, and the clients of each name that the program has asked for.
 pub(super) struct OwnClients {
     pub(super) first: Core,
-    names: Mutex<BTreeMap<String, Arc<NameClients>>>,
+    names: Mutex<SmallMap<String, Arc<NameClients>>>,
     transport: Arc<dyn Transport>,
     pub(super) options: ClientOptions,
     /// The node's runtime.

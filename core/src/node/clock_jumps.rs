@@ -5,7 +5,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use crate::format::maps::CollectMap;
+use crate::collections::CollectMap;
 use crate::groups::Groups;
 use crate::instance::Instance;
 use crate::monitoring::journal::Severity;

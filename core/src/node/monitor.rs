@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::collections::SmallMap;
 use crate::format::identity::{NodeId, Standing};
-use crate::format::maps::CollectMap;
 use crate::instance::Instance;
 use crate::members::replace_lost_disk::is_replacing;
 use crate::monitoring::journal::{Journal, Severity};
@@ -231,7 +231,7 @@ impl Monitor {
     }
 
     /// Sets the metrics of this leader's peers. Returns the time since each peer's last answer.
-    fn sample_peers(&mut self, status: &Status, now: Instant) -> BTreeMap<NodeId, Duration> {
+    fn sample_peers(&mut self, status: &Status, now: Instant) -> SmallMap<NodeId, Duration> {
         let mut sampled = BTreeMap::new();
         for member in &status.members {
             let Some(progress) = member.following else { continue };
@@ -250,7 +250,7 @@ impl Monitor {
             self.set_peer_gauges(*peer, sampled.get(peer).copied().unwrap_or_default());
         }
         self.peers.retain(|peer, _| sampled.contains_key(peer));
-        sampled.into_iter().map(|(peer, (silence, _))| (peer, silence)).collect_map()
+        sampled.into_iter().map(|(peer, (silence, _))| (peer, silence)).collect()
     }
 
     fn set_peer_gauges(&self, peer: NodeId, (silence, lag): (Duration, u64)) {

@@ -2,9 +2,10 @@
 //!
 //! This knowledge only decides when a group wakes up or stands for election. If it is wrong, a group loses time, but never data.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 
+use crate::collections::SmallMap;
 use crate::format::directory::is_on_disk;
 use crate::format::identity::{GroupId, RaftId};
 use crate::ports::runtime::{Instant, Signal, lock};
@@ -16,7 +17,7 @@ pub(crate) struct Liveness {
     local: RaftId,
     began: Instant,
     /// By the ids of the nodes' disks.
-    nodes: Mutex<BTreeMap<RaftId, Watched>>,
+    nodes: Mutex<SmallMap<RaftId, Watched>>,
     /// Raised when a node or one of its groups has failed or has returned.
     pub(crate) changes: Signal,
 }
@@ -28,7 +29,7 @@ struct Watched {
     up_since: Option<Instant>,
     stopped: BTreeSet<GroupId>,
     /// The groups that have started on this node after `up_since`.
-    started: BTreeMap<GroupId, Instant>,
+    started: SmallMap<GroupId, Instant>,
 }
 
 impl Liveness {
@@ -47,7 +48,7 @@ impl Liveness {
                 (node.pulse, node.stopped) = (pulse, stopped);
             }
             None => {
-                nodes.insert(disk, Watched { pulse, up_since: Some(now), stopped, started: BTreeMap::new() });
+                nodes.insert(disk, Watched { pulse, up_since: Some(now), stopped, started: SmallMap::new() });
             }
         }
         drop(nodes);

@@ -29,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use crate::collections::SmallMap;
 use crate::format::directory::is_on_disk;
 use crate::format::identity::{GroupId, Identity, Membership, NodeId, RaftId};
 use crate::peers::cluster::Cluster;
@@ -72,7 +73,7 @@ struct Shared {
 }
 
 /// Proxies by address, and by the node that must answer there. `None` stands for any node.
-type Endpoints = BTreeMap<(String, Option<NodeId>), Arc<dyn Endpoint>>;
+type Endpoints = SmallMap<(String, Option<NodeId>), Arc<dyn Endpoint>>;
 
 /// Everything that this node has learned about the others.
 #[derive(Debug, Default)]
@@ -85,7 +86,7 @@ struct AddressBook {
     /// Addresses from a `move` that is not in the log yet. Each is used until a message to the member fails.
     found: BTreeMap<RaftId, String>,
     /// The snapshot transfers in progress.
-    sending: BTreeMap<RaftId, SnapshotProgress>,
+    sending: SmallMap<RaftId, SnapshotProgress>,
     /// Members that have received a snapshot and are still catching up, each with the snapshot's last entry.
     restored: BTreeMap<RaftId, u64>,
 }

@@ -1,10 +1,10 @@
 //! How long a node waits for the others. `node::pacer` measures, and sets these clocks.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::collections::SmallMap;
 use crate::format::identity::NodeId;
 use crate::ports::runtime::{Instant, Patience, lock};
 
@@ -13,11 +13,11 @@ use crate::ports::runtime::{Instant, Patience, lock};
 pub(crate) struct Pace {
     /// For consensus, and for everything else that waits for a majority.
     pub(crate) patience: Arc<Patience>,
-    pub(crate) links: Mutex<BTreeMap<NodeId, Arc<LinkPace>>>,
+    pub(crate) links: Mutex<SmallMap<NodeId, Arc<LinkPace>>>,
     /// A sentence about the slowest part, if it deserves a warning.
     pub(crate) warning: Mutex<Option<String>>,
     /// The number of probes that each node has answered since any node has probed this one.
-    pub(crate) answers_since_probed: Mutex<BTreeMap<NodeId, u32>>,
+    pub(crate) answers_since_probed: Mutex<SmallMap<NodeId, u32>>,
 }
 
 /// For the calls to one other node.

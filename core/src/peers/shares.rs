@@ -5,13 +5,13 @@
 //!
 //! Each name has queues of its own. So a name with many slow groups does not hold up another name, or the directory.
 
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::collections::SmallMap;
 use crate::format::identity::NodeId;
 use crate::peers::pipeline::BusyGroups;
 use crate::ports::runtime::{self, Instant, lock};
@@ -31,7 +31,7 @@ const TRANSFERS_AT_ONCE: usize = 8;
 
 /// The turns to send snapshots. Each receiver has its own, so a slow one holds up no other.
 #[derive(Debug, Default)]
-struct TransferTurns<const COUNT: usize>(Mutex<BTreeMap<NodeId, Arc<Semaphore>>>);
+struct TransferTurns<const COUNT: usize>(Mutex<SmallMap<NodeId, Arc<Semaphore>>>);
 
 impl<const COUNT: usize> TransferTurns<COUNT> {
     async fn take(&self, receiver: NodeId) -> OwnedSemaphorePermit {
@@ -45,7 +45,7 @@ impl<const COUNT: usize> TransferTurns<COUNT> {
 pub(crate) struct NodeShares {
     rate: Arc<SendRate>,
     transfers: Arc<TransferTurns<TRANSFERS_AT_ONCE>>,
-    names: Mutex<BTreeMap<String, Arc<Shares>>>,
+    names: Mutex<SmallMap<String, Arc<Shares>>>,
 }
 
 impl NodeShares {

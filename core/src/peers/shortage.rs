@@ -2,13 +2,13 @@
 //!
 //! A node that lacks room keeps telling the others. Any other node says nothing, and neither does an older release.
 
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 
+use crate::collections::SmallMap;
 use crate::format::identity::NodeId;
 use crate::ports::room::{Measurement, Room};
 use crate::ports::runtime::{self, Instant, lock};
@@ -49,7 +49,7 @@ pub(crate) struct Shortages {
     reserve_open_until: Mutex<Option<Instant>>,
     /// When this node last turned down entries from a leader, and their size.
     turned_down: Mutex<Option<(Instant, u64)>>,
-    reports: Mutex<BTreeMap<NodeId, (Shortage, Instant)>>,
+    reports: Mutex<SmallMap<NodeId, (Shortage, Instant)>>,
     /// Notified when the other nodes should soon hear of this node's shortage.
     pub(crate) changed: Notify,
 }

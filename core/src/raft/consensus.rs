@@ -34,10 +34,10 @@ use super::types::{
     Draft, LogEntry, MemberNode, Types, from_log_id, from_raft_vote, to_log_id, to_raft_vote,
 };
 use super::{OnDemand, terms};
+use crate::collections::CollectMap;
 use crate::error::StartError;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{GroupId, RaftId};
-use crate::format::maps::CollectMap;
 use crate::history::History;
 use crate::peers::Peers;
 use crate::planted::{self, Bug};

@@ -10,9 +10,9 @@ use tokio::sync::oneshot;
 
 use super::Consensus;
 use super::types::{Draft, LogEntry, to_log_id, to_raft_membership, to_raft_vote};
+use crate::collections::CollectMap;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{GroupId, Membership, RaftId};
-use crate::format::maps::CollectMap;
 use crate::ports::log_store::{LogStore, Vote};
 
 /// The entry that [`Consensus::initialize`] would write for these voters.

@@ -12,9 +12,9 @@ use super::consensus::{Consensus, STOPPED};
 use super::types::{
     Draft, Types, from_log_id, from_raft_membership, from_raft_vote, to_log_id, to_raft_membership,
 };
+use crate::collections::CollectMap;
 use crate::format::entry::EntryId;
 use crate::format::identity::{Membership, RaftId};
-use crate::format::maps::CollectMap;
 use crate::ports::transport::{Acknowledged, MembershipVersion};
 
 /// The reason why a request was refused, and whether a retry may help.

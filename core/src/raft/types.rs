@@ -11,10 +11,10 @@ use openraft::entry::{RaftEntry, RaftPayload};
 use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
 use openraft::vote::{RaftLeaderId, RaftVote};
 
+use crate::collections::CollectMap;
 use crate::format::codec::{Bincode, Codec};
 use crate::format::entry::{Entry, EntryId, EntryKind};
 use crate::format::identity::{Membership, RaftId};
-use crate::format::maps::CollectMap;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::Vote;
 use crate::ports::snapshot_store::SnapshotMeta;

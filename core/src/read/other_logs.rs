@@ -3,11 +3,11 @@
 //! Silence is not an answer. A record counts as purged only if a majority of the voters has said so, and each other member has either said
 //! so, too, or has been silent for [`PATIENCE`]. Without that limit, one dead node would keep a subscriber from its new start for good.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::client::history::ask_node;
+use crate::collections::SmallMap;
 use crate::format::identity::{ClusterName, GroupId, Membership, NodeId, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
@@ -34,7 +34,7 @@ pub(crate) struct OtherLogs {
     consensus: Consensus,
     peers: Arc<Peers>,
     /// For each silent member, the times of the first and of the last question without an answer.
-    silent: Mutex<BTreeMap<RaftId, (Instant, Instant)>>,
+    silent: Mutex<SmallMap<RaftId, (Instant, Instant)>>,
 }
 
 /// What a subscriber gets for each record.

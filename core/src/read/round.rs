@@ -10,7 +10,7 @@
 //! If this fails, the round falls back to the slower method of release 0.1: the leader sends heartbeats, and a follower calls
 //! `Endpoint::read_index`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -20,6 +20,7 @@ use futures_util::stream::{BoxStream, FuturesUnordered};
 use tokio::sync::mpsc;
 
 use super::read_index::ReadRounds;
+use crate::collections::SmallMap;
 use crate::format::identity::{Membership, RaftId};
 use crate::peers::Peers;
 use crate::ports::runtime::{self, Instant, lock};
@@ -53,7 +54,7 @@ pub(crate) struct RoundRunner {
     /// Timeout for opening a stream. It must end before the round does. Otherwise this node would never try a member's other address.
     open_timeout: Duration,
     /// Quorum rounds and lease rounds run at the same time, so each kind has its own streams.
-    streams: Mutex<BTreeMap<(RaftId, Confirm), IdleStream>>,
+    streams: Mutex<SmallMap<(RaftId, Confirm), IdleStream>>,
 }
 
 impl RoundRunner {

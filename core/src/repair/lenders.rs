@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
+use crate::collections::{CollectMap, SharedSort};
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId, Standing};
-use crate::format::maps::CollectMap;
 use crate::peers::Peers;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotReceiver, SnapshotStore};
@@ -193,7 +193,7 @@ impl Lenders {
     }
 
     fn sorted(mut lenders: Vec<Lender>) -> Lenders {
-        lenders.sort_by_key(|lender| (lender.status.role != Role::Leader, lender.route.to));
+        lenders.shared_sort_by_key(|lender| (lender.status.role != Role::Leader, lender.route.to));
         lenders.dedup_by_key(|lender| lender.route.to);
         Lenders(lenders)
     }

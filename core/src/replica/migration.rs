@@ -3,11 +3,12 @@
 //! A trial migrates the real store and rolls back. A build can be rolled back only while none of its groups has switched.
 //! So the first switch on a node also waits for the trials of all other stores on that node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use super::Replica;
+use crate::collections::SmallMap;
 use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
 use crate::format::versions::Versions;
@@ -52,7 +53,7 @@ struct Sibling {
 /// The replicas of one node that have their state on disk.
 pub(crate) struct Migrations {
     build: u64,
-    replicas: Mutex<BTreeMap<GroupId, Sibling>>,
+    replicas: Mutex<SmallMap<GroupId, Sibling>>,
     /// Lists the named groups that the node holds.
     held: Box<dyn Fn() -> Vec<GroupId> + Send + Sync>,
     /// Those that have opened in this run, or have failed to.

@@ -3,12 +3,12 @@
 //! A pump continues at the checkpoint, and leaves out the commands that a target has already. It asks a target for its cursor only when it
 //! has something to send there, so idle targets sleep on. The mark is the number of all commands.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use lovebird_core::collections::SmallMap;
 use lovebird_core::error::ProposeError;
 use lovebird_core::format::codec::Encoding;
 use lovebird_core::format::era::Fork;
@@ -34,7 +34,7 @@ const REQUEST_COMMANDS: usize = 1 << 14;
 type Commands = Vec<(u64, Vec<u8>)>;
 
 /// Returns the commands for each of so many target groups.
-type Route = dyn Fn(&SourceId, Input, u32) -> Result<BTreeMap<u32, Commands>, Failure> + Send + Sync;
+type Route = dyn Fn(&SourceId, Input, u32) -> Result<SmallMap<u32, Commands>, Failure> + Send + Sync;
 
 /// Encodes the commands again if their target has not switched to its newest encoding yet.
 pub(crate) type Adapt = for<'a> fn(&'a AnyClient, &'a mut Commands) -> BoxFuture<'a, Result<(), String>>;
@@ -49,7 +49,7 @@ struct LinkPipe {
     outlet: Arc<Link>,
     lane: Surroundings,
     id: LinkId,
-    cursors: BTreeMap<u32, LinkCursor>,
+    cursors: SmallMap<u32, LinkCursor>,
     total: u64,
 }
 
@@ -61,7 +61,7 @@ impl Link {
         group_of: fn(&G::Proposal, u32) -> Result<u32, ProposeError>,
     ) -> Link {
         let route = move |source: &SourceId, input, count| {
-            let mut routed = BTreeMap::<u32, Commands>::new();
+            let mut routed = SmallMap::<u32, Commands>::new();
             if let Input::Routed { index, commands } = input {
                 commands
                     .into_iter()
@@ -120,7 +120,7 @@ impl Outlet for Link {
     fn open(self: Arc<Self>, lane: Surroundings) -> Box<dyn Pipe> {
         let salt = [u64::from(lane.source.group()), lane.epoch].map(u64::to_le_bytes);
         let id = LinkId::from_hash(lane.source.digest(salt.as_flattened()));
-        Box::new(LinkPipe { outlet: self, lane, id, cursors: BTreeMap::new(), total: 0 })
+        Box::new(LinkPipe { outlet: self, lane, id, cursors: SmallMap::new(), total: 0 })
     }
 }
 

@@ -1,9 +1,9 @@
 //! What one process knows of the registry, and what it still has to tell it.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::ports::extension::Hold;
@@ -31,16 +31,16 @@ const BACKUPS_MAX: usize = 16;
 #[derive(Default)]
 pub(crate) struct Board {
     /// For each backup in progress, the end of its hold, and the registry at its beginning.
-    backups: Mutex<BTreeMap<u64, (Instant, Arc<Registry>)>>,
+    backups: Mutex<SmallMap<u64, (Instant, Arc<Registry>)>>,
     copy: Mutex<Known>,
     /// A copy of the catalog of the jobs.
     pub(crate) jobs: Mutex<Arc<Catalog>>,
     /// The log that a group of this node can hold, whatever a feed asks for.
     pub(crate) hold_bytes_max: OnceLock<u64>,
-    reports: Mutex<BTreeMap<(String, u32), Report>>,
+    reports: Mutex<SmallMap<(String, u32), Report>>,
     has_reports: Notify,
     /// Why a feed cannot start on this node.
-    complaints: Mutex<BTreeMap<String, String>>,
+    complaints: Mutex<SmallMap<String, String>>,
 }
 
 /// A copy of the registry. An outdated checkpoint only holds more than is needed.

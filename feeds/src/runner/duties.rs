@@ -1,9 +1,9 @@
 //! Starts and stops the pumps of one feed in one process.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime::{self, Instant, watch};
@@ -52,7 +52,7 @@ impl Running {
 
 pub(super) async fn supervise(feed: Arc<Feed>, place: Arc<Place>, board: Arc<Board>) {
     let (threads, began) = (Arc::<Threads>::default(), Instant::now());
-    let (mut pumps, mut has_complained) = (BTreeMap::<u32, Running>::new(), false);
+    let (mut pumps, mut has_complained) = (SmallMap::<u32, Running>::new(), false);
     loop {
         let duties = duties(&feed, &place, &board).await;
         let complaint = duties
@@ -98,10 +98,10 @@ pub(super) async fn supervise(feed: Arc<Feed>, place: Arc<Place>, board: Arc<Boa
 }
 
 /// The groups for which this process should run a pump. The error says why the feed cannot run at all.
-async fn duties(feed: &Feed, place: &Place, board: &Board) -> Result<BTreeMap<u32, Duty>, String> {
+async fn duties(feed: &Feed, place: &Place, board: &Board) -> Result<SmallMap<u32, Duty>, String> {
     let (source, is_view) = (&feed.definition.source, feed.view.is_some());
     if feed.job.as_ref().is_some_and(|id| !board.jobs().is_fed(id)) || place.is_deleted(source) {
-        return Ok(BTreeMap::new());
+        return Ok(SmallMap::new());
     }
     let ids = match place.node() {
         Some(_) if !is_view && place.ids(FEEDS_NAME).is_none() => {
@@ -123,7 +123,7 @@ async fn duties(feed: &Feed, place: &Place, board: &Board) -> Result<BTreeMap<u3
     // The registry lets no pump of a paused feed deliver. But a claim brings it this build's cap.
     let rests = |entry: &Entry| entry.mode != Mode::Running && entry.hold_bytes == board.hold_bytes(feed);
     if entry.is_some_and(|entry| rests(entry) && entry.definition == feed.definition) {
-        return Ok(BTreeMap::new());
+        return Ok(SmallMap::new());
     }
     let duty = |(number, id): (u32, GroupId)| {
         let replica = place.node().and_then(|node| node.replica(id));

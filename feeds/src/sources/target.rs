@@ -1,11 +1,10 @@
 //! Sends staged batches to the groups of a source's target. Each group stores a cursor, as it does for a link.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use lovebird_core::client::{Keyed, group_of_command};
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::codec::{Bincode, Codec, Data};
 use lovebird_core::format::link::{LinkCursor, LinkId};
 use lovebird_core::ports::runtime::try_join_all;
@@ -141,7 +140,7 @@ impl Writer {
 
     /// Sends each group those commands of a staged batch that it lacks.
     pub(super) async fn deliver(&mut self, batch: u64, commands: Commands) -> Result<(), Failure> {
-        let mut by_group = BTreeMap::<u32, Vec<(u64, Vec<u8>)>>::new();
+        let mut by_group = SmallMap::<u32, Vec<(u64, Vec<u8>)>>::new();
         for (group, command) in commands {
             by_group.entry(group).or_default().push((batch, command.into()));
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lovebird_core::client::subscription::reader::RawRecord;
+use lovebird_core::collections::SharedSort;
 use lovebird_core::format::codec::CodecError;
 use lovebird_core::format::entry::EntryKind;
 use lovebird_core::format::reply::{Reply, replies};
@@ -218,7 +219,7 @@ impl<'a> Knowledge<'a> {
     /// The order of two exchanges does not depend on the others. So a shrunk run still picks the same one.
     pub(in crate::check) fn shuffled(self, seed: u64) -> Vec<&'a Exchange> {
         let mut recent: Vec<&Exchange> = self.earlier.iter().rev().take(EXCHANGES_MAX).collect();
-        recent.sort_by_cached_key(|exchange| Rng::new(seed, exchange.id).any());
+        recent.shared_sort_by_key(|exchange| Rng::new(seed, exchange.id).any());
         recent
     }
 }

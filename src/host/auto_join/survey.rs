@@ -1,9 +1,10 @@
 //! Asks the other nodes which clusters exist.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::identity::{NodeId, RaftId};
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{ClusterInfo, Member, Role, Standing, Status, Transport};
@@ -23,7 +24,7 @@ pub(super) struct Answer {
     pub(super) address: String,
     pub(super) cluster: ClusterInfo,
     /// A node with an empty log knows no members.
-    pub(super) members: BTreeMap<RaftId, Standing>,
+    pub(super) members: SmallMap<RaftId, Standing>,
     /// Whether the node leads, and a majority answers it.
     pub(super) leads: bool,
 }
@@ -39,7 +40,7 @@ impl Answer {
 pub(super) struct Survey {
     pub(super) answers: Vec<Answer>,
     /// For each other address, why it gave no answer.
-    pub(super) failures: BTreeMap<String, String>,
+    pub(super) failures: SmallMap<String, String>,
 }
 
 impl Survey {
@@ -97,7 +98,7 @@ async fn ask_all(
     join_all(calls).await
 }
 
-pub(super) fn standings(status: &Status) -> BTreeMap<RaftId, Standing> {
+pub(super) fn standings(status: &Status) -> SmallMap<RaftId, Standing> {
     status
         .members
         .iter()

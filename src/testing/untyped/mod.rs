@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lovebird_core::client::{Client, ClientOptions};
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::node::{FailedRecords, Options};
@@ -64,11 +65,11 @@ pub struct UntypedCluster {
     model: Model,
     /// The names from [`Cluster::with_groups`](super::Cluster::with_groups).
     names: Vec<(String, StateReader)>,
-    machines: BTreeMap<NodeId, Machine>,
+    machines: SmallMap<NodeId, Machine>,
     /// `None` if network and disks are in memory.
     real: Option<RealMachines>,
     /// Wall clocks of the nodes that do not use the system clock.
-    clocks: BTreeMap<NodeId, fn() -> u64>,
+    clocks: SmallMap<NodeId, fn() -> u64>,
     /// A node that listens already, but whose start has not ended.
     starting: Arc<Mutex<Option<AnyNode>>>,
     has_started: bool,
@@ -99,7 +100,7 @@ impl UntypedCluster {
             names: Vec::new(),
             machines: (1..=size).map(|id| (id, Machine::new(format!("node-{id}"), id))).collect(),
             real: None,
-            clocks: BTreeMap::new(),
+            clocks: SmallMap::new(),
             starting: Arc::default(),
             has_started: false,
             advanced_time_ns: AtomicU64::new(0),

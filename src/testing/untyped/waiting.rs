@@ -1,11 +1,11 @@
 //! Waits for conditions in the first group, and explains a timeout.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::node::Node;
 use lovebird_core::ports::runtime;
@@ -94,7 +94,7 @@ impl UntypedCluster {
                 // For each group, the replica that has applied the most comes last, and so stays in the map.
                 let mut wakes: Vec<_> = nodes().flat_map(Node::next_wakes_ns).collect();
                 wakes.sort_unstable();
-                let newest: BTreeMap<_, _> =
+                let newest: SmallMap<_, _> =
                     wakes.into_iter().map(|(group, _, wake)| (group, wake)).collect();
                 newest.values().flatten().all(|wake| *wake > after).then_some(())
             })

@@ -27,12 +27,12 @@
 //!
 //! Old builds do not know this file. They ignore it and start from the directory as usual.
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::ports::medium::ADVICE;
 use lovebird_core::ports::metadata_store::{Claim, Metadata, MetadataStore, Registrations, Run};
@@ -57,7 +57,7 @@ pub struct MetadataFile {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     /// The text that this handle has made durable, for each file.
-    saved: Mutex<BTreeMap<&'static str, String>>,
+    saved: Mutex<SmallMap<&'static str, String>>,
 }
 
 impl MetadataFile {

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::entry::{ENTRY_VERSION, Entry, EntryId, EntryKind, HEADER_BYTES, Header};
 use lovebird_core::format::fence::FenceState;
 use lovebird_core::format::identity::{GroupId, Membership};
@@ -60,7 +61,7 @@ impl Place {
     }
 }
 
-type Groups = BTreeMap<GroupId, Remains>;
+type Groups = SmallMap<GroupId, Remains>;
 
 /// Reads the log in `dir`. Fails if a file cannot be opened, or if a later version has written it.
 pub(crate) fn salvage(disk: &dyn Disk, dir: &Path) -> io::Result<Groups> {

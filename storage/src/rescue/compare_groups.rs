@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use lovebird_core::collections::CollectMap;
 use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{GroupId, RaftId};
@@ -52,7 +53,7 @@ pub(super) fn compare(surveys: &[Survey], voting: &BTreeSet<RaftId>) -> BTreeMap
     let groups: BTreeSet<GroupId> = sound().flat_map(|(_, survey)| survey.groups.keys().copied()).collect();
     let compare_group = |group: GroupId| {
         let holders: BTreeMap<usize, EntryId> =
-            sound().filter_map(|(at, survey)| Some((at, survey.groups.get(&group)?.last?))).collect();
+            sound().filter_map(|(at, survey)| Some((at, survey.groups.get(&group)?.last?))).collect_map();
         let (&best, _) = holders.iter().rev().max_by_key(|(_, last)| **last)?;
         let is_here = |id| {
             let holds =
@@ -62,7 +63,7 @@ pub(super) fn compare(surveys: &[Survey], voting: &BTreeSet<RaftId>) -> BTreeMap
         let is_majority = surveys[best].groups[&group].membership.is_majority(is_here);
         Some((group, GroupComparison { holders, best, is_majority }))
     };
-    groups.into_iter().filter_map(compare_group).collect()
+    groups.into_iter().filter_map(compare_group).collect_map()
 }
 
 /// Counts the records of named groups that another survivor has, and this one lacks.

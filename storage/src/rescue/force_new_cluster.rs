@@ -25,6 +25,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::entry::{Entry, EntryId};
 use lovebird_core::format::era::Fork;
@@ -107,7 +108,7 @@ pub fn rescue(disk: Arc<dyn Disk>, path: &Path, cluster: ClusterId) -> Result<Re
 struct Plan {
     rescued: RescueReport,
     /// The vote and the entry that the rescue must write in each group. Leaves out the groups whose log already ends with this entry.
-    entries: BTreeMap<GroupId, (Vote, Entry)>,
+    entries: SmallMap<GroupId, (Vote, Entry)>,
 }
 
 /// Decides what the rescue must write.
@@ -126,7 +127,7 @@ fn plan(DirectoryState { survey, groups }: &DirectoryState, cluster: ClusterId) 
     };
     let membership = single_node::membership(before.id, address);
     let fork = (groups.len() > 1).then_some(Fork::Uneven);
-    let mut entries = BTreeMap::new();
+    let mut entries = SmallMap::new();
     for (group, GroupState { survey, .. }) in groups {
         let address = if *group == FIRST_GROUP { address } else { "" };
         let membership = single_node::membership(survey.replica, address);
@@ -190,7 +191,7 @@ fn append(
     disk: &Arc<dyn Disk>,
     path: &Path,
     DirectoryState { groups, .. }: &DirectoryState,
-    entries: BTreeMap<GroupId, (Vote, Entry)>,
+    entries: SmallMap<GroupId, (Vote, Entry)>,
 ) -> io::Result<()> {
     log_batch::write(disk, path, IfMissing::Refuse, |log| {
         if !groups.contains_key(&DIRECTORY_GROUP) {

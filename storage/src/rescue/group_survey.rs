@@ -1,5 +1,6 @@
 //! Reports the content of one group in a data directory. Combines the group's log with its newest snapshot.
 
+use lovebird_core::collections::SharedSort;
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::entry::{Entry, EntryId, EntryKind};
 use lovebird_core::format::identity::{Membership, RaftId};
@@ -146,7 +147,7 @@ fn memberships(
     }
     if let Some((meta, (term, raft_index))) = snapshot.and_then(|meta| Some((meta, meta.membership_at?))) {
         known.push((EntryId::new(term, raft_index), meta.membership.clone()));
-        known.sort_by_key(|(at, _)| std::cmp::Reverse(at.raft_index));
+        known.shared_sort_by_key(|(at, _)| std::cmp::Reverse(at.raft_index));
     }
     (known, None)
 }

@@ -18,6 +18,7 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
+use lovebird_core::collections::CollectMap;
 use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::era::Fork;
@@ -153,7 +154,7 @@ pub fn import_groups(
         groups: files
             .range(DIRECTORY_GROUP..)
             .map(|(group, file)| (*group, SnapshotPoint::of(&file.meta)))
-            .collect(),
+            .collect_map(),
     })
 }
 
@@ -375,7 +376,7 @@ fn list_groups(
     id: RaftId,
 ) -> io::Result<()> {
     let replicas: BTreeMap<_, _> =
-        files.range(DIRECTORY_GROUP + 1..).map(|(group, _)| (*group, id.incarnation)).collect();
+        files.range(DIRECTORY_GROUP + 1..).map(|(group, _)| (*group, id.incarnation)).collect_map();
     if replicas.is_empty() && !disk.exists(&path.join(METADATA))? {
         return Ok(());
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use lovebird_core::collections::{CollectMap, SmallMap};
 use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::entry::{EntryId, EntryKind};
 use lovebird_core::format::identity::{ClusterId, GroupId, Identity, Membership, RaftId};
@@ -88,7 +89,7 @@ pub fn survey(disk: &dyn Disk, path: &Path) -> Result<Survey, RescueError> {
 pub(super) struct DirectoryState {
     pub(super) survey: Survey,
     /// Group 0, and the groups in [`Survey::groups`].
-    pub(super) groups: BTreeMap<GroupId, GroupState>,
+    pub(super) groups: SmallMap<GroupId, GroupState>,
 }
 
 pub(super) fn read_directory(disk: &dyn Disk, path: &Path) -> Result<DirectoryState, RescueError> {
@@ -147,16 +148,16 @@ fn summarize(
     inspection: &Inspection,
     snapshots: &[SnapshotView],
 ) -> DirectoryState {
-    let logs: BTreeMap<GroupId, &GroupView> = inspection.views.iter().map(|log| (log.group(), log)).collect();
+    let logs: SmallMap<GroupId, &GroupView> = inspection.views.iter().map(|log| (log.group(), log)).collect();
     let files = snapshots.chunk_by(|a, b| a.group == b.group);
-    let files: BTreeMap<GroupId, &[SnapshotView]> = files.map(|files| (files[0].group, files)).collect();
+    let files: SmallMap<GroupId, &[SnapshotView]> = files.map(|files| (files[0].group, files)).collect();
     let state_of = |group, replica| {
         GroupState::new(replica, logs.get(&group).copied(), files.get(&group).copied().unwrap_or_default())
     };
     let listed = metadata.iter().flat_map(|metadata| &metadata.replicas);
     let replicas = listed.map(|(group, incarnation)| (*group, RaftId::new(identity.id.node, *incarnation)));
     let replicas = replicas.chain([(DIRECTORY_GROUP, identity.id)]);
-    let mut groups: BTreeMap<_, _> = replicas.map(|(group, id)| (group, state_of(group, id))).collect();
+    let mut groups: SmallMap<_, _> = replicas.map(|(group, id)| (group, state_of(group, id))).collect();
     let first = state_of(FIRST_GROUP, identity.id);
 
     let mut problems = problems(&inspection.report.verdict, &first, &groups);
@@ -188,14 +189,14 @@ fn summarize(
         membership_at,
         address: first.address.clone(),
         metadata,
-        groups: groups.iter().map(|(group, state)| (*group, state.survey.clone())).collect(),
+        groups: groups.iter().map(|(group, state)| (*group, state.survey.clone())).collect_map(),
     };
     groups.insert(FIRST_GROUP, first);
     DirectoryState { survey, groups }
 }
 
 /// Lists the reasons why this directory cannot be rescued. `further` contains the directory of groups, and all groups in the metadata.
-fn problems(verdict: &Verdict, first: &GroupState, further: &BTreeMap<GroupId, GroupState>) -> Vec<String> {
+fn problems(verdict: &Verdict, first: &GroupState, further: &SmallMap<GroupId, GroupState>) -> Vec<String> {
     let mut problems = Vec::new();
     if let Verdict::Refused(error) = verdict {
         problems.push(error.to_string());

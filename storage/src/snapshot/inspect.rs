@@ -4,6 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use lovebird_core::collections::SharedSort;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::snapshot_store::{SnapshotFile, SnapshotId, SnapshotMeta};
 
@@ -182,7 +183,7 @@ fn inspect_group(disk: &dyn Disk, dir: &Path, group: GroupId, depth: Depth) -> i
             }
         }
     }
-    finished.sort_by_key(|(sort_key, _)| *sort_key);
+    finished.shared_sort_by_key(|(sort_key, _)| *sort_key);
     Ok(finished.into_iter().map(|(_, view)| view).chain(others).collect())
 }
 

@@ -49,6 +49,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use lovebird_core::collections::SharedSort;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::medium::ADVICE;
@@ -367,7 +368,7 @@ impl Files {
         // The new file replaces an older file with the same name. Handles that are already open can still read the older file.
         finished.retain(|other| other.last != snapshot.meta().last_entry());
         finished.push(self.retain(&snapshot));
-        finished.sort_by_key(|finished| (finished.last.raft_index, finished.last.term));
+        finished.shared_sort_by_key(|finished| (finished.last.raft_index, finished.last.term));
         self.prune(&mut finished);
         Ok(snapshot)
     }

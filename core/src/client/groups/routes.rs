@@ -7,7 +7,7 @@
 //! A restored cluster may give the ids of this name's groups to another name. So the client uses a cluster only after it has seen that
 //! cluster's directory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -17,10 +17,10 @@ use futures_util::future::BoxFuture;
 
 use crate::client::nodes::{KnownNode, NameCheck, Nodes, discover};
 use crate::client::{ClientOptions, Core};
+use crate::collections::{SharedSort, SmallMap};
 use crate::error::GroupsError;
 use crate::format::directory::{Directory, deleted_reason, tombstone};
 use crate::format::identity::{ClusterId, GroupId, NodeId};
-use crate::format::maps::CollectMap;
 use crate::peers::pipeline::BusyGroups;
 use crate::ports::runtime::{self, Instant, Spawner, join_all, lock};
 use crate::ports::transport::{
@@ -68,7 +68,7 @@ struct Routes {
     local: Option<NodeId>,
     directory: Mutex<Arc<Directory>>,
     /// The nodes of each group that is in use.
-    of_groups: Mutex<BTreeMap<GroupId, Weak<Nodes>>>,
+    of_groups: Mutex<SmallMap<GroupId, Weak<Nodes>>>,
 }
 
 impl NameClients {
@@ -178,11 +178,8 @@ impl NameClients {
 }
 
 impl Routes {
-    fn used(&self) -> BTreeMap<GroupId, Arc<Nodes>> {
-        lock(&self.of_groups)
-            .iter()
-            .filter_map(|(group, nodes)| Some((*group, nodes.upgrade()?)))
-            .collect_map()
+    fn used(&self) -> SmallMap<GroupId, Arc<Nodes>> {
+        lock(&self.of_groups).iter().filter_map(|(group, nodes)| Some((*group, nodes.upgrade()?))).collect()
     }
 
     /// All nodes, in the order in which the client of a group tries them.
@@ -199,7 +196,7 @@ impl Routes {
                 None => 3,
             }
         };
-        nodes.sort_by_cached_key(|(address, _)| rank(address));
+        nodes.shared_sort_by_key(|(address, _)| rank(address));
         nodes
     }
 
@@ -217,7 +214,7 @@ impl Routes {
 
     /// Sends each client back to its first node, if that node leads the group. The local node need not lead.
     async fn return_to_first_nodes(&self) {
-        let mut away: BTreeMap<String, (Arc<dyn Endpoint>, BTreeSet<GroupId>)> = BTreeMap::new();
+        let mut away: SmallMap<String, (Arc<dyn Endpoint>, BTreeSet<GroupId>)> = SmallMap::new();
         let used = &self.used();
         for (&group, nodes) in used {
             let (address, first) = self.route(group).swap_remove(0);

@@ -1,6 +1,5 @@
 //! Asks the nodes for an answer that any of them can give, without waiting long for a silent one.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -8,6 +7,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use super::{KnownNode, Nodes};
+use crate::collections::{SharedSort, SmallMap};
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::request_stream::no_answer;
 use crate::ports::transport::{Endpoint, TransportResult, refusal};
@@ -23,13 +23,13 @@ const AVOIDED_FOR: Duration = Duration::from_secs(10);
 
 /// The addresses of the nodes that are asked last, and until when.
 #[derive(Default)]
-pub(super) struct SlowNodes(Mutex<BTreeMap<String, Instant>>);
+pub(super) struct SlowNodes(Mutex<SmallMap<String, Instant>>);
 
 impl SlowNodes {
     fn put_last(&self, mut nodes: Vec<KnownNode>) -> Vec<KnownNode> {
         let mut slow = lock(&self.0);
         slow.retain(|_, until| *until > Instant::now());
-        nodes.sort_by_key(|(address, _)| slow.contains_key(address));
+        nodes.shared_sort_by_key(|(address, _)| slow.contains_key(address));
         nodes
     }
 }
@@ -42,7 +42,7 @@ impl Nodes {
     ) -> Result<T, String> {
         let mut unasked = self.slow.put_last(self.all()).into_iter().enumerate();
         let mut asked = FuturesUnordered::new();
-        let mut reasons = BTreeMap::new();
+        let mut reasons = SmallMap::new();
         loop {
             let mut newest = None;
             if let Some((place, (address, node))) = unasked.next() {

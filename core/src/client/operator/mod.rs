@@ -33,6 +33,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use thiserror::Error;
 
+use crate::collections::SharedSort;
 use crate::error::Codes;
 use crate::format::identity::{GroupId, NodeId};
 use crate::ports::runtime::{self, Instant, join_all};
@@ -170,7 +171,7 @@ impl Operator {
             let mut denials = DenialCount::new(self.nodes.len());
             let mut answers: Vec<_> = self.nodes.iter().zip(self.statuses().await).collect();
             // A leader that is cut off has not heard of the later term.
-            answers.sort_by_key(|(_, (_, status))| {
+            answers.shared_sort_by_key(|(_, (_, status))| {
                 Reverse(status.as_ref().ok().map(|it| (it.term, it.role == Role::Leader)))
             });
             let mut lonely = None;

@@ -12,6 +12,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::directory::{Choice, Move};
+use crate::collections::{SharedSort, SmallMap};
 use crate::format::directory::{Directory, MOVES_AT_ONCE, Name, Placement, is_on_disk, replica_id};
 use crate::format::identity::{GroupId, NodeId, RaftId};
 
@@ -19,8 +20,8 @@ use crate::format::identity::{GroupId, NodeId, RaftId};
 #[derive(Clone, Debug, Default)]
 struct Counts {
     /// By the first group of each name, and by node.
-    of_name: BTreeMap<(GroupId, NodeId), i64>,
-    total: BTreeMap<NodeId, i64>,
+    of_name: SmallMap<(GroupId, NodeId), i64>,
+    total: SmallMap<NodeId, i64>,
 }
 
 impl Counts {
@@ -108,7 +109,7 @@ impl<'a> Planner<'a> {
     /// Keeps the voters of `now` that may stay, and adds the nodes that have least.
     fn completed(&self, name: GroupId, replicas: Option<u32>, now: &Choice) -> Choice {
         let mut best = self.voters.clone();
-        best.sort_by_key(|node| {
+        best.shared_sort_by_key(|node| {
             (!now.voters.contains(node), !self.up.nodes.contains(node), self.replicas.get(name, *node))
         });
         if let Some(replicas) = replicas {
@@ -226,7 +227,7 @@ impl<'a> Planner<'a> {
         let load = |node: &NodeId| self.replicas.get(name.first, *node);
         let available = || self.voters.iter().copied().filter(|node| self.up.nodes.contains(node));
         let mut voters: Vec<NodeId> = available().filter(|node| choice.voters.contains(node)).collect();
-        voters.sort_by_key(load);
+        voters.shared_sort_by_key(load);
         // With zones, the voter that has most may be the only node of its zone. The next one must get its turn then.
         let turns = if self.up.zones.is_empty() { 1 } else { voters.len() };
         let (from, to) = voters.into_iter().rev().take(turns).find_map(|from| {

@@ -1,16 +1,17 @@
 //! Draws the conclusion from the members' testimonies about one record.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use thiserror::Error;
 
+use crate::collections::SmallMap;
 use crate::format::identity::{Membership, NodeId, RaftId};
 use crate::format::skip::{RecordId, Verdict};
 use crate::planted::{self, Bug};
 use crate::ports::transport::skips::Testimony;
 
 /// The answers of the members that have answered.
-pub(super) type Testimonies = BTreeMap<RaftId, Testimony>;
+pub(super) type Testimonies = SmallMap<RaftId, Testimony>;
 
 /// A record before which a replica waits.
 pub(super) struct Case {

@@ -1,7 +1,6 @@
 //! The answers to one round of a cut, and what follows from them.
 
-use std::collections::BTreeMap;
-
+use crate::collections::{SharedSort, SmallMap};
 use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::ports::transport::backups::{NeededPast, NodeEnds, ReplicaEnd};
 
@@ -12,7 +11,7 @@ pub(super) struct Answers {
     /// A node that lacks the call.
     pub(super) older_node: Option<NodeId>,
     pub(super) knows_directory: bool,
-    groups: BTreeMap<GroupId, Vec<ReplicaEnd>>,
+    groups: SmallMap<GroupId, Vec<ReplicaEnd>>,
 }
 
 impl Answers {
@@ -67,7 +66,7 @@ impl Answers {
     pub(super) fn holders_of(&self, group: GroupId, needed: NeededPast) -> Vec<NodeId> {
         let mut replicas: Vec<&ReplicaEnd> = self.replicas(group).iter().collect();
         let usable_after = |past: NeededPast| past.kept_after.max(needed.needed_after);
-        replicas.sort_by_key(|end| (end.past.map(usable_after), end.is_working_leader));
+        replicas.shared_sort_by_key(|end| (end.past.map(usable_after), end.is_working_leader));
         replicas.iter().map(|end| end.replica.node).collect()
     }
 }

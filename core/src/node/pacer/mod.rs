@@ -18,7 +18,6 @@
 mod closed_port;
 mod delay;
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -26,6 +25,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 
+use crate::collections::SmallMap;
 use crate::format::identity::NodeId;
 use crate::groups::Groups;
 use crate::instance::{Instance, Options};
@@ -54,7 +54,7 @@ pub(super) struct Pacer {
     election: Duration,
     disk: Delay,
     processor: Delay,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: SmallMap<NodeId, Peer>,
     probes: FuturesUnordered<BoxFuture<'static, Answer>>,
 }
 
@@ -172,7 +172,7 @@ impl Pacer {
         }
         let disk = self.disk.at(now).max(load.sync_wait(now));
         *lock(&load.disk_delay) = disk;
-        for (node, peer) in &mut self.peers {
+        for (node, peer) in self.peers.iter_mut() {
             // The wait for a silent node does not count when it returns.
             let runs = |asked: &Instant| {
                 *asked == now || pace.link(*node).has_replied_within(asked.until(now).min(self.election))

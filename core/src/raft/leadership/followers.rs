@@ -1,6 +1,5 @@
 //! Data that the leader stores for each follower, because openraft does not store it. All connections to the same follower share this data.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -8,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
+use crate::collections::SmallMap;
 use crate::format::entry::EntryId;
 use crate::format::identity::{Membership, RaftId};
 use crate::ports::runtime::Instant;
@@ -19,7 +19,7 @@ use crate::ports::transport::Acknowledged;
 /// openraft's clock runs slower in a slow world, and knows of no suspend. So its own record of the answers cannot show that a lease still holds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Followers {
-    all: Arc<Mutex<BTreeMap<RaftId, Arc<Follower>>>>,
+    all: Arc<Mutex<SmallMap<RaftId, Arc<Follower>>>>,
     /// Wakes the waiting reads whenever a follower replies.
     answered: Arc<Notify>,
     /// The time for which the machine has been suspended, and the moment at which this was noticed.

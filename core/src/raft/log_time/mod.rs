@@ -2,13 +2,12 @@
 
 pub(crate) mod rules;
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use crate::collections::SmallMap;
 use crate::format::identity::{Membership, RaftId};
-use crate::format::maps::CollectMap;
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::lock;
@@ -187,7 +186,7 @@ impl LogClock {
             let others = membership.members.keys().filter(is_other_voter);
             let asked = others
                 .map(|&id| async move { Some((id, peers.status(id, membership, timeout).await?.clock)) });
-            let mut clocks: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect_map();
+            let mut clocks: SmallMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
             clocks.insert(peers.local(), Some(self.reading()));
             if membership.is_majority(|id| clocks.contains_key(&id)) {
                 return clocks.into_values().flatten().collect();

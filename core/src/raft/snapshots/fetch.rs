@@ -18,6 +18,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 
 use super::provenance::Provenance;
+use crate::collections::SharedSort;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::RaftId;
 use crate::peers::Peers;
@@ -56,7 +57,7 @@ impl SnapshotFetcher {
         self.failed.retain(|id| members.contains_key(id));
         let mut followers: Vec<RaftId> = members.into_keys().filter(|id| *id != self.peers.local()).collect();
         // The leader asks the same follower each time. So that follower needs no other snapshots between two requests.
-        followers.sort_by_key(|id| self.failed.contains(id));
+        followers.shared_sort_by_key(|id| self.failed.contains(id));
         for follower in followers {
             if !self.leads() || self.replica.digests().is_some_and(|digests| !digests.begin_fetch()) {
                 return None;

@@ -8,12 +8,12 @@
 //!
 //! The file consists of slots. Each has one byte of length, and a sealed value. The first slot holds the [`Header`].
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Mutex;
 
 use serde::{Deserialize, Serialize};
 
+use crate::collections::SmallMap;
 use crate::format::codec::Data;
 use crate::format::identity::GroupId;
 use crate::format::skip::{seal, unseal};
@@ -47,7 +47,7 @@ pub(super) struct Marks {
     file: Box<dyn MarkFile>,
     header: Header,
     /// The slot of each group, and the mark in it.
-    slots: Mutex<BTreeMap<GroupId, (usize, Mark)>>,
+    slots: Mutex<SmallMap<GroupId, (usize, Mark)>>,
 }
 
 impl Marks {
@@ -66,7 +66,7 @@ impl Marks {
         let trusted_bytes = marks.as_ref().map_or(0, |marks| (marks.len() + 1) * SLOT_BYTES);
         file.write_at(trusted_bytes as u64, &vec![0; content.len().saturating_sub(trusted_bytes)])?;
 
-        let mut slots = BTreeMap::new();
+        let mut slots = SmallMap::new();
         for (number, (group, mut mark)) in (1..).zip(marks.unwrap_or_default()) {
             // An operator who restarts a node in good order wants it to try again.
             if trusted.is_some_and(|old| old.is_closed) {

@@ -1,11 +1,12 @@
 //! Verifies a log. Replays the whole log, like a node that opens the log. Also compares the footers with the frames.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::identity::GroupId;
 
 use super::group::{ControlEntries, GroupView};
@@ -74,7 +75,7 @@ fn replay(
         return Err(OpenError::NoLog { dir: dir.into() }.into());
     };
     let last = last.clone();
-    let mut control_entries = BTreeMap::new();
+    let mut control_entries = SmallMap::new();
     let paths: Vec<_> = found.segments.iter().map(|(segment, _)| segment.path.clone()).collect();
     let mut observe = |replay: &Replay, header: &SegmentHeader, scan: &Scan| {
         let segment = replay.segments.back().expect("a segment that was just replayed");
@@ -110,7 +111,7 @@ fn replay(
 }
 
 /// Counts the operations of a frame. Adds the membership entries in these operations to `control_entries`.
-fn operations(mut payload: Bytes, control_entries: &mut BTreeMap<GroupId, ControlEntries>) -> u64 {
+fn operations(mut payload: Bytes, control_entries: &mut SmallMap<GroupId, ControlEntries>) -> u64 {
     let mut operations = 0;
     while !payload.is_empty()
         && let Ok((group, operation)) = Operation::decode(&mut payload)

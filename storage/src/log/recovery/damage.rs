@@ -7,8 +7,7 @@
 //! In a log with several groups, the damaged bytes may also have contained the only copies of entries that were written forward. So if a
 //! group lacks entries before the damage, its lost records begin directly after its purge point.
 
-use std::collections::BTreeMap;
-
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::entry::Entry;
 use lovebird_core::format::fence::FenceState;
 use lovebird_core::format::identity::GroupId;
@@ -20,8 +19,8 @@ use crate::log::group::disk_state::DiskState;
 
 /// Returns the part of each group that may be lost. `disk_states` contains the disk state of each group before the damage. `later` contains
 /// the valid frames after the damage.
-pub(crate) fn affected(disk_states: &BTreeMap<GroupId, DiskState>, later: &[Frame]) -> Vec<LostRange> {
-    let mut groups: BTreeMap<GroupId, LostRange> = disk_states
+pub(crate) fn affected(disk_states: &SmallMap<GroupId, DiskState>, later: &[Frame]) -> Vec<LostRange> {
+    let mut groups: SmallMap<GroupId, LostRange> = disk_states
         .iter()
         .map(|(group, disk_state)| {
             let checkpoint = disk_state.checkpoint();

@@ -2,11 +2,12 @@
 //! log, and then syncs the log. The result contains a writer that appends to the end of the log. No file is changed before all checks have
 //! passed. If a check fails, the module only syncs the newest segment.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime;
 
@@ -26,7 +27,7 @@ const REPAIR_BYTES: usize = 1 << 20;
 
 /// An open log: its groups, and a writer at the end of the stream.
 pub(crate) struct OpenLog {
-    pub(crate) groups: BTreeMap<GroupId, Arc<Group>>,
+    pub(crate) groups: SmallMap<GroupId, Arc<Group>>,
     pub(crate) writer: Writer,
 }
 
@@ -59,14 +60,14 @@ pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Re
     }
     let Some((replay, last)) = replayed else {
         let writer = Writer::create(disk, dir, options, runtime::random_u64())?;
-        return Ok(OpenLog { groups: BTreeMap::new(), writer });
+        return Ok(OpenLog { groups: SmallMap::new(), writer });
     };
     let segment = replay.segments.back().expect("a log that was replayed has a segment");
     repair_tail(segment, &last, replay.stream)?;
     record_size(segment)?;
     disk.sync_dir(dir)?;
     let group = |(id, disk_state)| (id, Arc::new(Group::new(id, disk_state, options.cache_bytes)));
-    let groups: BTreeMap<_, _> = replay.disk_states.into_iter().map(group).collect();
+    let groups: SmallMap<_, _> = replay.disk_states.into_iter().map(group).collect();
     let sealed = replay.segments.range(..replay.segments.len() - 1).map(|segment| segment.file.len());
     let end = StreamEnd {
         usage: Usage::new(groups.values(), sealed.collect::<io::Result<_>>()?),

@@ -4,12 +4,13 @@
 //! [`super::scan`] checks the bytes of a segment. This module uses the result to update the disk state of each group or to return an
 //! error. This module changes no file.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::medium::ADVICE;
 
@@ -192,7 +193,7 @@ pub(crate) fn decode_error(path: &Path, offset: u64, error: DecodeError) -> Open
 /// State of the log at the end of the segments that are already replayed.
 #[derive(Default)]
 pub(crate) struct Replay {
-    pub(crate) disk_states: BTreeMap<GroupId, DiskState>,
+    pub(crate) disk_states: SmallMap<GroupId, DiskState>,
     pub(crate) segments: VecDeque<Arc<Segment>>,
     /// Segments that are not replayed yet.
     rest: VecDeque<(Arc<Segment>, HeaderVerdict)>,

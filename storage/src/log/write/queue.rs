@@ -7,6 +7,7 @@ use std::sync::{Arc, Condvar, Mutex, Weak};
 #[cfg(not(madsim))]
 use std::time::Duration;
 
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::log_store::Completion;
 
@@ -36,7 +37,7 @@ pub(crate) struct SharedState {
     queue: Mutex<Queue>,
     /// Wakes the writer when there is an urgent operation or when the log closes.
     wake: Condvar,
-    groups: Mutex<BTreeMap<GroupId, Arc<Group>>>,
+    groups: Mutex<SmallMap<GroupId, Arc<Group>>>,
     /// Whether the groups have closed their files or are closing them now. If this is `true` after a read, the result of the read is
     /// invalid.
     unreadable: AtomicBool,
@@ -101,7 +102,7 @@ impl QueuedOperation {
 }
 
 impl SharedState {
-    pub(crate) fn new(groups: BTreeMap<GroupId, Arc<Group>>) -> Self {
+    pub(crate) fn new(groups: SmallMap<GroupId, Arc<Group>>) -> Self {
         let (queue, unreadable, layout, leave_request, compact_request) = Default::default();
         SharedState {
             queue,

@@ -1,9 +1,10 @@
 //! Tracks which segments the groups need, and how much of the log is still in use. The writer updates these facts with each operation. So
 //! the cost of a frame does not depend on the number of groups.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::identity::GroupId;
 
 use crate::log::format::operation::Operation;
@@ -14,7 +15,7 @@ use crate::sync::read;
 #[derive(Default)]
 pub(crate) struct Usage {
     /// All groups that exist on disk.
-    shares: BTreeMap<GroupId, Share>,
+    shares: SmallMap<GroupId, Share>,
     /// For each group with entries, the number of the oldest segment that it needs.
     oldest: BTreeSet<(u64, GroupId)>,
     /// Sum of [`Share::live_bytes`].

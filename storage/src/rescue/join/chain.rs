@@ -11,9 +11,9 @@
 //!
 //! The walk must reach a good snapshot, or the beginning of the log. Otherwise the log has a hole.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::fence::FenceState;
 use lovebird_core::format::identity::{Membership, RaftId};
@@ -43,12 +43,12 @@ pub(super) struct Snapshot {
 #[derive(Default)]
 pub(super) struct Pool {
     pub(super) log: Remains,
-    snapshots: BTreeMap<EntryId, Snapshot>,
+    snapshots: SmallMap<EntryId, Snapshot>,
     /// The entries after which a log can begin, because their numbering is known.
-    starts: BTreeMap<EntryId, FenceState>,
+    starts: SmallMap<EntryId, FenceState>,
     is_purged_everywhere: bool,
     /// The directories whose last entry is certain.
-    pub(super) ends: BTreeMap<RaftId, EntryId>,
+    pub(super) ends: SmallMap<RaftId, EntryId>,
 }
 
 /// A log without holes.

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
 
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::directory::{DIRECTORY_GROUP, is_on_disk};
 use lovebird_core::format::identity::{ClusterId, GroupId, Identity};
 use lovebird_core::format::skip::Ledgers;
@@ -70,11 +71,12 @@ impl Join {
         let mut sources = sources::read_all(disk, directories)?;
         // No other copy can make up for the lost end of the only one.
         let lacks_end = matches!(&sources[..], [only] if only.has_lost_its_end(disk));
-        let mut holdings: BTreeMap<GroupId, Vec<Holding>> = BTreeMap::new();
+        let mut holdings: SmallMap<GroupId, Vec<Holding>> = SmallMap::new();
         for (group, holding) in sources.iter_mut().flat_map(|source| std::mem::take(&mut source.groups)) {
             holdings.entry(group).or_default().push(holding);
         }
-        let (mut logs, mut groups) = (BTreeMap::new(), BTreeMap::new());
+        let mut logs = BTreeMap::new();
+        let mut groups = BTreeMap::new();
         for (group, pool) in holdings.into_iter().map(|(group, holdings)| (group, Pool::of(holdings))) {
             match pool.best() {
                 (Some(chain), has_hole) => {

@@ -1,9 +1,9 @@
 //! Reads the directories of a join, and those that repairs have set aside in them.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use lovebird_core::collections::SmallMap;
 use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::identity::{GroupId, Identity};
 use lovebird_core::ports::metadata_store::Metadata;
@@ -27,7 +27,7 @@ pub(super) struct Source {
     /// `None` if the file is damaged.
     pub(super) identity: Option<Identity>,
     pub(super) metadata: Option<Metadata>,
-    pub(super) groups: BTreeMap<GroupId, Holding>,
+    pub(super) groups: SmallMap<GroupId, Holding>,
 }
 
 /// Reads all directories, and checks that they belong to one cluster.
@@ -91,10 +91,10 @@ fn read_groups(
     disk: &dyn Disk,
     path: &Path,
     metadata: Option<&Metadata>,
-) -> io::Result<BTreeMap<GroupId, Holding>> {
+) -> io::Result<SmallMap<GroupId, Holding>> {
     let logs = salvage(disk, &path.join(LOG))?.into_iter();
     let mut groups =
-        BTreeMap::from_iter(logs.map(|(group, log)| (group, Holding { log, ..Holding::default() })));
+        SmallMap::from_iter(logs.map(|(group, log)| (group, Holding { log, ..Holding::default() })));
     for group in stored_groups(disk, &path.join(SNAPSHOTS))? {
         let diverged = metadata.and_then(|metadata| metadata.diverged.get(&group)).map(|(_, index)| *index);
         let files = damage::verify_all(disk, &path.join(SNAPSHOTS), group)?.into_iter();

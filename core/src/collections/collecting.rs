@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// `Iterator::collect` sorts the items of a `BTreeMap` first, and compiles the whole sort again for each call site.
 /// In a debug build that is about 20 KB of code each time.
-pub(crate) trait CollectMap<K: Ord, V>: Iterator<Item = (K, V)> + Sized {
+pub trait CollectMap<K: Ord, V>: Iterator<Item = (K, V)> + Sized {
     /// Gives the same map as `collect`: of several items with one key, the last one counts.
     fn collect_map(self) -> BTreeMap<K, V> {
         let mut map = BTreeMap::new();
