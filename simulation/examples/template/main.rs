@@ -4,7 +4,7 @@
 //! `stock.rs` is the service, as it would be in your crate. `workload.rs` has its commands and its invariants.
 //!
 //! ```text
-//! cargo run --example template
+//! cargo run -p lovebird-simulation --example template
 //! RUSTFLAGS="--cfg madsim" cargo run --target-dir target/madsim --profile simulation -p lovebird-simulation \
 //!     --example template -- run
 //! ```
