@@ -1,13 +1,24 @@
 //! Cargo gives a program the features that any of its dependencies asks for.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
 /// The dependencies of a package, with their features.
 fn tree(package: &str, features: &[&str]) -> String {
+    cargo_tree(&[&["--edges=normal", "--package", package], features].concat())
+}
+
+/// The crates that `cargo test` compiles with these arguments, each with its features.
+fn tested_crates(arguments: &[&str]) -> BTreeSet<String> {
+    let tree = cargo_tree(&[&["--prefix=none"], arguments].concat());
+    tree.lines().map(|line| line.trim_end_matches("(*)").trim().to_owned()).collect()
+}
+
+fn cargo_tree(arguments: &[&str]) -> String {
     let tree = Command::new(env!("CARGO"))
-        .args(["tree", "--frozen", "--edges=normal", "--format={p} {f}", "--package", package])
-        .args(features)
-        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .args(["tree", "--locked", "--format={p} {f}"])
+        .args(arguments)
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
         .output()
         .unwrap();
     assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
@@ -35,4 +46,28 @@ fn only_a_default_feature_of_the_webhook_changes_the_order_of_json_in_a_server()
     for package in ["lovebird", "lovebird-sqlite", "lovebird-redb", "lovebird-postgres"] {
         assert!(!preserves_order(package, &["--all-features"]), "{package}");
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_newcomers_commands_compile_no_heavy_crate() {
+    let crates = tested_crates(&[]);
+    let has = |name: &str| crates.iter().any(|line| line.split(' ').next() == Some(name));
+    assert!(has("openraft"));
+    for heavy in ["redb", "rusqlite", "tokio-postgres", "parquet", "criterion", "protox", "rcgen"] {
+        assert!(!has(heavy), "`cargo test` compiles {heavy}: its tests belong into tests/extended");
+    }
+}
+
+/// `.ci/run` runs `cargo test` with the same two features, and then `cargo test --workspace`.
+#[test]
+#[ignore = "slow"]
+fn the_tests_of_the_workspace_reuse_all_that_a_newcomers_tests_have_compiled() {
+    let first = tested_crates(&["--features=lovebird/proptest,lovebird-storage/tool"]);
+    let second = tested_crates(&["--workspace"]);
+    let compiled_again = Vec::from_iter(first.difference(&second));
+    assert!(
+        compiled_again.is_empty(),
+        "`--workspace` gives these crates more features, so turn those on in tests/Cargo.toml: {compiled_again:#?}"
+    );
 }
