@@ -3,58 +3,50 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use lovebird::testing::Cluster;
-use lovebird::{Context, Primary, ProposeError, Read, StateMachine};
+use lovebird::{Primary, ProposeError, Read};
 
 use lovebird_tests::in_memory::{Gate, HookedSum, ServiceCall, Sum, quick, restart_all, until};
 use lovebird_tests::network::{Fault, faulty_network};
+use lovebird_tests::services::scripted::{COUNTING, Rules, Scripted};
 
-/// Remembers the time of the last command. A query returns the time since the last command.
-#[derive(Default)]
-struct Clock(Option<SystemTime>);
+/// Remembers the time of the last command. A reply is the time since the command before, in nanoseconds. An answer holds the log index
+/// and the time since the last command.
+const CLOCK: Rules = Rules {
+    apply: |state, context, _| {
+        let before = state.timer.replace(context.time());
+        before.map_or(0, |before| context.time().duration_since(before).unwrap().as_nanos() as u64)
+    },
+    next_wake: |_| None,
+    query: |state, context, _| {
+        let since = context.time().duration_since(state.timer.unwrap()).unwrap();
+        vec![context.index(), since.as_nanos() as u64]
+    },
+    ..COUNTING
+};
 
-impl StateMachine for Clock {
-    type Command = ();
-    type Reply = Option<Duration>;
-    type Query = ();
-    type Answer = (u64, Duration);
-    type Snapshot = Option<SystemTime>;
-
-    fn apply(&mut self, context: &Context, (): ()) -> Option<Duration> {
-        let before = self.0.replace(context.time());
-        before.map(|before| context.time().duration_since(before).unwrap())
-    }
-
-    fn query(&self, context: &Context, (): ()) -> (u64, Duration) {
-        let since = self.0.map_or(Duration::ZERO, |last| context.time().duration_since(last).unwrap());
-        (context.index(), since)
-    }
-
-    fn snapshot(&self, _version: u32) -> Option<SystemTime> {
-        self.0
-    }
-
-    fn restore(&mut self, _version: u32, snapshot: Option<SystemTime>) {
-        self.0 = snapshot;
-    }
+async fn start(size: u64, rules: Rules) -> Cluster<Scripted> {
+    Cluster::start(size, move || rules.service()).await
 }
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 #[tokio::test(start_paused = true)]
 async fn advanced_log_time_survives_a_leader_change() {
-    let mut cluster = Cluster::start(3, Clock::default).await;
+    let mut cluster = start(3, CLOCK).await;
     let client = cluster.client();
-    client.propose(()).await.unwrap();
+    client.propose(0).await.unwrap();
     cluster.advance_time(HOUR).await;
     let leader = cluster.leader().await;
     cluster.kill(leader).await;
-    let passed = client.propose(()).await.unwrap().reply.unwrap();
+    let passed = Duration::from_nanos(client.propose(0).await.unwrap().reply);
     assert!(passed >= HOUR && passed < 2 * HOUR, "{passed:?}");
-    let (index, since) = client.query((), Read::Linearizable).await.unwrap().answer;
+    let answer = client.query(0, Read::Linearizable).await.unwrap().answer;
+    let index = answer[0];
+    let since = Duration::from_nanos(answer[1]);
     assert!(index == 2 && since < HOUR, "{since:?} since record {index}");
     cluster.restart(leader).await;
     cluster.assert_equal_states().await;
@@ -63,49 +55,35 @@ async fn advanced_log_time_survives_a_leader_change() {
 
 #[tokio::test(start_paused = true)]
 async fn a_minority_commits_nothing_until_the_network_is_healed() {
-    let mut cluster = Cluster::start(3, Clock::default).await;
+    let mut cluster = start(3, CLOCK).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];
     cluster.partition(&[follower]);
     let alone = cluster.node(follower).client();
-    let refused = alone.with_timeout(Duration::from_millis(500)).propose(()).await.unwrap_err();
+    let refused = alone.with_timeout(Duration::from_millis(500)).propose(0).await.unwrap_err();
     assert!(matches!(refused, ProposeError::NotCommitted { .. }), "{refused}");
-    cluster.client().propose(()).await.unwrap();
+    cluster.client().propose(0).await.unwrap();
     cluster.heal_all();
     cluster.assert_equal_states().await;
     cluster.kill_all().await;
 }
 
 /// A service that is not deterministic. All nodes share one counter, so each node gets a different state. Its `restore` is wrong, too.
-struct Random(u64);
-
-static NEXT: AtomicU64 = AtomicU64::new(1);
-
-impl StateMachine for Random {
-    type Command = ();
-    type Reply = ();
-    type Query = ();
-    type Answer = ();
-    type Snapshot = u64;
-
-    fn apply(&mut self, _: &Context, (): ()) {
-        self.0 = NEXT.fetch_add(1, Ordering::Relaxed);
-    }
-
-    fn query(&self, _: &Context, (): ()) {}
-
-    fn snapshot(&self, _version: u32) -> u64 {
-        self.0
-    }
-
-    fn restore(&mut self, _version: u32, _: u64) {}
-}
+const RANDOM: Rules = Rules {
+    apply: |state, _, _| {
+        static NEXT: AtomicU64 = AtomicU64::new(1);
+        state.list = vec![NEXT.fetch_add(1, Ordering::Relaxed)];
+        0
+    },
+    restore: |_, _| {},
+    ..COUNTING
+};
 
 #[tokio::test(start_paused = true)]
 async fn a_service_that_is_not_deterministic_or_does_not_restore_is_noticed() {
     for (size, expected) in [(3, "differ"), (1, "`restore`")] {
-        let cluster = Cluster::start(size, || Random(0)).await;
-        cluster.client().propose(()).await.unwrap();
+        let cluster = start(size, RANDOM).await;
+        cluster.client().propose(0).await.unwrap();
         let panic = AssertUnwindSafe(cluster.assert_equal_states()).catch_unwind().await.unwrap_err();
         let text = panic.downcast::<String>().unwrap();
         assert!(text.contains(expected), "{text}");
@@ -114,8 +92,8 @@ async fn a_service_that_is_not_deterministic_or_does_not_restore_is_noticed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_killed_node_is_not_the_leader_and_its_links_stay_cut() {
-    let mut cluster = Cluster::start(3, Clock::default).await;
-    cluster.client().propose(()).await.unwrap();
+    let mut cluster = start(3, CLOCK).await;
+    cluster.client().propose(0).await.unwrap();
     let killed = cluster.leader().await;
     cluster.isolate(killed);
     cluster.kill(killed).await;
@@ -131,13 +109,13 @@ async fn a_killed_node_is_not_the_leader_and_its_links_stay_cut() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn time_advances_during_a_partition_and_survives_a_restart_of_all_nodes() {
-    let mut cluster = Cluster::start(3, Clock::default).await;
-    cluster.client().propose(()).await.unwrap();
+    let mut cluster = start(3, CLOCK).await;
+    cluster.client().propose(0).await.unwrap();
     cluster.isolate(3);
     cluster.advance_time(HOUR).await;
     cluster.heal_all();
     restart_all(&mut cluster).await;
-    let passed = cluster.client().propose(()).await.unwrap().reply.unwrap();
+    let passed = Duration::from_nanos(cluster.client().propose(0).await.unwrap().reply);
     assert!(passed >= HOUR && passed < 2 * HOUR, "{passed:?}");
 }
 
@@ -161,17 +139,17 @@ async fn virtual_time_passes_while_a_test_sleeps_and_stands_still_while_a_servic
     client.propose(1).await.unwrap();
     assert!(begun.elapsed() < Duration::from_millis(20), "{:?}", begun.elapsed());
 
-    let cluster = Cluster::start(1, Clock::default).await;
-    cluster.client().propose(()).await.unwrap();
+    let cluster = start(1, CLOCK).await;
+    cluster.client().propose(0).await.unwrap();
     tokio::time::sleep(Duration::from_secs(10)).await;
-    let passed = cluster.client().propose(()).await.unwrap().reply.unwrap();
+    let passed = Duration::from_nanos(cluster.client().propose(0).await.unwrap().reply);
     assert!(passed.abs_diff(Duration::from_secs(10)) < Duration::from_millis(100), "{passed:?}");
 }
 
 #[tokio::test]
 #[should_panic(expected = "the clock was paused after the cluster had started")]
 async fn a_clock_that_is_paused_too_late_is_reported() {
-    let cluster = Cluster::start(1, Clock::default).await;
+    let cluster = start(1, CLOCK).await;
     tokio::time::pause();
     cluster.leader().await;
 }
@@ -179,8 +157,8 @@ async fn a_clock_that_is_paused_too_late_is_reported() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn groups_of_both_models_survive_the_loss_of_their_leader() {
-    let primary = |_: &_| Primary(HookedSum::factory(|_, _| {})(0));
-    let cluster = Cluster::new(4, |_| Sum::default()).with_groups("plain", 1, |_| Sum::default());
+    let primary = |_: &_| Primary(HookedSum::default());
+    let cluster = Cluster::new(4, Sum::for_node).with_groups("plain", 1, Sum::for_group);
     let mut cluster = cluster.with_groups("primary", 2, primary).with_replicas(3).started().await;
     let (plain, primary) =
         (cluster.groups::<Sum>("plain").await, cluster.groups::<Primary<HookedSum>>("primary").await);
@@ -201,7 +179,7 @@ async fn groups_of_both_models_survive_the_loss_of_their_leader() {
 async fn replicas_of_a_group_that_differ_are_found() {
     let next = AtomicU64::new(0);
     let different = move |_: &_| Sum(next.fetch_add(1, Ordering::Relaxed));
-    let cluster = Cluster::new(2, |_| Sum::default()).with_groups("sums", 1, different).started().await;
+    let cluster = Cluster::new(2, Sum::for_node).with_groups("sums", 1, different).started().await;
     cluster.groups::<Sum>("sums").await.group(0).propose(1).await.unwrap();
     cluster.assert_equal_states().await;
 }
@@ -220,69 +198,43 @@ async fn virtual_time_passes_while_a_test_only_queries() {
     panic!("the write never ends");
 }
 
-/// A command sets a timer of one minute. The answer says whether it is still set.
-#[derive(Default)]
-struct Alarm(Option<SystemTime>);
-
-impl StateMachine for Alarm {
-    type Command = ();
-    type Reply = ();
-    type Query = ();
-    type Answer = bool;
-    type Snapshot = Option<SystemTime>;
-
-    fn apply(&mut self, context: &Context, (): ()) {
-        self.0 = Some(context.time() + Duration::from_secs(60));
-    }
-
-    fn query(&self, _: &Context, (): ()) -> bool {
-        self.0.is_some()
-    }
-
-    fn next_wake(&self) -> Option<SystemTime> {
-        self.0
-    }
-
-    fn wake(&mut self, _: &Context) {
-        self.0 = None;
-    }
-
-    fn snapshot(&self, _version: u32) -> Option<SystemTime> {
-        self.0
-    }
-
-    fn restore(&mut self, _version: u32, snapshot: Option<SystemTime>) {
-        self.0 = snapshot;
-    }
-}
+/// A command sets a timer of one minute. The answer is the number of timers that are still set.
+const ALARM: Rules = Rules {
+    apply: |state, context, _| {
+        state.timer = Some(context.time() + Duration::from_secs(60));
+        0
+    },
+    query: |state, _, _| vec![state.timer.is_some().into()],
+    ..COUNTING
+};
 
 #[tokio::test(start_paused = true)]
 async fn advanced_time_fires_the_timers_of_a_sleeping_group_while_a_node_is_cut_off() {
-    let cluster = Cluster::new(3, |_| Sum::default()).with_groups("alarms", 1, |_| Alarm::default());
+    let cluster = Cluster::new(3, Sum::for_node).with_groups("alarms", 1, |_| ALARM.service::<1>());
     let cluster = cluster.started().await;
     cluster.isolate(3);
-    let alarm = cluster.groups::<Alarm>("alarms").await.group(0);
-    alarm.propose(()).await.unwrap();
+    let alarm = cluster.groups::<Scripted>("alarms").await.group(0);
+    alarm.propose(0).await.unwrap();
     tokio::time::sleep(Duration::from_millis(500)).await;
-    assert!(alarm.query((), Read::Linearizable).await.unwrap().answer);
+    assert_eq!(alarm.query(0, Read::Linearizable).await.unwrap().answer, [1]);
     let begun = tokio::time::Instant::now();
     cluster.advance_time(Duration::from_secs(3600)).await;
-    assert!(!alarm.query((), Read::Linearizable).await.unwrap().answer);
+    assert_eq!(alarm.query(0, Read::Linearizable).await.unwrap().answer, [0]);
     assert!(begun.elapsed() < Duration::from_secs(30), "the timer has fired by itself");
 }
 
 #[tokio::test(start_paused = true)]
 async fn any_two_nodes_of_a_cluster_that_has_just_started_serve_and_fire_timers() {
     for lost in 1..=3 {
-        let mut cluster = Cluster::start(3, Alarm::default).await;
+        let mut cluster = start(3, ALARM).await;
         cluster.kill_all().await;
         for id in cluster.others(lost) {
             cluster.restart(id).await;
         }
         let client = cluster.client().with_timeout(Duration::from_secs(5));
-        client.propose(()).await.unwrap();
+        client.propose(0).await.unwrap();
         cluster.advance_time(HOUR).await;
-        assert!(!client.query((), Read::Linearizable).await.unwrap().answer, "without node {lost}");
+        assert_eq!(client.query(0, Read::Linearizable).await.unwrap().answer, [0], "without node {lost}");
     }
 }
 
@@ -291,7 +243,7 @@ async fn the_first_leader_may_fail_even_if_its_heartbeats_overtake_its_entries()
     let network = faulty_network(|message| {
         (message.kind == "append opening").then_some(Fault::Delay(Duration::from_millis(150)))
     });
-    let mut cluster = Cluster::start_on(network, 3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_on(network, 3, quick(), Sum::for_node).await;
     let leader = cluster.leader().await;
     cluster.isolate(leader);
     cluster.kill(leader).await;
@@ -300,7 +252,7 @@ async fn the_first_leader_may_fail_even_if_its_heartbeats_overtake_its_entries()
 
 #[tokio::test(start_paused = true)]
 async fn a_cluster_starts_behind_a_cut_and_forms_when_it_heals() {
-    let cluster = Cluster::new(3, |_| Sum::default());
+    let cluster = Cluster::new(3, Sum::for_node);
     cluster.isolate(3);
     let cluster = cluster.started().await;
     cluster.rejoin(3);
@@ -321,7 +273,7 @@ async fn a_cluster_starts_although_its_service_holds_up_the_first_leader() {
 #[tokio::test(start_paused = true)]
 #[should_panic(expected = "no node was started: call `started`")]
 async fn a_timeout_says_that_the_cluster_was_not_started() {
-    Cluster::new(1, |_| Sum::default()).leader().await;
+    Cluster::new(1, Sum::for_node).leader().await;
 }
 
 #[tokio::test(start_paused = true)]

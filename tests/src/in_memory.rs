@@ -1,15 +1,21 @@
 //! Nodes in the test's process. Most have their network and their disks in memory.
 
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 pub use lovebird::testing::{Cluster, parts, quick};
 use lovebird::{Node, Operator, Options, Service, Stopped};
 // A service calls this to be slow. Unlike `std::thread::sleep`, it lets virtual time pass.
 pub use lovebird_core::ports::runtime::rest;
+use tokio::time::{Instant, Sleep};
 
 pub use crate::gate::{Gate, GateGuard};
 use crate::harness::ports::free_address;
-pub use crate::services::sums::{HookedSnapshot, HookedSum, List, ServiceCall, Sizes, Sum};
+pub use crate::services::sizes::Sizes;
+pub use crate::services::sums::{
+    HookedFactory, HookedSnapshot, HookedSum, List, ServiceCall, SnapshotFormat, Sum,
+};
 
 /// Timeout for everything that must succeed. Only failing tests wait this long.
 pub const LONG: Duration = Duration::from_secs(60);
@@ -68,17 +74,50 @@ pub async fn stop_reason<S: Service>(node: &Node<S>) -> Stopped {
 }
 
 /// Waits until `condition` returns a value, and returns this value.
-pub async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + LONG;
-    loop {
-        if let Some(found) = condition() {
-            return found;
+pub fn until<T, F: FnMut() -> Option<T>>(what: &str, condition: F) -> Until<'_, F> {
+    Until { condition, pauses: Pauses { what, deadline: None, current: None } }
+}
+
+/// The future of [`until`]. It is compiled again for each caller, so it does no more than call the condition. A boxed future would have
+/// to be `Send` either for all conditions or for none.
+#[must_use]
+pub struct Until<'a, F> {
+    condition: F,
+    pauses: Pauses<'a>,
+}
+
+impl<F> Unpin for Until<'_, F> {}
+
+impl<T, F: FnMut() -> Option<T>> Future for Until<'_, F> {
+    type Output = T;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        let until = self.get_mut();
+        while until.pauses.is_over(context) {
+            if let Some(found) = (until.condition)() {
+                return Poll::Ready(found);
+            }
+            until.pauses.begin();
         }
-        pause_before(deadline, what).await;
+        Poll::Pending
+    }
+}
+
+/// The pauses between the calls of a condition.
+struct Pauses<'a> {
+    what: &'a str,
+    deadline: Option<Instant>,
+    current: Option<Pin<Box<Sleep>>>,
+}
+
+impl Pauses<'_> {
+    fn is_over(&mut self, context: &mut Context<'_>) -> bool {
+        self.current.as_mut().is_none_or(|pause| pause.as_mut().poll(context).is_ready())
     }
 
-    async fn pause_before(deadline: tokio::time::Instant, what: &str) {
-        assert!(tokio::time::Instant::now() < deadline, "timed out, waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(2)).await;
+    fn begin(&mut self) {
+        let deadline = *self.deadline.get_or_insert(Instant::now() + LONG);
+        assert!(Instant::now() < deadline, "timed out, waiting until {}", self.what);
+        self.current = Some(Box::pin(tokio::time::sleep(Duration::from_millis(2))));
     }
 }

@@ -21,15 +21,17 @@ pub enum Fault {
 pub fn faulty_network(
     rule: impl Fn(&Envelope<'_>) -> Option<Fault> + Send + Sync + 'static,
 ) -> MemoryNetwork {
-    MemoryNetwork::with_conditions(Arc::new(Faults { start: Instant::now(), rule }))
+    MemoryNetwork::with_conditions(Arc::new(Faults { start: Instant::now(), rule: Box::new(rule) }))
 }
 
-struct Faults<F> {
+type Rule = Box<dyn Fn(&Envelope<'_>) -> Option<Fault> + Send + Sync>;
+
+struct Faults {
     start: Instant,
-    rule: F,
+    rule: Rule,
 }
 
-impl<F: Fn(&Envelope<'_>) -> Option<Fault> + Send + Sync + 'static> Conditions for Faults<F> {
+impl Conditions for Faults {
     fn delivery(&self, envelope: &Envelope<'_>) -> Delivery {
         match (self.rule)(envelope) {
             None => Delivery::Arrives { at: Duration::ZERO, again: None },

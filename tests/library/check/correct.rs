@@ -6,9 +6,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use lovebird::check::Workload;
 use lovebird::{Context, Snapshot, StateMachine};
+use lovebird_tests::services::scripted::{COUNTING, Rules, State};
 
 use super::passes;
-use super::rig::{COUNTING, Rules, State};
 
 #[test]
 fn a_snapshot_may_collect_a_hash_map_into_a_list() {
@@ -68,9 +68,9 @@ fn replies_events_and_snapshots_may_have_the_order_of_a_hash_map() {
 
 #[test]
 fn an_answer_need_not_be_deterministic() {
-    passes(Rules { query: |state| state.map.keys().copied().take(1).collect(), ..COUNTING }.workload());
+    passes(Rules { query: |state, _, _| state.map.keys().copied().take(1).collect(), ..COUNTING }.workload());
     passes(
-        Rules { query: |_| vec![UNIX_EPOCH.elapsed().unwrap().as_micros() as u64 / 50], ..COUNTING }
+        Rules { query: |_, _, _| vec![UNIX_EPOCH.elapsed().unwrap().as_micros() as u64 / 50], ..COUNTING }
             .workload(),
     );
 }

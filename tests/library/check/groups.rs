@@ -7,8 +7,8 @@ use lovebird::feeds::{self, FIRST, Feed};
 use lovebird::jobs::JobVersion;
 use lovebird::topics::Topic;
 use lovebird::{Context, StateMachine};
+use lovebird_tests::services::scripted::{COUNTING, Rules, Scripted, State};
 
-use super::rig::{COUNTING, Rig, Rules, State};
 use super::{fails, passes};
 
 const EMITTING: Rules = Rules { apply: emit, ..COUNTING };
@@ -19,15 +19,12 @@ fn emit(state: &mut State, context: &Context, number: u64) -> u64 {
 }
 
 fn circle(map: impl Fn(u64) -> Vec<u64> + Send + Sync + 'static) -> Feed {
-    feeds::events::<Rig, u64>(FIRST).link_to_first::<Rig, _>("again", map)
+    feeds::events::<Scripted, u64>(FIRST).link_to_first::<Scripted, _>("again", map)
 }
 
 fn to_topic() -> Feed {
-    feeds::events::<Rig, u64>(FIRST).link::<Topic<String>, _>(
-        "copy",
-        "numbers",
-        |number| [number.to_string()],
-    )
+    feeds::events::<Scripted, u64>(FIRST)
+        .link::<Topic<String>, _>("copy", "numbers", |number| [number.to_string()])
 }
 
 fn topic() -> Workload<Topic<String>> {
@@ -68,7 +65,7 @@ fn a_link_with_a_counter_is_found() {
 
 #[test]
 fn a_sink_with_the_wrong_type_of_events_is_found() {
-    let sink = feeds::events::<Rig, String>(FIRST).at_least_once("mail", |_, _| async { Ok(()) });
+    let sink = feeds::events::<Scripted, String>(FIRST).at_least_once("mail", |_, _| async { Ok(()) });
     fails(EMITTING.workload().feed(sink), &["The feed mail fails", "cannot decode its events"]);
 }
 
@@ -104,7 +101,7 @@ impl StateMachine for Counter {
 fn a_job_that_has_changed_in_place_is_told_to_get_a_new_version() {
     let job = |step| {
         let version = JobVersion::new("counts", 1, 1, move || Counter { step, sum: 0 });
-        let numbers = feeds::events::<Rig, u64>(FIRST);
+        let numbers = feeds::events::<Scripted, u64>(FIRST);
         Workload::job(version.stream_by_log_time(numbers, |_, number| [number.to_string()]))
     };
     let half_an_hour_ns = 1_800_000_000_000;
@@ -115,7 +112,8 @@ fn a_job_that_has_changed_in_place_is_told_to_get_a_new_version() {
 
 #[test]
 fn a_workload_that_cannot_run_says_why() {
-    let named = |count| Workload::groups_without_keys("rigs", count, |_| COUNTING.rig::<1>()).commands(|_| 0);
+    let named =
+        |count| Workload::groups_without_keys("rigs", count, |_| COUNTING.service::<1>()).commands(|_| 0);
     fails(topic(), &["it has no commands"]);
     fails(named(0), &["needs at least one group"]);
     fails(named(2).and(named(2)), &["\"rigs\" twice"]);
@@ -128,6 +126,9 @@ fn a_workload_that_cannot_run_says_why() {
         COUNTING.workload().commands(|rng| rng.below(0)),
         &["cannot draw a command", "empty range", file!()],
     );
-    fails(named(2).when_idle(|groups| _ = groups.of::<Rig>("rig")), &["no groups \"rig\", only [\"rigs\"]"]);
-    fails(named(2).when_idle(|groups| _ = groups.of::<Rig<2>>("rigs")), &["Rig<2>", file!()]);
+    fails(
+        named(2).when_idle(|groups| _ = groups.of::<Scripted>("rig")),
+        &["no groups \"rig\", only [\"rigs\"]"],
+    );
+    fails(named(2).when_idle(|groups| _ = groups.of::<Scripted<2>>("rigs")), &["Scripted<2>", file!()]);
 }

@@ -4,6 +4,5 @@
 mod correct;
 mod groups;
 mod reports;
-mod rig;
 
 use lovebird_tests::check::{fails, passes};

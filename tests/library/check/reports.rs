@@ -3,9 +3,9 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use lovebird::Context;
+use lovebird_tests::services::scripted::{COUNTING, Rules, State};
 
 use super::fails;
-use super::rig::{COUNTING, Rules, State};
 
 #[test]
 fn a_panic_is_shrunk_to_its_commands_and_has_its_line() {
@@ -93,7 +93,7 @@ fn a_deadline_by_the_clock_is_named_also_beside_a_previous_release() {
 #[test]
 fn a_query_that_changes_the_state_is_found() {
     let rules = Rules {
-        query: |state| vec![state.unsaved.replace(1)],
+        query: |state, _, _| vec![state.unsaved.replace(1)],
         apply: |state, _, _| state.unsaved.take(),
         ..COUNTING
     };

@@ -8,35 +8,15 @@ use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
-use lovebird::{Attempt, Client, ClientOptions, Context, Key, ProposeError, StateMachine};
+use lovebird::{Attempt, Client, ClientOptions, Key, ProposeError};
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::record::{Record, records};
 use lovebird_core::format::reply::push_reply;
 use lovebird_core::ports::transport::*;
 use lovebird_core::session::Opened;
 use lovebird_tests::fake_node::{FakeHandler, FakeNode, stream_channel};
+use lovebird_tests::in_memory::Sum;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-
-/// A service that no node runs. The client needs only its types.
-struct Echo;
-
-impl StateMachine for Echo {
-    type Command = u64;
-    type Reply = u64;
-    type Query = ();
-    type Answer = ();
-    type Snapshot = ();
-
-    fn apply(&mut self, _: &Context, command: u64) -> u64 {
-        command
-    }
-
-    fn query(&self, _: &Context, (): ()) {}
-
-    fn snapshot(&self, _version: u32) {}
-
-    fn restore(&mut self, _version: u32, (): ()) {}
-}
 
 /// One stream of commands, as the node sees it.
 struct Stream {
@@ -104,14 +84,14 @@ impl FakeHandler for Node {
     }
 }
 
-fn client() -> (Client<Echo>, UnboundedReceiver<Stream>) {
+fn client() -> (Client<Sum>, UnboundedReceiver<Stream>) {
     let (streams, at_test) = unbounded_channel();
     let options = ClientOptions { timeout: Duration::from_secs(30), ..ClientOptions::default() };
     (Client::over_with(&Node(streams), ["the node".to_owned()], options), at_test)
 }
 
 /// Puts a command into the client's queue.
-fn enqueue(client: &Client<Echo>, command: u64) -> Attempt<Echo> {
+fn enqueue(client: &Client<Sum>, command: u64) -> Attempt<Sum> {
     let mut attempt = client.attempt(command).unwrap();
     assert!(attempt.outcome().now_or_never().is_none());
     attempt
@@ -247,7 +227,7 @@ async fn a_plain_command_is_sent_again_only_if_it_was_refused() {
 }
 
 /// Proposes a command that nobody answers, and returns the error. Fails if the client does not report the timeout soon.
-async fn propose_unanswered(client: &Client<Echo>, command: u64) -> ProposeError {
+async fn propose_unanswered(client: &Client<Sum>, command: u64) -> ProposeError {
     let client = client.clone();
     // Runs the call in its own task, which only the client can wake. A timeout around the call itself would also wake the task. Then the
     // test would not notice a client that does not wake the task.

@@ -20,7 +20,7 @@ async fn knows(client: &Client<Sum>, expected: &[&str]) {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_client_and_a_subscriber_outlive_all_nodes_that_they_began_with() {
-    let mut cluster = Cluster::start_with(1, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(1, steady(), Sum::for_node).await;
     let client = client_of_node_1(&cluster);
     let mut subscription = client.subscribe(1);
     client.propose(1).await.unwrap();

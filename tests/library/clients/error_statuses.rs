@@ -57,7 +57,7 @@ async fn an_unknown_outcome_is_retryable_only_under_a_key() {
 
 #[tokio::test(start_paused = true)]
 async fn a_final_refusal_is_not_retryable() {
-    let cluster = Cluster::start(1, || Sizes).await;
+    let cluster = Cluster::start(1, Sizes::default).await;
     let client = cluster.client();
     assert_eq!(verdict!(client.propose(Sizes::TOO_NEW).await), (false, 400, 3));
     assert_eq!(verdict!(client.without_session().propose(Sizes::TOO_NEW).await), (false, 400, 3));

@@ -34,8 +34,7 @@ async fn budgets_last<S: Service<Proposal = u64, Reply = u64>>(mut cluster: Clus
 #[tokio::test(start_paused = true)]
 async fn raised_budgets_reach_all_replicas_and_never_fall() {
     budgets_last(three_nodes::<Sum>(steady()).await).await;
-    budgets_last(Cluster::start_with(3, steady(), |id| Primary(HookedSum::factory(|_, _| {})(id))).await)
-        .await;
+    budgets_last(Cluster::start_with(3, steady(), |_| Primary(HookedSum::default())).await).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -32,10 +32,8 @@ async fn remembers_for_the_stated_time<S: Service<Proposal = u64, Reply = u64>>(
 #[ignore = "slow"]
 async fn a_plain_key_runs_once_within_its_time_and_is_new_after_it() {
     remembers_for_the_stated_time(three_nodes::<Sum>(steady()).await).await;
-    remembers_for_the_stated_time(
-        Cluster::start_with(3, steady(), |id| Primary(HookedSum::factory(|_, _| {})(id))).await,
-    )
-    .await;
+    remembers_for_the_stated_time(Cluster::start_with(3, steady(), |_| Primary(HookedSum::default())).await)
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -64,8 +62,7 @@ async fn a_key_beyond_the_limits_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_name_continues_in_a_group_in_which_it_has_expired() {
-    let cluster =
-        Cluster::new(3, |_| Sum::default()).with_groups("sums", 1, |_| Sum::default()).started().await;
+    let cluster = Cluster::new(3, Sum::for_node).with_groups("sums", 1, Sum::for_group).started().await;
     let client = cluster.groups::<Sum>("sums").await.group(0);
     let add = async |number| {
         client.propose_as(&Key { name: "caller".to_owned(), number }, 1).await.map(|done| done.reply)
@@ -82,7 +79,7 @@ async fn a_name_continues_in_a_group_in_which_it_has_expired() {
 async fn the_first_key_waits_for_no_timer() {
     let options = lovebird::Options { heartbeat: HOUR / 600, election: HOUR / 120, ..steady() };
     for size in [1, 3] {
-        let cluster = Cluster::start_with(size, options, |_| Sum::default()).await;
+        let cluster = Cluster::start_with(size, options, Sum::for_node).await;
         let leader = cluster.leader().await;
         let client = cluster.node(leader).client();
         client.propose(1).await.unwrap();

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use lovebird::{Context, ProposeError, Read, StateMachine};
-use lovebird_tests::in_memory::{ALL, Cluster, Sum, quick, steady, until};
+use lovebird::{ProposeError, Read};
+use lovebird_tests::in_memory::{ALL, Cluster, Sizes, Sum, quick, steady, until};
 
 #[tokio::test(start_paused = true)]
 async fn commands_proposed_together_in_a_session_survive_their_leader_once_and_in_order() {
-    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), Sum::for_node).await;
     cluster.leader().await;
     let client = cluster.client_at("client", &ALL).with_timeout(Duration::from_secs(30));
     assert_eq!(client.propose_all(&[]).await.unwrap(), []);
@@ -36,49 +36,20 @@ async fn commands_proposed_together_in_a_session_survive_their_leader_once_and_i
     cluster.kill_all().await;
 }
 
-/// Accepts commands of any length and counts them.
-#[derive(Default)]
-struct Counter(u64);
-
-impl StateMachine for Counter {
-    type Command = String;
-    type Reply = u64;
-    type Query = ();
-    type Answer = u64;
-    type Snapshot = u64;
-
-    fn apply(&mut self, _: &Context, _: String) -> u64 {
-        self.0 += 1;
-        self.0
-    }
-
-    fn query(&self, _: &Context, (): ()) -> u64 {
-        self.0
-    }
-
-    fn snapshot(&self, _version: u32) -> u64 {
-        self.0
-    }
-
-    fn restore(&mut self, _version: u32, count: u64) {
-        self.0 = count;
-    }
-}
-
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn nothing_is_sent_if_commands_proposed_together_are_too_large() {
-    let mut cluster = Cluster::<Counter>::start_with(1, quick(), |_| Counter::default()).await;
+    let mut cluster = Cluster::start_with(1, quick(), Sizes::for_node).await;
     cluster.leader().await;
     let client = cluster.client_at("client", &[1]).without_session();
-    let one_too_long = ["c".to_owned(), "c".repeat((16 << 20) + 1)];
-    let too_many = vec!["c".repeat(1 << 20); 33];
+    let one_too_long = [Sizes::command(1), Sizes::command((16 << 20) + 1)];
+    let too_many = vec![Sizes::command(1 << 20); 33];
     for proposals in [&one_too_long[..], &too_many] {
         let error = client.propose_all(proposals).await.unwrap_err();
         assert!(matches!(error, ProposeError::NotCommitted { .. }), "{error}");
     }
-    assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, 0);
-    let just_small_enough = vec!["c".repeat(1 << 20); 31];
+    assert_eq!(client.query(String::new(), Read::Linearizable).await.unwrap().answer.0, 0);
+    let just_small_enough = vec![Sizes::command(1 << 20); 31];
     let outcomes = client.propose_all(&just_small_enough).await.unwrap();
     assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
     cluster.kill_all().await;

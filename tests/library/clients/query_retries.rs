@@ -9,35 +9,14 @@ use bytes::BytesMut;
 use futures_util::future::{join_all, join3};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
-use lovebird::{Answered, Cause, Client, ClientOptions, Context, QueryError, Read, StateMachine};
+use lovebird::{Answered, Cause, Client, ClientOptions, QueryError, Read};
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::query_batch::take_query;
 use lovebird_core::format::reply::push_reply;
 use lovebird_core::ports::transport::*;
 use lovebird_tests::fake_node::{FakeHandler, FakeNode, stream_channel};
-use lovebird_tests::in_memory::{Cluster, Sum, quick};
+use lovebird_tests::in_memory::{Cluster, Sizes, Sum, quick};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-
-/// In most tests, no node runs this service, and the client needs only its types.
-struct Echo;
-
-impl StateMachine for Echo {
-    type Command = ();
-    type Reply = ();
-    type Query = String;
-    type Answer = String;
-    type Snapshot = ();
-
-    fn apply(&mut self, _: &Context, (): ()) {}
-
-    fn query(&self, _: &Context, query: String) -> String {
-        query
-    }
-
-    fn snapshot(&self, _version: u32) {}
-
-    fn restore(&mut self, _version: u32, (): ()) {}
-}
 
 /// One stream of queries, as a node sees it.
 struct Stream {
@@ -63,7 +42,7 @@ impl Stream {
     fn answer(&self, id: u64, first: u32, index: u64, queries: &[String]) {
         let mut answers = BytesMut::new();
         for query in queries {
-            push_reply(&mut answers, Ok(&Bincode::encode(query).unwrap()));
+            push_reply(&mut answers, Ok(&Bincode::encode(&(0_u64, query)).unwrap()));
         }
         let outcome = QueryOutcome::Answered { index, answers: answers.freeze() };
         self.reply(id, vec![Answers { first, count: queries.len() as u32, outcome }]);
@@ -103,21 +82,21 @@ impl FakeHandler for Node {
     }
 }
 
-fn client(nodes: &[&str]) -> (Client<Echo>, UnboundedReceiver<Stream>) {
+fn client(nodes: &[&str]) -> (Client<Sizes>, UnboundedReceiver<Stream>) {
     let (streams, at_test) = unbounded_channel();
     let options = ClientOptions { timeout: Duration::from_secs(30), ..ClientOptions::default() };
     (Client::over_with(&Nodes(streams), nodes.iter().map(|node| (*node).to_owned()), options), at_test)
 }
 
-type QueryTask = tokio::task::JoinHandle<Result<Answered<String>, QueryError>>;
+type QueryTask = tokio::task::JoinHandle<Result<Answered<(u64, String)>, QueryError>>;
 
-fn ask(client: &Client<Echo>, query: &str, read: Read) -> QueryTask {
+fn ask(client: &Client<Sizes>, query: &str, read: Read) -> QueryTask {
     let (client, query) = (client.clone(), query.to_owned());
     tokio::spawn(async move { client.query(query, read).await })
 }
 
 async fn answered(asked: QueryTask) -> (u64, String) {
-    let Answered { index, answer } = asked.await.unwrap().unwrap();
+    let Answered { index, answer: (_, answer) } = asked.await.unwrap().unwrap();
     (index, answer)
 }
 
@@ -295,7 +274,7 @@ async fn query_times_out_in_time_if_nobody_answers() {
 
 #[tokio::test(start_paused = true)]
 async fn read_that_waits_for_its_record_does_not_delay_other_queries() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     let leader = cluster.leader().await;
     let client = cluster.node(cluster.others(leader)[0]).client();
     let with_long_timeout = client.with_timeout(Duration::from_secs(30));

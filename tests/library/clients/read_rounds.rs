@@ -20,7 +20,7 @@ const SHORT: Duration = Duration::from_millis(400);
 
 /// Starts a cluster whose sum is 1. Node 1 leads, and every node has answered a read.
 async fn cluster(size: u64) -> Cluster<Sum> {
-    let cluster = Cluster::start_with(size, without_timers(), |_| Sum::default()).await;
+    let cluster = Cluster::start_with(size, without_timers(), Sum::for_node).await;
     increment(&cluster, &[1], 1).await;
     for node in cluster.ids() {
         assert_eq!(read(&cluster, node, LONG).await, Some(1));
@@ -114,7 +114,7 @@ async fn a_starting_node_reports_no_term_before_it_has_asked_its_peers() {
 async fn a_new_leader_answers_no_read_from_the_commit_index_that_it_knew_as_a_follower() {
     let (firewall, network) =
         Firewall::closed(Fault::Reset, |message| message.kind == "append" && message.from == "node-2");
-    let cluster = Cluster::start_on(network, 3, without_timers(), |_| Sum::default()).await;
+    let cluster = Cluster::start_on(network, 3, without_timers(), Sum::for_node).await;
     write_five_in_step(&cluster).await;
     let last = cluster.last_entry(1);
     until("node 2 holds the log", || (cluster.last_entry(2) == last).then_some(())).await;
@@ -143,7 +143,7 @@ async fn reads_continue_when_either_follower_falls_silent() {
 #[tokio::test(start_paused = true)]
 async fn reads_work_without_the_stream_for_rounds() {
     let (_firewall, network) = Firewall::closed(Fault::Reset, |message| message.kind == "read round opening");
-    let cluster = Cluster::start_on(network, 3, without_timers(), |_| Sum::default()).await;
+    let cluster = Cluster::start_on(network, 3, without_timers(), Sum::for_node).await;
     for node in cluster.ids() {
         increment(&cluster, &[1], 1).await;
         assert_eq!(read(&cluster, node, LONG).await, Some(node));
@@ -155,7 +155,7 @@ async fn reads_work_beside_a_follower_without_the_stream_and_a_silent_one() {
     let (_firewall, network) = Firewall::closed(Fault::Reset, |message| {
         message.kind == "read round opening" && message.to == "node-2"
     });
-    let cluster = Cluster::start_on(network, 3, without_timers(), |_| Sum::default()).await;
+    let cluster = Cluster::start_on(network, 3, without_timers(), Sum::for_node).await;
     increment(&cluster, &[1], 1).await;
     cluster.isolate(3);
     assert_eq!(read(&cluster, 1, LONG).await, Some(1));
@@ -163,7 +163,7 @@ async fn reads_work_beside_a_follower_without_the_stream_and_a_silent_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_held_commit_index_goes_at_once_to_a_follower_where_somebody_waits() {
-    let cluster = Cluster::start_with(3, without_timers(), |_| Sum::default()).await;
+    let cluster = Cluster::start_with(3, without_timers(), Sum::for_node).await;
     write_five_in_step(&cluster).await;
     assert_eq!(cluster.client_at("reader", &[2]).query((), Read::AtLeast(5)).await.unwrap().answer, 5);
     assert!(cluster.node(3).status().applied < 5, "the commit index was not held back");

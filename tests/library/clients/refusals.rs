@@ -11,6 +11,8 @@ use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{Cluster, LONG, Sizes, quick};
 use lovebird_tests::network::{Fault, Firewall, faulty_network};
 
+use crate::services::traps::{Command, Overdrawn, Traps};
+
 #[tokio::test(start_paused = true)]
 async fn many_invalid_commands_are_refused_in_one_round() {
     let messages = Arc::new(AtomicUsize::new(0));
@@ -19,7 +21,7 @@ async fn many_invalid_commands_are_refused_in_one_round() {
         counter.fetch_add(1, Ordering::Relaxed);
         None
     });
-    let cluster = Cluster::start_on(network, 1, quick(), |_| Sizes).await;
+    let cluster = Cluster::start_on(network, 1, quick(), Sizes::for_node).await;
     let client = cluster.client();
     client.propose(Sizes::command(0)).await.unwrap();
     messages.store(0, Ordering::Relaxed);
@@ -33,7 +35,7 @@ async fn many_invalid_commands_are_refused_in_one_round() {
 
 #[tokio::test(start_paused = true)]
 async fn an_invalid_session_expiry_is_named_in_the_error() {
-    let cluster = Cluster::start(1, || Sizes).await;
+    let cluster = Cluster::start(1, Sizes::default).await;
     let options = ClientOptions { session_expiry: Duration::MAX, timeout: LONG, ..ClientOptions::default() };
     let error = cluster.client_with("client", &[1], options).propose(Sizes::command(0)).await.unwrap_err();
     assert!(error.to_string().contains("expiry"), "{error}");
@@ -43,9 +45,9 @@ async fn an_invalid_session_expiry_is_named_in_the_error() {
 #[ignore = "slow"]
 async fn messages_above_the_memory_of_a_connection_do_not_block_their_client() {
     let (address, directory) = (free_address(), tempfile::tempdir().unwrap());
-    let builder = NodeBuilder::new(|| Sizes).cluster("sizes").id(1).member(1, &address).listen(&address);
+    let builder =
+        NodeBuilder::new(Sizes::default).cluster("sizes").id(1).member(1, &address).listen(&address);
     let builder = builder.limits(Limits { held_bytes: 8 << 20, ..Limits::default() });
-    // A builder can be cloned even if its service cannot.
     let node = builder.clone().data_dir(directory.path()).start().await.unwrap();
     let client = connect::<Sizes>("sizes", [address]).with_timeout(LONG);
 
@@ -57,12 +59,15 @@ async fn messages_above_the_memory_of_a_connection_do_not_block_their_client() {
     node.shutdown().await;
 }
 
+/// A builder can be cloned even if its service cannot.
+const _: fn(&NodeBuilder<Traps>) -> NodeBuilder<Traps> = NodeBuilder::clone;
+
 /// The runtime has one thread, so all commands share one message.
 #[tokio::test(start_paused = true)]
 async fn abandoned_commands_cost_no_round_each() {
     let (firewall, network) = Firewall::closed(Fault::Reset, |message| message.kind == "propose");
     firewall.open();
-    let cluster = Cluster::start_on(network, 1, quick(), |_| Sizes).await;
+    let cluster = Cluster::start_on(network, 1, quick(), Sizes::for_node).await;
     let patient = cluster.client();
     patient.propose(Sizes::command(0)).await.unwrap();
     let clients = [patient.with_timeout(Duration::from_millis(300)), patient];
@@ -95,38 +100,10 @@ async fn a_caller_that_retries_a_refused_command_lets_other_tasks_run() {
     assert!(other.is_finished());
 }
 
-/// A command that no node can decode.
-#[derive(Debug, serde::Serialize)]
-struct Overdrawn;
-
-impl<'de> serde::Deserialize<'de> for Overdrawn {
-    fn deserialize<D: serde::Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
-        Err(serde::de::Error::custom("the card has reached its limit of 100"))
-    }
-}
-
-struct Bank;
-
-impl lovebird::StateMachine for Bank {
-    type Command = Overdrawn;
-    type Reply = ();
-    type Query = ();
-    type Answer = ();
-    type Snapshot = ();
-
-    fn apply(&mut self, _: &lovebird::Context, _: Overdrawn) {}
-
-    fn query(&self, _: &lovebird::Context, (): ()) {}
-
-    fn snapshot(&self, _version: u32) {}
-
-    fn restore(&mut self, _version: u32, (): ()) {}
-}
-
 #[tokio::test(start_paused = true)]
 async fn the_words_of_a_service_do_not_make_a_refusal_temporary() {
-    let cluster = lovebird::testing::Cluster::start(1, || Bank).await;
-    let error = cluster.client().with_timeout(LONG).propose(Overdrawn).await.unwrap_err();
+    let cluster = Cluster::start(1, Traps::default).await;
+    let error = cluster.client().with_timeout(LONG).propose(Command::Withdraw(Overdrawn)).await.unwrap_err();
     assert!(error.to_string().contains("the card has reached its limit"), "{error}");
     assert!(!error.to_string().contains("[refusal:"), "{error}");
     assert!(

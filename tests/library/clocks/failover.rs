@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 const ELECTION: Duration = Duration::from_millis(500);
 
 fn three_nodes() -> Cluster<Sum> {
-    Cluster::new(3, |_| Sum::default()).with_options(Options { election: ELECTION, ..Options::default() })
+    Cluster::new(3, Sum::for_node).with_options(Options { election: ELECTION, ..Options::default() })
 }
 
 /// The time from the leader's death until the next write, in election timeouts.
@@ -46,7 +46,7 @@ async fn a_dead_leader_is_replaced_when_its_lease_ends() {
 #[tokio::test(start_paused = true)]
 async fn a_busy_shard_replaces_its_dead_leader_when_the_lease_ends() {
     for (cluster, expected) in [(three_nodes(), 1.0..1.2), (three_nodes().with_fast_failover(), 0.2..0.4)] {
-        let mut cluster = cluster.with_groups("sums", 1, |_| Sum::default()).started().await;
+        let mut cluster = cluster.with_groups("sums", 1, Sum::for_group).started().await;
         sleep(ELECTION * 10).await;
         let leader = cluster.group_leader("sums", 0).await;
         let groups = cluster.groups::<Sum>("sums").await;

@@ -35,7 +35,7 @@ async fn would_vote(cluster: &Cluster<Sum>, from: u64, to: u64, leadership_trans
 #[tokio::test(start_paused = true)]
 async fn restarted_voter_refuses_other_candidates_until_its_lease_has_ended() {
     let options = Options { election: ELECTION, ..quick() };
-    let mut cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, options, Sum::for_node).await;
     let leader = cluster.leader().await;
     cluster.client_at("client", &cluster.ids()).propose(1).await.unwrap();
     cluster.applied(1).await;
@@ -63,7 +63,7 @@ async fn restarted_voter_refuses_other_candidates_until_its_lease_has_ended() {
 #[tokio::test(start_paused = true)]
 async fn restarted_voter_votes_at_once_when_its_leader_hands_over() {
     let options = Options { election: ELECTION, ..quick() };
-    let mut cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, options, Sum::for_node).await;
     let leader = cluster.leader().await;
     let [restarts, other] = cluster.others(leader)[..] else { unreachable!() };
     cluster.kill(restarts).await;

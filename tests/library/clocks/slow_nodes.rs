@@ -21,7 +21,7 @@ async fn distant_followers_answer_linearizable_reads() {
         let is_between_nodes = sending.from.starts_with("node") && sending.to.starts_with("node");
         is_between_nodes.then_some(Fault::Delay(Duration::from_millis(150)))
     });
-    let mut cluster = Cluster::start_on(network, 3, options, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_on(network, 3, options, Sum::for_node).await;
     let leader = cluster.leader().await;
     cluster.node(leader).client().with_timeout(LONG).propose(1).await.unwrap();
     let client = cluster.node(cluster.others(leader)[0]).client().with_timeout(Duration::from_secs(5));
@@ -56,7 +56,7 @@ async fn node_that_has_not_applied_the_log_is_not_made_leader() {
 /// Sends a command to a follower just after the leader has failed. Returns the time from the election of the new leader to the acknowledgement
 /// of the write. The follower has not forwarded any write before, so it has no stream to the new leader yet.
 async fn delay_after_election() -> Duration {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     let leader = cluster.leader().await;
     // Before the first command of a new log, the leader asks all members for their versions. Send this command now, so that the test does
     // not measure this delay.
@@ -92,7 +92,7 @@ async fn write_for_a_vanished_leader_goes_to_the_next_leader_at_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn new_client_can_write_if_a_commit_takes_longer_than_its_first_timeout() {
-    let mut cluster = Cluster::start_with(1, Options::default(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(1, Options::default(), Sum::for_node).await;
     cluster.client_at("old client", &[1]).propose(1).await.unwrap();
     cluster.disk(1).on_call(|call| {
         if matches!(call, Call::Sync(_)) {

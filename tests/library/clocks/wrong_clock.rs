@@ -106,7 +106,7 @@ async fn no_message_makes_log_time_leap() {
 /// Sends a follower an absurd log time. If `as_leader` is true, the message names the leader as its sender. Otherwise it names the other
 /// follower. In both cases, the follower that received the message then becomes the leader.
 async fn forge_log_time(as_leader: bool) {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     let leader = cluster.leader().await;
     let [follower, other] = cluster.others(leader)[..] else { unreachable!() };
     cluster.client_at("client", &[leader]).propose(1).await.unwrap();
@@ -133,7 +133,7 @@ async fn forge_log_time(as_leader: bool) {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_correction_follows_only_a_majority_of_the_clocks() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     for (id, clock, expected) in
         [(1, hour_ahead as fn() -> u64, Some(false)), (2, hour_behind, None), (3, hour_ahead, Some(true))]
     {

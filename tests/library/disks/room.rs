@@ -20,7 +20,7 @@ async fn on_small_disks(cluster: Cluster<Sum>) -> Cluster<Sum> {
 }
 
 fn nodes(count: u64) -> Cluster<Sum> {
-    Cluster::new(count, |_| Sum::default()).with_options(steady())
+    Cluster::new(count, Sum::for_node).with_options(steady())
 }
 
 /// Lets another program take all but this many floors, and gives the nodes the virtual time to notice.
@@ -84,7 +84,7 @@ async fn a_full_leader_hands_over_pauses_and_catches_up() {
 
 #[tokio::test(start_paused = true)]
 async fn an_operator_opens_the_reserve_of_all_groups() {
-    let cluster = on_small_disks(nodes(3).with_groups("sums", 2, |_| Sum::default())).await;
+    let cluster = on_small_disks(nodes(3).with_groups("sums", 2, Sum::for_group)).await;
     let groups = cluster.groups::<Sum>("sums").await;
     let client = groups.group(0);
     client.propose(1).await.unwrap();

@@ -21,7 +21,7 @@ fn end_of_log(disk: &MemoryDisk) -> u64 {
 
 #[tokio::test(start_paused = true)]
 async fn a_shortened_log_and_a_lagging_node_do_not_outvote_the_good_copy() {
-    let cluster = Cluster::new(3, |_| Sum::default()).with_automatic_repairs();
+    let cluster = Cluster::new(3, Sum::for_node).with_automatic_repairs();
     let mut cluster = cluster.started().await;
     cluster.make_leader(2).await;
     cluster.kill(1).await;

@@ -27,7 +27,7 @@ async fn a_node_refuses_to_start_with_a_feed_that_cannot_work() {
         (vec![sales("a").starting_now().view("x", Ledger::new()).feed()], "cannot begin now"),
     ];
     for (feeds, text) in cases {
-        let cluster = Cluster::new(1, |_| Shop::default()).with_groups("a", 2, |_| Shop::default());
+        let cluster = Cluster::new(1, Shop::for_node).with_groups("a", 2, Shop::for_group);
         let mut cluster =
             cluster.with_plan(move |_, plan| feeds.iter().for_each(|feed| plan.add(feed.clone())));
         let result = cluster.start_again(1, IfEmpty::Form).await;
@@ -71,7 +71,7 @@ async fn a_rolling_restart_adds_a_feed_and_another_one_takes_it_out() {
 async fn a_name_cannot_get_another_source_until_its_feed_is_removed() {
     let ledger = Ledger::new();
     let (old, new) = (ledger.clone(), ledger.clone());
-    let cluster = Cluster::new(1, |_| Shop::default()).with_groups("a", 1, |_| Shop::default());
+    let cluster = Cluster::new(1, Shop::for_node).with_groups("a", 1, Shop::for_group);
     let mut cluster =
         cluster.with_feed(move |_| sales(FIRST).exactly_once("report", old.clone())).started().await;
     cluster.client().propose(sell([1])).await.unwrap();

@@ -20,7 +20,7 @@ async fn a_chain_survives_faults<S: AnyShop>(seed: u64, replicas: u32) {
     let link = |from: &str, to: &str| {
         events::<S, u64>(from).link::<S, _>(format!("to-{to}"), to, |number| [sell([number])])
     };
-    let mut cluster = Cluster::new(replicas.into(), |_| Shop::default())
+    let mut cluster = Cluster::new(replicas.into(), Shop::for_node)
         .with_options(Options { snapshot_records: 20, keep_records: 2, ..quick() })
         .with_replicas(3)
         .with_groups("a", 2, |_| S::default())
@@ -96,9 +96,7 @@ async fn a_feed_spreads_over_the_nodes_and_continues_within_three_seconds_of_a_k
     let ledger = Ledger::new();
     let sink = ledger.clone();
     let cluster =
-        Cluster::new(3, |_| Shop::default())
-            .with_options(Options::default())
-            .with_groups("a", 3, |_| Shop::default());
+        Cluster::new(3, Shop::for_node).with_options(Options::default()).with_groups("a", 3, Shop::for_group);
     let mut cluster =
         cluster.with_feed(move |_| sales("a").exactly_once("report", sink.clone())).started().await;
     let (operator, a) = (cluster.operator(), cluster.groups::<Shop>("a").await);
@@ -150,9 +148,8 @@ async fn the_commands_of_one_group_reach_a_sink_and_the_first_state_machine() {
     let seen = InMemory::new(|seen: &mut Vec<_>, id, command: Sell| seen.push((id.index(), command)));
     let (sink, source) = (seen.clone(), commands::<Shop>("a").only_group(1));
     let link = source.clone().link_to_first::<Shop, _>("copy", |command| [command.clone(), command]);
-    let cluster = Cluster::new(3, |_| Shop::default())
-        .with_groups("a", 2, |_| Shop::default())
-        .with_feed(move |_| link.clone());
+    let cluster =
+        Cluster::new(3, Shop::for_node).with_groups("a", 2, Shop::for_group).with_feed(move |_| link.clone());
     let cluster =
         cluster.with_feed(move |_| source.clone().exactly_once("seen", sink.clone())).started().await;
     let a = cluster.groups::<Shop>("a").await;
@@ -168,10 +165,10 @@ async fn the_commands_of_one_group_reach_a_sink_and_the_first_state_machine() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn two_processes_that_are_no_nodes_run_the_same_feeds_without_a_repeat() {
-    let cluster = Cluster::new(3, |_| Shop::default()).with_groups("a", 2, |_| Shop::default()).with_groups(
+    let cluster = Cluster::new(3, Shop::for_node).with_groups("a", 2, Shop::for_group).with_groups(
         "b",
         2,
-        |_| Shop::default(),
+        Shop::for_group,
     );
     let (cluster, ledger) = (cluster.with_plan(|_, plan| plan.allow_others()).started().await, Ledger::new());
     for host in ["one", "two"] {
@@ -201,10 +198,10 @@ async fn two_processes_that_are_no_nodes_run_the_same_feeds_without_a_repeat() {
 async fn idle_feeds_write_nothing_and_wake_no_group_and_no_destination() {
     let ledger = Ledger::new();
     let sink = ledger.clone();
-    let cluster = Cluster::new(3, |_| Shop::default()).with_groups("a", 1, |_| Shop::default()).with_groups(
+    let cluster = Cluster::new(3, Shop::for_node).with_groups("a", 1, Shop::for_group).with_groups(
         "b",
         1,
-        |_| Shop::default(),
+        Shop::for_group,
     );
     let cluster = cluster.with_feed(move |_| sales("a").exactly_once("report", sink.clone()));
     let cluster = cluster
@@ -246,7 +243,7 @@ async fn idle_feeds_write_nothing_and_wake_no_group_and_no_destination() {
 async fn a_feed_that_starts_now_gets_the_first_commands_of_a_new_cluster() {
     let ledger = Ledger::new();
     let sink = ledger.clone();
-    let mut cluster = Cluster::new(3, |_| Shop::default())
+    let mut cluster = Cluster::new(3, Shop::for_node)
         .with_feed(move |_| sink.at_least_once("now", sales(FIRST).starting_now()));
     // `started` would wait for the feed.
     for id in ALL {

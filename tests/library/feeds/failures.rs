@@ -22,7 +22,7 @@ fn refusal(result: Result<(), OperatorError>) -> String {
 async fn a_record_that_cannot_be_delivered_stops_its_group_until_an_operator_skips_it() {
     let (report, mails) = (Ledger::new(), Ledger::new());
     let (sink, function) = (report.clone(), mails.clone());
-    let cluster = Cluster::new(3, |_| Shop::default()).with_groups("a", 2, |_| Shop::default());
+    let cluster = Cluster::new(3, Shop::for_node).with_groups("a", 2, Shop::for_group);
     let cluster = cluster.with_feed(move |_| sales("a").exactly_once("report", sink.clone()));
     let cluster = cluster.with_feed(move |_| function.at_least_once("mail", sales("a"))).started().await;
     let (operator, a) = (cluster.operator(), cluster.groups::<Shop>("a").await);
@@ -65,8 +65,8 @@ async fn a_record_that_cannot_be_delivered_stops_its_group_until_an_operator_ski
 
 #[tokio::test(start_paused = true)]
 async fn an_event_of_another_type_and_a_command_that_the_target_cannot_decode_stop_their_feeds() {
-    let cluster = Cluster::new(1, |_| Shop::default())
-        .with_groups("sums", 1, |_| lovebird_tests::in_memory::Sum::default());
+    let cluster =
+        Cluster::new(1, Shop::for_node).with_groups("sums", 1, |_| lovebird_tests::in_memory::Sum::default());
     let cluster =
         cluster.with_feed(|_| events::<Shop, String>(FIRST).at_least_once("texts", |_, _| async { Ok(()) }));
     let cluster = cluster
@@ -95,7 +95,7 @@ async fn a_sink_that_panics_or_blocks_its_thread_harms_only_its_feed() {
         blocked.lock().unwrap().recv().ok();
         async { Ok(()) }
     });
-    let cluster = Cluster::new(1, |_| Shop::default())
+    let cluster = Cluster::new(1, Shop::for_node)
         .with_options(steady())
         .with_feed(move |_| blocks.clone().timeout(Duration::from_millis(200)))
         .with_feed(|_| {
@@ -124,7 +124,7 @@ async fn a_sink_that_panics_or_blocks_its_thread_harms_only_its_feed() {
 async fn a_sink_that_has_lost_its_last_batches_gets_them_again() {
     let ledger = Ledger::new();
     let sink = ledger.clone();
-    let cluster = Cluster::new(1, |_| Shop::default())
+    let cluster = Cluster::new(1, Shop::for_node)
         .with_feed(move |_| sales(FIRST).exactly_once("report", sink.clone()))
         .started()
         .await;
@@ -149,7 +149,7 @@ async fn a_sink_that_has_lost_its_last_batches_gets_them_again() {
 async fn a_reset_delivers_again_and_a_removed_feed_stays_removed_after_a_restart() {
     let ledger = Ledger::new();
     let sink = ledger.clone();
-    let cluster = Cluster::new(1, |_| Shop::default()).with_groups("b", 1, |_| Shop::default());
+    let cluster = Cluster::new(1, Shop::for_node).with_groups("b", 1, Shop::for_group);
     let cluster = cluster.with_feed(|_| sales(FIRST).link::<Shop, _>("copy", "b", |number| [sell([number])]));
     let mut cluster =
         cluster.with_feed(move |_| sales(FIRST).exactly_once("report", sink.clone())).started().await;
@@ -190,8 +190,7 @@ async fn a_call_that_blocks_for_good_stops_only_its_group_and_can_be_skipped() {
         }
         async { Ok(()) }
     });
-    let cluster =
-        Cluster::new(1, |_| Shop::default()).with_options(steady()).with_groups("a", 2, |_| Shop::default());
+    let cluster = Cluster::new(1, Shop::for_node).with_options(steady()).with_groups("a", 2, Shop::for_group);
     let cluster =
         cluster.with_feed(move |_| feed.clone().timeout(Duration::from_millis(300))).started().await;
     let (operator, a) = (cluster.operator(), cluster.groups::<Shop>("a").await);
@@ -209,7 +208,7 @@ async fn a_call_that_blocks_for_good_stops_only_its_group_and_can_be_skipped() {
 async fn a_reset_to_now_leaves_out_no_record_after_its_call_and_repeats_none() {
     let ledger = Ledger::new();
     let sink = ledger.clone();
-    let cluster = Cluster::new(3, |_| Shop::default())
+    let cluster = Cluster::new(3, Shop::for_node)
         .with_feed(move |_| sales(FIRST).exactly_once("report", sink.clone()))
         .started()
         .await;
@@ -275,7 +274,7 @@ async fn a_pause_stops_a_function_within_a_large_batch_and_repeats_nothing() {
             Ok(())
         }
     });
-    let cluster = Cluster::new(1, |_| Shop::default()).with_feed(move |_| feed.clone()).started().await;
+    let cluster = Cluster::new(1, Shop::for_node).with_feed(move |_| feed.clone()).started().await;
     cluster.client().propose_all(&Vec::from_iter((0..900).map(|number| sell([number])))).await.unwrap();
     until("the function is slow", || mails.lock().unwrap().get(600).copied()).await;
     FeedOperator::new(&cluster.operator()).pause("mail").await.unwrap();
@@ -291,7 +290,7 @@ async fn a_feed_shows_no_lag_if_its_last_batch_was_stored_without_an_answer() {
     let ledger = Ledger::new();
     ledger.stored().after = Some(Box::new(|_| Err("the line broke".into())));
     let sink = ledger.clone();
-    let cluster = Cluster::new(1, |_| Shop::default())
+    let cluster = Cluster::new(1, Shop::for_node)
         .with_feed(move |_| sales(FIRST).exactly_once("report", sink.clone()))
         .started()
         .await;
@@ -305,8 +304,8 @@ async fn a_feed_shows_no_lag_if_its_last_batch_was_stored_without_an_answer() {
 async fn the_late_claim_of_a_former_leader_hides_no_trouble() {
     let (report, slow_node) = (Ledger::new(), Arc::new(Mutex::new(None::<String>)));
     let (sink, slow) = (report.clone(), slow_node.clone());
-    let mut cluster = Cluster::new(3, |_| Shop::default())
-        .with_feed(move |_| sales(FIRST).exactly_once("report", sink.clone()));
+    let mut cluster =
+        Cluster::new(3, Shop::for_node).with_feed(move |_| sales(FIRST).exactly_once("report", sink.clone()));
     cluster.network = faulty_network(move |message| {
         let is_claim = |node: &mut String| message.kind == "propose" && message.from == node;
         slow.lock().unwrap().take_if(is_claim).map(|_| Fault::Delay(Duration::from_millis(450)))

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use lovebird_tests::services::shop::*;
 
 fn purging(size: u64) -> Cluster<Shop> {
-    Cluster::new(size, |_| Shop::default()).with_options(Options {
+    Cluster::new(size, Shop::for_node).with_options(Options {
         snapshot_records: 20,
         keep_records: 2,
         ..quick()

@@ -10,7 +10,7 @@ use lovebird_tests::services::shop::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_backlog_keeps_its_age_through_a_restart_of_all_nodes() {
-    let cluster = Cluster::new(3, |_| Shop::default()).with_groups("a", 2, |_| Shop::default());
+    let cluster = Cluster::new(3, Shop::for_node).with_groups("a", 2, Shop::for_group);
     let mut cluster = cluster.with_feed(|_| sales("a").exactly_once("report", Ledger::new())).started().await;
     cluster.feeds_delivered().await;
     FeedOperator::new(&cluster.operator()).pause("report").await.unwrap();
@@ -31,8 +31,7 @@ async fn a_backlog_keeps_its_age_through_a_restart_of_all_nodes() {
 
 #[tokio::test(start_paused = true)]
 async fn one_broken_link_delays_only_the_first_question() {
-    let cluster =
-        Cluster::new(3, |_| Shop::default()).with_groups("a", 1, |_| Shop::default()).started().await;
+    let cluster = Cluster::new(3, Shop::for_node).with_groups("a", 1, Shop::for_group).started().await;
     let leader = cluster.group_leader("a", 0).await;
     let follower = leader % 3 + 1;
     let log = cluster.node(follower).groups::<Shop>("a").await.unwrap().group(0);

@@ -13,7 +13,7 @@ async fn the_work_moves_with_a_larger_token_and_is_cancelled_where_it_was() {
     // Each future keeps a clone of its entry.
     let turns = Arc::new(Mutex::new(Vec::<Arc<(u64, u64)>>::new()));
     let started = turns.clone();
-    let cluster = Cluster::new(3, |_| Shop::default()).with_work_on_one_node(move |id, token| {
+    let cluster = Cluster::new(3, Shop::for_node).with_work_on_one_node(move |id, token| {
         let turn = Arc::new((id, token));
         started.lock().unwrap().push(turn.clone());
         let is_first = started.lock().unwrap().len() == 1;

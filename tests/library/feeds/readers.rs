@@ -1,11 +1,12 @@
 //! Readers of the history miss nothing, and take nothing from each other.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use lovebird::{Context, Event, Keep, Key, Options, Read, StateMachine};
+use lovebird::{Event, Keep, Key, Options, Read};
 use lovebird_tests::in_memory::{ALL, Cluster, quick, until};
 use tokio::time::sleep;
 
+use lovebird_tests::services::scripted::{COUNTING, Rules};
 use lovebird_tests::services::shop::*;
 
 const FOREVER: Keep = Keep { time: Duration::MAX, bytes: u64::MAX, records: u64::MAX };
@@ -13,8 +14,7 @@ const FOREVER: Keep = Keep { time: Duration::MAX, bytes: u64::MAX, records: u64:
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_node_that_hears_no_peer_does_not_call_a_record_purged() {
-    let mut cluster =
-        Cluster::start_with(3, Options { keep_records: 10, ..quick() }, |_| Shop::default()).await;
+    let mut cluster = Cluster::start_with(3, Options { keep_records: 10, ..quick() }, Shop::for_node).await;
     cluster.make_leader(2).await;
     for number in 1..=100 {
         cluster.node(2).client().propose(sell([number])).await.unwrap();
@@ -44,46 +44,24 @@ async fn a_node_that_hears_no_peer_does_not_call_a_record_purged() {
     }
 }
 
-/// A lock with a time limit. At its end, it emits 12 MB of events.
-#[derive(Default)]
-struct Lock(Option<SystemTime>);
-
-impl StateMachine for Lock {
-    type Command = u64;
-    type Reply = ();
-    type Query = ();
-    type Answer = bool;
-    type Snapshot = Option<SystemTime>;
-
-    fn apply(&mut self, context: &Context, seconds: u64) {
-        self.0 = Some(context.time() + Duration::from_secs(seconds));
-    }
-
-    fn next_wake(&self) -> Option<SystemTime> {
-        self.0.map(|end| end + Duration::from_secs(3600))
-    }
-
-    fn wake(&mut self, context: &Context) {
-        self.0 = None;
+/// A command takes a lock for some seconds. An hour after its end, the lock emits 12 MB of events. The answer is the number of locks held.
+const LOCK: Rules = Rules {
+    apply: |state, context, seconds| {
+        state.timer = Some(context.time() + Duration::from_secs(seconds));
+        0
+    },
+    next_wake: |state| state.timer.map(|end| end + Duration::from_secs(3600)),
+    wake: |state, context| {
+        state.timer = None;
         (0..120_u32).for_each(|number| context.emit(&(number, "x".repeat(100_000))));
-    }
-
-    fn query(&self, context: &Context, (): ()) -> bool {
-        self.0.is_some_and(|end| context.time() < end)
-    }
-
-    fn snapshot(&self, _: u32) -> Option<SystemTime> {
-        self.0
-    }
-
-    fn restore(&mut self, _: u32, end: Option<SystemTime>) {
-        self.0 = end;
-    }
-}
+    },
+    query: |state, context, _| vec![state.timer.is_some_and(|end| context.time() < end).into()],
+    ..COUNTING
+};
 
 #[tokio::test(start_paused = true)]
 async fn no_event_of_a_large_wake_is_lost() {
-    let cluster = Cluster::start(3, Lock::default).await;
+    let cluster = Cluster::start_with(3, quick(), LOCK.factory()).await;
     cluster.client().propose(1).await.unwrap();
     let mut live = cluster.client().outputs::<(u32, String)>(1);
     live.next().await.unwrap();
@@ -96,24 +74,27 @@ async fn no_event_of_a_large_wake_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn a_past_state_has_the_time_of_its_record_also_on_a_node_with_a_snapshot_there() {
-    let cluster =
-        Cluster::start_with(3, Options { keep: Some(FOREVER), ..quick() }, |_| Lock::default()).await;
+    let cluster = Cluster::start_with(3, Options { keep: Some(FOREVER), ..quick() }, LOCK.factory()).await;
     let key = Key { name: "take-the-lock".into(), number: 1 };
     let index = cluster.client().propose_as(&key, 60).await.unwrap().index;
     cluster.advance_time(Duration::from_secs(600)).await;
     // This writes an entry with a time, but no record.
     cluster.client().propose_as(&key, 60).await.unwrap();
-    cluster.node(2).client().query((), Read::Linearizable).await.unwrap();
+    cluster.node(2).client().query(0, Read::Linearizable).await.unwrap();
     cluster.node(2).client().subscribe_with_state().next().await.unwrap();
     for id in ALL {
-        assert!(cluster.node(id).client().query((), Read::AsOf(index)).await.unwrap().answer, "node {id}");
+        assert_eq!(
+            cluster.node(id).client().query(0, Read::AsOf(index)).await.unwrap().answer,
+            [1],
+            "node {id}"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn subscribers_that_begin_with_the_state_push_no_history_out() {
     let options = Options { keep: Some(Keep { bytes: 400_000, ..FOREVER }), keep_records: 10, ..quick() };
-    let cluster = Cluster::start_with(1, options, |_| Shop::default()).await;
+    let cluster = Cluster::start_with(1, options, Shop::for_node).await;
     let (client, mut rng) = (cluster.client(), lovebird_tests::harness::soak::Rng(1));
     client.propose(sell((0..3_000).map(|_| rng.next_u64()))).await.unwrap();
     for number in 2..60 {

@@ -20,12 +20,12 @@ fn index() -> Index {
 #[ignore = "slow"]
 async fn a_reader_on_any_node_waits_for_its_write_and_then_sees_it_in_each_view() {
     let views = Arc::new(Mutex::new(BTreeMap::<_, (View, Index)>::new()));
-    let mut cluster = Cluster::new(3, |_| Shop::default()).with_options(Options {
+    let mut cluster = Cluster::new(3, Shop::for_node).with_options(Options {
         snapshot_records: 10,
         keep_records: 2,
         ..quick()
     });
-    cluster = cluster.with_replicas(2).with_groups("a", 2, |_| Shop::default());
+    cluster = cluster.with_replicas(2).with_groups("a", 2, Shop::for_group);
     for name in ["one", "two"] {
         let views = views.clone();
         cluster = cluster.with_feed(move |id| {
@@ -65,7 +65,7 @@ async fn a_view_that_is_behind_a_purged_log_begins_with_the_state_or_says_that_i
     let plain = sales(FIRST).view("plain", ledger.clone()).with_timeout(Duration::from_secs(3));
     let with_state = sales(FIRST).starting_with_state(|numbers| numbers).view("with-state", index.clone());
     let feeds = [plain.feed(), with_state.feed()];
-    let cluster = Cluster::new(1, |_| Shop::default()).with_options(Options {
+    let cluster = Cluster::new(1, Shop::for_node).with_options(Options {
         snapshot_records: 10,
         keep_records: 2,
         ..quick()
@@ -101,7 +101,7 @@ async fn a_view_that_is_behind_a_purged_log_begins_with_the_state_or_says_that_i
 async fn a_view_whose_last_records_had_no_events_survives_a_restart() {
     let ledger = Ledger::new();
     let sink = ledger.clone();
-    let cluster = Cluster::new(1, |_| Shop::default()).with_options(Options {
+    let cluster = Cluster::new(1, Shop::for_node).with_options(Options {
         snapshot_records: 10,
         keep_records: 2,
         ..quick()

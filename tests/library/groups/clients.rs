@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lovebird::{
-    Arrangement, Client, ClientOptions, Context, Event, GroupLimits, GroupsError, OperatorError, Primary,
-    PrimaryBackup, Read, ReplicaActivity, StateMachine, group_of,
+    Arrangement, Client, ClientOptions, Event, GroupLimits, GroupsError, OperatorError, Primary, Read,
+    ReplicaActivity, group_of,
 };
 use lovebird_core::node::groups::GroupDefinition;
-use lovebird_tests::in_memory::{Gate, LONG, List, Sum};
+use lovebird_tests::in_memory::{Gate, HookedSum, LONG, List, ServiceCall, Sum};
 
 use super::service::{Count, Counts, Get, count};
 use super::support::{
@@ -217,43 +217,6 @@ async fn groups_that_hang_at_their_start_hold_up_no_other_name() {
     cluster.until("all forty groups hang", || gate.waiting() == 40).await;
 }
 
-/// A primary that counts, and whose `execute` passes a gate.
-#[derive(Clone)]
-struct Gated(u64, Gate);
-
-impl StateMachine for Gated {
-    type Command = ();
-    type Reply = u64;
-    type Query = ();
-    type Answer = u64;
-    type Snapshot = u64;
-
-    fn apply(&mut self, _: &Context, (): ()) -> u64 {
-        self.0 += 1;
-        self.0
-    }
-
-    fn query(&self, _: &Context, (): ()) -> u64 {
-        self.0
-    }
-
-    fn snapshot(&self, _: u32) -> u64 {
-        self.0
-    }
-
-    fn restore(&mut self, _: u32, count: u64) {
-        self.0 = count;
-    }
-}
-
-impl PrimaryBackup for Gated {
-    type Request = ();
-
-    fn execute(&self, _: &Context, (): ()) {
-        self.1.pass();
-    }
-}
-
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_stuck_primary_hands_its_quiet_group_over_and_declines_to_get_it_back() {
@@ -261,13 +224,14 @@ async fn a_stuck_primary_hands_its_quiet_group_over_and_declines_to_get_it_back(
     let stuck = gate.clone();
     let cluster = defining(3, move |id| {
         let gate = if id == 1 { stuck.clone() } else { Gate::default() };
-        vec![GroupDefinition::new(NAME, 1, move |_| Primary(Gated(0, gate.clone())))]
+        let make = HookedSum::blocked_in(ServiceCall::Execute(1), &gate);
+        vec![GroupDefinition::new(NAME, 1, move |_| Primary(make(id)))]
     });
     let (cluster, _closed) = (cluster.in_place().await, gate.close());
-    let client = cluster.groups::<Primary<Gated>>(NAME).await.group(0);
+    let client = cluster.groups::<Primary<HookedSum>>(NAME).await.group(0);
     let hasty = client.without_session();
     tokio::select! {
-        result = hasty.propose(()) => panic!("{result:?}"),
+        result = hasty.propose(1) => panic!("{result:?}"),
         () = cluster.until("the primary is stuck", || gate.arrivals() > 0) => {}
     }
     cluster
@@ -275,7 +239,7 @@ async fn a_stuck_primary_hands_its_quiet_group_over_and_declines_to_get_it_back(
         .await;
     // Without a refusal, the group would return within two election timeouts.
     tokio::time::sleep(cluster.options.election * 6).await;
-    client.propose(()).await.unwrap();
+    client.propose(1).await.unwrap();
     assert_eq!(gate.arrivals(), 1);
 }
 

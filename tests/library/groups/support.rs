@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::{LocalBoxFuture, join_all, try_join_all};
 use lovebird::{
     Change, Directory, GroupClient, GroupId, Health, Node, NodeId, Options, Read, ReplicaActivity,
     ReplicaStatus, Role, Standing,
@@ -39,7 +39,7 @@ pub fn defining(
     size: u64,
     define: impl Fn(NodeId) -> Vec<GroupDefinition> + Send + Sync + 'static,
 ) -> Cluster {
-    let mut cluster = Cluster::new(size, |_| Sum::default());
+    let mut cluster = Cluster::new(size, Sum::for_node);
     cluster.options = Options { snapshot_records: 20, keep_records: 5, ..Options::default() };
     cluster.define = Box::new(define);
     cluster
@@ -76,7 +76,7 @@ pub trait Groups {
     async fn until_in_place(&self);
     async fn until_asleep(&self);
     /// Waits for a condition. After a timeout, shows the state of all nodes.
-    async fn until(&self, what: &str, condition: impl Fn() -> bool);
+    fn until<'a>(&'a self, what: &'a str, condition: impl Fn() -> bool + 'a) -> LocalBoxFuture<'a, ()>;
 }
 
 impl Groups for Cluster {
@@ -179,7 +179,18 @@ impl Groups for Cluster {
         self.until("all groups sleep", || self.nodes.values().all(sleeps)).await;
     }
 
-    async fn until(&self, what: &str, condition: impl Fn() -> bool) {
+    fn until<'a>(&'a self, what: &'a str, condition: impl Fn() -> bool + 'a) -> LocalBoxFuture<'a, ()> {
+        poll_until(self, what, Box::new(condition))
+    }
+}
+
+/// This part of [`Groups::until`] is compiled only once.
+fn poll_until<'a>(
+    cluster: &'a Cluster,
+    what: &'a str,
+    condition: Box<dyn Fn() -> bool + 'a>,
+) -> LocalBoxFuture<'a, ()> {
+    Box::pin(async move {
         let waiting = async {
             while !condition() {
                 tokio::time::sleep(Duration::from_millis(25)).await;
@@ -187,10 +198,10 @@ impl Groups for Cluster {
         };
         if tokio::time::timeout(LONG, waiting).await.is_err() {
             let nodes: Vec<_> =
-                self.nodes.values().map(|node| (node.health(), node.groups_report().replicas)).collect();
-            panic!("timed out, waiting until {what}\n{:?}\n{nodes:?}", self.directory());
+                cluster.nodes.values().map(|node| (node.health(), node.groups_report().replicas)).collect();
+            panic!("timed out, waiting until {what}\n{:?}\n{nodes:?}", cluster.directory());
         }
-    }
+    })
 }
 
 /// One key for each group, in the order of the groups.

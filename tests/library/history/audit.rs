@@ -4,14 +4,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use lovebird::{Audit, Context, Divergence, Health, Options, Read, StartError, StateMachine, Stopped};
+use lovebird::{Audit, Divergence, Health, Options, Read, Service, StartError, Stopped};
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::transport::{
     Comparison, HistoryReply, HistoryRequest, Probe, Proof, Question, Route,
 };
-use lovebird_tests::in_memory::{ALL, Cluster, LONG, rest, until};
-use serde::{Deserialize, Serialize, Serializer};
+use lovebird_tests::in_memory::{ALL, Cluster, LONG, until};
+use lovebird_tests::services::odd_state::{OddState, SlowToWrite};
 use tokio::time::Instant;
 
 use super::service::{Command, KEYS, Mixer, Probes, alarms, keeping, start, state_at, write};
@@ -39,7 +39,11 @@ pub(super) async fn finding(
     found
 }
 
-pub(super) async fn wait_for_alarm(cluster: &Cluster<Mixer>, node: u64, is_expected: impl Fn(&str) -> bool) {
+pub(super) async fn wait_for_alarm<S: Service>(
+    cluster: &Cluster<S>,
+    node: u64,
+    is_expected: impl Fn(&str) -> bool,
+) {
     let waiting = async {
         while !is_expected(&alarms(cluster, node).await) {
             tokio::time::sleep(options().heartbeat).await;
@@ -248,44 +252,14 @@ async fn a_difference_that_nobody_can_decide_does_not_block_later_verdicts() {
 }
 
 /// Node 2 has a wrong state, and hashes it at once. The other nodes need a second.
-struct SlowToHash(u64);
-
-#[derive(Deserialize)]
-struct IsWrong(bool);
-
-impl Serialize for IsWrong {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        rest(Duration::from_secs((!self.0).into()));
-        serializer.serialize_bool(self.0)
-    }
-}
-
-impl StateMachine for SlowToHash {
-    type Command = ();
-    type Reply = ();
-    type Query = ();
-    type Answer = ();
-    type Snapshot = IsWrong;
-
-    fn apply(&mut self, _: &Context, (): ()) {}
-
-    fn query(&self, _: &Context, (): ()) {}
-
-    fn snapshot(&self, _version: u32) -> IsWrong {
-        IsWrong(self.0 == 2)
-    }
-
-    fn restore(&mut self, _version: u32, _: IsWrong) {}
-}
-
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_replica_waits_for_the_marks_of_slower_ones() {
-    let cluster =
-        Cluster::start_with(3, Options { audit_states_every: Some(1), ..options() }, SlowToHash).await;
+    let make = |node| OddState::Slow(SlowToWrite(node != 2));
+    let cluster = Cluster::start_with(3, Options { audit_states_every: Some(1), ..options() }, make).await;
     let client = cluster.client_at("writer", &[1]).with_timeout(LONG);
     while cluster.node(2).health() != Health::Stopped {
-        assert!(client.propose(()).await.unwrap().index < 100, "node 2 still serves");
+        assert!(client.propose(String::new()).await.unwrap().index < 100, "node 2 still serves");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lovebird::{Client, Context, Keep, Options, StateMachine};
+use lovebird::{Client, Context, Keep, Options, Service, StateMachine};
 use lovebird_tests::in_memory::{Cluster, Gate, operator, steady};
 use serde::{Deserialize, Serialize};
 
@@ -160,7 +160,7 @@ pub fn first(cluster: &Cluster<Mixer>, node: u64) -> u64 {
 }
 
 /// The warnings that a node shows on the dashboard.
-pub async fn alarms(cluster: &Cluster<Mixer>, node: u64) -> String {
+pub async fn alarms<S: Service>(cluster: &Cluster<S>, node: u64) -> String {
     let (_, report) = operator(cluster, &[node]).reports().await.remove(0);
     report.unwrap().troubles.join("\n")
 }

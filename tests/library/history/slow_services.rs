@@ -1,82 +1,42 @@
 //! A slow or broken service occupies a replay. Other callers, and the node itself, must not depend on it.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lovebird::{Context, Node, NodeBuilder, Read, StateMachine};
+use lovebird::{Node, NodeBuilder, Read};
 use lovebird_tests::harness::ports::free_address;
-use lovebird_tests::in_memory::{Cluster, Gate, LONG, rest, until};
+use lovebird_tests::in_memory::{Cluster, LONG, Sizes, until};
 use tempfile::TempDir;
 use tokio::time::timeout;
 
 use super::service::keeping;
 
-#[derive(Default)]
-struct Probes {
-    /// Slow queries wait here.
-    queries: Gate,
-    /// Duration of the next restore.
-    restore_ms: AtomicU64,
-}
-
-/// Counts its commands. Each command names the size of its reply, and each query says whether it is slow.
-struct Counter(u64, Arc<Probes>);
-
-impl StateMachine for Counter {
-    type Command = usize;
-    type Reply = String;
-    type Query = bool;
-    type Answer = u64;
-    type Snapshot = u64;
-
-    fn apply(&mut self, _: &Context, bytes: usize) -> String {
-        self.0 += 1;
-        "x".repeat(bytes)
-    }
-
-    fn query(&self, _: &Context, is_slow: bool) -> u64 {
-        if is_slow {
-            self.1.queries.pass();
-        }
-        self.0
-    }
-
-    fn snapshot(&self, _version: u32) -> u64 {
-        self.0
-    }
-
-    fn restore(&mut self, _version: u32, count: u64) {
-        rest(Duration::from_millis(self.1.restore_ms.swap(0, Ordering::SeqCst)));
-        self.0 = count;
-    }
-}
-
 /// One node on a socket, because callers in the node's own process have no limits.
 struct Served {
-    node: Node<Counter>,
+    node: Node<Sizes>,
     address: String,
     _folder: TempDir,
 }
 
 impl Served {
-    async fn start(make: impl Fn() -> Counter + Send + Sync + 'static) -> Served {
+    async fn start(make: Box<dyn Fn() -> Sizes + Send + Sync>) -> Served {
         let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
         let builder = NodeBuilder::new(make).cluster("slow").id(1).member(1, &address).listen(&address);
         let builder = builder.data_dir(folder.path()).snapshot_every(100, u64::MAX).keep_records(0);
         let node = builder.start().await.unwrap();
-        node.client().with_timeout(LONG).propose(0).await.unwrap();
+        node.client().with_timeout(LONG).propose(Sizes::replying(0)).await.unwrap();
         Served { node, address, _folder: folder }
     }
 
-    async fn with_probes() -> (Served, Arc<Probes>) {
-        let probes = Arc::<Probes>::default();
+    /// Also returns a service that shares its gate and its delay with those of the node.
+    async fn with_probes() -> (Served, Sizes) {
+        let probes = Sizes::default();
         let shared = probes.clone();
-        (Served::start(move || Counter(0, shared.clone())).await, probes)
+        (Served::start(Box::new(move || shared.clone())).await, probes)
     }
 
-    fn connect(&self) -> lovebird::Client<Counter> {
+    fn connect(&self) -> lovebird::Client<Sizes> {
         lovebird::connect("slow", [&self.address]).with_timeout(LONG)
     }
 }
@@ -85,14 +45,18 @@ impl Served {
 #[ignore = "slow"]
 async fn retries_of_a_stuck_query_take_no_second_replay() {
     let (served, probes) = Served::with_probes().await;
-    let (closed, hasty) = (probes.queries.close(), served.connect());
+    let (closed, hasty) = (probes.slow_queries.close(), served.connect());
     tokio::select! {
-        answered = hasty.query(true, Read::AsOf(1)) => panic!("{answered:?}"),
-        () = until("the query is stuck", || (probes.queries.waiting() > 0).then_some(())) => {}
+        answered = hasty.query(Sizes::SLOW.to_owned(), Read::AsOf(1)) => panic!("{answered:?}"),
+        () = until("the query is stuck", || (probes.slow_queries.waiting() > 0).then_some(())) => {}
     }
-    hasty.with_timeout(Duration::from_secs(1)).query(true, Read::AsOf(1)).await.unwrap_err();
-    assert_eq!(probes.queries.waiting(), 1);
-    assert_eq!(served.connect().query(false, Read::AsOf(1)).await.unwrap().answer, 1);
+    hasty
+        .with_timeout(Duration::from_secs(1))
+        .query(Sizes::SLOW.to_owned(), Read::AsOf(1))
+        .await
+        .unwrap_err();
+    assert_eq!(probes.slow_queries.waiting(), 1);
+    assert_eq!(served.connect().query(String::new(), Read::AsOf(1)).await.unwrap().answer.0, 1);
     drop(closed);
     served.node.abort().await;
 }
@@ -100,22 +64,22 @@ async fn retries_of_a_stuck_query_take_no_second_replay() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn callers_leave_a_node_whose_replays_are_stuck() {
-    let (probes, mut options) = (Arc::<Probes>::default(), keeping(None));
+    let (probes, mut options) = (Sizes::default(), keeping(None));
     let shared = probes.clone();
     options.replays.count = 1;
-    let cluster = Cluster::start_with(3, options, move |_| Counter(0, shared.clone())).await;
-    cluster.client().with_timeout(LONG).propose(0).await.unwrap();
+    let cluster = Cluster::start_with(3, options, move |_| shared.clone()).await;
+    cluster.client().with_timeout(LONG).propose(Sizes::replying(0)).await.unwrap();
     cluster.applied(1).await;
-    let (_closed, stuck) = (probes.queries.close(), cluster.client_at("stuck", &[1]).with_timeout(LONG));
+    let (_closed, stuck) = (probes.slow_queries.close(), cluster.client_at("stuck", &[1]).with_timeout(LONG));
     tokio::select! {
-        answered = stuck.query(true, Read::AsOf(1)) => panic!("{answered:?}"),
-        () = until("the query is stuck", || (probes.queries.waiting() > 0).then_some(())) => {}
+        answered = stuck.query(Sizes::SLOW.to_owned(), Read::AsOf(1)) => panic!("{answered:?}"),
+        () = until("the query is stuck", || (probes.slow_queries.waiting() > 0).then_some(())) => {}
     }
     let client = cluster.client_at("patient", &[1, 2]);
     let (client, mut outputs) = (client.with_timeout(LONG * 2), client.outputs::<()>(1));
     let (answered, output) =
-        tokio::join!(client.query(false, Read::AsOf(1)), timeout(LONG * 2, outputs.next()));
-    assert_eq!((answered.unwrap().answer, output.unwrap().unwrap().index), (1, 1));
+        tokio::join!(client.query(String::new(), Read::AsOf(1)), timeout(LONG * 2, outputs.next()));
+    assert_eq!((answered.unwrap().answer.0, output.unwrap().unwrap().index), (1, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -124,20 +88,20 @@ async fn a_subscriber_can_ask_for_the_past_while_it_catches_up() {
     let (served, probes) = Served::with_probes().await;
     let writer = served.node.client().with_timeout(LONG);
     for _ in 1..100 {
-        writer.propose(0).await.unwrap();
+        writer.propose(Sizes::replying(0)).await.unwrap();
     }
     let first = || served.node.status().history.map(|history| history.first).filter(|first| *first > 0);
     let first = until("the log is purged", first).await + 1;
     // These outputs do not fit into the stream, so the node must wait for the subscriber.
     for _ in 0..8 {
-        join_all((0..10).map(|_| async { writer.propose(500_000).await.unwrap() })).await;
+        join_all((0..10).map(|_| async { writer.propose(Sizes::replying(500_000)).await.unwrap() })).await;
     }
     // After this first batch, the subscriber could keep its replay for 24 s.
     probes.restore_ms.store(3000, Ordering::SeqCst);
     let client = served.connect().with_timeout(Duration::from_secs(15));
     let mut outputs = client.outputs::<()>(first);
     assert_eq!(outputs.next().await.unwrap().index, first);
-    assert_eq!(client.query(false, Read::AsOf(first)).await.unwrap().answer, first);
+    assert_eq!(client.query(String::new(), Read::AsOf(first)).await.unwrap().answer.0, first);
     served.node.abort().await;
 }
 
@@ -152,7 +116,7 @@ async fn a_node_shuts_down_although_dropping_its_factory_panics() {
     let bomb = Bomb;
     let make = move || {
         let _owned = &bomb;
-        Counter(0, Arc::default())
+        Sizes::default()
     };
-    Served::start(make).await.node.shutdown().await;
+    Served::start(Box::new(make)).await.node.shutdown().await;
 }

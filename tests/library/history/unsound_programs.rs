@@ -3,24 +3,11 @@
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use lovebird::{Health, Options, Read};
-use lovebird_tests::in_memory::{ALL, Cluster, LONG, operator};
+use lovebird_tests::in_memory::{ALL, Cluster};
 use lovebird_tests::services::account::Account;
 
-use super::audit::options;
-use super::service::EVERYTHING;
-
-async fn alarms(cluster: &Cluster<Account>, node: u64) -> String {
-    operator(cluster, &[node]).reports().await.remove(0).1.unwrap().troubles.join("\n")
-}
-
-async fn wait_for_alarm(cluster: &Cluster<Account>, node: u64, text: &str) {
-    let waiting = async {
-        while !alarms(cluster, node).await.contains(text) {
-            tokio::time::sleep(options().heartbeat).await;
-        }
-    };
-    assert!(tokio::time::timeout(LONG, waiting).await.is_ok(), "{}", alarms(cluster, node).await);
-}
+use super::audit::{options, wait_for_alarm};
+use super::service::{EVERYTHING, alarms};
 
 #[tokio::test(start_paused = true)]
 async fn a_reply_with_two_forms_stops_no_node() {
@@ -31,7 +18,7 @@ async fn a_reply_with_two_forms_stops_no_node() {
     })
     .await;
     cluster.client().propose(1).await.unwrap();
-    wait_for_alarm(&cluster, 3, "the program is not deterministic").await;
+    wait_for_alarm(&cluster, 3, |alarms| alarms.contains("the program is not deterministic")).await;
     tokio::time::sleep(options().election * 4).await;
     assert_eq!(ALL.map(|node| cluster.node(node).health()), [Health::Ready; 3]);
 }
@@ -62,7 +49,8 @@ async fn a_changed_rule_without_a_new_version_is_noticed_at_the_next_start() {
         cluster.set_service(move |_| Account::with_fee(fee));
         cluster.restart(1).await;
     }
-    wait_for_alarm(&cluster, 1, "other replies or events than before this start").await;
+    wait_for_alarm(&cluster, 1, |alarms| alarms.contains("other replies or events than before this start"))
+        .await;
 }
 
 #[tokio::test(start_paused = true)]

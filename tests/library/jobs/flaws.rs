@@ -34,7 +34,7 @@ fn assert_says(status: &VersionStatus, text: &str) {
 #[tokio::test(start_paused = true)]
 async fn a_job_that_is_added_after_a_purge_names_what_it_has_missed() {
     let options = Options { keep_records: 0, ..quick() };
-    let mut cluster = Cluster::start_with(1, options, |_| Shop::default()).await;
+    let mut cluster = Cluster::start_with(1, options, Shop::for_node).await;
     for sale in 1..=8 {
         cluster.client().propose(sell([sale])).await.unwrap();
     }
@@ -55,7 +55,7 @@ async fn a_job_that_is_added_after_a_purge_names_what_it_has_missed() {
 #[tokio::test(start_paused = true)]
 async fn a_reset_marks_its_version_for_good_but_not_the_next_one() {
     let mut cluster =
-        Cluster::new(1, |_| Shop::default()).with_job(version(1)).with_job(version(2)).started().await;
+        Cluster::new(1, Shop::for_node).with_job(version(1)).with_job(version(2)).started().await;
     cluster.client().propose(sell([1])).await.unwrap();
     assert_eq!(statuses(&cluster).await[0].trouble, None);
     FeedOperator::new(&cluster.operator()).reset(INPUT, None, Start::First).await.unwrap();
@@ -69,7 +69,7 @@ async fn a_reset_marks_its_version_for_good_but_not_the_next_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_skipped_record_counts_as_missed() {
-    let cluster = Cluster::new(1, |_| Shop::default()).with_job(version(1)).started().await;
+    let cluster = Cluster::new(1, Shop::for_node).with_job(version(1)).started().await;
     let operator = cluster.operator();
     cluster.client().propose(sell([BAD])).await.unwrap();
     until_feed(&operator, INPUT, 0, |at| at.failing_record == Some(1)).await;
@@ -89,7 +89,7 @@ fn the_metrics_show_a_reset() {
             let is_meant = |line: &&str| line.starts_with(metric) && line.contains(r#"name="counts.v1""#);
             metrics.render().lines().find(is_meant)?.ends_with(value).then_some(())
         };
-        let cluster = Cluster::new(1, |_| Shop::default()).with_job(version(1)).started().await;
+        let cluster = Cluster::new(1, Shop::for_node).with_job(version(1)).started().await;
         cluster.client().propose(sell([1])).await.unwrap();
         cluster.feeds_delivered().await;
         until("the job is sound", || shows("lovebird_job_reset_inputs", " 0")).await;

@@ -10,7 +10,7 @@ type Rows = Table<String, String>;
 async fn with_table() -> (Cluster, TableClient<String, String>) {
     let options = Options { snapshot_records: 20, keep_records: 0, ..Options::default() };
     let cluster =
-        Cluster::new(1, |_| Sum::default()).with_options(options).with_groups(NAME, 1, |_| Rows::default());
+        Cluster::new(1, Sum::for_node).with_options(options).with_groups(NAME, 1, |_| Rows::default());
     let cluster = cluster.with_groups(Offsets::NAME, 1, |_| Offsets::default()).started().await;
     let rows = TableClient::from(cluster.groups::<Rows>(NAME).await);
     (cluster, rows)

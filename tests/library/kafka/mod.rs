@@ -29,7 +29,7 @@ const INVALID_COMMIT_OFFSET_SIZE: i16 = 28;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
 fn nodes(size: u64, groups: u32) -> Cluster {
-    Cluster::new(size, |_| Sum::default()).with_options(Options::default()).with_topic::<String>(
+    Cluster::new(size, Sum::for_node).with_options(Options::default()).with_topic::<String>(
         NAME,
         groups,
         Retention::forever(),

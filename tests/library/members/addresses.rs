@@ -77,7 +77,7 @@ async fn clients_begin_at_different_addresses() {
 async fn a_follower_reads_although_it_was_given_a_dead_address_of_the_leader() {
     let (firewall, network) = Firewall::closed(Fault::Loss, |message| message.to == "node-1");
     firewall.open();
-    let mut cluster = Cluster::start_on(network, 3, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_on(network, 3, steady(), Sum::for_node).await;
     cluster.make_leader(2).await;
     cluster.kill(1).await;
     cluster.move_to(1, "moved");

@@ -76,7 +76,7 @@ impl Load {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
-    let mut cluster = Cluster::start_with(1, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(1, steady(), Sum::for_node).await;
     let load = Load::start(&cluster, &[1]);
     for id in 2..=5 {
         cluster.join(id).await;
@@ -110,7 +110,7 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_learner_answers_reads_and_becomes_a_voter_only_when_promoted() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     let load = Load::start(&cluster, &[1, 2, 3]);
     cluster.join(4).await;
     change(&cluster, &[2], add(&cluster, 4, Standing::Learner)).await;
@@ -145,7 +145,7 @@ async fn a_learner_answers_reads_and_becomes_a_voter_only_when_promoted() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_node_with_a_new_disk_takes_its_own_place() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     let load = Load::start(&cluster, &[1, 3]);
     cluster.leader().await;
     cluster.kill(2).await;
@@ -174,7 +174,7 @@ async fn a_node_with_a_new_disk_takes_its_own_place() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn one_lost_disk_and_another_node_down_cost_availability_and_no_data() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     let client = cluster.client_at("client", &[1, 2, 3]);
     assert_eq!(client.propose(7).await.unwrap().reply, 7);
     cluster.kill(2).await;
@@ -199,7 +199,7 @@ async fn one_lost_disk_and_another_node_down_cost_availability_and_no_data() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_disk_that_is_lost_again_while_it_is_replaced_costs_nothing() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     let load = Load::start(&cluster, &[1, 3]);
     let leader = cluster.leader().await;
     let lost = cluster.others(leader)[0];
@@ -232,7 +232,7 @@ async fn a_disk_that_is_lost_again_while_it_is_replaced_costs_nothing() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_replacement_continues_after_a_restart_of_the_node() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     let leader = cluster.leader().await;
     cluster.client_at("client", &[leader]).propose(7).await.unwrap();
     let lost = cluster.others(leader)[0];
@@ -259,7 +259,7 @@ async fn a_replacement_continues_after_a_restart_of_the_node() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_majority_of_lost_disks_stops_the_cluster() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     let client = cluster.client_at("client", &[1, 2, 3]);
     assert_eq!(client.propose(7).await.unwrap().reply, 7);
     for id in [2, 3] {
@@ -287,7 +287,7 @@ async fn the_next_leader_finishes_a_change_that_was_interrupted() {
         sent.kind == "append" && ["node-4", "node-5"].contains(&sent.to)
     });
     firewall.open();
-    let mut cluster = Cluster::start_on(network, 3, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_on(network, 3, steady(), Sum::for_node).await;
     let leader = cluster.leader().await;
     let others = cluster.others(leader);
     for id in [4, 5] {
@@ -327,7 +327,7 @@ async fn the_next_leader_finishes_a_change_that_was_interrupted() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_second_change_at_the_same_time_is_refused_with_the_reason() {
-    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), Sum::for_node).await;
     let leader = cluster.leader().await;
     cluster.client_at("client", &[leader]).propose(1).await.unwrap();
     cluster.join(4).await;
@@ -370,7 +370,7 @@ async fn a_second_change_at_the_same_time_is_refused_with_the_reason() {
 
 #[tokio::test(start_paused = true)]
 async fn a_change_that_is_based_on_another_membership_is_refused() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     let leader = cluster.leader().await;
     let before = cluster.node(leader).status().version;
     cluster.join(4).await;
@@ -390,7 +390,7 @@ async fn a_change_that_is_based_on_another_membership_is_refused() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_change_that_would_leave_no_majority_is_refused() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     // A node can know the leader while its log is still empty.
     cluster.client().propose(1).await.unwrap();
     cluster.applied(1).await;
@@ -422,7 +422,7 @@ async fn until_refused(operator: &Operator, change: Change) -> String {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_leader_hands_over_without_an_error_at_a_client() {
-    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), Sum::for_node).await;
     cluster.leader().await;
     let load = Load::start(&cluster, &[1, 2, 3]);
     // A client without a session does not retry a command with an unknown outcome. So the test sees each failure.
@@ -454,7 +454,7 @@ async fn a_leader_hands_over_without_an_error_at_a_client() {
 
 #[tokio::test(start_paused = true)]
 async fn the_leader_finds_a_member_at_its_new_address() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     let leader = cluster.leader().await;
     let moving = cluster.others(leader)[0];
     change(&cluster, &[leader], Change::Move { node: moving, address: "elsewhere".to_owned() }).await;
@@ -474,7 +474,7 @@ async fn the_leader_finds_a_member_at_its_new_address() {
 /// The node moved while it was a learner. The change that makes the node a voter contains the new address.
 #[tokio::test(start_paused = true)]
 async fn a_learner_that_has_moved_becomes_a_voter_at_its_new_address() {
-    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), Sum::for_node).await;
     let leader = cluster.leader().await;
     cluster.join(4).await;
     change(&cluster, &[leader], add(&cluster, 4, Standing::Learner)).await;
@@ -491,7 +491,7 @@ async fn a_learner_that_has_moved_becomes_a_voter_at_its_new_address() {
 
 #[tokio::test(start_paused = true)]
 async fn one_change_replaces_a_node_by_another() {
-    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), Sum::for_node).await;
     let load = Load::start(&cluster, &[1, 2, 3]);
     let leader = cluster.leader().await;
     cluster.join(4).await;

@@ -70,7 +70,7 @@ async fn cluster() -> (Cluster<Sum>, Firewall, u64, u64) {
     let (firewall, network) = Firewall::closed(Fault::Reset, |sending| {
         sending.to.starts_with("new") && sending.kind.starts_with("append")
     });
-    let cluster = Cluster::start_on(network, 3, quick(), |_| Sum::default()).await;
+    let cluster = Cluster::start_on(network, 3, quick(), Sum::for_node).await;
     let leader = cluster.leader().await;
     // Before the first command of a new log, the leader writes a version entry. So write one command now.
     cluster.client_at("client", &[leader]).propose(5).await.unwrap();

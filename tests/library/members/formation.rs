@@ -209,7 +209,7 @@ async fn a_member_ignores_an_outbid_founder_even_on_a_stream_opened_before() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn new_cluster_forms_though_the_founder_of_the_former_one_still_runs() {
-    let mut cluster = Cluster::start_with(3, in_memory::quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, in_memory::quick(), Sum::for_node).await;
     let leader = cluster.leader().await;
     cluster.client_at("client", &[leader]).propose(1).await.unwrap();
     cluster.applied(1).await;
@@ -277,7 +277,7 @@ async fn a_dropped_leader_stops_although_its_client_exists() {
 
 #[tokio::test(start_paused = true)]
 async fn a_founder_that_is_outbid_while_it_listens_claims_again() {
-    let mut cluster = Cluster::start_with(3, lovebird::Options::default(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, lovebird::Options::default(), Sum::for_node).await;
     // The founder of a test cluster does not listen at its first start. So start again on empty disks.
     cluster.kill_all().await;
     (1..=3).for_each(|id| cluster.lose_disk(id));

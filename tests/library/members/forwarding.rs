@@ -10,7 +10,7 @@ use lovebird_tests::in_memory::{Cluster, Sum, operator, quick, steady};
 /// Starts another cluster, whose nodes have the same ids but other disks.
 async fn another(size: u64) -> Cluster<Sum> {
     let options = Options { listens_before_founding: false, ..quick() };
-    let mut cluster = Cluster::start_with(size, options, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(size, options, Sum::for_node).await;
     cluster.kill_all().await;
     for node in 1..=size {
         cluster.lose_disk(node);
@@ -24,7 +24,7 @@ async fn another(size: u64) -> Cluster<Sum> {
 /// The leader dies. Before the other nodes elect a new leader, a node of another cluster takes over the dead leader's address.
 #[tokio::test(start_paused = true)]
 async fn a_command_is_not_forwarded_to_another_cluster_at_the_leaders_address() {
-    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), Sum::for_node).await;
     let leader = cluster.leader().await;
     cluster.client_at("client", &[leader]).propose(5).await.unwrap();
     cluster.applied(1).await;
@@ -44,7 +44,7 @@ async fn a_command_is_not_forwarded_to_another_cluster_at_the_leaders_address() 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn commands_are_not_forwarded_to_the_leaders_former_address() {
-    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), Sum::for_node).await;
     cluster.client_at("client", &[1, 2, 3]).propose(5).await.unwrap();
     cluster.make_leader(2).await;
     cluster.kill(1).await;
@@ -77,7 +77,7 @@ async fn commands_are_not_forwarded_to_the_leaders_former_address() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_membership_change_is_not_forwarded_to_another_cluster() {
-    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), Sum::for_node).await;
     let leader = cluster.leader().await;
     cluster.client_at("client", &[leader]).propose(5).await.unwrap();
     cluster.applied(1).await;

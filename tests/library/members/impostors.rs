@@ -53,7 +53,7 @@ impl FakeHandler for Liar {
 
 /// Node 1 leads, and a liar answers at the address of node 3.
 async fn with_a_liar() -> Cluster<Sum> {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     cluster.client_at("client", &[1, 2, 3]).propose(1).await.unwrap();
     cluster.applied(1).await;
     cluster.make_leader(1).await;
@@ -90,7 +90,7 @@ async fn nodes_with_intact_disks_start_despite_false_acknowledgements() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_copy_does_not_start_beside_its_original() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     cluster.client_at("client", &[1, 2, 3]).propose(1).await.unwrap();
     cluster.applied(1).await;
     until("the others know this run of node 1", || cluster.remembers(2, 1).and(cluster.remembers(3, 1)))

@@ -45,7 +45,7 @@ async fn a_leader_continues_if_its_successor_is_removed_during_the_handover() {
 async fn a_majority_serves_after_a_power_failure_during_a_replacement() {
     // The new leader may finish the change before or after it asks for the voters' clocks.
     let rounds = (0..6).map(|_| async {
-        let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
+        let mut cluster = Cluster::start_with(3, steady(), Sum::for_node).await;
         cluster.make_leader(1).await;
         add(&mut cluster, 4, Standing::Learner).await;
         cluster.client().propose(5).await.unwrap();
@@ -77,7 +77,7 @@ async fn initial_members_with_lost_disks_form_no_second_cluster() {
 
 /// After its start, the founder has no network for the time `offline`.
 async fn lose_initial_disks(offline: Option<Duration>) {
-    let mut cluster = Cluster::start_with(2, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(2, steady(), Sum::for_node).await;
     for node in [3, 4, 5] {
         add(&mut cluster, node, Standing::Voter).await;
     }

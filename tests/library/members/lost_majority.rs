@@ -29,7 +29,7 @@ async fn an_uncommitted_change_is_reported_neither_as_done_nor_as_refused() {
         Firewall::closed(Fault::Loss, |message| message.kind == "append" && message.bytes > 140);
     firewall.open();
     let options = Options { election: Duration::from_secs(3), ..steady() };
-    let mut cluster = Cluster::start_on(network, 3, options, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_on(network, 3, options, Sum::for_node).await;
     cluster.make_leader(1).await;
     cluster.client().propose(1).await.unwrap();
     add(&mut cluster, &[1], 4, Standing::Learner).await;
@@ -66,7 +66,7 @@ async fn a_member_that_replaces_its_disk_or_joins_helps_to_form_no_second_cluste
 }
 
 async fn lose_all_initial_disks(if_empty: IfEmpty) {
-    let mut cluster = Cluster::start_with(2, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(2, steady(), Sum::for_node).await;
     for node in [3, 4, 5] {
         add(&mut cluster, &[1, 2], node, Standing::Voter).await;
     }
@@ -90,7 +90,7 @@ async fn lose_all_initial_disks(if_empty: IfEmpty) {
 
 #[tokio::test(start_paused = true)]
 async fn a_necessary_voter_is_not_moved_to_a_wrong_address() {
-    let mut cluster = Cluster::start_with(1, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(1, steady(), Sum::for_node).await;
     for node in [2, 3] {
         add(&mut cluster, &[1], node, Standing::Voter).await;
     }
@@ -110,7 +110,7 @@ async fn a_necessary_voter_is_moved_after_it_was_started_at_its_new_address() {
 }
 
 async fn start_elsewhere_and_move(restarted: &[u64]) {
-    let mut cluster = Cluster::start_with(1, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(1, steady(), Sum::for_node).await;
     add(&mut cluster, &[1], 2, Standing::Voter).await;
     let client = cluster.client_at("writer", &[1]);
     client.propose(1).await.unwrap();

@@ -22,7 +22,7 @@ use lovebird_tests::in_memory::{Cluster, LONG, Sum, increment, quick, steady, st
 
 /// Returns three nodes that have applied `writes` records. Also returns the ids of the leader and of one follower.
 async fn cluster(options: Options, writes: u64) -> (Cluster<Sum>, u64, u64) {
-    let cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
+    let cluster = Cluster::start_with(3, options, Sum::for_node).await;
     increment(&cluster, &cluster.ids(), writes).await;
     cluster.applied(writes).await;
     let leader = cluster.leader().await;

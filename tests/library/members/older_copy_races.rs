@@ -44,7 +44,7 @@ struct Scenario {
 
 async fn begin() -> Scenario {
     let (network, slow_node) = network_with_a_slow_node();
-    let mut cluster = Cluster::start_on(network, 3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_on(network, 3, quick(), Sum::for_node).await;
     let old = cluster.leader().await;
     let [voter, new] = cluster.others(old)[..] else { unreachable!() };
     cluster.client_at("client", &[old]).propose(1).await.unwrap();
@@ -121,7 +121,7 @@ async fn older_copy_does_not_become_leader_before_it_has_asked_the_others() {
 
 #[tokio::test(start_paused = true)]
 async fn older_copy_of_the_leader_is_refused_even_if_it_lacks_only_the_last_write() {
-    let mut cluster = Cluster::start_with(3, Options::default(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, Options::default(), Sum::for_node).await;
     let leader = cluster.leader().await;
     let [witness, behind] = cluster.others(leader)[..] else { unreachable!() };
     let client = cluster.client_at("client", &[leader]);
@@ -152,7 +152,7 @@ async fn older_copy_of_the_leader_is_refused_even_if_it_lacks_only_the_last_writ
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn replicas_stay_equal_if_an_older_copy_starts_just_before_the_node_that_can_refuse_it() {
-    let mut cluster = Cluster::start_with(3, Options::default(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, Options::default(), Sum::for_node).await;
     cluster.client_at("client", &[1, 2, 3]).propose(1).await.unwrap();
     cluster.applied(1).await;
     // Stops node 3 first. Then node 1 restarts, and node 2 records this restart on its disk.
@@ -194,7 +194,7 @@ async fn replicas_stay_equal_if_an_older_copy_starts_just_before_the_node_that_c
 #[ignore = "slow"]
 async fn nothing_is_lost_to_a_copy_of_a_node_that_waited_to_be_added() {
     let (network, slow_node) = network_with_a_slow_node();
-    let mut cluster = Cluster::start_on(network, 2, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_on(network, 2, quick(), Sum::for_node).await;
     cluster.leader().await;
     // Starts node 3, copies its disk, and then adds it to the cluster.
     cluster.join(3).await;

@@ -15,7 +15,7 @@ async fn change(cluster: &Cluster<Sum>, change: Change) {
 
 /// Node 1 formed this cluster alone. Nodes 2 and 3 were added later.
 async fn cluster_grown_from_one(options: Options) -> Cluster<Sum> {
-    let mut cluster = Cluster::start_with(1, options, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(1, options, Sum::for_node).await;
     for node in [2, 3] {
         cluster.join(node).await;
         let address = cluster.address(node);
@@ -63,12 +63,12 @@ async fn lone_founder_does_not_found_again_after_a_power_cut() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn nodes_start_though_a_former_members_address_belongs_to_another_cluster() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     cluster.client_at("client", &[1, 2, 3]).propose(5).await.unwrap();
     cluster.applied(1).await;
     change(&cluster, Change::Remove { node: 2 }).await;
     cluster.kill_all().await;
-    let other = Cluster::start_with(1, quick(), |_| Sum::default()).await;
+    let other = Cluster::start_with(1, quick(), Sum::for_node).await;
     cluster.network.register("node-2", other.node(1).endpoint());
     for node in [1, 3] {
         cluster.start_again(node, IfEmpty::Form).await.unwrap();
@@ -97,7 +97,7 @@ async fn replaced_node_restarts_with_the_same_settings() {
 /// Returns a cluster with the members 2, 4 and 5, and an older copy of node 2's disk. When the copy was made, the members were 1, 2 and 3.
 /// Node 2 has restarted since then, and the current members know about this restart.
 async fn cluster_with_new_members() -> (Cluster<Sum>, MemoryDisk) {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     cluster.client_at("client", &[1, 2, 3]).propose(1).await.unwrap();
     cluster.applied(1).await;
     cluster.kill(2).await;

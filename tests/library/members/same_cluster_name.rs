@@ -12,7 +12,7 @@ use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
 
 async fn cluster() -> Cluster<Sum> {
-    let cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     cluster.client_at("client", &cluster.ids()).propose(1).await.unwrap();
     cluster.applied(1).await;
     cluster

@@ -1,17 +1,18 @@
 //! Followers take their snapshots first, and a leader can leave all snapshots to them.
 
-use std::io::{self, Read as IoRead, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lovebird::{Context, Options, Read, Service, Snapshot, StateMachine};
+use lovebird::{Options, Read, Service};
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::ports::transport::{Route, TransportError};
 use lovebird_storage::Disk;
-use lovebird_tests::in_memory::{ALL, Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, steady, until};
+use lovebird_tests::in_memory::{
+    ALL, Cluster, Gate, HookedFactory, HookedSum, LONG, ServiceCall, SnapshotFormat, Sum, steady, until,
+};
 use lovebird_tests::network::{Fault, faulty_network};
 
 /// Node 1 stays the leader. A snapshot is due after ten records.
@@ -27,9 +28,7 @@ fn fetching(timeout: Duration) -> Options {
 }
 
 /// Returns the number of captures on node 1, and a factory for services that run `on_follower` in each capture of another node.
-fn counting(
-    on_follower: impl Fn(u64) + Send + Sync + 'static,
-) -> (Arc<AtomicUsize>, impl Fn(u64) -> HookedSum) {
+fn counting(on_follower: impl Fn(u64) + Send + Sync + 'static) -> (Arc<AtomicUsize>, HookedFactory) {
     let captures = Arc::new(AtomicUsize::new(0));
     let counter = captures.clone();
     let make = HookedSum::factory(move |node, call| match (node, call) {
@@ -62,7 +61,7 @@ async fn reports<S: Service>(cluster: &Cluster<S>, text: &str) -> bool {
 #[tokio::test(start_paused = true)]
 async fn followers_take_their_snapshots_before_the_leader() {
     let options = Options { snapshot_records: 3000, snapshot_fetch_timeout: None, ..fetching(LONG) };
-    let cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
+    let cluster = Cluster::start_with(3, options, Sum::for_node).await;
     add(&cluster, 2999).await;
     let has_snapshot = |id: &u64| cluster.node(*id).status().snapshot > 0;
     until("the followers have snapshots", || [2, 3].iter().all(has_snapshot).then_some(())).await;
@@ -129,7 +128,7 @@ async fn a_leader_asks_a_follower_that_has_failed_last() {
         (message.kind == "fetch snapshot").then(|| shared.lock().unwrap().push(message.to.to_owned()))?;
         (message.to == "node-2").then_some(Fault::Reset)
     });
-    let cluster = Cluster::start_on(network, 3, fetching(LONG), |_| Sum::default()).await;
+    let cluster = Cluster::start_on(network, 3, fetching(LONG), Sum::for_node).await;
     for round in 1..=2 {
         add(&cluster, 10).await;
         until_covered(&cluster, round * 10).await;
@@ -169,7 +168,7 @@ async fn a_leader_does_not_fetch_the_same_snapshot_twice() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_refuses_a_damaged_snapshot() {
     let options = Options { snapshot_records: 1000, ..fetching(LONG) };
-    let cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
+    let cluster = Cluster::start_with(3, options, Sum::for_node).await;
     add(&cluster, 10).await;
     cluster.applied(10).await;
     cluster.node(2).endpoint().take_snapshot(0).await.unwrap();
@@ -233,46 +232,10 @@ async fn a_follower_serves_only_its_leader_and_captures_no_state_twice() {
     assert!((1..=2).contains(&captures), "{captures} snapshots of the same state");
 }
 
-/// Stands in for two builds whose snapshots differ. Each node can read only the snapshots that it has written itself.
-struct OwnFormat;
-
-thread_local! {
-    /// Whether this thread has written a snapshot. A node writes and reads back each snapshot on a new thread.
-    static HAS_WRITTEN: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
-}
-
-impl Snapshot for OwnFormat {
-    fn write(&self, _: &mut dyn Write) -> io::Result<()> {
-        HAS_WRITTEN.set(true);
-        Ok(())
-    }
-
-    fn read(_version: u32, _: &mut dyn IoRead) -> io::Result<Self> {
-        HAS_WRITTEN.get().then_some(OwnFormat).ok_or_else(|| io::Error::other("an unknown format"))
-    }
-}
-
-impl StateMachine for OwnFormat {
-    type Command = u64;
-    type Reply = ();
-    type Query = ();
-    type Answer = ();
-    type Snapshot = OwnFormat;
-
-    fn apply(&mut self, _: &Context, _: u64) {}
-
-    fn query(&self, _: &Context, (): ()) {}
-
-    fn snapshot(&self, _version: u32) -> OwnFormat {
-        OwnFormat
-    }
-
-    fn restore(&mut self, _version: u32, _: OwnFormat) {}
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_leader_refuses_a_snapshot_that_its_build_cannot_read() {
-    let cluster = Cluster::start_with(3, fetching(LONG), |_| OwnFormat).await;
+    let make = |_| HookedSum::default().with_format(SnapshotFormat::Private);
+    let cluster = Cluster::start_with(3, fetching(LONG), make).await;
     add(&cluster, 10).await;
     until_purged(&cluster, 10).await;
     assert!(reports(&cluster, "took a snapshot").await && !reports(&cluster, "fetched a snapshot").await);

@@ -14,7 +14,7 @@ const COMMAND_BYTES: usize = 1000;
 #[ignore = "slow"]
 async fn the_log_keeps_at_most_keep_bytes_before_a_snapshot() {
     let options = Options { snapshot_records: 20, keep_records: u64::MAX, keep_bytes: 5_000, ..quick() };
-    let mut cluster = Cluster::start_with(1, options, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(1, options, Sum::for_node).await;
     let client = cluster.client_at("client", &[1]);
     for _ in 0..200 {
         client.propose(1).await.unwrap();
@@ -29,7 +29,7 @@ async fn the_log_keeps_at_most_keep_bytes_before_a_snapshot() {
 #[ignore = "slow"]
 async fn the_log_is_also_purged_if_snapshots_are_taken_early() {
     let options = Options { snapshot_records: 50, keep_records: 10, ..quick() };
-    let mut cluster = Cluster::start_with(1, options, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(1, options, Sum::for_node).await;
     let client = cluster.client_at("client", &[1]);
     for round in 1..=10 {
         for _ in 1..20 {
@@ -61,7 +61,7 @@ async fn cluster_with_slow_follower(per_command: Duration, options: Options) -> 
         Some(Fault::Delay(*busy_until - now))
     });
     let options = Options { snapshot_records: 5, keep_records: 0, ..options };
-    let cluster = Cluster::start_on(network, 3, options, |_| Sizes).await;
+    let cluster = Cluster::start_on(network, 3, options, Sizes::for_node).await;
     cluster.client_at("client", &[1]).propose(Sizes::command(0)).await.unwrap();
     until("node 3 holds the log", || (cluster.last_entry(3) == cluster.last_entry(1)).then_some(())).await;
     cluster

@@ -21,7 +21,7 @@ async fn replication_continues_after_the_end_of_a_followers_reply_stream_was_los
             is_lost.then_some(Fault::Loss)
         }
     });
-    let mut cluster = Cluster::start_on(network, 3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_on(network, 3, quick(), Sum::for_node).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];
     let client = cluster.client_at("writer", &[leader]);

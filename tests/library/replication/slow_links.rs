@@ -13,7 +13,7 @@ const LARGE: usize = 300_000;
 /// Starts a cluster in which each large message takes `delay`.
 async fn start(size: u64, delay: Duration) -> Cluster<Sizes> {
     let network = faulty_network(move |message| (message.bytes >= LARGE).then_some(Fault::Delay(delay)));
-    Cluster::start_on(network, size, Options::default(), |_| Sizes).await
+    Cluster::start_on(network, size, Options::default(), Sizes::for_node).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -35,7 +35,7 @@ async fn a_subscriber_gets_a_large_record() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_hands_over_at_its_shutdown_although_round_trips_are_long() {
     let network = faulty_network(|_| Some(Fault::Delay(Duration::from_millis(400))));
-    let cluster = Cluster::start_on(network, 3, Options::default(), |_| Sum::default()).await;
+    let cluster = Cluster::start_on(network, 3, Options::default(), Sum::for_node).await;
     cluster.client().with_timeout(LONG).propose(1).await.unwrap();
     let old = cluster.leader().await;
     cluster.node(old).shutdown().await;
@@ -46,7 +46,7 @@ async fn a_leader_hands_over_at_its_shutdown_although_round_trips_are_long() {
 #[ignore = "slow"]
 async fn a_cluster_with_round_trips_of_a_second_serves_fails_over_and_says_what_is_slow() {
     let network = faulty_network(|_| Some(Fault::Delay(Duration::from_millis(550))));
-    let mut cluster = Cluster::start_on(network, 3, Options::default(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_on(network, 3, Options::default(), Sum::for_node).await;
     let client = cluster.client().with_timeout(LONG * 4);
     client.propose(1).await.unwrap();
     cluster.kill(cluster.leader().await).await;
@@ -64,7 +64,7 @@ async fn a_follower_gets_a_snapshot_whose_offer_waits_behind_other_data() {
     let late = Fault::Delay(Duration::from_secs(4));
     let network = faulty_network(move |message| (message.kind == "snapshot opening").then_some(late));
     let options = Options { snapshot_records: 5, keep_records: 0, ..Options::default() };
-    let mut cluster = Cluster::start_on(network, 3, options, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_on(network, 3, options, Sum::for_node).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];
     cluster.kill(follower).await;

@@ -1,60 +1,24 @@
 //! A follower that was cut off catches up while clients keep writing.
 
-use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lovebird::{Context, Options, Snapshot, StateMachine};
+use lovebird::Options;
 
-use lovebird_tests::in_memory::{Cluster, quick, rest, until};
+use lovebird_tests::in_memory::{Cluster, HookedSum, ServiceCall, SnapshotFormat, quick, until};
 
 /// Number of restored snapshots.
 static RESTORES: AtomicU64 = AtomicU64::new(0);
 
 /// A sum whose snapshot takes a while to restore.
-#[derive(Default)]
-struct SlowRestore(u64);
-
-struct SumSnapshot(u64);
-
-impl Snapshot for SumSnapshot {
-    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        out.write_all(&self.0.to_le_bytes())
-    }
-
-    fn read(_version: u32, input: &mut dyn Read) -> io::Result<Self> {
-        let mut bytes = [0; 8];
-        input.read_exact(&mut bytes)?;
-        rest(Duration::from_millis(500));
-        Ok(SumSnapshot(u64::from_le_bytes(bytes)))
-    }
-}
-
-impl StateMachine for SlowRestore {
-    type Command = u64;
-    type Reply = u64;
-    type Query = ();
-    type Answer = u64;
-    type Snapshot = SumSnapshot;
-
-    fn apply(&mut self, _: &Context, add: u64) -> u64 {
-        self.0 += add;
-        self.0
-    }
-
-    fn query(&self, _: &Context, (): ()) -> u64 {
-        self.0
-    }
-
-    fn snapshot(&self, _version: u32) -> SumSnapshot {
-        SumSnapshot(self.0)
-    }
-
-    fn restore(&mut self, _version: u32, snapshot: SumSnapshot) {
-        RESTORES.fetch_add(1, Ordering::SeqCst);
-        self.0 = snapshot.0;
-    }
+fn slow_to_restore(_node: u64) -> HookedSum {
+    let counting = HookedSum::new(|call| {
+        if call == ServiceCall::Restore {
+            RESTORES.fetch_add(1, Ordering::SeqCst);
+        }
+    });
+    counting.with_format(SnapshotFormat::SlowToRead)
 }
 
 #[tokio::test(start_paused = true)]
@@ -67,7 +31,7 @@ async fn a_follower_that_needs_a_snapshot_catches_up_under_load() {
 
 async fn catch_up_under_load(keep: Option<lovebird::Keep>) {
     let options = Options { snapshot_records: 200, keep_records: 20, keep, ..quick() };
-    let mut cluster = Cluster::start_with(3, options, |_| SlowRestore::default()).await;
+    let mut cluster = Cluster::start_with(3, options, slow_to_restore).await;
     let leader = cluster.leader().await;
     let away = cluster.others(leader)[0];
     cluster.kill(away).await;

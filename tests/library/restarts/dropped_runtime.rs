@@ -6,10 +6,10 @@ use lovebird::{Client, ProposeError, QueryError, Read, connect};
 use tokio::runtime::Runtime;
 
 use super::single_node::{GatedSum, NodeSetup, add};
-use lovebird_tests::in_memory::LONG;
+use lovebird_tests::in_memory::{HookedSum, LONG};
 
 /// Checks that commands, queries and subscriptions return an error soon.
-async fn assert_fails(client: &Client<GatedSum>) {
+async fn assert_fails(client: &Client<HookedSum>) {
     let client = client.with_timeout(Duration::from_secs(1));
     let proposed =
         tokio::time::timeout(LONG, client.propose(1)).await.expect("a proposal must end").unwrap_err();
@@ -32,7 +32,7 @@ fn a_client_whose_runtime_has_ended_returns_errors() {
     let setup = NodeSetup::new();
     let (first, second) = (Runtime::new().unwrap(), Runtime::new().unwrap());
     let node = second.block_on(setup.node(GatedSum::default()).start()).unwrap();
-    let client: Client<GatedSum> =
+    let client: Client<HookedSum> =
         first.block_on(async { connect("restarts", [setup.address.clone()]).with_timeout(LONG) });
     assert_eq!(first.block_on(client.propose(1)).unwrap().reply, 1);
     assert_eq!(second.block_on(client.propose(1)).unwrap().reply, 2);

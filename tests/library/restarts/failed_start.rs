@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use lovebird::{Node, NodeBuilder, StartError};
 
 use super::single_node::{GatedSum, NodeSetup, add};
-use lovebird_tests::in_memory::{Cluster, LONG, Sum};
+use lovebird_tests::in_memory::{Cluster, HookedSum, LONG, Sum};
 use lovebird_tests::network::{Fault, Firewall};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -64,7 +64,7 @@ async fn a_start_that_is_cancelled_at_its_end_leaves_the_directory_free() {
     start_when_free(start).await;
 }
 
-async fn start_when_free<F: Future<Output = Result<Node<GatedSum>, StartError>>>(start: impl Fn() -> F) {
+async fn start_when_free<F: Future<Output = Result<Node<HookedSum>, StartError>>>(start: impl Fn() -> F) {
     let started_at = Instant::now();
     let node = loop {
         match start().await {
@@ -96,7 +96,7 @@ const FAIL: &str = "LOVEBIRD_FAIL_TO_START";
 
 async fn start_without_settings() -> Result<(), StartError> {
     if std::env::var_os(FAIL).is_some() {
-        NodeBuilder::new(GatedSum::default).start().await?;
+        NodeBuilder::new(Sum::default).start().await?;
     }
     Ok(())
 }
@@ -115,7 +115,7 @@ async fn program_with_a_boxed_error() -> Result<(), Box<dyn Error>> {
 async fn a_test_cluster_can_kill_a_node_whose_restart_was_cancelled() {
     let (firewall, network) = Firewall::closed(Fault::Loss, |message| message.kind == "hello");
     firewall.open();
-    let mut cluster = Cluster::start_on(network, 3, lovebird::testing::quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_on(network, 3, lovebird::testing::quick(), Sum::for_node).await;
     cluster.client().propose(5).await.unwrap();
     cluster.applied(1).await;
     cluster.kill(3).await;

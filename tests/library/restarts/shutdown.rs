@@ -151,7 +151,7 @@ async fn a_follower_shuts_down_while_openraft_waits_for_its_busy_state_machine()
     let route =
         Route { cluster: parts.identity.cluster, cluster_key: 0, group: 0, from: leader, to: follower };
     let machine = GatedSum::default();
-    let node = Node::open(machine.clone(), parts, Options::default()).await.unwrap();
+    let node = Node::open(machine.service(), parts, Options::default()).await.unwrap();
     node.join().await.unwrap();
     block_with_query(&node, &machine).await;
 

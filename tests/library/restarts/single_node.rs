@@ -1,12 +1,11 @@
 //! A state machine that a test can block, and nodes that run it.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird::{Context, Model, Node, NodeBuilder, Options, Read as Query, Snapshot, StateMachine};
+use lovebird::{Model, Node, NodeBuilder, Options, Read};
 use lovebird_core::node::Parts;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::{
@@ -16,75 +15,40 @@ use lovebird_transport::MemoryNetwork;
 use tempfile::TempDir;
 
 use lovebird_tests::harness::ports;
-use lovebird_tests::in_memory::{Gate, LONG};
+use lovebird_tests::in_memory::{Gate, HookedSum, LONG, ServiceCall, SnapshotFormat};
 
-/// Adds numbers. Commands and queries wait while the gate `work` is closed. While the gate `snapshots` is closed, the node can write only a
-/// part of a snapshot.
+/// The gates of a service that adds numbers. Commands and queries wait while the gate `work` is closed. While the gate `snapshots` is
+/// closed, the node can write only a part of a snapshot.
 #[derive(Clone, Default)]
 pub struct GatedSum {
-    sum: u64,
     pub work: Gate,
     pub snapshots: Gate,
-    /// Number of bytes before the sum in a snapshot. The writer writes these bytes before it reaches the gate.
-    padding_bytes: usize,
-    /// Weak references to this value show whether the state machine still exists.
+    has_padding: bool,
+    /// Weak references to this value show whether a state machine with these gates still exists.
     pub alive: Arc<()>,
-}
-
-pub struct SumSnapshot {
-    sum: u64,
-    gate: Gate,
-    padding_bytes: usize,
 }
 
 impl GatedSum {
     /// Closes the gate `snapshots`. Each snapshot is so large that a part of its file exists while the writer waits.
     pub fn with_blocked_snapshots() -> GatedSum {
-        let machine = GatedSum { padding_bytes: 3 << 20, ..GatedSum::default() };
+        let machine = GatedSum { has_padding: true, ..GatedSum::default() };
         machine.snapshots.set_closed(true);
         machine
     }
-}
 
-impl Snapshot for SumSnapshot {
-    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        out.write_all(&vec![7; self.padding_bytes])?;
-        self.gate.pass();
-        out.write_all(&self.sum.to_le_bytes())
+    pub fn service(&self) -> HookedSum {
+        let gates = self.clone();
+        let format = if self.has_padding { SnapshotFormat::Padded } else { SnapshotFormat::Plain };
+        // The hook calls a method, so it owns all fields, `alive` included.
+        HookedSum::new(move |call| gates.pass(call)).with_format(format)
     }
 
-    fn read(_version: u32, input: &mut dyn Read) -> io::Result<Self> {
-        let mut bytes = Vec::new();
-        input.read_to_end(&mut bytes)?;
-        let sum = *bytes.last_chunk::<8>().ok_or(io::ErrorKind::UnexpectedEof)?;
-        Ok(SumSnapshot { sum: u64::from_le_bytes(sum), gate: Gate::default(), padding_bytes: 0 })
-    }
-}
-
-impl StateMachine for GatedSum {
-    type Command = u64;
-    type Reply = u64;
-    type Query = ();
-    type Answer = u64;
-    type Snapshot = SumSnapshot;
-
-    fn apply(&mut self, _: &Context, add: u64) -> u64 {
-        self.work.pass();
-        self.sum = self.sum.checked_add(add).expect("the sum is too large");
-        self.sum
-    }
-
-    fn query(&self, _: &Context, (): ()) -> u64 {
-        self.work.pass();
-        self.sum
-    }
-
-    fn snapshot(&self, _version: u32) -> SumSnapshot {
-        SumSnapshot { sum: self.sum, gate: self.snapshots.clone(), padding_bytes: self.padding_bytes }
-    }
-
-    fn restore(&mut self, _version: u32, snapshot: SumSnapshot) {
-        self.sum = snapshot.sum;
+    fn pass(&self, call: ServiceCall) {
+        match call {
+            ServiceCall::Apply(_) | ServiceCall::Query => self.work.pass(),
+            ServiceCall::WriteSnapshot => self.snapshots.pass(),
+            _ => {}
+        }
     }
 }
 
@@ -109,8 +73,8 @@ impl NodeSetup {
         self.dir.path().join("data")
     }
 
-    pub fn node(&self, machine: GatedSum) -> NodeBuilder<GatedSum> {
-        NodeBuilder::new(move || machine.clone())
+    pub fn node(&self, machine: GatedSum) -> NodeBuilder<HookedSum> {
+        NodeBuilder::new(move || machine.service())
             .cluster("restarts")
             .id(1)
             .member(1, &self.address)
@@ -121,7 +85,7 @@ impl NodeSetup {
     }
 
     /// Starts the node without a socket and with a disk in memory, so that a hundred starts take little time.
-    pub async fn start_in_memory(&self, machine: GatedSum, snapshot_records: u64) -> Node<GatedSum> {
+    pub async fn start_in_memory(&self, machine: GatedSum, snapshot_records: u64) -> Node<HookedSum> {
         let (disk, path) = (Arc::new(self.disk.clone()), Path::new("data"));
         let expected = ExpectedIdentity {
             cluster_name: "restarts".to_owned(),
@@ -154,7 +118,7 @@ impl NodeSetup {
             listens_before_founding: false,
             ..Options::default()
         };
-        let node = Node::open(machine, parts, options).await.unwrap();
+        let node = Node::open(machine.service(), parts, options).await.unwrap();
         node.join().await.unwrap();
         node
     }
@@ -176,7 +140,7 @@ impl NodeSetup {
 }
 
 /// Keeps the state machine busy with a command that adds 0, until the gate is opened.
-pub async fn block_with_command(node: &Node<GatedSum>, machine: &GatedSum) {
+pub async fn block_with_command(node: &Node<HookedSum>, machine: &GatedSum) {
     machine.work.set_closed(true);
     let client = node.client().with_timeout(LONG);
     tokio::spawn(async move { client.propose(0).await });
@@ -184,15 +148,15 @@ pub async fn block_with_command(node: &Node<GatedSum>, machine: &GatedSum) {
 }
 
 /// Keeps the state machine busy with a query, until the gate is opened.
-pub async fn block_with_query(node: &Node<GatedSum>, machine: &GatedSum) {
+pub async fn block_with_query(node: &Node<HookedSum>, machine: &GatedSum) {
     machine.work.set_closed(true);
     let client = node.client().with_timeout(LONG);
-    tokio::spawn(async move { client.query((), Query::Stale).await });
+    tokio::spawn(async move { client.query((), Read::Stale).await });
     machine.work.until_blocking().await;
 }
 
 /// Sends `count` commands that add 1 each, and returns the sum.
-pub async fn add(node: &Node<GatedSum>, count: u64) -> u64 {
+pub async fn add(node: &Node<HookedSum>, count: u64) -> u64 {
     let client = node.client().with_timeout(LONG);
     let mut sum = 0;
     for _ in 0..count {

@@ -9,5 +9,6 @@ mod slow;
 mod state_with_lock;
 mod timer_race;
 mod timers;
+pub mod traps;
 mod undecodable_state;
 mod in_place;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use lovebird::{Context, Options, Primary, PrimaryBackup, Read, StateMachine};
-use lovebird_tests::in_memory::{Cluster, LONG, quick, restart_all, steady, until};
+use lovebird_tests::in_memory::{Cluster, LONG, Sizes, quick, restart_all, steady, until};
 use serde::{Deserialize, Serialize};
 
 /// A primary's result for a request to add a number.
@@ -258,47 +258,10 @@ async fn backups_serve_while_their_primary_executes() {
     cluster.kill_all().await;
 }
 
-/// A service with small requests, but large outcomes and replies.
-#[derive(Clone, Default)]
-struct LargeOutcomes(u64);
-
-impl StateMachine for LargeOutcomes {
-    type Command = String;
-    type Reply = String;
-    type Query = ();
-    type Answer = u64;
-    type Snapshot = u64;
-
-    fn apply(&mut self, _: &Context, outcome: String) -> String {
-        self.0 += 1;
-        "1".repeat(outcome.len() / 2)
-    }
-
-    fn query(&self, _: &Context, (): ()) -> u64 {
-        self.0
-    }
-
-    fn snapshot(&self, _version: u32) -> u64 {
-        self.0
-    }
-
-    fn restore(&mut self, _version: u32, snapshot: u64) {
-        self.0 = snapshot;
-    }
-}
-
-impl PrimaryBackup for LargeOutcomes {
-    type Request = u32;
-
-    fn execute(&self, _: &Context, bytes: u32) -> String {
-        "7".repeat(bytes as usize)
-    }
-}
-
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn outcomes_too_large_for_one_entry_are_split_into_several() {
-    let mut cluster = Cluster::start_with(3, steady(), |_| Primary(LargeOutcomes::default())).await;
+    let mut cluster = Cluster::start_with(3, steady(), |_| Primary(Sizes::default())).await;
     cluster.leader().await;
     let client = cluster.client_at("client", &[1, 2, 3]);
     let callers: Vec<_> = (0..40)

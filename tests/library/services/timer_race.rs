@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::FutureExt;
-use lovebird::{Context, Options, StateMachine};
+use lovebird::{Context, Options};
 use lovebird_tests::in_memory::{Cluster, LONG, steady, until};
+use lovebird_tests::services::scripted::{COUNTING, Rules, State};
 
 /// Whether the next read of the clock releases the replica.
 static IS_ARMED: AtomicBool = AtomicBool::new(false);
@@ -24,65 +25,49 @@ fn releasing_clock() -> u64 {
     now
 }
 
-/// The command `true` sets a timer that is due at once, and `false` cancels it.
-#[derive(Default)]
-struct Switch(bool);
+/// This command sets a timer that is due at once.
+const SET: u64 = 1;
+const CANCEL: u64 = 0;
 
-impl StateMachine for Switch {
-    type Command = bool;
-    type Reply = ();
-    type Query = ();
-    type Answer = ();
-    type Snapshot = bool;
+fn apply(state: &mut State, _: &Context, command: u64) -> u64 {
+    let timer = (command == SET).then_some(SystemTime::UNIX_EPOCH);
+    if std::mem::replace(&mut state.timer, timer).is_some() {
+        // The timer stays visible for a while.
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    0
+}
 
-    fn apply(&mut self, _: &Context, is_set: bool) {
-        if std::mem::replace(&mut self.0, is_set) {
-            // The timer stays visible for a while.
-            std::thread::sleep(Duration::from_millis(1));
+fn next_wake(state: &State) -> Option<SystemTime> {
+    if state.timer.is_some() {
+        IS_HELD.store(true, SeqCst);
+        let held = Instant::now();
+        while IS_HELD.load(SeqCst) && held.elapsed() < LONG {
+            std::hint::spin_loop();
         }
+        let (released, delay) = (Instant::now(), Duration::from_nanos(DELAY_NS.load(SeqCst)));
+        while released.elapsed() < delay {}
     }
-
-    fn next_wake(&self) -> Option<SystemTime> {
-        if self.0 {
-            IS_HELD.store(true, SeqCst);
-            let held = Instant::now();
-            while IS_HELD.load(SeqCst) && held.elapsed() < LONG {
-                std::hint::spin_loop();
-            }
-            let (released, delay) = (Instant::now(), Duration::from_nanos(DELAY_NS.load(SeqCst)));
-            while released.elapsed() < delay {}
-        }
-        self.0.then_some(SystemTime::UNIX_EPOCH)
-    }
-
-    fn query(&self, _: &Context, (): ()) {}
-
-    fn snapshot(&self, _version: u32) -> bool {
-        self.0
-    }
-
-    fn restore(&mut self, _version: u32, is_set: bool) {
-        self.0 = is_set;
-    }
+    state.timer
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_timer_that_appears_while_the_leader_looks_gets_no_wake_after_its_cancellation() {
     let options = Options { wall_clock: releasing_clock, ..steady() };
-    let cluster = Cluster::start_with(1, options, |_| Switch::default()).await;
+    let cluster = Cluster::start_with(1, options, Rules { apply, next_wake, ..COUNTING }.factory()).await;
     let (node, client) = (cluster.node(1), cluster.node(1).client().with_timeout(LONG));
     until("timers are in force", || (node.status().versions.library >= 2).then_some(())).await;
     let race = async {
         for round in 0..200 {
             DELAY_NS.store(round * 40, SeqCst);
-            for (index, is_set) in [(3 * round + 1, true), (3 * round + 2, false)] {
-                assert!(client.propose(is_set).now_or_never().is_none());
+            for (index, command) in [(3 * round + 1, SET), (3 * round + 2, CANCEL)] {
+                assert!(client.propose(command).now_or_never().is_none());
                 let is_in_flight = || IS_HELD.load(SeqCst) && node.status().last == index;
                 until("the command is in flight", || is_in_flight().then_some(())).await;
             }
             IS_ARMED.store(true, SeqCst);
-            assert_eq!(client.propose(false).await.unwrap().index, 3 * round + 3, "the log holds a wake");
+            assert_eq!(client.propose(CANCEL).await.unwrap().index, 3 * round + 3, "the log holds a wake");
         }
     };
     tokio::select! {

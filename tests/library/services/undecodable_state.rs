@@ -1,56 +1,17 @@
 //! A node may write a snapshot that it cannot read again. Such a snapshot must never replace the log.
 
-use lovebird::{Context, Options, StateMachine};
+use lovebird::Options;
 use lovebird_core::node::formation::IfEmpty;
-use serde::{Deserialize, Serialize};
-
 use lovebird_tests::in_memory::{Cluster, quick, until};
-
-/// To decode this type, serde asks the format for the type of the next value. Our format does not store types, so this type can be encoded
-/// but not decoded.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(tag = "kind")]
-enum Note {
-    Text { text: String },
-}
-
-#[derive(Default)]
-struct Notes(Vec<Note>);
-
-impl StateMachine for Notes {
-    type Command = String;
-    type Reply = u64;
-    type Query = ();
-    type Answer = u64;
-    type Snapshot = Vec<Note>;
-
-    fn apply(&mut self, _: &Context, text: String) -> u64 {
-        if !text.is_empty() {
-            self.0.push(Note::Text { text });
-        }
-        self.0.len() as u64
-    }
-
-    fn query(&self, _: &Context, (): ()) -> u64 {
-        self.0.len() as u64
-    }
-
-    fn snapshot(&self, _version: u32) -> Vec<Note> {
-        self.0.clone()
-    }
-
-    fn restore(&mut self, _version: u32, notes: Vec<Note>) {
-        self.0 = notes;
-    }
-}
+use lovebird_tests::services::odd_state::{OddState, Order};
 
 #[tokio::test(start_paused = true)]
 async fn a_state_that_cannot_be_decoded_does_not_replace_the_log() {
     let options = Options { snapshot_records: 10, keep_records: 0, ..quick() };
-    let mut cluster = Cluster::start_with(1, options, |_| Notes::default()).await;
+    let mut cluster = Cluster::start_with(1, options, |_| OddState::Notes(Vec::new())).await;
     let client = cluster.client_at("client", &[1]);
     for number in 1..=50 {
-        assert_eq!(client.propose(format!("note {number}")).await.unwrap().reply, number);
+        assert_eq!(client.propose(format!("note {number}")).await.unwrap().reply, number.to_string());
     }
     let refused = cluster.node(1).endpoint().take_snapshot(0).await;
     assert!(refused.is_err(), "{refused:?}");
@@ -67,7 +28,7 @@ async fn a_state_that_cannot_be_decoded_does_not_replace_the_log() {
 #[ignore = "slow"]
 async fn a_large_state_that_cannot_be_decoded_does_not_replace_an_older_snapshot() {
     let options = Options { snapshot_records: 20, keep_records: 0, ..quick() };
-    let mut cluster = Cluster::start_with(1, options, |_| Notes::default()).await;
+    let mut cluster = Cluster::start_with(1, options, |_| OddState::Notes(Vec::new())).await;
     let client = cluster.client_at("client", &[1]);
     client.propose(String::new()).await.unwrap();
     cluster.node(1).endpoint().take_snapshot(0).await.unwrap();
@@ -81,44 +42,12 @@ async fn a_large_state_that_cannot_be_decoded_does_not_replace_an_older_snapshot
     cluster.kill_all().await;
 }
 
-/// serde writes `Paid` as variant 1, and reads variant 1 as `Refunded`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-enum Order {
-    #[default]
-    #[serde(skip)]
-    Draft,
-    Paid,
-    Refunded,
-}
-
-impl StateMachine for Order {
-    type Command = ();
-    type Reply = String;
-    type Query = ();
-    type Answer = ();
-    type Snapshot = Order;
-
-    fn apply(&mut self, _: &Context, (): ()) -> String {
-        format!("{:?}", std::mem::replace(self, Order::Paid))
-    }
-
-    fn query(&self, _: &Context, (): ()) {}
-
-    fn snapshot(&self, _version: u32) -> Order {
-        self.clone()
-    }
-
-    fn restore(&mut self, _version: u32, order: Order) {
-        *self = order;
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_state_that_would_be_read_as_another_does_not_replace_the_log() {
-    let mut cluster = Cluster::start(1, Order::default).await;
-    cluster.client().propose(()).await.unwrap();
+    let mut cluster = Cluster::start(1, || OddState::Order(Order::Draft)).await;
+    cluster.client().propose(String::new()).await.unwrap();
     cluster.node(1).endpoint().take_snapshot(0).await.unwrap_err();
     cluster.kill(1).await;
     cluster.restart(1).await;
-    assert_eq!(cluster.client().propose(()).await.unwrap().reply, "Paid");
+    assert_eq!(cluster.client().propose(String::new()).await.unwrap().reply, "Paid");
 }

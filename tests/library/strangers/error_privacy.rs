@@ -99,7 +99,7 @@ async fn only_the_operator_sees_the_message_of_a_panic_in_the_state_machine() {
 
 #[tokio::test(start_paused = true)]
 async fn only_the_operator_sees_the_details_of_a_disk_failure() {
-    let mut cluster = Cluster::start_with(1, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(1, quick(), Sum::for_node).await;
     cluster.leader_among(&[1]).await;
     cluster.client_at("client", &[1]).propose(1).await.unwrap();
     let stranger = cluster.network.transport("stranger").endpoint(&cluster.address(1));

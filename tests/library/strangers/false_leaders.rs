@@ -27,7 +27,7 @@ fn route(cluster: &Cluster<Sum>, id: u64) -> Route {
 async fn a_follower_ignores_the_commit_index_of_a_rejected_append() {
     // An election would hide the defect.
     let options = Options { election: Duration::from_secs(1), ..quick() };
-    let mut cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, options, Sum::for_node).await;
     cluster.client().propose(1).await.unwrap();
     cluster.applied(1).await;
     // The false message must be the first one after the follower's start.
@@ -133,7 +133,7 @@ async fn a_leader_steps_down_after_a_false_vote_request_in_its_name() {
 #[ignore = "slow"]
 async fn a_snapshot_that_a_follower_rejects_does_not_count_as_installed() {
     let options = Options { snapshot_records: 10, keep_records: 0, ..Options::default() };
-    let mut cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, options, Sum::for_node).await;
     cluster.make_leader(1).await;
     increment(&cluster, &[1], 1).await;
     cluster.applied(1).await;

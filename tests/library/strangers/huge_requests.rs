@@ -32,7 +32,7 @@ async fn ask(node: &Arc<dyn Endpoint>, requests: Vec<QueryRequest>) -> Replies<Q
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_million_tiny_commands_in_one_request_block_nobody() {
-    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), Sum::for_node).await;
     let leader = cluster.leader().await;
     let client = cluster.client_at("client", &[leader]);
     honest(&client).await;
@@ -61,7 +61,7 @@ async fn a_million_tiny_commands_in_one_request_block_nobody() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_million_parts_in_one_message_of_queries_block_nobody() {
-    let mut cluster = Cluster::start_with(1, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(1, quick(), Sum::for_node).await;
     let client = cluster.client_at("client", &[1]);
     // A new cluster of one node takes a moment to form.
     client.propose(1).await.unwrap();
@@ -80,7 +80,7 @@ async fn a_million_parts_in_one_message_of_queries_block_nobody() {
 #[tokio::test(start_paused = true)]
 async fn queries_that_wait_for_ever_leave_room_for_other_clients() {
     let limits = Limits { held_bytes: 64 << 20, ..Limits::default() };
-    let mut cluster = Cluster::start_with(1, Options { limits, ..quick() }, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(1, Options { limits, ..quick() }, Sum::for_node).await;
     let client = cluster.client_at("client", &[1]);
     // A new cluster of one node takes a moment to form.
     client.propose(1).await.unwrap();

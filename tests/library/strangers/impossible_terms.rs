@@ -32,7 +32,7 @@ async fn assert_serves(cluster: &Cluster<Sum>, ids: &[u64]) {
 
 #[tokio::test(start_paused = true)]
 async fn message_with_an_absurd_term_is_refused() {
-    let cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     let leader = cluster.leader().await;
     let status = cluster.node(leader).status();
     let vote = absurd_vote();
@@ -88,7 +88,7 @@ impl FakeHandler for HighTermNode {
 
 #[tokio::test(start_paused = true)]
 async fn answer_with_an_absurd_term_is_refused() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, quick(), Sum::for_node).await;
     let leader = cluster.leader().await;
     let poisoned = cluster.others(leader)[0];
     let status = cluster.node(leader).status();

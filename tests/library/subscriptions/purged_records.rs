@@ -22,7 +22,7 @@ async fn assert_purged<S: Service>(cluster: &Cluster<S>, reader: &Client<S>, nex
 /// snapshot.
 async fn cluster_with_a_short_log(network: MemoryNetwork) -> (Cluster<Sum>, u64) {
     let options = Options { snapshot_records: 20, keep_records: 60, ..quick() };
-    let cluster = Cluster::start_on(network, 3, options, |_| Sum::default()).await;
+    let cluster = Cluster::start_on(network, 3, options, Sum::for_node).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];
     let writer = cluster.client_at("writer", &cluster.others(follower));

@@ -1,30 +1,17 @@
 //! Batches are split by key, and each item has its own outcome.
 
 use lovebird::{Cause, Keyed, ProposeError, Read};
-use serde::{Deserialize, Serialize};
+use lovebird_tests::services::counts::{Click, click};
 
 use super::*;
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Click {
-    user: String,
-    number: u32,
-}
-
-impl Keyed for Click {
-    fn key(&self) -> &[u8] {
-        self.user.as_bytes()
-    }
-}
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_batch_of_several_pieces_arrives_once_and_in_order_although_a_leader_dies() {
-    let cluster = Cluster::new(3, |_| Sum::default()).with_topic::<Click>(NAME, 2, Retention::forever());
+    let cluster = Cluster::new(3, Sum::for_node).with_topic::<Click>(NAME, 2, Retention::forever());
     let mut cluster = cluster.in_place().await;
     let (topic, leader) = (cluster.groups::<Topic<Click>>(NAME).await, cluster.group_leader(NAME, 0).await);
-    let clicks =
-        Vec::from_iter((0..24_000).map(|number| Click { user: format!("u{}", number % 50), number }));
+    let clicks = Vec::from_iter((0..24_000).map(|number| click(&format!("u{}", number % 50), number)));
     let (writer, batch) = (topic.clone(), clicks.clone());
     let writing = tokio::spawn(async move { writer.propose_all(&batch).await });
     while status(&cluster, leader).await.last == 0 {
@@ -54,8 +41,7 @@ async fn a_bad_item_fails_alone() {
     let cluster = nodes(1, Retention::forever()).started().await;
     let topic = cluster.groups::<Lines>(NAME).await;
     assert!(topic.propose_all(&[]).await.is_empty());
-    let of_another_type =
-        cluster.groups::<Topic<Click>>(NAME).await.propose(Click { user: "a".into(), number: 1 }).await;
+    let of_another_type = cluster.groups::<Topic<Click>>(NAME).await.propose(click("a", 1)).await;
     let outcomes = topic.propose_all(&[line(1), "x".repeat(17 << 20), line(2)]).await;
     for refused in [&of_another_type, &outcomes[1]] {
         assert!(
@@ -90,7 +76,7 @@ async fn a_build_that_cannot_decode_old_items_still_runs_and_keeps_them() {
     cluster.restart(1).await;
     let clicks = cluster.groups::<Topic<Click>>(NAME).await;
     for number in 0..70 {
-        clicks.propose(Click { user: "a".into(), number }).await.unwrap();
+        clicks.propose(click("a", number)).await.unwrap();
     }
     pass(2).await;
     assert_eq!(read_up_to(&cluster, 3).await, 1);

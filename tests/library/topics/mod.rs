@@ -32,7 +32,7 @@ fn nodes(size: u64, retention: Retention) -> Cluster {
         catch_up_bytes: 1,
         ..Options::default()
     };
-    Cluster::new(size, |_| Sum::default()).with_options(options).with_topic::<String>(NAME, 1, retention)
+    Cluster::new(size, Sum::for_node).with_options(options).with_topic::<String>(NAME, 1, retention)
 }
 
 async fn client(cluster: &Cluster) -> Client<Lines> {

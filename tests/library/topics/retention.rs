@@ -128,7 +128,7 @@ async fn a_feed_holds_records_beyond_their_retention() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_name_with_a_state_keeps_its_records_through_a_repair_that_takes_its_snapshots() {
-    let cluster = Cluster::new(3, |_| Sum::default()).with_groups(NAME, 1, |_| Sum::default());
+    let cluster = Cluster::new(3, Sum::for_node).with_groups(NAME, 1, Sum::for_group);
     let cluster = cluster.with_retention(NAME, EIGHT_SECONDS).in_place().await;
     let sums = cluster.groups::<Sum>(NAME).await.group(0);
     for seconds in [11, 3] {

@@ -36,6 +36,9 @@ pub mod core {
     pub(crate) use lovebird_core::session::{Opened, Opening, Order};
 }
 
+mod builds;
+mod trees;
+
 mod old_backup;
 mod old_directories;
 mod old_leader;

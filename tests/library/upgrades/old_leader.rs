@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::{StreamExt, stream};
-use lovebird::{Context, Node, Options, Primary, PrimaryBackup, Read, Service, StateMachine, Versions};
+use lovebird::{Node, Options, Primary, Read, Service, Versions};
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::entry::{Entry, EntryId, EntryKind};
 use lovebird_core::format::fence::{Fence, Token};
@@ -18,53 +18,16 @@ use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::transport::{AppendRequest, Route};
 use lovebird_storage::{LogOptions, MemoryDisk};
 use lovebird_transport::MemoryNetwork;
-use serde::{Deserialize, Serialize};
 
 use lovebird_tests::fake_node::empty_append;
 use lovebird_tests::in_memory::{Cluster, parts, quick, until};
 use lovebird_tests::network::{Fault, faulty_network};
 
-/// Defines a service with commands of type `$command`, which `$apply` executes.
-macro_rules! machine {
-    ($machine:ident, $command:ty, $needed:path, $apply:path) => {
-        #[derive(Clone, Default)]
-        struct $machine(u64);
+use super::builds::{Build, Command};
+use super::trees::{Tree, Trees};
 
-        impl StateMachine for $machine {
-            type Command = $command;
-            type Reply = u64;
-            type Query = ();
-            type Answer = u64;
-            type Snapshot = u64;
-
-            const VERSION: u32 = 2;
-
-            fn version_needed(command: &$command) -> u32 {
-                $needed(command)
-            }
-
-            fn apply(&mut self, _: &Context, command: $command) -> u64 {
-                self.0 = $apply(self.0, command);
-                self.0
-            }
-
-            fn query(&self, _: &Context, (): ()) -> u64 {
-                self.0
-            }
-
-            fn snapshot(&self, _version: u32) -> u64 {
-                self.0
-            }
-
-            fn restore(&mut self, _version: u32, snapshot: u64) {
-                self.0 = snapshot;
-            }
-        }
-    };
-}
-
-/// Sends one committed command to a replica of `service`, as a leader of release 0.1 would. Returns the resulting state.
-async fn replicated<S: Service<Query = (), Answer = u64>>(service: S, command: &[u8]) -> u64 {
+/// Sends one committed command to a replica of `service`, as a leader of release 0.1 would. Returns the answer to `query` after it.
+async fn replicated<S: Service>(service: S, command: &[u8], query: S::Query) -> S::Answer {
     let (follower, leader) = (RaftId::new(1, 1), RaftId::new(2, 2));
     let members: BTreeMap<_, _> = (1..=3).map(|id| (id, format!("node-{id}"))).collect();
     let disk = Arc::new(MemoryDisk::new());
@@ -95,70 +58,21 @@ async fn replicated<S: Service<Query = (), Answer = u64>>(service: S, command: &
     let mut replies = node.endpoint().append(route, requests).await.unwrap();
     replies.next().await.unwrap().unwrap();
     until("it is applied", || (node.status().applied == 1).then_some(())).await;
-    let state = node.client().query((), Read::Stale).await.unwrap().answer;
+    let state = node.client().query(query, Read::Stale).await.unwrap().answer;
     node.abort().await;
     state
 }
 
-#[derive(Serialize, Deserialize)]
-enum Sum {
-    Number(u64),
-    Plus(Box<(Sum, Sum)>),
-}
-
-fn needs_version_1<C>(_: &C) -> u32 {
-    1
-}
-
-fn add_up(total: u64, mut sum: Sum) -> u64 {
-    let mut total = total;
-    loop {
-        match sum {
-            Sum::Number(n) => return total + n,
-            Sum::Plus(both) => {
-                let (left, right) = *both;
-                let Sum::Number(n) = right else { panic!("only the left side may be nested") };
-                total += n;
-                sum = left;
-            }
-        }
-    }
-}
-
-machine!(Sums, Sum, needs_version_1, add_up);
-
 #[tokio::test(start_paused = true)]
 async fn a_deeply_nested_command_that_the_old_release_applied_is_applied() {
-    let sum = (1..200).fold(Sum::Number(1), |sum, _| Sum::Plus(Box::new((sum, Sum::Number(1)))));
-    assert_eq!(replicated(Sums::default(), &Bincode::encode(&sum).unwrap()).await, 200);
+    let command = Bincode::encode(&Tree::new(400, 200)).unwrap();
+    assert_eq!(replicated(Trees::default(), &command, 0).await.0, 200);
 }
-
-#[derive(Serialize, Deserialize)]
-enum New {
-    Add(u64),
-    Set(u64),
-}
-
-fn new_needs(command: &New) -> u32 {
-    match command {
-        New::Add(_) => 1,
-        New::Set(_) => 2,
-    }
-}
-
-fn apply_new(sum: u64, command: New) -> u64 {
-    match command {
-        New::Add(n) => sum + n,
-        New::Set(n) => n,
-    }
-}
-
-machine!(NewMachine, New, new_needs, apply_new);
 
 #[tokio::test(start_paused = true)]
 async fn a_command_that_the_old_build_cannot_decode_has_no_effect_in_the_new_build() {
-    assert_eq!(replicated(NewMachine::default(), &Bincode::encode(&New::Add(10)).unwrap()).await, 10);
-    assert_eq!(replicated(NewMachine::default(), &Bincode::encode(&New::Set(10)).unwrap()).await, 0);
+    assert_eq!(replicated(Build::Newer, &Bincode::encode(&Command::Add(10)).unwrap(), ()).await, 10);
+    assert_eq!(replicated(Build::Newer, &Bincode::encode(&Command::Set(10)).unwrap(), ()).await, 0);
 }
 
 /// A network that loses all `hello` messages after the first vote. So the members do not learn each other's versions, as in a cluster with
@@ -171,26 +85,11 @@ fn network_without_versions() -> MemoryNetwork {
     })
 }
 
-fn count(sum: u64, numbers: Vec<u64>) -> u64 {
-    sum + numbers.len() as u64
-}
-
-machine!(Counter, Vec<u64>, needs_version_1, count);
-
-impl PrimaryBackup for Counter {
-    type Request = u64;
-
-    /// Returns a list in which every number is 1. The length of the list is `request`, or the current sum if `request` is 0.
-    fn execute(&self, _: &Context, request: u64) -> Vec<u64> {
-        vec![1; if request == 0 { self.0 } else { request } as usize]
-    }
-}
-
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_primary_continues_from_the_same_state_as_its_backups() {
     let network = network_without_versions();
-    let cluster = Cluster::start_on(network, 3, quick(), |_| Primary(Counter::default())).await;
+    let cluster = Cluster::start_on(network, 3, quick(), |_| Primary(Trees::default())).await;
     let client = cluster.client_at("client", &[1, 2, 3]).with_timeout(Duration::from_secs(20));
     assert_eq!(client.propose(5).await.unwrap().reply, 5);
     assert_eq!(cluster.node(1).status().versions, Versions::default());

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub type Owners = Table<String, u64>;
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Click {
     pub page: String,
     pub second: u64,

@@ -15,6 +15,18 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Default)]
 pub struct Shop(Vec<u64>);
 
+impl Shop {
+    /// A factory for `Cluster`, like [`Sum::for_node`](crate::in_memory::Sum::for_node).
+    pub fn for_node(_node: u64) -> Shop {
+        Shop::default()
+    }
+
+    /// The same for further groups.
+    pub fn for_group(_group: &lovebird::Group) -> Shop {
+        Shop::default()
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Sell {
     pub key: String,
