@@ -106,6 +106,7 @@ pub async fn follow(
         report: &report,
         backup: runtime::random_u64(),
         copied: RefCell::default(),
+        own_point: RefCell::default(),
         failing_since: Cell::default(),
         last_cut: Cell::new(Instant::now()),
         next_cut: Cell::new(Instant::now()),
@@ -126,6 +127,8 @@ struct Follower<'a> {
     backup: u64,
     /// The nodes may purge their logs up to these raft indexes.
     copied: RefCell<BTreeMap<GroupId, u64>>,
+    /// The timeline and the number of the last point that this call has written.
+    own_point: RefCell<Option<(String, u64)>>,
     /// The first failure since the last point or base.
     failing_since: Cell<Option<Instant>>,
     last_cut: Cell<Instant>,
@@ -225,7 +228,11 @@ impl Follower<'_> {
             sources.iter().copied().filter(|source| writer.lacks(source)).collect();
         if lacking.is_empty() {
             self.next_cut.set(self.next_cut.get().max(rested));
+            let before = writer.number;
             writer.add_point(&cut, time, &sources).await?;
+            if writer.number > before {
+                self.own_point.replace(Some((writer.shelf.name.clone(), writer.number)));
+            }
             return Ok(Some(cut));
         }
         self.copied.take();
@@ -307,7 +314,12 @@ impl Follower<'_> {
     async fn expire(&self, upkeep: &Upkeep, cut: &Cut, keep: Duration) {
         // One wrong clock must not expire anything.
         let now = runtime::unix_time().min(cut.log_time);
-        match upkeep.expire(now.saturating_sub(clock::nanos(keep))).await {
+        let own_point = match &*self.own_point.borrow() {
+            // Points go on during an upkeep, but the upkeep knows only the plans up to its own last point.
+            Some((timeline, number)) if *timeline == upkeep.shelf.name => upkeep.number.min(*number),
+            _ => 0,
+        };
+        match upkeep.expire(now.saturating_sub(clock::nanos(keep)), own_point).await {
             Ok(0) => {}
             Ok(points) => (self.report)(Event::Expired { points }),
             Err(error) => (self.report)(Event::Warning(format!("old restore points stay for now: {error}"))),

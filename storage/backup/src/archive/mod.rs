@@ -20,6 +20,7 @@
 //! 3. A piece has only committed entries, each with the life of its group. So the pieces of a killed or a second writer do no harm.
 //!    A restore takes each entry from the first piece that has it.
 //! 4. Of two writers, only one gets the next point. The other forgets its work, and reads the timeline again.
+//! 5. A writer deletes a snapshot that no plan names only if it has itself written a point since that snapshot was begun.
 
 mod layout;
 mod shelf;

@@ -52,7 +52,9 @@ impl Upkeep {
 
     /// Deletes the points that a restore to `time` or later does not need, and all objects that no other point needs. Returns the
     /// number of these points. The writer must not have had a snapshot that waited for its first point.
-    pub(super) async fn expire(&self, time: u64) -> io::Result<usize> {
+    ///
+    /// `own_point` is the number of a point that this process has written, or 0.
+    pub(super) async fn expire(&self, time: u64, own_point: u64) -> io::Result<usize> {
         let mut numbers = self.shelf.numbers(POINTS).await?;
         numbers.retain(|number| *number <= self.number);
         let (early, late) = self.shelf.bisect(&numbers, |point| point.time <= time).await?;
@@ -62,18 +64,23 @@ impl Upkeep {
 
         let mut needed = Needed { parts: BTreeSet::new(), first_pieces: point.pieces };
         needed.add(&self.tracks);
-        for name in self.shelf.list(PLANS).await?.iter().filter(|name| number_in(name) >= Some(first_plan)) {
-            match self.shelf.read::<Plan>(PLANS, name).await {
+        let mut outdated = BTreeSet::new();
+        for name in self.shelf.list(PLANS).await? {
+            let Some(number) = number_in(&name) else { continue };
+            match self.shelf.read::<Plan>(PLANS, &name).await {
                 Err(error) if is_loss(&error) => {}
-                plan => needed.add(&plan?.tracks),
+                plan if number >= first_plan => needed.add(&plan?.tracks),
+                plan => outdated.extend(plan?.tracks.values().flat_map(Track::parts)),
             }
         }
 
         self.shelf.delete(POINTS, |number, _| number < oldest).await?;
         self.shelf.delete(PLANS, |number, _| number < first_plan).await?;
-        // A snapshot with a later number may still get its point, from this writer or from another one.
+        // A snapshot that no plan names may be the unfinished base of another writer, whose points go on meanwhile. It is abandoned only
+        // if this process has taken one of the later points: the other writer has then lost that point, and forgets its work.
+        let is_finished = |number, name: &str| number <= own_point || outdated.contains(name);
         self.shelf
-            .delete(SNAPSHOTS, |number, name| number <= self.number && !needed.parts.contains(name))
+            .delete(SNAPSHOTS, |number, name| is_finished(number, name) && !needed.parts.contains(name))
             .await?;
         for (stream, first) in needed.first_pieces {
             self.shelf.delete(&stream, |number, _| number < first).await?;

@@ -29,7 +29,7 @@ pub(super) struct Writer<'a> {
     scratch: Folder,
     report: &'a dyn Fn(Event),
     /// The number of the last point. 0 if there is none.
-    number: u64,
+    pub(super) number: u64,
     /// The last point. Its counters run ahead as pieces are added.
     pub(super) point: Point,
     plan: Option<Plan>,

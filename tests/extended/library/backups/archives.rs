@@ -1,8 +1,8 @@
 //! An archive survives failures of its place and of its writers, and stays small.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, fs, io};
 
@@ -26,6 +26,10 @@ struct Faulty {
     /// Any deletion makes room.
     is_full: AtomicBool,
     killed: tokio::sync::Notify,
+    is_refusing: bool,
+    /// While this is set, the part of a snapshot is stored, but its writer is not told.
+    is_slow: AtomicBool,
+    unconfirmed: Mutex<Vec<String>>,
 }
 
 impl Faulty {
@@ -35,6 +39,9 @@ impl Faulty {
             changes_left: changes.into(),
             is_full: false.into(),
             killed: Default::default(),
+            is_refusing: false,
+            is_slow: false.into(),
+            unconfirmed: Mutex::default(),
         }
     }
 
@@ -60,10 +67,15 @@ impl fmt::Display for Faulty {
 impl Place for Faulty {
     async fn create(&self, name: &str, bytes: Bytes) -> io::Result<()> {
         self.count().await;
-        if self.is_full.load(Ordering::SeqCst) {
+        if self.is_refusing || self.is_full.load(Ordering::SeqCst) {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        self.place.create(name, bytes).await
+        self.place.create(name, bytes).await?;
+        if name.contains("/snapshots/") && self.is_slow.load(Ordering::SeqCst) {
+            self.unconfirmed.lock().unwrap().push(name.to_owned());
+            until("the place is quick again", || (!self.is_slow.load(Ordering::SeqCst)).then_some(())).await;
+        }
+        Ok(())
     }
 
     async fn read(&self, name: &str) -> io::Result<Bytes> {
@@ -135,6 +147,45 @@ async fn two_writers_are_told_of_each_other_and_do_no_harm() {
     };
     let both = archive.follow(&site, archive.follow(&site, writing));
     tokio::time::timeout(LONG * 4, both).await.unwrap();
+    archive.settings.keep = None;
+    assert_restores_all(&archive, site).await;
+}
+
+#[tokio::test]
+async fn a_second_writer_without_a_point_spares_the_unfinished_base_of_the_first() {
+    let mut archive = Archive::new();
+    let site = Site::new(MANY).await;
+    archive.catch_up(&site).await;
+    archive.settings.keep = Some(Duration::from_millis(100));
+    let first = Arc::new(Faulty { is_slow: true.into(), ..Faulty::killed_after(u64::MAX, &archive) });
+    let second = Arc::new(Faulty { is_refusing: true, ..Faulty::killed_after(u64::MAX, &archive) });
+    let write_until = async |condition: &dyn Fn() -> bool| {
+        while !condition() {
+            write_one(&site).await;
+        }
+    };
+    let count =
+        |is_wanted: fn(&Event) -> bool| archive.events.borrow().iter().filter(|e| is_wanted(e)).count();
+    let points = || count(|event| matches!(event, Event::Point { .. }));
+    let expiries = || count(|event| matches!(event, Event::Expired { .. }));
+
+    let story = async {
+        // The first writer begins a base, and its points overtake that base.
+        write_until(&|| !first.unconfirmed.lock().unwrap().is_empty()).await;
+        let before = points();
+        write_until(&|| points() > before + 1).await;
+
+        // The second writer fails, and makes room. The first one has no upkeep during a base.
+        let before = expiries();
+        archive.follow_into(second, &site, write_until(&|| expiries() > before)).await;
+        for part in first.unconfirmed.lock().unwrap().iter() {
+            assert!(archive.root.path().join(part).exists(), "{part} was deleted");
+        }
+
+        first.is_slow.store(false, Ordering::SeqCst);
+        archive.point().await;
+    };
+    tokio::time::timeout(LONG, archive.follow_into(first.clone(), &site, story)).await.unwrap();
     archive.settings.keep = None;
     assert_restores_all(&archive, site).await;
 }
