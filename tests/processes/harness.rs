@@ -98,8 +98,7 @@ fn a_history_with_a_wrong_answer_fails_the_check() {
 
 #[test]
 fn the_memory_of_a_running_process_can_be_read() {
-    let (program, output) = (Path::new("/bin/cat"), Path::new("/dev/null"));
-    let mut process = Process::start(program, &["/dev/zero".to_owned()], output);
+    let mut process = Process::start("/bin/cat", ["/dev/zero"], Path::new("/dev/null"));
     let memory = until("the program is loaded", || Some(process.memory()).filter(|now| now.peak_bytes > 0));
     assert!(memory.peak_bytes >= memory.resident_bytes, "{memory:?}");
     process.kill();

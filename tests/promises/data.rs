@@ -8,13 +8,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird::{Change, Client, GroupId, Model, Node, NodeBuilder, Operator, Primary, Read};
-use lovebird_core::format::identity::ClusterId;
+use lovebird::{Change, Client, GroupId, Operator, Primary, Read};
 use lovebird_core::ports::transport::{HistoryReply, Question};
-use lovebird_storage::rescue::{Import, import, import_groups};
+use lovebird_storage::rescue::import;
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
-use lovebird_tests::harness::{WAIT_TIMEOUT, ports};
-use tempfile::TempDir;
+use lovebird_tests::harness::WAIT_TIMEOUT;
+use lovebird_tests::real_node::{RealNode, new_cluster};
 
 use super::diary::{CLUSTER, Diaries, Diary, Expected, GROUPS, Pages, pages, propose_with_key, write};
 
@@ -24,79 +23,75 @@ const SEGMENT_BYTES: u64 = 64 << 20;
 /// The ids of the groups in `expected.json`. Group 1 is the directory of the groups.
 const GROUP_IDS: [GroupId; 3] = [0, 2, 3];
 
-/// A fixture, and a place for a node that starts from it.
-struct Fixture {
+/// A fixture, and the node that starts from it.
+struct Fixture<S> {
     folder: PathBuf,
     /// One for each group.
     expected: Vec<Expected>,
     /// Format 1 has no holds and no registered subscribers.
     is_format_1: bool,
-    place: TempDir,
-    address: String,
+    machine: RealNode<S>,
 }
 
-impl Fixture {
-    fn read(name: &str) -> Fixture {
+impl<S: Diaries> Fixture<S> {
+    fn read(name: &str) -> Self {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../promises/fixtures").join(name);
-        let expected = serde_json::from_slice(&fs::read(folder.join("expected.json")).unwrap()).unwrap();
-        let (place, address) = (tempfile::tempdir().unwrap(), ports::free_address());
-        Fixture { folder, expected, is_format_1: name.starts_with("format-1/"), place, address }
-    }
-
-    fn data(&self) -> PathBuf {
-        self.place.path().join("data")
+        let expected: Vec<Expected> =
+            serde_json::from_slice(&fs::read(folder.join("expected.json")).unwrap()).unwrap();
+        let has_groups = expected.len() > 1;
+        let mut machine = RealNode::new(CLUSTER, S::default);
+        machine.set_program(move |builder| {
+            let builder = builder.keep(Duration::MAX, u64::MAX, u64::MAX).keep_records(0);
+            if has_groups { builder.groups(GROUPS.0, GROUPS.1, |_| S::default()) } else { builder }
+        });
+        Fixture { folder, expected, is_format_1: name.starts_with("format-1/"), machine }
     }
 
     /// Starts the node, and returns a client for each group.
-    async fn start<S: Diaries>(&self) -> (Node<S>, Vec<Client<S>>) {
-        let builder = NodeBuilder::new(S::default).cluster(CLUSTER).id(1).member(1, &self.address);
-        let builder = builder.listen(&self.address).data_dir(self.data());
-        let mut builder = builder.keep(Duration::MAX, u64::MAX, u64::MAX).keep_records(0);
-        let has_groups = self.expected.len() > 1;
-        if has_groups {
-            builder = builder.groups(GROUPS.0, GROUPS.1, |_| S::default());
-        }
-        let node = builder.start().await.unwrap();
+    async fn start(&mut self) -> Vec<Client<S>> {
+        let node = self.machine.start().await;
         let mut clients = vec![node.client()];
-        if has_groups {
+        if self.expected.len() > 1 {
             let groups = node.groups::<S>(GROUPS.0).await.unwrap();
             clients.extend((0..GROUPS.1).map(|at| groups.group(at)));
         }
-        (node, clients.into_iter().map(|client| client.with_timeout(WAIT_TIMEOUT)).collect())
-    }
-
-    fn operator(&self, group: GroupId) -> Operator {
-        lovebird::operate([self.address.clone()]).with_timeout(WAIT_TIMEOUT).for_group(group)
+        clients.into_iter().map(|client| client.with_timeout(WAIT_TIMEOUT)).collect()
     }
 }
 
+/// Copies a folder of a fixture, and gives its segments their usual size.
 pub fn unpack(from: &Path, to: &Path) {
+    unpack_with_segments(from, to, SEGMENT_BYTES);
+}
+
+/// Like [`unpack`], for a fixture whose segments had another size.
+pub fn unpack_with_segments(from: &Path, to: &Path, segment_bytes: u64) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
         let to = to.join(entry.file_name());
         if entry.path().is_dir() {
-            unpack(&entry.path(), &to);
+            unpack_with_segments(&entry.path(), &to, segment_bytes);
             continue;
         }
         fs::copy(entry.path(), &to).unwrap();
         if to.extension().is_some_and(|extension| extension == "segment") {
-            fs::File::options().write(true).open(&to).unwrap().set_len(SEGMENT_BYTES).unwrap();
+            fs::File::options().write(true).open(&to).unwrap().set_len(segment_bytes).unwrap();
         }
     }
+}
+
+pub fn segments(data: &Path) -> impl Iterator<Item = PathBuf> {
+    let files = fs::read_dir(data.join("log")).unwrap().map(|entry| entry.unwrap().path());
+    files.filter(|path| path.extension() == Some("segment".as_ref()))
 }
 
 /// Copies a data directory into a fixture, without the zeros at the ends of its segments.
 pub fn pack(from: &Path, to: &Path) {
     unpack(from, to);
-    for segment in fs::read_dir(to.join("log")).unwrap().map(|entry| entry.unwrap().path()) {
-        if segment.extension().is_some_and(|extension| extension == "segment") {
-            let bytes = fs::read(&segment).unwrap();
-            fs::write(
-                segment,
-                &bytes[..bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)],
-            )
-            .unwrap();
-        }
+    for segment in segments(to) {
+        let bytes = fs::read(&segment).unwrap();
+        let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        fs::write(segment, &bytes[..end]).unwrap();
     }
 }
 
@@ -128,9 +123,9 @@ async fn assert_held<S: Diaries>(client: &Client<S>, operator: &Operator) {
 }
 
 async fn directory_opens_whole<S: Diaries>(name: &str) {
-    let fixture = Fixture::read(name);
-    unpack(&fixture.folder.join("data"), &fixture.data());
-    let (node, clients) = fixture.start::<S>().await;
+    let mut fixture = Fixture::<S>::read(name);
+    unpack(&fixture.folder.join("data"), &fixture.machine.data());
+    let clients = fixture.start().await;
 
     let mut states = Vec::new();
     for ((client, expected), group) in clients.iter().zip(&fixture.expected).zip(GROUP_IDS) {
@@ -141,7 +136,7 @@ async fn directory_opens_whole<S: Diaries>(name: &str) {
         }
         assert_eq!(propose_with_key(client).await, expected.keyed, "a retry gets the old reply");
         if !fixture.is_format_1 {
-            let operator = fixture.operator(group);
+            let operator = fixture.machine.operator().for_group(group);
             let subscribers = operator.history(Question::Subscribers, &|_| {}).await.unwrap();
             assert_eq!(subscribers, HistoryReply::Subscribers(vec![("reader".to_owned(), 2)]));
             assert_held(client, &operator).await;
@@ -151,36 +146,34 @@ async fn directory_opens_whole<S: Diaries>(name: &str) {
     }
 
     // Old and new records in one directory.
-    node.shutdown().await;
-    let (node, clients) = fixture.start::<S>().await;
+    fixture.machine.stop().await;
+    let clients = fixture.start().await;
     for (client, state) in clients.iter().zip(states) {
         assert_eq!(pages(client, Read::Linearizable).await, state);
     }
-    node.shutdown().await;
+    fixture.machine.stop().await;
 }
 
-async fn backup_is_restored<S: Diaries>(name: &str, model: Model) {
-    let fixture = Fixture::read(name);
-    let (backup, disk, data) = (fixture.folder.join("backup"), Arc::new(RealDisk), fixture.data());
-    let (cluster_name, address) = (CLUSTER.to_owned(), fixture.address.clone());
-    let new = Import { cluster: ClusterId(0x5eed), cluster_name, node: 1, incarnation: 7, address, model };
+async fn backup_is_restored<S: Diaries>(name: &str) {
+    let mut fixture = Fixture::<S>::read(name);
+    let backup = fixture.folder.join("backup");
     if backup.is_dir() {
-        let files = (0..4).map(|group| backup.join(format!("group-{group}.snapshot")));
-        import_groups(&ReadOnlyDisk, &files.collect::<Vec<_>>(), disk, &data, &new).unwrap();
+        fixture.machine.import(&[0, 1, 2, 3].map(|group| backup.join(format!("group-{group}.snapshot"))));
     } else {
-        import(&ReadOnlyDisk, &backup, disk, &data, &new).unwrap();
+        let new = new_cluster(CLUSTER, 1, fixture.machine.address(), S::MODEL);
+        import(&ReadOnlyDisk, &backup, Arc::new(RealDisk), &fixture.machine.data(), &new).unwrap();
     }
 
-    let (node, clients) = fixture.start::<S>().await;
+    let clients = fixture.start().await;
     for ((client, expected), group) in clients.iter().zip(&fixture.expected).zip(GROUP_IDS) {
         assert_continues(client, &expected.saved).await;
         assert_eq!(propose_with_key(client).await, expected.keyed, "a retry gets the old reply");
         if !fixture.is_format_1 {
-            assert_held(client, &fixture.operator(group)).await;
+            assert_held(client, &fixture.machine.operator().for_group(group)).await;
         }
         write(client, "after the restore").await;
     }
-    node.shutdown().await;
+    fixture.machine.stop().await;
 }
 
 /// Declares the tests of a fixture in both models. They run a build of the service that supports version 2.
@@ -203,8 +196,8 @@ macro_rules! fixtures {
             #[tokio::test]
             async fn the_backups_are_restored() {
                 tokio::join!(
-                    backup_is_restored::<Diary<2>>(MACHINE, Model::StateMachine),
-                    backup_is_restored::<Primary<Diary<2>>>(PRIMARY, Model::PrimaryBackup),
+                    backup_is_restored::<Diary<2>>(MACHINE),
+                    backup_is_restored::<Primary<Diary<2>>>(PRIMARY),
                 );
             }
         }

@@ -4,9 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use lovebird_backup::{Until, find};
-use lovebird_tests::harness::ports;
 
-use super::data::{pack, unpack};
+use super::data::{pack, unpack, unpack_with_segments};
 use crate::backups::site::*;
 use crate::on_disk::till::{Command, sell};
 use lovebird_tests::services::fragile::assert_skipped;
@@ -46,14 +45,9 @@ async fn the_archive_of_the_fixture_is_restored() {
 
 #[tokio::test]
 async fn the_restored_directory_of_the_fixture_opens() {
-    let data = temporary();
-    unpack(&fixture("data"), data.path());
-    for segment in fs::read_dir(data.path().join("log")).unwrap().map(|entry| entry.unwrap().path()) {
-        if segment.extension() == Some("segment".as_ref()) {
-            fs::File::options().write(true).open(segment).unwrap().set_len(IMPORTED_SEGMENT_BYTES).unwrap();
-        }
-    }
-    assert_whole(Site::open(MANY, 2, ports::free_address(), data).await).await;
+    let machine = MANY.machine(2);
+    unpack_with_segments(&fixture("data"), &machine.data(), IMPORTED_SEGMENT_BYTES);
+    assert_whole(Site::open(MANY, machine).await).await;
 }
 
 #[tokio::test]
@@ -83,5 +77,7 @@ async fn create_the_fixture() {
     let fetched = temporary();
     let files =
         find(archive.place(), Until::Last).await.unwrap().fetch(&folder(fetched.path())).await.unwrap();
-    pack(import(2, &ports::free_address(), &files).path(), &fixture("data"));
+    let machine = MANY.machine(2);
+    machine.import(&files);
+    pack(&machine.data(), &fixture("data"));
 }

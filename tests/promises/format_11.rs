@@ -9,7 +9,7 @@ use lovebird::feeds::{Batch, Cursor, FIRST, FeedOperator, Sink, SinkError, Sourc
 use lovebird::{NodeBuilder, Read};
 use lovebird_tests::in_memory::LONG;
 
-use super::data::{pack, unpack};
+use super::data::{pack, segments, unpack_with_segments};
 use crate::reshapes::site::{Site, Successor, becomes};
 use lovebird_tests::services::shop::{Ledger, Shop, numbers_in, sales, sell};
 
@@ -48,19 +48,11 @@ fn program(source: &str, ledger: &Arc<Ledger>) -> NodeBuilder<Shop> {
     if source == FIRST { builder } else { builder.groups(SHOPS, 2, |_| Shop::default()) }
 }
 
-pub(super) fn segments(data: &Path) -> impl Iterator<Item = PathBuf> {
-    let files = fs::read_dir(data.join("log")).unwrap().map(|entry| entry.unwrap().path());
-    files.filter(|path| path.extension() == Some("segment".as_ref()))
-}
-
 async fn open(name: &str, source: &str) -> (Site<Shop>, Arc<Ledger>) {
     let ledger = Ledger::new();
     let cluster = Successor::new(program(source, &ledger));
-    let data = cluster.folder.path().join("data");
-    unpack(&fixture(name), &data);
     let bytes = fs::read_to_string(fixture(&format!("{name}-segment-bytes.txt"))).unwrap().parse().unwrap();
-    segments(&data)
-        .for_each(|path| fs::File::options().write(true).open(path).unwrap().set_len(bytes).unwrap());
+    unpack_with_segments(&fixture(name), &cluster.folder.path().join("data"), bytes);
     (cluster.start().await, ledger)
 }
 

@@ -11,8 +11,7 @@ use lovebird::topics::Topic;
 use lovebird_core::format::codec::{from_cbor, to_cbor};
 use lovebird_postgres::TablePosition;
 
-use super::data::{pack, unpack};
-use super::format_11::segments;
+use super::data::{pack, segments, unpack_with_segments};
 use crate::jobs::on_disk::program;
 use crate::reshapes::site::{Site, Successor, becomes};
 use crate::sources::queue::{Queue, SOURCE};
@@ -56,11 +55,8 @@ async fn the_source_and_the_job_of_the_fixture_continue() {
     queue.state().forgotten = 30;
     let outside = Outside::default();
     let cluster = Successor::new(program(&outside, 1).source(queue.to_owners()));
-    let data = cluster.folder.path().join("data");
-    unpack(&fixture("data"), &data);
     let bytes = fs::read_to_string(fixture("segment-bytes.txt")).unwrap().parse().unwrap();
-    segments(&data)
-        .for_each(|path| fs::File::options().write(true).open(path).unwrap().set_len(bytes).unwrap());
+    unpack_with_segments(&fixture("data"), &cluster.folder.path().join("data"), bytes);
     let site = cluster.start().await;
 
     let owners = TableClient::from(site.groups::<Owners>("owners").await);

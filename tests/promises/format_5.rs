@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use lovebird::{Key, Node, NodeBuilder, OnceKey, Operator, ProposeError, operate};
-use lovebird_tests::harness::ports;
+use lovebird::{Key, Node, OnceKey, Operator, ProposeError};
 use lovebird_tests::in_memory::LONG;
+use lovebird_tests::real_node::RealNode;
 
 use super::data::{pack, unpack};
 use lovebird_tests::services::account::Account;
@@ -18,14 +18,8 @@ fn fixture() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../promises/fixtures/format-5")
 }
 
-async fn start(data: &Path, fee: u64) -> (Node<Account>, Operator) {
-    let address = ports::free_address();
-    let builder = NodeBuilder::new(move || Account::with_fee(fee))
-        .cluster("keys")
-        .id(1)
-        .member(1, &address)
-        .listen(&address);
-    (builder.data_dir(data).start().await.unwrap(), operate([address]))
+fn machine(fee: u64) -> RealNode<Account> {
+    RealNode::new("keys", move || Account::with_fee(fee))
 }
 
 /// Adds 1 with a plain key, and with a timed one. Returns the replies.
@@ -39,9 +33,9 @@ async fn add(node: &Node<Account>, text: &str) -> [u64; 2] {
 
 #[tokio::test]
 async fn the_keys_of_the_fixture_are_remembered() {
-    let data = tempfile::tempdir().unwrap();
-    unpack(&fixture(), data.path());
-    let (node, operator) = start(data.path(), 0).await;
+    let mut machine = machine(0);
+    unpack(&fixture(), &machine.data());
+    let (node, operator) = (machine.start().await, machine.operator());
     assert_eq!(
         [add(&node, "in the snapshot").await, add(&node, "in the log").await, add(&node, "new").await],
         [[1, 2], [5, 6], [7, 8]]
@@ -55,7 +49,7 @@ async fn the_keys_of_the_fixture_are_remembered() {
         9
     );
     assert!(!reports_other_replies(&operator).await);
-    node.shutdown().await;
+    machine.stop().await;
 }
 
 async fn reports_other_replies(operator: &Operator) -> bool {
@@ -69,24 +63,25 @@ async fn reports_other_replies(operator: &Operator) -> bool {
 
 #[tokio::test]
 async fn the_receipts_of_the_fixture_show_a_changed_rule() {
-    let data = tempfile::tempdir().unwrap();
-    unpack(&fixture(), data.path());
-    let (node, operator) = start(data.path(), 1).await;
+    let mut machine = machine(1);
+    unpack(&fixture(), &machine.data());
+    machine.start().await;
+    let operator = machine.operator();
     let waiting = async {
         while !reports_other_replies(&operator).await {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
     tokio::time::timeout(LONG, waiting).await.unwrap();
-    node.shutdown().await;
+    machine.stop().await;
 }
 
 #[tokio::test]
 #[ignore = "writes the fixture, which must never change"]
 async fn create_the_fixture() {
     assert!(!fixture().exists(), "the fixture exists");
-    let data = tempfile::tempdir().unwrap();
-    let (node, operator) = start(data.path(), 0).await;
+    let mut machine = machine(0);
+    let (node, operator) = (machine.start().await, machine.operator());
     node.advance_log_time(NOW.as_nanos() as u64);
     add(&node, "in the snapshot").await;
     node.client().propose_as(&Key { name: "expired".to_owned(), number: 5 }, 1).await.unwrap();
@@ -94,6 +89,6 @@ async fn create_the_fixture() {
     node.client().propose(1).await.unwrap();
     operator.take_snapshot().await.unwrap();
     add(&node, "in the log").await;
-    node.shutdown().await;
-    pack(data.path(), &fixture());
+    machine.stop().await;
+    pack(&machine.data(), &fixture());
 }

@@ -5,19 +5,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
 
 use lovebird::feeds::Source;
 use lovebird::jobs::{JobClient, JobOperator, JobVersion, Stage};
 use lovebird::tables::{DiskTable, TableClient};
 use lovebird::topics::{Retention, Topic};
-use lovebird::{Client, Event, Model, NoService, Node, NodeBuilder, operate};
-use lovebird_core::format::identity::ClusterId;
+use lovebird::{Client, Event, NoService, Node};
 use lovebird_core::service::Service;
-use lovebird_storage::rescue::{Import, import_groups};
-use lovebird_storage::{ReadOnlyDisk, RealDisk};
-use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::LONG;
+use lovebird_tests::real_node::RealNode;
 
 use super::data::{pack, unpack};
 use lovebird_tests::services::counts::{Click, Counts, Output, Owners, click, without_output};
@@ -68,27 +64,26 @@ struct Site {
     on_disk: [TableClient<u32, String>; 2],
 }
 
-async fn start(data: &Path, address: &str) -> Site {
+fn machine() -> RealNode<NoService> {
+    let mut machine = RealNode::new("site", NoService::default);
+    machine.set_program(|builder| {
+        builder
+            .topic::<Click>("clicks", 1, Retention::forever())
+            .topic::<String>("lines", 1, Retention::forever())
+            .groups("owners", 1, |_| Owners::default())
+            .groups("redb", 1, |_| InRedb::default())
+            .groups("sqlite", 1, |_| InSqlite::default())
+            .job(version(1))
+            .job(version(2))
+    });
+    machine
+}
+
+async fn start(machine: &mut RealNode<NoService>) -> Site {
     async fn client<S: Service>(node: &Node<NoService>, name: &str) -> Client<S> {
         node.groups::<S>(name).await.unwrap().group(0).with_timeout(LONG)
     }
-    let builder = NodeBuilder::new(NoService::default)
-        .topic::<Click>("clicks", 1, Retention::forever())
-        .topic::<String>("lines", 1, Retention::forever())
-        .groups("owners", 1, |_| Owners::default())
-        .groups("redb", 1, |_| InRedb::default())
-        .groups("sqlite", 1, |_| InSqlite::default())
-        .job(version(1))
-        .job(version(2));
-    let node = builder
-        .cluster("site")
-        .id(1)
-        .member(1, address)
-        .listen(address)
-        .data_dir(data)
-        .start()
-        .await
-        .unwrap();
+    let node = machine.start().await;
     Site {
         clicks: client(&node, "clicks").await,
         lines: client(&node, "lines").await,
@@ -101,8 +96,8 @@ async fn start(data: &Path, address: &str) -> Site {
     }
 }
 
-async fn assert_whole(data: &Path, address: &str) {
-    let Site { node, clicks, lines, owners, on_disk } = start(data, address).await;
+async fn assert_whole(mut machine: RealNode<NoService>) {
+    let Site { node, clicks, lines, owners, on_disk } = start(&mut machine).await;
     let rows = owners.range(..).all().await.unwrap();
     assert_eq!(Vec::from_iter(rows.iter().map(|row| (&*row.key, row.value, row.version))), [("home", 7, 1)]);
     for table in on_disk {
@@ -123,30 +118,28 @@ async fn assert_whole(data: &Path, address: &str) {
     assert_eq!(first(6, &lines).await, LINES);
     let job = JobClient::<Counts>::new(node.lazy_groups("counts").with_timeout(LONG));
     assert_eq!(job.query("home".into()).await, Ok((2, 4)));
-    let versions = JobOperator::new(&operate([address])).status().await.unwrap();
+    let versions = JobOperator::new(&machine.operator()).status().await.unwrap();
     assert_eq!(Vec::from_iter(versions.iter().map(|version| version.stage)), [Stage::Deleted, Stage::Live]);
     let directory = node.groups_report().directory.unwrap();
     assert!(directory.is_deleted("counts.v1") && directory.find("counts.v1/0").is_none());
-    node.shutdown().await;
-    assert!(!data.join("aside").exists(), "a store was replaced");
+    machine.stop().await;
+    assert!(!machine.has_replaced_data(), "a store was replaced");
 }
 
 #[tokio::test]
 async fn the_directory_of_the_fixture_continues() {
-    let data = tempfile::tempdir().unwrap();
-    unpack(&fixture("data"), data.path());
-    assert_whole(data.path(), &ports::free_address()).await;
+    let machine = machine();
+    unpack(&fixture("data"), &machine.data());
+    assert_whole(machine).await;
 }
 
 #[tokio::test]
 async fn the_backup_of_the_fixture_is_imported() {
-    let (data, address) = (tempfile::tempdir().unwrap(), ports::free_address());
-    let (cluster, cluster_name) = (ClusterId(7), "site".to_owned());
-    let new = Import { cluster, cluster_name, node: 1, incarnation: 8, address, model: Model::StateMachine };
     let mut snapshots = files(&fixture("backup"));
     snapshots.retain(|file| file.extension().is_some_and(|extension| extension == "snapshot"));
-    import_groups(&ReadOnlyDisk, &snapshots, Arc::new(RealDisk), data.path(), &new).unwrap();
-    assert_whole(data.path(), &new.address).await;
+    let machine = machine();
+    machine.import(&snapshots);
+    assert_whole(machine).await;
 }
 
 /// Needs the tool: run `cargo build --bin lovebird` first.
@@ -154,9 +147,9 @@ async fn the_backup_of_the_fixture_is_imported() {
 #[ignore = "writes the fixture, which must never change"]
 async fn create_the_fixture() {
     assert!(!fixture("").exists(), "the fixture exists");
-    let (data, address) = (tempfile::tempdir().unwrap(), ports::free_address());
-    let Site { node, clicks, lines, owners, on_disk } = start(data.path(), &address).await;
-    let operator = operate([&address]);
+    let mut machine = machine();
+    let Site { node, clicks, lines, owners, on_disk } = start(&mut machine).await;
+    let operator = machine.operator();
     owners.put("home", &7).await.unwrap();
     owners.put("gone", &8).await.unwrap();
     for table in &on_disk {
@@ -180,15 +173,16 @@ async fn create_the_fixture() {
     }
     clicks.propose(click("home", 81)).await.unwrap();
     assert_eq!(first(4, &lines).await, LINES[..4]);
-    node.shutdown().await;
-    pack(data.path(), &fixture("data"));
+    machine.stop().await;
+    pack(&machine.data(), &fixture("data"));
 
     // The backup comes last, because its snapshots would leave no records to replay in the directory.
-    let (node, backups) = (start(data.path(), &address).await.node, tempfile::tempdir().unwrap());
+    start(&mut machine).await;
+    let backups = tempfile::tempdir().unwrap();
     let mut tool =
         Command::new(std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("lovebird"));
-    tool.args(["export", "--node", &address, "--out"]).arg(backups.path());
+    tool.args(["export", "--node", &machine.address(), "--out"]).arg(backups.path());
     assert!(tokio::task::spawn_blocking(move || tool.status()).await.unwrap().unwrap().success());
     unpack(&files(backups.path())[0], &fixture("backup"));
-    node.shutdown().await;
+    machine.stop().await;
 }

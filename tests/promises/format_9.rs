@@ -1,18 +1,11 @@
 //! Format 9 adds skipped records, raised budgets, and a new layout of keys. A directory and a backup in it open
 //! whole, even for a program that skips nothing and could now apply the skipped commands.
 
-use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use lovebird::{
-    Client, FailedRecords, GroupId, KeyBudgets, Model, Node, NodeBuilder, OnceKey, Operator, Read, operate,
-};
-use lovebird_core::format::identity::ClusterId;
-use lovebird_storage::rescue::{Import, import_groups};
-use lovebird_storage::{ReadOnlyDisk, RealDisk};
-use lovebird_tests::harness::ports;
+use lovebird::{Client, FailedRecords, GroupId, KeyBudgets, Node, OnceKey, Operator, Read};
 use lovebird_tests::in_memory::{LONG, until};
+use lovebird_tests::real_node::{RealNode, save};
 
 use super::data::{pack, unpack};
 use crate::on_disk::till::{Command, Service, Till, sales, sell, service};
@@ -44,6 +37,10 @@ enum Build {
     Corrected,
 }
 
+fn machine() -> RealNode<Service> {
+    RealNode::new("till", || service(&Till::default()))
+}
+
 struct Running {
     node: Node<Service>,
     till: Client<Service>,
@@ -52,23 +49,19 @@ struct Running {
 }
 
 impl Running {
-    async fn start(data: &Path, address: &str, build: Build) -> Running {
-        let weak = Weak::new(&[]);
-        let mut builder = NodeBuilder::new(|| service(&Till::default()))
-            .cluster("till")
-            .id(1)
-            .member(1, address)
-            .listen(address)
-            .keep_records(1)
-            .data_dir(data);
-        if build == Build::Faulty {
-            weak.set(&[1]);
-            builder = builder.failed_records(FailedRecords::skip());
-        }
-        let node = builder.groups("list", 1, move |_| weak.service(1)).start().await.unwrap();
+    async fn start(machine: &mut RealNode<Service>, build: Build) -> Running {
+        machine.set_program(move |mut builder| {
+            let weak = Weak::new(&[]);
+            if build == Build::Faulty {
+                weak.set(&[1]);
+                builder = builder.failed_records(FailedRecords::skip());
+            }
+            builder.keep_records(1).groups("list", 1, move |_| weak.service(1))
+        });
+        let node = machine.start().await;
         let till = node.client().with_timeout(LONG);
         let list = node.groups::<Fragile>("list").await.unwrap().group(0).with_timeout(LONG);
-        Running { node, till, list, operator: operate([address]).with_timeout(LONG) }
+        Running { node, till, list, operator: machine.operator() }
     }
 
     /// Sends each group a command that is skipped, and one that runs. A repeat of a round gets the same replies.
@@ -90,8 +83,8 @@ impl Running {
     }
 }
 
-async fn assert_whole(data: &Path, address: &str) {
-    let running = Running::start(data, address, Build::Corrected).await;
+async fn assert_whole(mut machine: RealNode<Service>) {
+    let running = Running::start(&mut machine, Build::Corrected).await;
     for group in GROUPS {
         let usage = running.operator.for_group(group).key_usage().await.unwrap();
         assert_eq!((usage.keys, usage.budgets.keys, usage.budgets.name_bytes), (4, KEYS, NAME_BYTES));
@@ -102,39 +95,30 @@ async fn assert_whole(data: &Path, address: &str) {
     assert_eq!(sales(&running.till).await, [0, 1, 2]);
     running.list.propose(POISON).await.unwrap();
     assert_eq!(running.list.query((), Read::Linearizable).await.unwrap().answer, [0, 1, POISON]);
-    running.node.shutdown().await;
-    assert!(!data.join("aside").exists(), "a store was replaced");
+    machine.stop().await;
+    assert!(!machine.has_replaced_data(), "a store was replaced");
 }
 
 #[tokio::test]
 async fn the_directory_of_the_fixture_keeps_its_skips_and_keys() {
-    let data = tempfile::tempdir().unwrap();
-    unpack(&fixture("data"), data.path());
-    assert_whole(data.path(), &ports::free_address()).await;
+    let machine = machine();
+    unpack(&fixture("data"), &machine.data());
+    assert_whole(machine).await;
 }
 
 #[tokio::test]
 async fn the_backup_of_the_fixture_is_imported() {
-    let data = tempfile::tempdir().unwrap();
-    let new = Import {
-        cluster: ClusterId(9),
-        cluster_name: "till".to_owned(),
-        node: 1,
-        incarnation: 8,
-        address: ports::free_address(),
-        model: Model::StateMachine,
-    };
-    import_groups(&ReadOnlyDisk, &backup(), Arc::new(RealDisk), data.path(), &new).unwrap();
-    assert_whole(data.path(), &new.address).await;
+    let machine = machine();
+    machine.import(&backup());
+    assert_whole(machine).await;
 }
 
 #[tokio::test]
 #[ignore = "writes the fixture, which must never change"]
 async fn create_the_fixture() {
     assert!(!fixture("").exists(), "the fixture exists");
-    let data = tempfile::tempdir().unwrap();
-    let address = ports::free_address();
-    let running = Running::start(data.path(), &address, Build::Faulty).await;
+    let mut machine = machine();
+    let running = Running::start(&mut machine, Build::Faulty).await;
     running.raise(KeyBudgets::default().with_keys(KEYS)).await;
     running.node.advance_log_time(NOW_NS);
     running.round(0).await;
@@ -144,19 +128,14 @@ async fn create_the_fixture() {
     until("the log is purged", || (running.node.status().first > 1).then_some(())).await;
     running.raise(KeyBudgets::default().with_name_bytes(NAME_BYTES)).await;
     running.round(1).await;
-    running.node.shutdown().await;
+    machine.stop().await;
     // An export takes a snapshot. The directory is copied before that, so that its last round is only in the log.
-    pack(data.path(), &fixture("data"));
+    pack(&machine.data(), &fixture("data"));
 
-    let running = Running::start(data.path(), &address, Build::Faulty).await;
+    let running = Running::start(&mut machine, Build::Faulty).await;
     running.round(1).await;
     for (group, file) in (0..).zip(backup()) {
-        let mut export = running.operator.for_group(group).export_acknowledged().await.unwrap();
-        let mut bytes = Vec::new();
-        while let Some(piece) = export.next().await {
-            bytes.extend(piece.unwrap().bytes);
-        }
-        fs::write(file, bytes).unwrap();
+        save(running.operator.for_group(group).export_acknowledged().await.unwrap(), &file).await;
     }
-    running.node.shutdown().await;
+    machine.stop().await;
 }

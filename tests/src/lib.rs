@@ -3,6 +3,7 @@
 //! | module | what runs |
 //! |---|---|
 //! | [`in_memory`] | nodes in the test's process: `lovebird::testing::Cluster`, and services for it |
+//! | [`real_node`] | one such node with a real socket and real files, for fixtures and restores |
 //! | [`harness`] | real processes of the arithmetic example |
 //! | [`fake_node`] | nodes whose messages the test writes itself |
 //!
@@ -12,6 +13,7 @@
 #![allow(missing_docs, clippy::unwrap_used)]
 
 pub mod in_memory;
+pub mod real_node;
 pub mod harness;
 pub mod fake_node;
 

@@ -3,10 +3,10 @@
 use std::io::{BufRead, BufReader};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-use lovebird_tests::harness::process::Signal;
-use lovebird_tests::harness::{Cluster, Http, ports, program, until};
+use lovebird_tests::harness::Cluster;
+use lovebird_tests::harness::process::{Process, Signal};
 
 #[test]
 fn signals_that_ask_for_a_reload_do_not_end_a_node_without_tls() {
@@ -22,30 +22,25 @@ fn signals_that_ask_for_a_reload_do_not_end_a_node_without_tls() {
 /// Lets a node write far more through each of `routes` than its unread `output` can hold. The node ends after
 /// `afterwards`.
 fn serve_with_output(output: OwnedFd, routes: [&str; 4], afterwards: impl FnOnce()) {
-    let folder = tempfile::tempdir().unwrap();
-    let http = Http::new(ports::free_address());
-    let raft = ports::free_address();
-    // The node also ends if this test fails, because its standard input is closed then.
-    let mut node = Command::new(program::named("noisy"))
-        .args(["node", "--id=1", "--until-stdin-ends", "--http", http.address(), "--raft", &raft])
-        .args([format!("--peer=1={raft}"), format!("--data={}", folder.path().join("data").display())])
-        .env_remove("RUST_LOG")
-        .env_remove("RUST_BACKTRACE")
-        .stdin(Stdio::piped())
-        .stdout(output.try_clone().unwrap())
-        .stderr(output)
-        .spawn()
-        .unwrap();
-    let is_ready = || http.get("/ready").ok().filter(|reply| reply.status == 200);
-    until("the node is ready", is_ready);
+    // The node also ends if the test's process dies, because its standard input is closed then.
+    let mut cluster = Cluster::of("noisy", 1, &["--until-stdin-ends"]);
+    let node = cluster.node(1);
+    node.process = Some(Process::spawn(
+        node.command()
+            .env_remove("RUST_LOG")
+            .env_remove("RUST_BACKTRACE")
+            .stdin(Stdio::piped())
+            .stdout(output.try_clone().unwrap())
+            .stderr(output),
+    ));
+    node.wait_for_readiness(200);
     for route in routes {
-        assert_eq!(http.get_text(route).as_deref(), Ok("done"), "{route}");
+        assert_eq!(node.http.get_text(route).as_deref(), Ok("done"), "{route}");
     }
-    until("the node is still ready", is_ready);
+    node.wait_for_readiness(200);
     afterwards();
-    drop(node.stdin.take());
-    until("the node ends", || node.try_wait().unwrap());
-    assert!(node.wait().unwrap().success());
+    node.process().close_stdin();
+    assert!(node.wait().success());
 }
 
 #[test]

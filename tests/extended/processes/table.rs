@@ -1,14 +1,13 @@
 //! A table with two groups, as JSON over HTTP.
 
 use lovebird::group_of;
-use lovebird_tests::harness::{Cluster, program};
+use lovebird_tests::harness::Cluster;
 use serde_json::{Value, json};
 
 #[test]
 fn a_table_speaks_json_and_refuses_what_spans_its_groups() {
-    let mut cluster = Cluster::stopped_shared(1, &[]);
+    let mut cluster = Cluster::of("table", 1, &[]);
     let node = cluster.node(1);
-    node.program = program::named("table");
     node.start();
     node.wait_for_readiness(200);
     let post = |path: &str, body: Value, status| {

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use lovebird_tests::harness::http::NoReply;
@@ -36,18 +37,15 @@ impl Workspace {
     }
 
     fn run(&self, flags: &[&str]) -> Process {
-        let mut arguments: Vec<String> = [
-            "--data",
-            self.data().to_str().unwrap(),
+        let mut command = Command::new(program::arithmetic());
+        command.args([
             "--http-port",
             &self.http_port.to_string(),
             "--raft-port",
             &self.raft_port.to_string(),
-        ]
-        .map(str::to_owned)
-        .to_vec();
-        arguments.extend(flags.iter().map(|&flag| flag.to_owned()));
-        Process::start(&program::arithmetic(), &arguments, &self.directory.path().join("launcher.log"))
+        ]);
+        command.arg("--data").arg(self.data()).args(flags);
+        Process::logged(&mut command, &self.directory.path().join("launcher.log"))
     }
 
     /// Runs a launcher and waits until it has printed the addresses of its nodes.

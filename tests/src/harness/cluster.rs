@@ -1,7 +1,7 @@
 //! A cluster of node processes.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::http::{Freshness, Http};
 use super::layout::Layout;
 use super::node::{LONG, Node, Role, Status};
 use super::ports;
-use super::process::Process;
+use super::process::Signal;
 use super::program;
 use super::wait::until;
 
@@ -31,29 +31,23 @@ pub struct Cluster {
 impl Cluster {
     /// Creates a cluster of `size` nodes without starting them. Each node gets `flags` in addition to its usual arguments.
     pub fn stopped(size: u64, flags: &[&str]) -> Cluster {
-        // A failed test poisons this lock, but leaves no processes behind. So the next test can safely use the lock.
-        let guard = CLUSTER_LOCK.write().unwrap_or_else(PoisonError::into_inner);
-        Cluster::with_guard(size, flags, Box::new(guard))
+        Cluster::new(program::arithmetic(), size, flags, false)
     }
 
-    fn with_guard(size: u64, flags: &[&str], guard: Box<dyn Sync>) -> Cluster {
+    fn new(program: PathBuf, size: u64, flags: &[&str], may_share: bool) -> Cluster {
+        let layout = Layout::of(flags);
+        // Without optimization, a cluster with many groups needs all processors.
+        // A failed test poisons this lock, but leaves no processes behind. So the next test can safely use the lock.
+        let guard: Box<dyn Sync> = if may_share && layout == Layout::OneGroup {
+            Box::new(CLUSTER_LOCK.read().unwrap_or_else(PoisonError::into_inner))
+        } else {
+            Box::new(CLUSTER_LOCK.write().unwrap_or_else(PoisonError::into_inner))
+        };
         let directory = tempfile::tempdir().unwrap();
-        let rafts: Vec<(u64, String)> = (1..=size).map(|id| (id, ports::free_address())).collect();
-        let nodes = rafts.iter().map(|(id, raft)| Node {
-            id: *id,
-            http: Http::new(ports::free_address()),
-            raft: raft.clone(),
-            data: directory.path().join(id.to_string()),
-            peers: rafts.clone(),
-            joins: Vec::new(),
-            cluster: "test".to_owned(),
-            flags: flags.iter().map(|&flag| flag.to_owned()).collect(),
-            program: program::arithmetic(),
-            launcher: Vec::new(),
-            process: None,
-            output: directory.path().join(format!("node-{id}.log")),
-        });
-        Cluster { nodes: nodes.collect(), layout: Layout::of(flags), directory, _guard: guard }
+        let nodes = (1..=size).map(|id| Node::new(id, program.clone(), directory.path(), flags)).collect();
+        let mut cluster = Cluster { nodes, layout, directory, _guard: guard };
+        cluster.tell_addresses();
+        cluster
     }
 
     /// Starts a cluster of `size` nodes and waits until it has a leader.
@@ -68,12 +62,12 @@ impl Cluster {
 
     /// Like [`Cluster::start_shared`], but does not start the nodes.
     pub fn stopped_shared(size: u64, flags: &[&str]) -> Cluster {
-        // Without optimization, a cluster with many groups needs all processors.
-        if Layout::of(flags) != Layout::OneGroup {
-            return Cluster::stopped(size, flags);
-        }
-        let guard = CLUSTER_LOCK.read().unwrap_or_else(PoisonError::into_inner);
-        Cluster::with_guard(size, flags, Box::new(guard))
+        Cluster::new(program::arithmetic(), size, flags, true)
+    }
+
+    /// Like [`Cluster::stopped_shared`], but the nodes run this [subcommand](program::named) of the test program.
+    pub fn of(subcommand: &str, size: u64, flags: &[&str]) -> Cluster {
+        Cluster::new(program::named(subcommand), size, flags, true)
     }
 
     fn started(mut self) -> Cluster {
@@ -91,49 +85,33 @@ impl Cluster {
             .iter()
             .map(|(peer, address)| (*peer, if *peer == id { raft.clone() } else { address.clone() }));
         Node {
-            id,
-            http: Http::new(ports::free_address()),
             peers: peers.collect(),
-            joins: Vec::new(),
             raft,
             data: node.data.clone(),
             cluster: node.cluster.clone(),
             flags: node.flags.clone(),
-            program: node.program.clone(),
-            launcher: Vec::new(),
-            process: None,
             output: cluster.directory().join(format!("twin-of-node-{id}.log")),
+            ..Node::new(id, node.program.clone(), cluster.directory(), &[])
         }
     }
 
     /// Adds a node with the next id. When the test starts the node, the node joins the others.
     pub fn newcomer(&mut self, flags: &[&str]) -> u64 {
         let id = self.nodes.len() as u64 + 1;
-        self.nodes.push(Node {
-            id,
-            http: Http::new(ports::free_address()),
-            raft: ports::free_address(),
-            data: self.directory.path().join(id.to_string()),
-            peers: Vec::new(),
-            joins: self.nodes.iter().map(|node| node.raft.clone()).collect(),
-            cluster: "test".to_owned(),
-            flags: flags.iter().map(|&flag| flag.to_owned()).collect(),
-            program: program::arithmetic(),
-            launcher: Vec::new(),
-            process: None,
-            output: self.directory.path().join(format!("node-{id}.log")),
-        });
+        let joins = self.nodes.iter().map(|node| node.raft.clone()).collect();
+        self.nodes.push(Node { joins, ..Node::new(id, program::arithmetic(), self.directory(), flags) });
         id
     }
 
     /// Gives every node a new address, and tells all nodes the new addresses. All nodes must be stopped.
     pub fn change_all_addresses(&mut self) {
-        let rafts: Vec<(u64, String)> =
-            self.ids().into_iter().map(|id| (id, ports::free_address())).collect();
-        for (node, (_, raft)) in self.nodes.iter_mut().zip(&rafts) {
-            node.raft = raft.clone();
-            node.peers = rafts.clone();
-        }
+        self.nodes.iter_mut().for_each(|node| node.raft = ports::free_address());
+        self.tell_addresses();
+    }
+
+    fn tell_addresses(&mut self) {
+        let peers: Vec<(u64, String)> = self.nodes.iter().map(|node| (node.id, node.raft.clone())).collect();
+        self.nodes.iter_mut().for_each(|node| node.peers = peers.clone());
     }
 
     /// A directory that is deleted together with the cluster.
@@ -165,11 +143,7 @@ impl Cluster {
 
     /// Sends SIGKILL to all running nodes first, and then waits for them. So they die almost at the same time.
     pub fn kill_all(&mut self) {
-        let running: Vec<&Process> = self.nodes.iter().filter_map(|node| node.process.as_ref()).collect();
-        for process in running {
-            let id = rustix::process::Pid::from_raw(process.id() as i32).unwrap();
-            rustix::process::kill_process(id, rustix::process::Signal::KILL).unwrap();
-        }
+        self.nodes.iter().flat_map(|node| &node.process).for_each(|process| process.signal(Signal::KILL));
         for node in self.nodes.iter_mut().filter(|node| node.process.is_some()) {
             node.kill();
         }

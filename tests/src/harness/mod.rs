@@ -1,4 +1,4 @@
-//! Code for the tests with real processes: clusters of the arithmetic example, clients, load, and unreliable links.
+//! Code for the tests with real processes: clusters of the arithmetic example or the test program, clients, load, and unreliable links.
 //!
 //! A [`Cluster`] runs node processes on loopback. When a cluster is dropped, it kills its processes and deletes their data. Tests wait for
 //! conditions ([`wait`]), not for a fixed time, unless the test is about time. Most clusters run side by side

@@ -1,14 +1,16 @@
 //! One node: its address and directory, its process while it runs, and its status.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs;
-use std::path::PathBuf;
-use std::process::ExitStatus;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use serde_json::Value;
 
 use super::http::{Freshness, Http, Reply};
+use super::ports;
 use super::process::Process;
 use super::wait::until;
 
@@ -134,37 +136,54 @@ pub struct Node {
 }
 
 impl Node {
-    fn arguments(&self) -> Vec<String> {
-        let mut arguments: Vec<String> = [
-            "node",
-            "--id",
-            &self.id.to_string(),
-            "--data",
-            self.data.to_str().unwrap(),
-            "--http",
-            self.http.address(),
-            "--raft",
-            &self.raft,
-            "--cluster",
-            &self.cluster,
-        ]
-        .map(str::to_owned)
-        .to_vec();
+    /// A stopped node with free ports, which knows no other node yet. Its files are in `directory`.
+    pub(super) fn new(id: u64, program: PathBuf, directory: &Path, flags: &[&str]) -> Node {
+        Node {
+            id,
+            http: Http::new(ports::free_address()),
+            raft: ports::free_address(),
+            data: directory.join(id.to_string()),
+            peers: Vec::new(),
+            joins: Vec::new(),
+            cluster: "test".to_owned(),
+            flags: flags.iter().map(|&flag| flag.to_owned()).collect(),
+            program,
+            launcher: Vec::new(),
+            process: None,
+            output: directory.join(format!("node-{id}.log")),
+        }
+    }
+
+    /// Replaces the further arguments with these, which are separated by spaces.
+    pub fn set_flags(&mut self, flags: &str) {
+        self.flags = flags.split_whitespace().map(str::to_owned).collect();
+    }
+
+    /// The command that starts the node.
+    pub fn command(&self) -> Command {
+        let mut line = self.launcher.iter().map(OsStr::new).chain([self.program.as_os_str()]);
+        let mut command = Command::new(line.next().unwrap());
+        command.args(line).args(["node", "--id", &self.id.to_string(), "--data"]).arg(&self.data);
+        command.args(["--http", self.http.address(), "--raft", &self.raft, "--cluster", &self.cluster]);
         for (id, address) in &self.peers {
-            arguments.extend(["--peer".to_owned(), format!("{id}={address}")]);
+            command.args(["--peer", &format!("{id}={address}")]);
         }
         for address in &self.joins {
-            arguments.extend(["--join".to_owned(), address.clone()]);
+            command.args(["--join", address]);
         }
-        arguments.extend(self.flags.iter().cloned());
-        arguments
+        command.args(&self.flags);
+        // A node would warn of the variables that steer the tests.
+        for (name, _) in
+            std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("LOVEBIRD_"))
+        {
+            command.env_remove(name);
+        }
+        command
     }
 
     pub fn start(&mut self) {
         assert!(self.process.is_none(), "node {} is running already", self.id);
-        let line = [self.launcher.clone(), vec![self.program.to_str().unwrap().to_owned()], self.arguments()]
-            .concat();
-        self.process = Some(Process::start(line[0].as_ref(), &line[1..], &self.output));
+        self.process = Some(Process::logged(&mut self.command(), &self.output));
     }
 
     #[track_caller]
@@ -228,6 +247,11 @@ impl Node {
     #[track_caller]
     pub fn wait_for_metric(&self, name: &str, label: &str, value: f64) {
         until(&format!("{name} is {value}"), || self.metric(name, label).filter(|found| *found == value));
+    }
+
+    /// Whether `GET /ready` succeeds now.
+    pub fn is_ready(&self) -> bool {
+        self.http.get("/ready").is_ok_and(|reply| reply.status == 200)
     }
 
     /// Waits until `GET /ready` has this status.

@@ -1,43 +1,46 @@
 //! A process that is killed when its owner is dropped.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 pub use rustix::process::Signal;
-use rustix::process::{Pid, kill_process};
+use rustix::process::{Pid, kill_process, kill_process_group};
 
 use super::wait::until;
 
-/// A child process whose output goes to a file. Killed when dropped.
+/// A child process. Killed when dropped.
 pub struct Process {
     child: Child,
-    output: PathBuf,
+    /// `None` if the test has chosen the streams itself.
+    output: Option<PathBuf>,
 }
 
 impl Process {
     /// Runs `program` and appends its output to the file `output`.
-    pub fn start(program: &Path, arguments: &[String], output: &Path) -> Process {
+    pub fn start(
+        program: impl AsRef<OsStr>,
+        arguments: impl IntoIterator<Item = impl AsRef<OsStr>>,
+        output: &Path,
+    ) -> Process {
+        Process::logged(Command::new(program).args(arguments), output)
+    }
+
+    /// Runs `command` and appends its output to the file `output`.
+    pub fn logged(command: &mut Command, output: &Path) -> Process {
         let file = File::options().create(true).append(true).open(output).unwrap();
-        let mut command = Command::new(program);
-        // A node would warn of the variables that steer the tests.
-        if arguments.iter().any(|argument| argument == "node") {
-            for (name, _) in
-                std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("LOVEBIRD_"))
-            {
-                command.env_remove(name);
-            }
-        }
-        let child = command
-            .args(arguments)
-            .env_remove("RUST_LOG")
-            .stdin(Stdio::null())
-            .stdout(file.try_clone().unwrap())
-            .stderr(file)
-            .spawn()
-            .unwrap_or_else(|error| panic!("cannot run {}: {error}", program.display()));
-        Process { child, output: output.to_owned() }
+        command.env_remove("RUST_LOG").stdin(Stdio::null()).stdout(file.try_clone().unwrap()).stderr(file);
+        let mut process = Process::spawn(command);
+        process.output = Some(output.to_owned());
+        process
+    }
+
+    /// Runs `command` with the streams that it names.
+    pub fn spawn(command: &mut Command) -> Process {
+        let child = command.spawn().unwrap_or_else(|error| panic!("cannot run {command:?}: {error}"));
+        Process { child, output: None }
     }
 
     pub fn id(&self) -> u32 {
@@ -46,13 +49,29 @@ impl Process {
 
     /// The contents of the output file. They include the output of earlier processes that used the same file.
     pub fn output(&self) -> String {
-        fs::read_to_string(&self.output).unwrap()
+        fs::read_to_string(self.output.as_ref().expect("the output goes to a file")).unwrap()
+    }
+
+    /// The pipe from the standard output.
+    pub fn stdout(&mut self) -> &mut ChildStdout {
+        self.child.stdout.as_mut().expect("the standard output is piped")
+    }
+
+    /// Closes the pipe to the standard input.
+    pub fn close_stdin(&mut self) {
+        self.child.stdin = None;
     }
 
     /// Sends SIGKILL and waits until the process has ended.
     pub fn kill(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
+    }
+
+    /// Sends SIGKILL to all processes of the group that this process leads.
+    pub fn kill_group(&self) {
+        // An error means that the processes have ended already.
+        let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
     }
 
     /// Sends SIGTERM.

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use lovebird_tests::harness::{Cluster, Layout, until};
+use lovebird_tests::harness::{Cluster, Layout, Node, until};
 
 use crate::support::{at, json, run};
 
@@ -145,8 +145,7 @@ impl Site {
         let refused = until("all nodes are ready, or one gives up", || {
             let refused =
                 self.cluster.nodes.iter_mut().find_map(|node| node.process().ended().map(|_| node.output()));
-            let is_ready = |id| self.cluster.http(id).get("/ready").is_ok_and(|reply| reply.status == 200);
-            (refused.is_some() || (1..=3).all(is_ready)).then_some(refused)
+            (refused.is_some() || self.cluster.nodes.iter().all(Node::is_ready)).then_some(refused)
         });
         let Some(output) = refused else {
             let is_rebuilt =

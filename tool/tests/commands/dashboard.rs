@@ -6,16 +6,15 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use lovebird_tests::harness::process::Process;
 use lovebird_tests::harness::webhook::Receiver;
 use lovebird_tests::harness::{Cluster, Http, Load, WAIT_TIMEOUT, ports, until};
-use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 
 use crate::groups::nodes::{Nodes, PANIC_ON_NODE_2};
-use crate::support::{at, run, spawn};
+use crate::support::{at, command, run, spawn};
 
 fn start_dashboard(cluster: &Cluster, node: u64) -> (Process, Http) {
     let http = Http::new(ports::free_address());
@@ -97,9 +96,8 @@ fn the_page_shows_a_map_of_groups_and_leaders() {
     let mut nodes = Nodes::start(4, 24, Some(3));
     nodes.tool("groups create sessions --machine orders --count 8 --replicas 1").done();
     let address = ports::free_address();
-    let arguments =
-        ["dashboard", "--listen", &address, "--node", &nodes.cluster.address(1)].map(str::to_owned);
-    let tool = Process::start(env!("CARGO_BIN_EXE_lovebird").as_ref(), &arguments, &nodes.path("tool.log"));
+    let line = format!("dashboard --listen {address} --node {}", nodes.cluster.address(1));
+    let tool = Process::logged(&mut command(&line), &nodes.path("tool.log"));
     until("the dashboard listens", || tool.output().contains("Ctrl-C").then_some(()));
     let mut browser = Browser::open(&format!("http://{address}/"), &nodes.path("browser"));
     let cells = |state: &str| format!("document.querySelectorAll('#grids .cell.{state}').length");
@@ -143,7 +141,7 @@ fn the_page_shows_a_feed_and_its_error_as_text() {
 
 /// A headless Chromium with one page. It takes commands of the DevTools protocol on the file descriptors 3 and 4.
 struct Browser {
-    process: Child,
+    process: Process,
     socket: BufReader<UnixStream>,
     session: Value,
 }
@@ -155,19 +153,19 @@ impl Browser {
         std::fs::create_dir(profile).unwrap();
         let flags = "--headless --remote-debugging-pipe --disable-gpu --disable-quic --no-first-run --disable-sync \
                      --disable-background-networking --disable-component-update --no-proxy-server --window-size=1320,1100";
-        let process = Command::new("sh")
-            .args(["-c", "exec chromium \"$@\" 3<&0 4>&0", "sh"])
-            .args(flags.split(' '))
-            .arg("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*")
-            .arg(format!("--user-data-dir={}", profile.display()))
-            .args(rustix::process::geteuid().is_root().then_some("--no-sandbox"))
-            .envs([("HOME", profile), ("TMPDIR", profile)])
-            .stdin(OwnedFd::from(theirs))
-            .stderr(Stdio::null())
-            .process_group(0)
-            .spawn();
-        let mut browser =
-            Browser { process: process.unwrap(), socket: BufReader::new(socket), session: "".into() };
+        let process = Process::spawn(
+            Command::new("sh")
+                .args(["-c", "exec chromium \"$@\" 3<&0 4>&0", "sh"])
+                .args(flags.split(' '))
+                .arg("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*")
+                .arg(format!("--user-data-dir={}", profile.display()))
+                .args(rustix::process::geteuid().is_root().then_some("--no-sandbox"))
+                .envs([("HOME", profile), ("TMPDIR", profile)])
+                .stdin(OwnedFd::from(theirs))
+                .stderr(Stdio::null())
+                .process_group(0),
+        );
+        let mut browser = Browser { process, socket: BufReader::new(socket), session: "".into() };
         let page = browser.call("Target.createTarget", json!({ "url": url }));
         let attached =
             browser.call("Target.attachToTarget", json!({ "targetId": page["targetId"], "flatten": true }));
@@ -210,8 +208,6 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // An error means that the processes have ended already.
-        let _ = kill_process_group(Pid::from_child(&self.process), Signal::KILL);
-        let _ = self.process.wait();
+        self.process.kill_group();
     }
 }

@@ -88,12 +88,13 @@ fn the_webhook_gets_the_records_of_all_groups_although_a_node_dies() {
 #[ignore = "slow"]
 fn one_address_is_enough_to_see_that_the_view_of_another_node_fails() {
     use lovebird::feeds::{InMemory, commands};
+    use lovebird_tests::in_memory::HookedSum;
 
-    use crate::groups::nodes::{Nodes, Sum, column};
+    use crate::groups::nodes::{Nodes, column};
 
     let nodes = Nodes::start_with(2, 1, |node, builder| {
         let sink = InMemory::new(move |(): &mut (), _, _| assert_eq!(node, 1));
-        builder.feed(commands::<Sum>("orders").view("index", sink).feed())
+        builder.feed(commands::<HookedSum>("orders").view("index", sink).feed())
     });
     nodes.fill("orders");
     until("the second view fails", || {

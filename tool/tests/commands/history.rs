@@ -3,26 +3,19 @@
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::process::Command;
 
-use lovebird::{Audit, Context, NodeBuilder, StateMachine};
+use lovebird::{Audit, Context, Options, StateMachine};
 use lovebird_tests::harness::{Cluster, ports, program, until};
 use serde_json::json;
 
-use crate::support::{ToolOutput, at, json, json_lines, run};
+use crate::support::{ToolOutput, at, json, json_lines, run, run_program};
 
 const GUIDE: &str =
     concat!(include_str!("../../../docs/guide/history.md"), include_str!("../../../docs/audit.md"));
 
 /// Runs `arithmetic history` with these arguments, separated by spaces.
 fn debug(arguments: &str) -> ToolOutput {
-    let output = Command::new(program::arithmetic())
-        .arg("history")
-        .args(arguments.split_whitespace())
-        .output()
-        .unwrap();
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    ToolOutput { code: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
+    run_program(program::arithmetic(), &format!("history {arguments}"))
 }
 
 /// Flips a bit wherever the memory of a running node holds this number.
@@ -200,7 +193,6 @@ fn the_debugger_reads_a_stopped_node_and_an_exported_file() {
 }
 
 /// Replies with a `HashMap` to the command `true`.
-#[derive(Default)]
 struct Unordered;
 
 impl StateMachine for Unordered {
@@ -220,32 +212,21 @@ impl StateMachine for Unordered {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replays_find_the_record_with_a_hash_map_even_if_the_nodes_do_not_audit() {
-    let (directory, addresses) =
-        (tempfile::tempdir().unwrap(), [0; 3].map(|_| ports::free_address().to_string()));
-    let start = async |id: u64| {
-        let builder = NodeBuilder::new(Unordered::default)
-            .cluster("unordered")
-            .id(id)
-            .audit(Audit::Off)
-            .build_id("one");
-        let builder =
-            (1..).zip(&addresses).fold(builder, |builder, (id, address)| builder.member(id, address));
-        builder
-            .listen(&addresses[id as usize - 1])
-            .data_dir(directory.path().join(id.to_string()))
-            .start()
-            .await
-            .unwrap()
-    };
-    let nodes = futures_util::future::join_all([1, 2, 3].map(start)).await;
-    let client = nodes[0].client().with_timeout(lovebird_tests::in_memory::LONG);
+    let mut cluster = lovebird::testing::Cluster::new(3, |_| Unordered)
+        .with_options(Options::default())
+        .on_machine(tempfile::tempdir().unwrap(), ports::free_address, |_, builder| {
+            builder.audit(Audit::Off).build_id("one")
+        })
+        .started()
+        .await;
+    let client = cluster.node(1).client().with_timeout(lovebird_tests::in_memory::LONG);
     for index in 1..=40 {
         client.propose([23, 31].contains(&index)).await.unwrap();
     }
     client.subscribe(7).register("billing").await.unwrap();
-    let node = format!("--node {}", addresses[0]);
+    let node = format!("--node {}", cluster.address(1));
+    cluster.applied(40).await;
     tokio::task::block_in_place(|| {
-        until("all have applied", || nodes.iter().all(|node| node.status().applied == 40).then_some(()));
         let output = run(&format!("audit {node}"));
         let parts = [
             "first differ at record 23.\n  command  true\n",
@@ -259,5 +240,5 @@ async fn replays_find_the_record_with_a_hash_map_even_if_the_nodes_do_not_audit(
         assert_eq!((&subscriber["name"], &subscriber["next"]), (&json!("billing"), &json!(7)));
         assert_eq!(json(&format!("history --forget billing {node}"))["subscribers"], json!([]));
     });
-    futures_util::future::join_all(nodes.iter().map(|node| node.abort())).await;
+    cluster.kill_all().await;
 }

@@ -9,6 +9,7 @@ mod slow_world;
 #[cfg(target_os = "linux")]
 mod full_disk;
 mod support;
+mod secure_node;
 
 mod grow_and_shrink;
 mod offline;

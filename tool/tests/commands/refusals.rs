@@ -3,6 +3,7 @@
 use std::fs;
 
 use crate::support::{address, at, command, files, json, json_lines, run, standing, start, start_new_node};
+use lovebird_tests::harness::process::Process;
 use lovebird_tests::harness::{Cluster, ports, until};
 
 #[test]
@@ -74,10 +75,8 @@ fn a_second_change_is_refused_while_the_first_one_reports_its_progress() {
     cluster.node(id).kill();
     cluster.propose(1, "x+=1");
     let output = cluster.directory().join("promote");
-    let mut first = command(&format!("promote 2 --json {node}"))
-        .stdout(fs::File::create(&output).unwrap())
-        .spawn()
-        .unwrap();
+    let file = fs::File::create(&output).unwrap();
+    let mut first = Process::spawn(command(&format!("promote 2 --json {node}")).stdout(file));
     let lines = until("the first command reports progress", || {
         let text = fs::read_to_string(&output).unwrap();
         text.ends_with('\n').then_some(text)
@@ -91,8 +90,7 @@ fn a_second_change_is_refused_while_the_first_one_reports_its_progress() {
     );
     // The first change is still waiting. It succeeds when the node is back.
     cluster.node(id).start();
-    until("the first command ends", || first.try_wait().unwrap());
-    assert!(first.wait().unwrap().success());
+    assert!(first.wait().success());
     assert_eq!(json_lines(&fs::read_to_string(&output).unwrap()).pop().unwrap()["done"], "promote");
 }
 

@@ -1,18 +1,14 @@
 //! The command `reshape` of the arithmetic example, in both models and with TLS.
 
-use std::process::Command;
-
 use lovebird_tests::harness::{Cluster, ports, program, until};
 
-use crate::support::{ToolOutput, finish, run};
+use crate::support::{ToolOutput, at, run, run_program};
 use crate::tls::Certificates;
 
 const VARIABLES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 fn reshape(arguments: &str) -> ToolOutput {
-    let mut command = Command::new(program::arithmetic());
-    command.arg("reshape").args(arguments.split_whitespace());
-    finish(command)
+    run_program(program::arithmetic(), &format!("reshape {arguments}"))
 }
 
 /// Returns the reply to an addition with an idempotency key.
@@ -27,8 +23,7 @@ fn grow(mode: &str, has_tls: bool) {
     let certificates = has_tls.then(|| Certificates::create_in(folder.join("certs")));
     let tls = |owner| certificates.as_ref().map(|it| it.flags(owner)).unwrap_or_default();
     let start = |cluster: &mut Cluster, flags: &str| {
-        let flags = format!("--mode {mode} {} {flags}", tls("node-1"));
-        cluster.node(1).flags = flags.split_whitespace().map(str::to_owned).collect();
+        cluster.node(1).set_flags(&format!("--mode {mode} {} {flags}", tls("node-1")));
         cluster.node(1).start();
     };
     start(&mut cluster, "");
@@ -54,10 +49,13 @@ fn grow(mode: &str, has_tls: bool) {
         assert!(cluster.node(1).terminate().success());
 
         // The three local nodes would form an empty cluster within that directory.
-        let mut launcher = Command::new(program::arithmetic());
-        let [http, raft] = [(); 2].map(|()| ports::free_range(3).to_string());
-        launcher.args(["--http-port", &http, "--raft-port", &raft, "--data"]).arg(&data);
-        assert!(finish(launcher).refused().contains("is the data directory of one node"));
+        let [http, raft] = [(); 2].map(|()| ports::free_range(3));
+        let launch = format!("--http-port {http} --raft-port {raft} --data {}", data.display());
+        assert!(
+            run_program(program::arithmetic(), &launch)
+                .refused()
+                .contains("is the data directory of one node")
+        );
         cluster.node(1).data = data;
         start(&mut cluster, &format!("--groups {groups} --auto-join"));
         for (variable, first) in VARIABLES.into_iter().zip(first) {
@@ -87,22 +85,11 @@ fn the_arithmetic_service_grows_as_a_primary_with_backups() {
 #[test]
 #[ignore = "slow"]
 fn a_server_without_keyed_commands_stays_unsharded() {
-    let mut cluster = Cluster::stopped_shared(1, &[]);
-    cluster.node(1).program = program::named("noisy");
+    let mut cluster = Cluster::of("noisy", 1, &[]);
     cluster.start_all();
     cluster.node(1).wait_for_readiness(200);
-    let mut command = Command::new(program::named("noisy"));
-    command.args([
-        "reshape",
-        "--cluster",
-        "test",
-        "--groups",
-        "2",
-        "--node",
-        &cluster.node(1).raft,
-        "--data",
-    ]);
-    command.arg(cluster.directory().join("new"));
-    let error = finish(command).refused();
+    let data = cluster.directory().join("new");
+    let line = format!("reshape --cluster test --groups 2 {} --data {}", at(&cluster, &[1]), data.display());
+    let error = run_program(program::named("noisy"), &line).refused();
     assert!(error.contains("call `Server::groups`. Nothing was changed."), "{error}");
 }

@@ -6,8 +6,7 @@ use lovebird_tests::harness::{Cluster, program, until};
 use serde_json::json;
 
 fn ledgers(store: &str, mode: &str) -> Cluster {
-    let mut cluster = Cluster::stopped_shared(3, &["--store", store, "--failed-records", mode]);
-    cluster.nodes.iter_mut().for_each(|node| node.program = program::named("ledger"));
+    let mut cluster = Cluster::of("ledger", 3, &["--store", store, "--failed-records", mode]);
     cluster.start_all();
     until("the first command has its reply", || {
         add(&cluster, "ann", "first").filter(|status| *status == 200)

@@ -1,5 +1,6 @@
 //! Runs the tool as a process and reads its output.
 
+use std::ffi::OsStr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -62,6 +63,13 @@ pub(crate) fn run(arguments: &str) -> ToolOutput {
     finish(command(arguments))
 }
 
+/// Runs another program with these arguments, separated by spaces.
+pub(crate) fn run_program(program: impl AsRef<OsStr>, arguments: &str) -> ToolOutput {
+    let mut command = Command::new(program);
+    command.args(arguments.split_whitespace());
+    finish(command)
+}
+
 /// Runs a program to its end.
 pub(crate) fn finish(mut command: Command) -> ToolOutput {
     let output = command.output().unwrap();
@@ -77,8 +85,7 @@ pub(crate) fn command(arguments: &str) -> Command {
 
 /// Starts the tool in the background.
 pub(crate) fn spawn(cluster: &Cluster, arguments: &str) -> Process {
-    let arguments: Vec<String> = arguments.split_whitespace().map(str::to_owned).collect();
-    Process::start(env!("CARGO_BIN_EXE_lovebird").as_ref(), &arguments, &cluster.directory().join("tool.log"))
+    Process::logged(&mut command(arguments), &cluster.directory().join("tool.log"))
 }
 
 /// The lines of JSON that a command prints.

@@ -7,16 +7,12 @@ use std::time::{Duration, SystemTime};
 
 use lovebird::topics::{Retention, Topic};
 use lovebird::{
-    Change, Client, Context, FailedRecords, Model, Node, NodeBuilder, Operator, Read, Standing, StateMachine,
-    operate,
+    Change, Client, Context, FailedRecords, Node, NodeBuilder, Operator, Read, Standing, StateMachine,
 };
 use lovebird_backup::{Cluster, Event, Folder, Place, Settings, Until, back_up, find, follow, timelines};
-use lovebird_core::format::identity::ClusterId;
-use lovebird_core::ports::runtime::random_u64;
-use lovebird_storage::rescue::{Import, import_groups};
-use lovebird_storage::{ReadOnlyDisk, RealDisk};
-use lovebird_tests::harness::ports;
+use lovebird_storage::RealDisk;
 use lovebird_tests::in_memory::{LONG, until};
+use lovebird_tests::real_node::RealNode;
 use lovebird_transport::GrpcTransport;
 use tempfile::TempDir;
 
@@ -67,9 +63,16 @@ pub const MANY: Program = Program { has_groups: true, version: 1, skips: false, 
 pub const LONE: Program = Program { has_groups: false, ..MANY };
 
 impl Program {
-    fn builder(self, id: u64, address: &str, data: &Path) -> NodeBuilder<Service> {
-        let till = Till { draws_in_migrations: true, ..Till::default() };
-        let mut builder = NodeBuilder::new(move || Service { newest: self.version, ..service(&till) });
+    fn service(self) -> Service {
+        Service { newest: self.version, ..service(&Till { draws_in_migrations: true, ..Till::default() }) }
+    }
+
+    /// A node of this program that does not run yet.
+    pub fn machine(self, id: u64) -> RealNode<Service> {
+        RealNode::with_id(id, "till", move || self.service())
+    }
+
+    fn adjust(self, mut builder: NodeBuilder<Service>) -> NodeBuilder<Service> {
         if self.has_groups {
             builder =
                 builder.groups("dice", 1, |_| Dice::default()).topic::<u64>("news", 1, Retention::forever());
@@ -77,27 +80,24 @@ impl Program {
         if self.skips {
             builder = builder.failed_records(FailedRecords::skip());
         }
-        builder =
-            if self.purges { builder.keep_records(0) } else { builder.keep(LONG * 10, u64::MAX, u64::MAX) };
-        builder.cluster("till").id(id).listen(address).data_dir(data)
+        if self.purges { builder.keep_records(0) } else { builder.keep(LONG * 10, u64::MAX, u64::MAX) }
     }
 }
 
 pub struct Site {
     pub node: Node<Service>,
-    pub address: String,
-    pub data: TempDir,
+    machine: RealNode<Service>,
     program: Program,
 }
 
 impl Site {
     pub async fn new(program: Program) -> Site {
-        Site::open(program, 1, ports::free_address(), temporary()).await
+        Site::open(program, program.machine(1)).await
     }
 
-    pub async fn open(program: Program, id: u64, address: String, data: TempDir) -> Site {
-        let node = program.builder(id, &address, data.path()).member(id, &address).start().await.unwrap();
-        let site = Site { node, address, data, program };
+    pub async fn open(program: Program, mut machine: RealNode<Service>) -> Site {
+        machine.set_program(move |builder| program.adjust(builder));
+        let site = Site { node: machine.start().await, machine, program };
         if program.has_groups {
             site.numbers().await;
             site.headlines().await;
@@ -105,36 +105,37 @@ impl Site {
         site
     }
 
-    pub async fn restart(self, program: Program) -> Site {
-        let id = self.node.status().id;
-        self.node.shutdown().await;
-        Site::open(program, id, self.address, self.data).await
+    pub async fn restart(mut self, program: Program) -> Site {
+        self.machine.stop().await;
+        self.machine.set_service(move || program.service());
+        Site::open(program, self.machine).await
     }
 
     /// Each `id` gives the new cluster another seed.
     pub async fn import(program: Program, id: u64, files: &[PathBuf]) -> Site {
-        let address = ports::free_address();
-        let data = import(id, &address, files);
-        Site::open(program, id, address, data).await
+        let machine = program.machine(id);
+        machine.import(files);
+        Site::open(program, machine).await
     }
 
     /// Adds an empty node as a learner.
     pub async fn add(&self, id: u64) -> Site {
-        let address = ports::free_address();
-        let data = temporary();
-        let node =
-            self.program.builder(id, &address, data.path()).join([&self.address]).start().await.unwrap();
-        let change = Change::Add { node: id, address: address.clone(), standing: Standing::Learner };
+        let program = self.program;
+        let contact = self.machine.address();
+        let mut machine = program.machine(id);
+        machine.set_program(move |builder| program.adjust(builder).join([&contact]));
+        let node = machine.start().await;
+        let change = Change::Add { node: id, address: machine.address(), standing: Standing::Learner };
         self.operator().change(change, None, drop).await.unwrap();
-        Site { node, address, data, program: self.program }
+        Site { node, machine, program }
     }
 
     pub fn operator(&self) -> Operator {
-        operate([&self.address]).with_timeout(LONG)
+        self.machine.operator()
     }
 
     pub fn cluster(&self) -> Cluster {
-        Cluster::new(Arc::new(GrpcTransport::new()), vec![self.address.clone()], LONG)
+        Cluster::new(Arc::new(GrpcTransport::new()), vec![self.machine.address()], LONG)
     }
 
     pub fn till(&self) -> Client<Service> {
@@ -182,24 +183,10 @@ impl Site {
         backup.groups.into_iter().map(|group| group.snapshot).collect()
     }
 
-    pub async fn stop(self) {
-        self.node.shutdown().await;
-        assert!(!self.data.path().join("aside").exists(), "a replica was repaired");
+    pub async fn stop(mut self) {
+        self.machine.stop().await;
+        assert!(!self.machine.has_replaced_data(), "a replica was repaired");
     }
-}
-
-pub fn import(id: u64, address: &str, files: &[PathBuf]) -> TempDir {
-    let new = Import {
-        cluster: ClusterId(random_u64()),
-        cluster_name: "till".to_owned(),
-        node: id,
-        incarnation: random_u64(),
-        address: address.to_owned(),
-        model: Model::StateMachine,
-    };
-    let data = temporary();
-    import_groups(&ReadOnlyDisk, files, Arc::new(RealDisk), data.path(), &new).unwrap();
-    data
 }
 
 pub fn temporary() -> TempDir {

@@ -1,12 +1,12 @@
 //! PostgreSQL as it runs in production. `.ci/run servers` runs these tests.
 
 use std::fs;
-use std::process::Child;
 use std::time::Duration;
 
 use lovebird::feeds::FIRST;
 use lovebird::feeds::conformance::check;
 use lovebird_tests::harness::ports;
+use lovebird_tests::harness::process::Process;
 use lovebird_tests::in_memory::{Cluster, LONG, steady, until};
 
 use super::servers::PostgresServer;
@@ -63,14 +63,6 @@ async fn each_sslmode_checks_what_libpq_checks() {
     assert_eq!(in_postgres(&server).await[&0], [7; 4]);
 }
 
-struct PgBouncer(Child);
-
-impl Drop for PgBouncer {
-    fn drop(&mut self) {
-        self.0.kill().and_then(|()| self.0.wait()).unwrap();
-    }
-}
-
 #[tokio::test]
 #[ignore = "needs PostgreSQL and PgBouncer"]
 async fn the_sink_conforms_behind_a_pool_of_transactions() {
@@ -83,7 +75,7 @@ async fn the_sink_conforms_behind_a_pool_of_transactions() {
     );
     fs::write(server.folder().join("head.ini"), settings).unwrap();
     let line = "echo postgres = host=127.0.0.1 port=$PGPORT user=test | cat head.ini - >pool.ini; exec /usr/sbin/pgbouncer pool.ini";
-    let _pool = PgBouncer(server.shell(line).spawn().unwrap());
+    let _pool = Process::spawn(&mut server.shell(line));
     until("PgBouncer listens", || std::net::TcpStream::connect(("127.0.0.1", port)).ok()).await;
     let url = format!("postgres://test@127.0.0.1:{port}/postgres");
     check(&Store(|| postgres(&url), async || in_postgres(&server).await, Some(BAD))).await;

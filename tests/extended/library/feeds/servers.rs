@@ -3,13 +3,13 @@
 use std::os::unix::fs::{MetadataExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use lovebird_postgres::tokio_postgres::{Client, NoTls, connect};
 use lovebird_tests::harness::ports;
+use lovebird_tests::harness::process::{Process, Signal};
 use lovebird_tests::in_memory::LONG;
-use rustix::process::{Pid, Signal, kill_process};
 
 /// The server refuses to run as root.
 const NOBODY: u32 = 65534;
@@ -17,7 +17,7 @@ const NOBODY: u32 = 65534;
 pub struct PostgresServer {
     folder: tempfile::TempDir,
     port: u16,
-    process: Option<Child>,
+    process: Option<Process>,
 }
 
 impl PostgresServer {
@@ -65,25 +65,17 @@ impl PostgresServer {
 
     pub async fn start(&mut self) {
         let mut command = self.command("postgres");
-        command.args([
-            "-h",
-            "127.0.0.1",
-            "-k",
-            "",
-            "-p",
-            &self.port.to_string(),
-            "-c",
-            "shared_buffers=16MB",
-        ]);
-        self.process = Some(command.stderr(Stdio::null()).spawn().unwrap());
+        command.args(["-h", "127.0.0.1", "-k", "", "-p", &self.port.to_string()]);
+        command.args(["-c", "shared_buffers=16MB"]).stderr(Stdio::null());
+        self.process = Some(Process::spawn(&mut command));
         self.client().await;
     }
 
     /// Ends all its processes at once, without a checkpoint. The next start recovers as after a crash.
     pub fn crash(&mut self) {
         if let Some(mut process) = self.process.take() {
-            kill_process(Pid::from_child(&process), Signal::QUIT).unwrap();
-            process.wait().unwrap();
+            process.signal(Signal::QUIT);
+            process.wait();
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! `LOVEBIRD_FEEDS_SECONDS` sets the duration, and `LOVEBIRD_SEED` the faults. The nodes run this test program.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -37,12 +38,10 @@ impl Setup {
     }
 
     fn spawn(&self, id: u64, replaces: bool) -> Process {
-        let program = std::env::current_exe().unwrap().display().to_string();
-        let variable = format!("{VARIABLE}={}", serde_json::json!((self, id, replaces)));
-        let arguments =
-            [&variable, &program, "--ignored", "--nocapture", "three_linked_names_and_three_sinks"]
-                .map(str::to_owned);
-        Process::start(Path::new("/usr/bin/env"), &arguments, &self.folder.join(format!("{id}.log")))
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.env(VARIABLE, serde_json::json!((self, id, replaces)).to_string());
+        command.args(["--ignored", "--nocapture", "three_linked_names_and_three_sinks"]);
+        Process::logged(&mut command, &self.folder.join(format!("{id}.log")))
     }
 
     async fn serve(self, id: u64, replaces: bool) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lovebird::feeds::{FIRST, Feed, FeedOperator, InMemory, events, link_replies};
-use lovebird::tables::{self, Table, TableClient};
+use lovebird::tables::{self, TableClient};
 use lovebird::testing::Cluster;
 use lovebird::{NoService, OnDisk, Read};
 use lovebird_sqlite::View;
@@ -12,6 +12,7 @@ use wallet::AnyWallet;
 use wallet::{Balance, Command, Payment, Reply, WALLETS, in_memory, on_sqlite};
 
 use crate::reshapes::site::{balance, deposit, done, on_disk, pay};
+use lovebird_tests::services::counts::Owners;
 use lovebird_tests::services::shop::{Ledger, Shop, numbers_in, sales, sell};
 
 const NAMES: [&str; 5] = ["ada", "bob", "cyd", "dan", "eve"];
@@ -118,20 +119,19 @@ async fn a_link_begins_with_one_state_even_if_its_node_dies() {
 
 #[tokio::test(start_paused = true)]
 async fn a_link_begins_with_the_rows_of_a_table() {
-    type Numbers = Table<u64, u64>;
     let cluster =
-        Cluster::new(1, |_| Numbers::default()).with_groups("copy", 2, |_| Shop::default()).started().await;
+        Cluster::new(1, |_| Owners::default()).with_groups("copy", 2, |_| Shop::default()).started().await;
     let table = TableClient::from(cluster.client().with_timeout(LONG));
-    for (key, value) in [(1, 10), (2, 20), (3, 30), (2, 21)] {
-        table.put(&key, &value).await.unwrap();
+    for (key, value) in [("a", 10), ("b", 20), ("c", 30), ("b", 21)] {
+        table.put(key, &value).await.unwrap();
     }
-    table.delete(&1).await.unwrap();
-    let link = tables::changes::<Numbers>(FIRST)
+    table.delete("a").await.unwrap();
+    let link = tables::changes::<Owners>(FIRST)
         .link::<Shop, _>("copy", "copy", |change| change.value.map(|value| sell([value])));
     let mut cluster = with_feed(cluster, link);
     restart_all(&mut cluster).await;
     cluster.feeds_delivered().await;
-    table.put(&4, &40).await.unwrap();
+    table.put("d", &40).await.unwrap();
     restart_all(&mut cluster).await;
     cluster.feeds_delivered().await;
     assert_eq!(copied(&cluster).await, [21, 30, 40]);

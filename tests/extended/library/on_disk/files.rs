@@ -7,10 +7,11 @@ use std::sync::Arc;
 use lovebird::{KeyBudgets, Model, OnceKey, Options, Read, Stopped, operate, remove_data};
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::node::formation::IfEmpty;
-use lovebird_storage::rescue::{Import, Join, import, rescue, survey};
+use lovebird_storage::rescue::{Join, import, rescue, survey};
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{ALL, Cluster, steady, stop_reason};
+use lovebird_tests::real_node::{new_cluster, save};
 
 use super::till::*;
 use crate::promises::data::unpack as copy;
@@ -31,23 +32,11 @@ async fn purge(cluster: &Cluster<Service>, index: u64) {
 
 /// Returns the log index of the backup.
 async fn export(cluster: &Cluster<Service>, file: &Path) -> u64 {
-    let (mut export, mut pieces) = (operate([cluster.address(1)]).export().await.unwrap(), Vec::new());
-    while let Some(piece) = export.next().await {
-        pieces.push(piece.unwrap());
-    }
-    fs::write(file, pieces.iter().flat_map(|piece| piece.bytes.to_vec()).collect::<Vec<_>>()).unwrap();
-    pieces[0].index
+    save(operate([cluster.address(1)]).export().await.unwrap(), file).await
 }
 
 fn restore(cluster: &Cluster<Service>, file: &Path, data: &Path) -> Result<(), String> {
-    let new = Import {
-        cluster: ClusterId(lovebird_core::ports::runtime::random_u64()),
-        cluster_name: "test".to_owned(),
-        node: 1,
-        incarnation: 8,
-        address: cluster.address(1),
-        model: Model::StateMachine,
-    };
+    let new = new_cluster("test", 1, cluster.address(1), Model::StateMachine);
     import(&ReadOnlyDisk, file, Arc::new(RealDisk), data, &new).map(drop).map_err(|error| error.to_string())
 }
 

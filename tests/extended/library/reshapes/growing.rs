@@ -1,18 +1,16 @@
 //! Three processes of the wallet grow from memory to eight groups on disk, under retrying clients and with kills in each step.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use lovebird_sqlite::rusqlite::Connection;
-use lovebird_tests::harness::http::Http;
 use lovebird_tests::harness::process::Process;
 use lovebird_tests::harness::wait::{until, within};
-use lovebird_tests::harness::{ports, program};
+use lovebird_tests::harness::{Cluster, Http, program};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use wallet::{Command, Payment};
 
 use super::site::{deposit, pay};
@@ -20,53 +18,44 @@ use crate::feeds::servers::PostgresServer;
 
 const NAMES: [&str; 8] = ["ada", "bob", "cyd", "dan", "eve", "fay", "gus", "hal"];
 const DEPOSIT: u32 = 1_000_000_000;
-const SHAPES: [&[&str]; 4] = [&["--in-memory"], &["--groups=1"], &["--groups=4"], &["--groups=8"]];
+const SHAPES: [&str; 4] = ["--in-memory", "--groups=1", "--groups=4", "--groups=8"];
+const PROGRAM: &str = "reported_wallet";
 
 /// All shapes use the same addresses, and each has its own data directories.
 struct Deployment {
-    folder: TempDir,
-    raft: [String; 3],
-    http: [Http; 3],
+    folder: PathBuf,
+    http: Vec<Http>,
     sink: String,
 }
 
 impl Deployment {
-    fn data(&self, shape: usize, id: usize) -> PathBuf {
-        self.folder.path().join(format!("shape-{shape}/{id}"))
+    fn data(&self, shape: usize, id: u64) -> PathBuf {
+        self.folder.join(format!("shape-{shape}/{id}"))
     }
 
-    fn run(&self, log: &str, command: &str, shape: usize, id: usize, flags: &[String]) -> Process {
-        let common = [format!("--data={}", self.data(shape, id).display()), format!("--sink={}", self.sink)];
-        let shape = SHAPES[shape].iter().map(ToString::to_string);
-        let arguments: Vec<String> =
-            [command.to_owned()].into_iter().chain(common).chain(shape).chain(flags.to_vec()).collect();
-        Process::start(&program::named("reported_wallet"), &arguments, &self.folder.path().join(log))
-    }
-
-    fn node(&self, shape: usize, id: usize) -> Process {
-        let mut flags = vec![
-            format!("--id={id}"),
-            format!("--raft={}", self.raft[id - 1]),
-            format!("--http={}", self.http[id - 1].address()),
-        ];
-        flags.extend((1..).zip(&self.raft).map(|(id, address)| format!("--peer={id}={address}")));
-        flags.extend((shape > 0).then(|| "--auto-join".to_owned()));
-        self.run(&format!("node-{shape}-{id}.log"), "node", shape, id, &flags)
+    fn flags(&self, shape: usize) -> String {
+        format!("--sink={} {}", self.sink, SHAPES[shape])
     }
 
     /// Returns when all three nodes are ready.
-    fn start(&self, shape: usize) -> [Process; 3] {
-        let nodes = [1, 2, 3].map(|id| self.node(shape, id));
-        for (http, node) in self.http.iter().zip(&nodes) {
-            let is_ready = || http.get("/ready").is_ok_and(|reply| reply.status == 200).then_some(());
-            assert!(within(Duration::from_secs(120), is_ready).is_some(), "{}", node.output());
+    fn start(&self, cluster: &mut Cluster, shape: usize) {
+        for node in &mut cluster.nodes {
+            node.data = self.data(shape, node.id);
+            node.set_flags(&self.flags(shape));
+            node.flags.extend((shape > 0).then(|| "--auto-join".to_owned()));
+            node.start();
         }
-        nodes
+        for node in &cluster.nodes {
+            within(Duration::from_secs(120), || node.is_ready().then_some(())).expect("the node is ready");
+        }
     }
 
-    fn reshape(&self, shape: usize, attempt: usize) -> Process {
-        let flags = self.raft.clone().map(|address| format!("--node={address}"));
-        self.run(&format!("reshape-{shape}-{attempt}.log"), "reshape", shape, 1, &flags)
+    fn reshape(&self, cluster: &Cluster, shape: usize, attempt: usize) -> Process {
+        let nodes: String = cluster.nodes.iter().map(|node| format!(" --node={}", node.raft)).collect();
+        let data = self.data(shape, 1);
+        let line = format!("reshape --cluster=test --data={} {}{nodes}", data.display(), self.flags(shape));
+        let output = self.folder.join(format!("reshape-{shape}-{attempt}.log"));
+        Process::start(program::named(PROGRAM), line.split_whitespace(), &output)
     }
 
     /// Repeats a request at all nodes until one of them has answered it.
@@ -125,29 +114,28 @@ fn run_until(mut reshape: Process, line: &str) -> Process {
 }
 
 /// Kills the reshape in each of its steps, together with a node. Then lets it finish while a further node dies.
-fn reshape_with_kills(deployment: &Deployment, shape: usize, nodes: &mut [Process; 3]) {
+fn reshape_with_kills(deployment: &Deployment, shape: usize, cluster: &mut Cluster) {
     for step in 1..=6 {
         let line = format!("Step {} of 5", if step == 6 { 3 } else { step });
-        let mut reshape = run_until(deployment.reshape(shape, step), &line);
+        let mut reshape = run_until(deployment.reshape(cluster, shape, step), &line);
         if reshape.output().contains("or has begun another one") {
             // The last order of the killed reshape has arrived late.
-            reshape = run_until(deployment.reshape(shape, 10 + step), &line);
+            reshape = run_until(deployment.reshape(cluster, shape, 10 + step), &line);
         }
         if step > 1 && reshape.output().contains("choose an empty one") {
             // The last kill has come too late.
             return;
         }
         assert!(reshape.output().contains(&line), "{}", reshape.output());
-        let victim = step % 3;
+        let victim = &mut cluster.nodes[step % 3];
         if step < 6 {
             reshape.kill();
         }
-        nodes[victim].kill();
-        nodes[victim] = deployment.node(shape - 1, victim + 1);
+        victim.kill();
+        victim.start();
         if step == 1 {
             // The first stop needs all members.
-            let is_ready = || deployment.http[victim].get("/ready").is_ok_and(|reply| reply.status == 200);
-            until("the node is back", || is_ready().then_some(()));
+            victim.wait_for_readiness(200);
         } else if step == 6 {
             let status = within(Duration::from_secs(180), || reshape.ended()).unwrap();
             assert!(status.success(), "{}", reshape.output());
@@ -156,13 +144,13 @@ fn reshape_with_kills(deployment: &Deployment, shape: usize, nodes: &mut [Proces
 }
 
 /// `reported` returns the amounts in the sink, in their order.
-fn grow(sink: impl FnOnce(&TempDir) -> String, reported: impl Fn(&str) -> Vec<u32>) {
-    let folder = tempfile::tempdir().unwrap();
-    let (raft, http) =
-        ([(); 3].map(|()| ports::free_address()), [(); 3].map(|()| Http::new(ports::free_address())));
-    let deployment = Deployment { sink: sink(&folder), folder, raft, http };
+fn grow(sink: impl FnOnce(&Path) -> String, reported: impl Fn(&str) -> Vec<u32>) {
+    let mut cluster = Cluster::of(PROGRAM, 3, &[]);
+    let folder = cluster.directory().to_owned();
+    let http = cluster.nodes.iter().map(|node| node.http.clone()).collect();
+    let deployment = Deployment { sink: sink(&folder), folder, http };
     let (is_over, is_given_up, count) = (AtomicBool::new(false), AtomicBool::new(false), AtomicU32::new(0));
-    let mut nodes = deployment.start(0);
+    deployment.start(&mut cluster, 0);
     for name in NAMES {
         deployment.send(name, &deposit(name, DEPOSIT), &is_given_up);
     }
@@ -188,9 +176,9 @@ fn grow(sink: impl FnOnce(&TempDir) -> String, reported: impl Fn(&str) -> Vec<u3
         let _alarm = Alarm(&is_given_up);
         for shape in 1..SHAPES.len() {
             let_clients_work();
-            reshape_with_kills(&deployment, shape, &mut nodes);
-            nodes.iter_mut().for_each(Process::kill);
-            nodes = deployment.start(shape);
+            reshape_with_kills(&deployment, shape, &mut cluster);
+            cluster.kill_all();
+            deployment.start(&mut cluster, shape);
         }
         let_clients_work();
         is_over.store(true, Ordering::Relaxed);
@@ -230,7 +218,7 @@ const AMOUNTS: &str = "SELECT cents FROM payments ORDER BY cents";
 #[ignore = "slow"]
 fn each_payment_counts_once_through_three_reshapes_with_kills() {
     grow(
-        |folder| folder.path().join("report.db").display().to_string(),
+        |folder| folder.join("report.db").display().to_string(),
         |path| {
             let db = Connection::open(path).unwrap();
             db.prepare(AMOUNTS)

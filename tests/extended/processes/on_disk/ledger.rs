@@ -4,15 +4,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use lovebird_tests::harness::{Cluster, Http, Node, program, until};
+use lovebird_tests::harness::{Cluster, Http, Node, until};
 use serde_json::json;
 
 /// A stopped cluster whose nodes purge their logs early.
 pub fn cluster(size: u64, store: &str) -> Cluster {
     let flags = ["--store", store, "--snapshot-records", "30", "--keep-records", "5"];
-    let mut cluster = Cluster::stopped_shared(size, &flags);
-    cluster.nodes.iter_mut().for_each(|node| node.program = program::named("ledger"));
-    cluster
+    Cluster::of("ledger", size, &flags)
 }
 
 /// What is in a folder, if it still exists.

@@ -11,7 +11,7 @@ use lovebird_redb::redb::{
     Database, Key, MultimapTableDefinition, ReadableMultimapTable, ReadableTable, ReadableTableMetadata,
     RepairSession, TableDefinition, TableError, TypeName, Value,
 };
-use lovebird_tests::harness::{Cluster, program};
+use lovebird_tests::harness::Cluster;
 use serde_json::json;
 use tempfile::{TempDir, tempdir};
 
@@ -210,9 +210,8 @@ fn a_service_cannot_reach_the_notes() -> Result<()> {
 
 #[test]
 fn the_shop_of_the_guide_keeps_its_stock_through_a_kill() {
-    let mut cluster = Cluster::stopped_shared(1, &[]);
+    let mut cluster = Cluster::of("shop", 1, &[]);
     let node = cluster.node(1);
-    node.program = program::named("shop");
     let http = node.http.clone();
     let post = |path: &str, body: serde_json::Value| {
         let reply = http.post(&format!("{path}?timeout_ms=30000"), body.to_string()).unwrap();

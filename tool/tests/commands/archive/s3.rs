@@ -13,7 +13,7 @@ use lovebird_tests::harness::process::Process;
 use lovebird_tests::harness::{Cluster, ports, until};
 
 use super::{FOLLOW, catch_up, destroy, import, start_alone, stop};
-use crate::support::{ToolOutput, at, finish};
+use crate::support::{ToolOutput, at, finish, run_program};
 
 const USER: &str = "tester";
 const SECRET: &str = "only-for-this-test";
@@ -48,8 +48,7 @@ impl Server {
     }
 
     fn spawn(&self, line: &str, log: &str) -> Process {
-        let arguments: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-        Process::start("env".as_ref(), &arguments, &self.folder.join(log))
+        Process::start("env", line.split_whitespace(), &self.folder.join(log))
     }
 
     fn request(&self, method: &str, path: &str) -> Option<String> {
@@ -79,9 +78,7 @@ impl Server {
     }
 
     fn tool(&self, settings: &str, arguments: &str) -> ToolOutput {
-        let mut command = Command::new("env");
-        command.args(self.tool_line(settings, arguments).split_whitespace());
-        finish(command)
+        run_program("env", &self.tool_line(settings, arguments))
     }
 
     fn follow(&self, cluster: &Cluster, flags: &str, log: &str) -> Process {

@@ -4,16 +4,17 @@ use std::fs;
 
 use lovebird::feeds::commands;
 use lovebird_tests::harness::until;
+use lovebird_tests::in_memory::HookedSum;
 use serde_json::json;
 
-use super::nodes::{Nodes, Sum, column};
+use super::nodes::{Nodes, column};
 use crate::support::{json, run};
 
 #[test]
 #[ignore = "slow"]
 fn a_name_is_deleted_after_its_feed_and_stays_deleted_in_a_restore_and_a_rescue() {
     let mut nodes = Nodes::start_with(1, 2, |_, builder| {
-        builder.feed(commands::<Sum>("orders").link_to_first::<Sum, _>("total", Some))
+        builder.feed(commands::<HookedSum>("orders").link_to_first::<HookedSum, _>("total", Some))
     });
     nodes.fill("orders");
     until("the feed runs", || (nodes.json("feeds")["feeds"][0]["cursor"] == 1).then_some(()));

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 
 use lovebird::Read;
 use lovebird_tests::harness::{WAIT_TIMEOUT, until};
+use lovebird_tests::in_memory::HookedSum;
 use serde_json::{Value, json};
 
-use super::nodes::{Nodes, Sum, column};
+use super::nodes::{Nodes, column};
 use crate::support::{files, json, json_lines, run};
 
 fn import(nodes: &Nodes, backup: &Path) -> String {
@@ -184,7 +185,7 @@ fn after_a_restore_a_running_client_finds_its_own_groups_or_fails() {
         |nodes: &Nodes, name| nodes.tool(&format!("groups create {name} --machine orders --count 1")).done();
     create(&nodes, "alice");
     let [orders, alice] = ["orders", "alice"].map(|name| {
-        let connecting = lovebird::connect_groups::<Sum>("test", [nodes.cluster.address(1)], name);
+        let connecting = lovebird::connect_groups::<HookedSum>("test", [nodes.cluster.address(1)], name);
         nodes.runtime.block_on(connecting).unwrap().with_timeout(WAIT_TIMEOUT).group(0)
     });
     nodes.runtime.block_on(alice.propose(5)).unwrap();

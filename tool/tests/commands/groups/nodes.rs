@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use lovebird::testing::Cluster;
-use lovebird::{Context, GroupClient, Health, Node, NodeBuilder, Options, Read, StateMachine};
+use lovebird::{GroupClient, Health, Node, NodeBuilder, Options, Read};
 use lovebird_tests::harness::{WAIT_TIMEOUT, ports, until};
+use lovebird_tests::in_memory::{HookedSum, ServiceCall};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
@@ -15,41 +16,15 @@ use crate::support::{ToolOutput, json, run};
 /// A command that stops the replica on node 2, and no other.
 pub(crate) const PANIC_ON_NODE_2: u64 = 1 << 40;
 
-/// Adds numbers.
-pub(crate) struct Sum {
-    node: u64,
-    sum: u64,
-}
-
-impl StateMachine for Sum {
-    type Command = u64;
-    type Reply = u64;
-    type Query = ();
-    type Answer = u64;
-    type Snapshot = u64;
-
-    fn apply(&mut self, _: &Context, number: u64) -> u64 {
-        assert!((self.node, number) != (2, PANIC_ON_NODE_2), "the test stops this replica");
-        self.sum += number;
-        self.sum
-    }
-
-    fn query(&self, _: &Context, (): ()) -> u64 {
-        self.sum
-    }
-
-    fn snapshot(&self, _: u32) -> u64 {
-        self.sum
-    }
-
-    fn restore(&mut self, _: u32, sum: u64) {
-        self.sum = sum;
-    }
+fn sum(node: u64) -> HookedSum {
+    HookedSum::factory(|node, call| {
+        assert!((node, call) != (2, ServiceCall::Apply(PANIC_ON_NODE_2)), "the test stops this replica");
+    })(node)
 }
 
 /// Lets a test without a runtime use a cluster with the name `orders`, and runs the tool on it.
 pub(crate) struct Nodes {
-    pub(crate) cluster: Cluster<Sum>,
+    pub(crate) cluster: Cluster<HookedSum>,
     pub(crate) runtime: Runtime,
     directory: TempDir,
 }
@@ -59,15 +34,15 @@ impl Nodes {
     pub(crate) fn start_with(
         size: u64,
         count: u32,
-        adjust: impl Fn(u64, NodeBuilder<Sum>) -> NodeBuilder<Sum> + Send + Sync + 'static,
+        adjust: impl Fn(u64, NodeBuilder<HookedSum>) -> NodeBuilder<HookedSum> + Send + Sync + 'static,
     ) -> Nodes {
         // Two threads for each node. With fewer, a busy machine delays the heartbeats of all nodes at once.
         let runtime = Builder::new_multi_thread().worker_threads(10).enable_all().build().unwrap();
         let directory = tempfile::tempdir().unwrap();
-        let cluster = Cluster::new(size, |node| Sum { node, sum: 0 })
+        let cluster = Cluster::new(size, sum)
             .with_options(Options { election: Duration::from_secs(1), ..Options::default() })
             .on_machine(directory.path().to_owned(), ports::free_address, move |node, builder| {
-                adjust(node, builder.groups("orders", count, move |_| Sum { node, sum: 0 }))
+                adjust(node, builder.groups("orders", count, move |_| sum(node)))
             });
         Nodes { cluster: runtime.block_on(cluster.started()), runtime, directory }
     }
@@ -148,9 +123,9 @@ impl Nodes {
         });
     }
 
-    fn client(&self, name: &str) -> GroupClient<Sum> {
+    fn client(&self, name: &str) -> GroupClient<HookedSum> {
         let node = self.cluster.nodes.values().next().unwrap();
-        self.runtime.block_on(node.groups::<Sum>(name)).unwrap().with_timeout(WAIT_TIMEOUT)
+        self.runtime.block_on(node.groups::<HookedSum>(name)).unwrap().with_timeout(WAIT_TIMEOUT)
     }
 
     /// Adds a number in one group, and returns the new sum.

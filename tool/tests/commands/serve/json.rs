@@ -9,8 +9,8 @@ use super::*;
 /// The first messages of a stream, and the id of the last one.
 fn events(cluster: &Cluster, id: u64, after: &str, count: usize) -> (Vec<Value>, String) {
     let (url, header) = (format!("{}/events", cluster.http(id).address()), format!("Last-Event-ID: {after}"));
-    let mut stream = curl().args(["-N", &url, "-H", &header]).stdout(Stdio::piped()).spawn().unwrap();
-    let (lines, mut last) = (BufReader::new(stream.stdout.take().unwrap()).lines(), String::new());
+    let mut stream = Process::spawn(curl().args(["-N", &url, "-H", &header]).stdout(Stdio::piped()));
+    let (lines, mut last) = (BufReader::new(stream.stdout()).lines(), String::new());
     let lines = lines
         .map(Result::unwrap)
         .inspect(|line| last = line.strip_prefix("id: ").unwrap_or(&last).to_owned());
@@ -18,7 +18,6 @@ fn events(cluster: &Cluster, id: u64, after: &str, count: usize) -> (Vec<Value>,
         .filter_map(|line| serde_json::from_str(line.strip_prefix("data: ")?).ok())
         .take(count)
         .collect();
-    stream.kill().and_then(|()| stream.wait()).unwrap();
     (messages, last)
 }
 
@@ -131,7 +130,7 @@ fn the_curl_and_the_python_of_the_guide_work() {
         format!("--http-port={http}"),
         format!("--raft-port={raft}"),
     ];
-    let mut launcher = Process::start(&program::named("guide"), &flags, &folder.path().join("output"));
+    let mut launcher = Process::start(program::named("guide"), flags, &folder.path().join("output"));
     until("the nodes run", || launcher.output().contains("curl").then_some(()));
     let pages = [
         include_str!("../../../../docs/guide/first-service.md"),
@@ -171,13 +170,9 @@ fn streams_leave_connections_for_other_requests() {
     start(&mut cluster);
     assert_eq!(post(&cluster, 1, "/commands", "", &create(1).to_string()).0, 200);
     assert_eq!(cluster.http(1).get(&format!("/events?key={}", show(1))).unwrap().status, 400);
-    let mut stream = curl()
-        .args(["-N", &format!("{}/events", cluster.http(1).address())])
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    BufReader::new(stream.stdout.as_mut().unwrap()).fill_buf().unwrap();
+    let url = format!("{}/events", cluster.http(1).address());
+    let mut stream = Process::spawn(curl().args(["-N", &url]).stdout(Stdio::piped()));
+    BufReader::new(stream.stdout()).fill_buf().unwrap();
     let statuses = ["/events", "/health"].map(|path| cluster.http(1).get(path).unwrap().status);
-    stream.kill().and_then(|()| stream.wait()).unwrap();
     assert_eq!(statuses, [503, 200]);
 }

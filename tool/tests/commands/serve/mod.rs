@@ -21,18 +21,12 @@ fn stopped(size: u64) -> Cluster {
 }
 
 fn stopped_with(name: &str, size: u64) -> Cluster {
-    let mut cluster = Cluster::stopped_shared(size, &FLAGS);
-    cluster.nodes.iter_mut().for_each(|node| node.program = program::named(name));
-    cluster
+    Cluster::of(name, size, &FLAGS)
 }
 
 fn start(cluster: &mut Cluster) {
     cluster.start_all();
-    cluster.ids().into_iter().for_each(|id| ready(cluster, id));
-}
-
-fn ready(cluster: &Cluster, id: u64) {
-    until("the node is ready", || cluster.http(id).get("/ready").ok().filter(|reply| reply.status == 200));
+    cluster.nodes.iter().for_each(|node| node.wait_for_readiness(200));
 }
 
 fn curl() -> Command {

@@ -21,8 +21,8 @@ fn start_with(cluster: &mut Cluster, variables: &[&str]) {
         format!("LOVEBIRD_PEER=\"1={}\"", node.raft),
     ]);
     arguments.extend(variables.iter().copied().chain(node.program.to_str()).map(String::from));
-    node.process = Some(Process::start("sh".as_ref(), &arguments, &node.output));
-    ready(cluster, 1);
+    node.process = Some(Process::start("sh", &arguments, &node.output));
+    node.wait_for_readiness(200);
 }
 
 #[test]

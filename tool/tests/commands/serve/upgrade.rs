@@ -21,7 +21,7 @@ fn a_command_gains_a_field_in_a_rolling_upgrade() {
         assert!(node.terminate().success());
         node.flags.push("--new-build".to_owned());
         node.start();
-        ready(&cluster, id.into());
+        cluster.node(id.into()).wait_for_readiness(200);
     }
     until("version 2 is in force", || (post(&cluster, 1, "/commands", "", &noted(1)).0 == 200).then_some(()));
     for (number, note) in [(100, ""), (205, ""), (311, ""), (1, "new")] {

@@ -44,7 +44,7 @@ impl Certificates {
     /// Makes the node use its certificate from its next start on.
     pub(crate) fn give_to(&self, cluster: &mut Cluster, id: u64, more_flags: &str) {
         let flags = format!("{} --election-ms 1000 {more_flags}", self.flags(&format!("node-{id}")));
-        cluster.node(id).flags = flags.split_whitespace().map(str::to_owned).collect();
+        cluster.node(id).set_flags(&flags);
     }
 }
 
