@@ -192,11 +192,13 @@ impl Cluster {
         })
     }
 
-    /// Retries a command at node `id` until it is acknowledged. The command must be safe to execute twice.
+    /// Retries a command at node `id` until it is acknowledged. After a timeout, it may take effect twice.
     #[track_caller]
     pub fn propose_with_retries(&self, id: u64, statement: &str) -> (u64, i64) {
+        // Only `+=0` and `*=0` are safe to repeat. Any other command waits for the node's answer, however busy the machine is.
+        let timeout = if statement.ends_with("=0") { Duration::from_secs(2) } else { LONG };
         until(&format!("node {id} carries out {statement}"), || {
-            let reply = self.http(id).statement_within(statement, Duration::from_secs(2)).ok()?;
+            let reply = self.http(id).statement_within(statement, timeout).ok()?;
             (!matches!(reply.status, 503 | 504)).then(|| reply.ok())
         })
     }
