@@ -103,7 +103,7 @@ async fn the_archive_is_restored() {
     let root = tempfile::tempdir().unwrap();
     let folder = |name| {
         fs::create_dir_all(root.path().join(name)).unwrap();
-        Folder::new(Arc::new(RealDisk), &root.path().join(name))
+        Folder::new(Arc::new(RealDisk), root.path().join(name))
     };
     unpack(&fixture("archive"), &root.path().join("archive"));
     let archive = Arc::new(folder("archive"));

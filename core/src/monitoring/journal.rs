@@ -95,7 +95,7 @@ mod tests {
             let mut sample = Sample {
                 health: Health::Ready,
                 is_member: true,
-                silences: [(2, Duration::ZERO)].into(),
+                silences: [(2, Duration::ZERO)].into_iter().collect(),
                 silence_max: Duration::from_secs(1),
                 longest_sync: Duration::ZERO,
                 slowness: None,
@@ -114,8 +114,9 @@ mod tests {
 
     #[test]
     fn a_peer_that_comes_and_goes_is_logged_once_a_minute() {
-        let (log, shown) =
-            run(101, |second, sample| sample.silences = [(2, Duration::from_secs(second % 2 * 5))].into());
+        let (log, shown) = run(101, |second, sample| {
+            sample.silences = [(2, Duration::from_secs(second % 2 * 5))].into_iter().collect()
+        });
         let expected = ["1: lost", "2: regained", "61: lost", "62: regained"];
         assert_eq!(log, expected.map(|line| format!("{line} contact with node 2")));
         assert_eq!(shown, 100);

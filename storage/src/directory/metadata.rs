@@ -222,6 +222,8 @@ fn run(number: &str, token: &str) -> Option<Run> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use lovebird_core::ports::metadata_store::Dispute;
 
     use super::*;
