@@ -167,6 +167,8 @@ impl Follower<'_> {
         check_obstacle(&look)?;
         let shelf = Shelf { place: self.place.clone(), name: timeline_of(&look) };
         let mut writer = Writer::open(shelf, scratch, self.report).await?;
+        // In a place that was emptied, the numbers have begun again.
+        self.own_point.borrow_mut().take_if(|(_, number)| *number > writer.number);
 
         let keep = self.settings.keep.unwrap_or(Duration::MAX);
         if self.failing_since.get().is_some() {

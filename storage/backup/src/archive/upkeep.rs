@@ -70,7 +70,9 @@ impl Upkeep {
             match self.shelf.read::<Plan>(PLANS, &name).await {
                 Err(error) if is_loss(&error) => {}
                 plan if number >= first_plan => needed.add(&plan?.tracks),
-                plan => outdated.extend(plan?.tracks.values().flat_map(Track::parts)),
+                Ok(plan) => outdated.extend(plan.tracks.values().flat_map(Track::parts)),
+                // No restore needs this plan, so it must not hold up the expiry. Its snapshots go after the next own point.
+                Err(_) => {}
             }
         }
 
