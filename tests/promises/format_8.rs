@@ -142,7 +142,7 @@ async fn the_backup_of_the_fixture_is_imported() {
     assert_whole(machine).await;
 }
 
-/// Needs the tool: run `cargo build --bin lovebird` first.
+/// Needs the tool: run `cargo build -p lovebird-tool` first.
 #[tokio::test]
 #[ignore = "writes the fixture, which must never change"]
 async fn create_the_fixture() {

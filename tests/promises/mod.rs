@@ -1,5 +1,5 @@
 //! The two promises of each release: programs keep working, and data keeps opening. `.ci/promises` runs all checks that need more than
-//! `cargo test`. The releases are 0.2.0 (commit f63b0d3f), 0.2.1 (commit ed78cb42) and 0.2.2 (commit c6d1059e).
+//! `cargo test --workspace`. The releases are 0.2.0 (commit f63b0d3f), 0.2.1 (commit ed78cb42) and 0.2.2 (commit c6d1059e).
 //!
 //! | promise | check |
 //! |---|---|

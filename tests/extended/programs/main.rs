@@ -1,6 +1,7 @@
 //! The one program that holds the servers of all tests: `test-program ledger node --id 1 …`.
 //!
 //! A symbolic link with the name of a subcommand runs that subcommand. So a test can treat each server as a program of its own.
+//! The command that a launcher prints for a restart lacks the subcommand: put it in before `node`.
 #![allow(missing_docs, unreachable_pub)]
 
 mod bank;
