@@ -329,10 +329,12 @@ def mounts(tour: Tour) -> None:
         until_taken(tour, request)
     for request in (
         *(order, "POST /topics/orders {", "GET /topics/orders/events?from=1", "POST /topics/nothing 1"),
+        # Either shard may give the stream its first record. So this step comes while all records are puts.
+        "GET /tables/prices/events?from=1",
         *(price, "PUT /tables/prices/rows/tea {", "DELETE /tables/prices/rows/jam"),
         *(f"GET /tables/prices/rows{rest}" for rest in ("", "/tea", "/jam", "?after=a&limit=1", "?limit=0")),
         'POST /tables/prices/commands {"put":{"key":"tea","value":4}}',
-        *('POST /tables/prices/queries {"get":{"key":"tea"}}', "GET /tables/prices/events?from=1"),
+        'POST /tables/prices/queries {"get":{"key":"tea"}}',
         *(total, "POST /jobs/totals/queries 1", visit, 'POST /services/visits/queries "tea"'),
     ):
         tour.ask("http1", request)
