@@ -38,6 +38,12 @@ impl RecordId {
     pub(crate) fn of(header: &Header, index: u64) -> Self {
         RecordId { index, term: header.term, time: header.time }
     }
+
+    /// Its log index, if it is in the entry with this header.
+    pub fn index_in(self, header: &Header) -> Option<u64> {
+        let indexes = header.first_index..header.first_index + u64::from(header.record_count);
+        (indexes.contains(&self.index) && self == RecordId::of(header, self.index)).then_some(self.index)
+    }
 }
 
 /// The way in which a record has failed.
@@ -72,6 +78,13 @@ pub struct Verdict {
     pub(crate) failure: Option<FailureKind>,
     /// If an operator has decided without a full proof, any of these members may have applied the record.
     pub(crate) suspects: Vec<RaftId>,
+}
+
+impl Verdict {
+    /// Whether a member may have shown the record's effect before the skip.
+    pub fn is_risky(&self) -> bool {
+        !self.suspects.is_empty()
+    }
 }
 
 /// The skipped records of one group.

@@ -13,6 +13,7 @@
 
 mod answers;
 mod sources;
+mod risky_skips;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -52,6 +52,16 @@ impl Life {
         Life(cluster.0 ^ key_in_term(key, term))
     }
 
+    /// A [skip at a risk](super::calls::risky_skips) can undo a record that a backup has copied. So for a backup, it begins another life.
+    #[must_use]
+    pub fn after(self, risky_skips: &Verdicts) -> Life {
+        Life(
+            risky_skips
+                .keys()
+                .fold(self.0, |life, record| crate::format::directory::mix(life ^ record.index)),
+        )
+    }
+
     /// The life in which a snapshot was taken.
     pub fn of(snapshot: &SnapshotMeta) -> Life {
         Life::new(snapshot.cluster, snapshot.version_entry.cluster_key, snapshot.last.0)

@@ -235,6 +235,12 @@ macro_rules! table_of_calls {
                 /// One member's part of that.
                 replica_ends(route: Route, round: Round) -> Reply<NodeEnds>,
                     Replicate, REPEATABLE, "replica ends";
+                /// The records that an operator has skipped at a risk, as each of these nodes knows them. Older nodes are left out.
+                risky_skips(first: GroupId, nodes: Vec<NodeId>) -> Reply<Vec<(NodeId, GroupId, Verdicts)>>,
+                    Export, REPEATABLE, "risky skips";
+                /// One member's part of that.
+                own_risky_skips(route: Route) -> Reply<Vec<(GroupId, Verdicts)>>,
+                    Replicate, REPEATABLE, "own risky skips";
                 /// The first piece of the applied entries with the raft indexes `from` to `last`. `None` if the first one is purged.
                 export_entries(group: GroupId, life: Life, from: u64, last: u64) -> Reply<Option<Entries>>,
                     Export, ONCE, "export entries";
