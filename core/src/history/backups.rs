@@ -1,5 +1,6 @@
 //! What the backups in progress ask of a node: to keep history, and to delay new records. Both are in memory only, and expire. A node
-//! that forgets either makes a backup try again, and nothing worse.
+//! that forgets either makes a backup try again, and nothing worse. So a node that needs the room lets the holds *yield*: it ignores
+//! them until it has purged its logs.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -23,6 +24,7 @@ pub(crate) const DELAY_MAX: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(crate) struct Backups {
     holds: Mutex<SmallMap<u64, Held>>,
+    are_yielding: AtomicBool,
     /// The end of the delay of each cut.
     delays: Mutex<SmallMap<u64, Instant>>,
     /// Whether `delays` has an entry. It spares the leaders the lock.
@@ -52,6 +54,15 @@ impl Backups {
         let mut holds = lock(&self.holds);
         holds.retain(|_, held| Instant::now() < held.until);
         holds.values().map(|held| held.copied.get(&group).map_or(0, |last| last.saturating_add(1))).min()
+    }
+
+    /// Sets whether the holds yield.
+    pub(crate) fn set_yielding(&self, are_yielding: bool) {
+        self.are_yielding.store(are_yielding, Ordering::Relaxed);
+    }
+
+    pub(super) fn are_yielding(&self) -> bool {
+        self.are_yielding.load(Ordering::Relaxed)
     }
 
     /// Begins the delay of a cut. A repeated call does not prolong it.

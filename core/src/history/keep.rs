@@ -200,6 +200,19 @@ impl Keeper {
         self.past.log.bytes_from(base.next_entry()).saturating_sub(self.past.log.bytes_from(next))
     }
 
+    /// The room that it takes to keep the history from `oldest` on. The newest two snapshots stay anyway, and so do the entries after the
+    /// newest one, or after `outdated`.
+    fn held_bytes(&self, oldest: Base, outdated: Option<u64>) -> u64 {
+        let LivePast { log, snapshots, .. } = &*self.past;
+        let files = snapshots.list();
+        let first_kept = outdated.map_or(0, |last| last + 1).min(files.last().map_or(0, Base::next_entry));
+        let log_bytes = log
+            .bytes_from(oldest.next_entry())
+            .saturating_sub(log.bytes_from(first_kept.max(oldest.next_entry())));
+        let older = files.iter().rev().skip(2).filter(|file| file.next_entry() >= oldest.next_entry());
+        log_bytes + older.map(|file| file.file_bytes).sum::<u64>()
+    }
+
     /// The start of the oldest stretch within these limits.
     fn retained(&self, retention: Retention) -> Base {
         let mut stretches = self.stretches();

@@ -1,5 +1,5 @@
 //! Watches the [room](crate::ports::room) on the node's disk. A node that lacks room tells its operator and the other
-//! nodes, shortens its logs, and hands its leaderships to nodes that have room.
+//! nodes, keeps nothing for backups, shortens its logs, and hands its leaderships to nodes that have room.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,6 +25,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const HAND_OVERS_AT_ONCE: usize = 32;
 
 const ALARM: &str = "room";
+const BACKUP_ALARM: &str = "room for backups";
 
 impl<S> Node<S> {
     /// The ledger of this node's disk. Use it for large files of your own, such as uploads, so that they never
@@ -137,8 +138,13 @@ async fn tell_others(first: &Instance, shortage: Shortage) {
 async fn keep_relieving(first: Arc<Instance>, all: impl Fn() -> Vec<Arc<Servers>>) {
     while first.stop.get().is_none() {
         runtime::sleep(INTERVAL).await;
-        let Some(disk) = first.room.latest().filter(|disk| disk.free < 4 * disk.floor()) else { continue };
+        let Some(disk) = first.room.latest() else { continue };
         let all = all();
+        let spare_bytes = disk.free.saturating_sub(4 * disk.floor());
+        limit_backups(&first, &all, spare_bytes);
+        if spare_bytes > 0 {
+            continue;
+        }
         for servers in &all {
             shorten_log(&servers.instance, disk.floor() / all.len() as u64);
         }
@@ -146,6 +152,28 @@ async fn keep_relieving(first: Arc<Instance>, all: impl Fn() -> Vec<Arc<Servers>
             let handed: Vec<_> = some.iter().map(|servers| hand_over(&servers.instance)).collect();
             join_all(handed).await;
         }
+    }
+}
+
+/// Lets the holds of backups yield while they take more room than is still spare. So they are gone well before a command is refused.
+fn limit_backups(first: &Instance, all: &[Arc<Servers>], spare_bytes: u64) {
+    let held_by = |instance: &Instance| {
+        instance.history.keeper.bytes_only_for_backups(instance.snapshots.room.outdated())
+    };
+    let held_bytes: u64 = all.iter().map(|servers| held_by(&servers.instance)).sum();
+    let node = &first.history.node;
+    node.backups.set_yielding(held_bytes >= spare_bytes);
+    if let Some(extension) = node.extension.as_ref().filter(|_| spare_bytes == 0) {
+        extension.end_backup_holds();
+    }
+    if held_bytes > spare_bytes {
+        for servers in all {
+            servers.instance.replica.snapshot_due().notify_one();
+        }
+        let text = "a backup or an archive has fallen behind, and the disk has no room to keep the log for it: check `lovebird export`";
+        // The program's subscriber may panic. The monitor reports that.
+        let _ =
+            contain(|| first.replica.telemetry().raise_alarm(BACKUP_ALARM, text.to_owned(), REPORT_LIFETIME));
     }
 }
 

@@ -16,6 +16,9 @@ pub trait Extension: Send + Sync + 'static {
     /// from its start on, before each purge. Must not block.
     fn holds(&self, label: &str) -> Vec<Hold>;
 
+    /// Ends those holds that only a backup needs, because the disk is nearly full. Must not block.
+    fn end_backup_holds(&self) {}
+
     /// Answers an operator's question. The error is a sentence.
     async fn ask(&self, question: Bytes) -> Result<Bytes, String>;
 

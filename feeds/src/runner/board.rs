@@ -102,6 +102,10 @@ impl Board {
         }
     }
 
+    pub(super) fn end_backup_holds(&self) {
+        lock(&self.backups).clear();
+    }
+
     /// The holds on the group with this label. `feeds` are those of this node's program.
     pub(super) fn holds(&self, label: &str, feeds: &[Arc<Feed>], has_registry: bool) -> Vec<Hold> {
         let (source, number) = match label.split_once('/').map(|(name, number)| (name, number.parse())) {

@@ -379,6 +379,10 @@ impl Extension for Runner {
         }
     }
 
+    fn end_backup_holds(&self) {
+        self.board.end_backup_holds();
+    }
+
     async fn ask(&self, question: Bytes) -> Result<Bytes, String> {
         if question == job_operator::PREFIX {
             return Ok(job_operator::answer(self.host()?).await);

@@ -200,7 +200,7 @@ impl SnapshotManager {
                         let _ = request.done.send(Err(TransportError::Refused(refusal)));
                     }
                     // Old history must still go. That may free the space for the next attempt.
-                    if self.history.keeper.keeps_old_snapshots() && self.purge().await.is_err() {
+                    if self.purge().await.is_err() {
                         return;
                     }
                 }

@@ -20,7 +20,7 @@ impl LogRoom {
     }
 
     /// The entries up to this one stay only for the history, a feed or a slow follower. If no snapshot covers them, one is due.
-    pub(super) fn outdated(&self) -> Option<u64> {
+    pub(crate) fn outdated(&self) -> Option<u64> {
         *lock(&self.outdated)
     }
 

@@ -1,0 +1,53 @@
+//! What holds the log of a node whose disk is small.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use lovebird::{Options, ProposeError};
+use lovebird_core::ports::transport::backups::BackupHold;
+use lovebird_core::ports::transport::calls;
+use lovebird_tests::in_memory::{Cluster, steady};
+use lovebird_tests::services::shop::*;
+use tokio::time::sleep;
+
+const DISK_BYTES: u64 = 2 << 20;
+const COMMAND_BYTES: u64 = 8 << 10;
+
+fn small_node() -> Cluster<Shop> {
+    let options = Options { snapshot_records: 10, keep_records: 2, ..steady() };
+    let cluster = Cluster::new(1, Shop::for_node).with_options(options);
+    cluster.disk(1).set_size(Some(DISK_BYTES));
+    cluster
+}
+
+/// Begins or renews the hold of a backup that never copies anything.
+async fn hold(cluster: &Cluster<Shop>) {
+    let hold = BackupHold { backup: 7, copied: Some(BTreeMap::new()) };
+    calls::cut(&*cluster.node(1).endpoint(), 0, Some(hold), false).await.unwrap();
+}
+
+async fn write(cluster: &Cluster<Shop>, bytes: u64) -> Result<(), ProposeError> {
+    let client = cluster.client();
+    for number in 0..bytes / COMMAND_BYTES {
+        client.propose(Sell { padding: "x".repeat(COMMAND_BYTES as usize), ..sell([number]) }).await?;
+        sleep(Duration::from_millis(100)).await;
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stuck_backup_holds_the_log_only_while_that_costs_no_command() {
+    let cluster = small_node().started().await;
+    for round in 0..12 {
+        hold(&cluster).await;
+        write(&cluster, DISK_BYTES / 8).await.unwrap();
+        assert!(round > 1 || cluster.node(1).status().first == 1, "the hold has yielded too early");
+    }
+
+    // Once there is room, the same hold counts again.
+    cluster.disk(1).set_size(Some(10 * DISK_BYTES));
+    sleep(Duration::from_secs(3)).await;
+    let last = cluster.node(1).status().last;
+    write(&cluster, DISK_BYTES / 8).await.unwrap();
+    assert!(cluster.node(1).status().first <= last);
+}
