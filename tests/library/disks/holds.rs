@@ -51,3 +51,15 @@ async fn a_stuck_backup_holds_the_log_only_while_that_costs_no_command() {
     write(&cluster, DISK_BYTES / 8).await.unwrap();
     assert!(cluster.node(1).status().first <= last);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_hold_of_a_killed_tool_ends_within_a_minute() {
+    let cluster = small_node().started().await;
+    hold(&cluster).await;
+    write(&cluster, DISK_BYTES / 8).await.unwrap();
+    // The tool of release 0.2.2 pauses for 30 s between two renewals, and each may take 15 s.
+    sleep(Duration::from_secs(45)).await;
+    assert_eq!(cluster.node(1).status().first, 1);
+    sleep(Duration::from_secs(15)).await;
+    assert!(cluster.node(1).status().first > 1);
+}

@@ -12,8 +12,8 @@ use crate::format::position::key_in_term;
 use crate::format::skip::Verdicts;
 use crate::ports::snapshot_store::SnapshotMeta;
 
-/// A hold ends after this time, unless its backup renews it.
-pub const HOLD_TIME: Duration = Duration::from_secs(300);
+/// A hold ends after this time, unless its backup renews it. The tool of release 0.2.2 does so only every 30 s.
+pub const HOLD_TIME: Duration = Duration::from_secs(60);
 
 /// Asks all nodes to keep the history that a backup has not copied yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
