@@ -22,6 +22,7 @@
 //! estimate never ends a stretch sooner than after the same short time.
 
 mod for_backups;
+mod holders;
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -34,7 +35,7 @@ use super::{LivePast, NodeHistory, Retention};
 use crate::collections::SmallMap;
 use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
-use crate::ports::extension::Hold;
+use crate::ports::extension::{Hold, Holder};
 use crate::ports::metadata_store::Need;
 use crate::ports::past::{Base, Past};
 use crate::ports::runtime::{self, Instant, lock};
@@ -288,6 +289,10 @@ impl Keeper {
     }
 
     fn holds(&self) -> Vec<Hold> {
+        self.named_holds().into_iter().map(|(_, hold)| hold).collect()
+    }
+
+    fn named_holds(&self) -> Vec<(Holder, Hold)> {
         self.node
             .extension
             .as_ref()
@@ -297,7 +302,11 @@ impl Keeper {
 
     /// The oldest state that a feed needs. `None` if no feed follows this group.
     fn held(&self) -> Option<Base> {
-        let holds = Some(self.holds()).filter(|holds| !holds.is_empty())?;
+        self.held_by(self.holds())
+    }
+
+    fn held_by(&self, holds: Vec<Hold>) -> Option<Base> {
+        let holds = Some(holds).filter(|holds| !holds.is_empty())?;
         let bases: Vec<Base> = self.stretches().iter().map(|stretch| stretch.base).collect();
         let place = |hold: Hold| {
             let hold = Hold { bytes: hold.bytes.min(self.settings.log_bytes), ..hold };

@@ -8,13 +8,15 @@ use std::time::Duration;
 use super::Node;
 use super::handler::Handler;
 use super::lifecycle::UntypedNode;
+use crate::collections::SmallMap;
 use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::instance::{Instance, Servers};
 use crate::monitoring::journal::Severity;
 use crate::monitoring::metrics;
 use crate::peers::shortage::{REPORT_LIFETIME, Shortage};
+use crate::ports::extension::Holder;
 use crate::ports::room::Room;
-use crate::ports::runtime::{self, join_all};
+use crate::ports::runtime::{self, join_all, lock};
 use crate::ports::transport::{Route, TransportError, TransportResult, calls};
 use crate::service::panics::contain;
 
@@ -39,13 +41,20 @@ impl UntypedNode {
     /// Starts the tasks of this module, unless the disk does not tell its free space.
     pub(super) fn watch_room(&self) {
         if self.first.room.measure().is_some() {
-            self.life.tasks.add(runtime::spawn(keep_reporting(self.first.clone())));
+            self.life.tasks.add(runtime::spawn(keep_reporting(self.first.clone(), self.servers())));
             self.life.tasks.add(runtime::spawn(keep_relieving(self.first.clone(), self.servers())));
         }
     }
 }
 
 impl Handler {
+    pub(super) async fn holds(&self, _: GroupId) -> TransportResult<Vec<(String, u64)>> {
+        self.running()?;
+        let mut all = vec![self.servers.clone()];
+        all.extend(self.groups.upgrade().iter().flat_map(|groups| groups.replicas.servers()));
+        Ok(holders(&all).into_iter().map(|(holder, bytes)| (holder.to_string(), bytes)).collect())
+    }
+
     pub(super) async fn report_shortage(&self, route: Route, shortage: u8) -> TransportResult<()> {
         let shortage = Shortage::ALL.get(usize::from(shortage)).copied().unwrap_or(Shortage::Full);
         if self.instance.consensus.membership().members.contains_key(&route.from) {
@@ -87,11 +96,25 @@ impl Handler {
     }
 }
 
-async fn keep_reporting(first: Arc<Instance>) {
+/// The room that each holder takes in these groups together.
+fn holders(all: &[Arc<Servers>]) -> SmallMap<Holder, u64> {
+    let mut sums = SmallMap::new();
+    for instance in all.iter().map(|servers| &servers.instance) {
+        for (holder, bytes) in instance.history.keeper.holders(instance.snapshots.room.outdated()) {
+            *sums.entry(holder).or_default() += bytes;
+        }
+    }
+    sums
+}
+
+async fn keep_reporting(first: Arc<Instance>, all: impl Fn() -> Vec<Arc<Servers>>) {
     let shortages = &first.peers.shortages;
     let mut before = Shortage::None;
     while first.stop.get().is_none() {
-        shortages.measure().await;
+        let is_tight = shortages.measure().await.is_some_and(|disk| disk.free < 4 * disk.floor());
+        let mut held = if is_tight || shortages.exist() { holders(&all()) } else { SmallMap::new() };
+        held.retain(|_, bytes| *bytes > 0);
+        *lock(&shortages.holders) = held.into_keys().collect();
         let shortage = shortages.own();
         // The program's exporter or subscriber may panic. The monitor reports that.
         let _ = contain(|| tell_operator(&first, before, shortage));
@@ -117,7 +140,12 @@ fn tell_operator(first: &Instance, before: Shortage, shortage: Shortage) {
         Shortage::ReserveSpent => ", and its reserve is spent: free some space",
         Shortage::Full => ", so this node has paused its replication: free some space",
     };
-    telemetry.raise_alarm(ALARM, format!("the disk has no room for commands{advice}"), REPORT_LIFETIME);
+    let mut text = format!("the disk has no room for commands{advice}");
+    let holders: Vec<String> = lock(&first.peers.shortages.holders).iter().map(Holder::to_string).collect();
+    if !holders.is_empty() {
+        text += &format!(". Deleting data does not free the log that is held by {}", holders.join(", "));
+    }
+    telemetry.raise_alarm(ALARM, text, REPORT_LIFETIME);
 }
 
 async fn tell_others(first: &Instance, shortage: Shortage) {

@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 
 use crate::collections::SmallMap;
 use crate::format::identity::NodeId;
+use crate::ports::extension::Holder;
 use crate::ports::room::{Measurement, Room};
 use crate::ports::runtime::{self, Instant, lock};
 
@@ -50,6 +51,8 @@ pub(crate) struct Shortages {
     /// When this node last turned down entries from a leader, and their size.
     turned_down: Mutex<Option<(Instant, u64)>>,
     reports: Mutex<SmallMap<NodeId, (Shortage, Instant)>>,
+    /// Who takes room in this node's logs, in order. This is known only while some node is short of room.
+    pub(crate) holders: Mutex<Vec<Holder>>,
     /// Notified when the other nodes should soon hear of this node's shortage.
     pub(crate) changed: Notify,
 }
@@ -62,6 +65,7 @@ impl Shortages {
             reserve_open_until: Mutex::default(),
             turned_down: Mutex::default(),
             reports: Mutex::default(),
+            holders: Mutex::default(),
             changed: Notify::new(),
         }
     }

@@ -1,5 +1,7 @@
 //! What a node needs from an extension that reads its logs, and what it tells the extension about them.
 
+use std::fmt;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -14,7 +16,7 @@ pub trait Extension: Send + Sync + 'static {
 
     /// The holds on the log of a group. `label` is that of [`Directory::label`](crate::format::directory::Directory::label). The node asks
     /// from its start on, before each purge. Must not block.
-    fn holds(&self, label: &str) -> Vec<Hold>;
+    fn holds(&self, label: &str) -> Vec<(Holder, Hold)>;
 
     /// Ends those holds that only a backup needs, because the disk is nearly full. Must not block.
     fn end_backup_holds(&self) {}
@@ -42,6 +44,45 @@ pub struct Hold {
     pub after: u64,
     /// The node keeps at least the newest of these records up to this size, and may delete older ones.
     pub bytes: u64,
+}
+
+/// For whom a node keeps records that it would otherwise purge.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Holder {
+    /// The backups and archives in progress.
+    Backup,
+    /// The feed with this name.
+    Feed(String),
+    /// Any feed that may exist, until the node has read the list of the feeds.
+    UnknownFeeds,
+    /// The retention of the groups with this name.
+    Retention(String),
+    /// The history that the node's options ask for.
+    History,
+}
+
+impl Holder {
+    /// Describes the holder to a client, who must not learn the names of other tenants.
+    pub(crate) fn kind(&self) -> &'static str {
+        match self {
+            Holder::Backup => "a backup or an archive",
+            Holder::Feed(_) | Holder::UnknownFeeds => "feeds",
+            Holder::Retention(_) => "retentions",
+            Holder::History => "the history",
+        }
+    }
+}
+
+impl fmt::Display for Holder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Holder::Feed(name) => write!(f, "the feed {name}"),
+            Holder::UnknownFeeds => f.write_str("any feed that this node does not know yet"),
+            Holder::Retention(name) => write!(f, "the retention of {name}"),
+            Holder::Backup | Holder::History => f.write_str(self.kind()),
+        }
+    }
 }
 
 /// The part of one replica's log that follows a log index. Times are log times, in nanoseconds since the Unix epoch.

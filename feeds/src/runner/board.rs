@@ -6,7 +6,7 @@ use std::time::Duration;
 use lovebird_core::collections::SmallMap;
 use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::format::identity::NodeId;
-use lovebird_core::ports::extension::Hold;
+use lovebird_core::ports::extension::{Hold, Holder};
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::Read;
 use tokio::sync::Notify;
@@ -107,7 +107,7 @@ impl Board {
     }
 
     /// The holds on the group with this label. `feeds` are those of this node's program.
-    pub(super) fn holds(&self, label: &str, feeds: &[Arc<Feed>], has_registry: bool) -> Vec<Hold> {
+    pub(super) fn holds(&self, label: &str, feeds: &[Arc<Feed>], has_registry: bool) -> Vec<(Holder, Hold)> {
         let (source, number) = match label.split_once('/').map(|(name, number)| (name, number.parse())) {
             Some((name, Ok(number))) if name != FEEDS_NAME => (name, number),
             None if label == "0" => (FIRST, 0),
@@ -116,23 +116,27 @@ impl Board {
         let Known { registry, is_confirmed } = lock(&self.copy).clone();
         let mut holds = Vec::new();
         if has_registry && !is_confirmed {
-            holds.push(Hold { after: 0, bytes: if registry.is_some() { HOLD_BYTES } else { u64::MAX } });
+            let bytes = if registry.is_some() { HOLD_BYTES } else { u64::MAX };
+            holds.push((Holder::UnknownFeeds, Hold { after: 0, bytes }));
         }
         let registry = registry.unwrap_or_default();
         let backups = lock(&self.backups);
         let earlier =
             backups.values().filter(|(until, _)| *until > Instant::now()).map(|(_, registry)| registry);
-        let entries = earlier.chain([&registry]).flat_map(|registry| registry.feeds.values());
-        for entry in entries.filter(|entry| entry.mode != Mode::Removed) {
+        let of_backups = earlier.flat_map(|registry| registry.feeds.values()).map(|entry| (None, entry));
+        let entries = of_backups.chain(registry.feeds.iter().map(|(name, entry)| (Some(name), entry)));
+        for (name, entry) in entries.filter(|(_, entry)| entry.mode != Mode::Removed) {
             if entry.definition.source == source && entry.definition.reads(number) {
-                holds.push(Hold { after: entry.lane(number).index(), bytes: entry.hold_bytes });
+                let holder = name.cloned().map_or(Holder::Backup, Holder::Feed);
+                holds.push((holder, Hold { after: entry.lane(number).index(), bytes: entry.hold_bytes }));
             }
         }
         for feed in
             feeds.iter().filter(|feed| feed.definition.source == source && feed.definition.reads(number))
         {
+            let mut add = |hold| holds.push((Holder::Feed(feed.name.clone()), hold));
             match &feed.view {
-                Some(view) => holds.push(Hold {
+                Some(view) => add(Hold {
                     after: view.borrow().get(&number).map_or(0, Lane::index),
                     bytes: feed.hold_bytes,
                 }),
@@ -140,7 +144,7 @@ impl Board {
                 // This build may have a higher cap than the registry knows yet.
                 None => match registry.feeds.get(&feed.name) {
                     Some(entry) if entry.mode == Mode::Removed || entry.definition != feed.definition => {}
-                    entry => holds.push(Hold {
+                    entry => add(Hold {
                         after: entry.map_or(0, |entry| entry.lane(number).index()),
                         bytes: self.hold_bytes(feed),
                     }),

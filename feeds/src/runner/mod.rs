@@ -20,7 +20,7 @@ use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::groups::{GroupDefinition, Hosting};
 use lovebird_core::node::Parts;
 use lovebird_core::node::access::{Extras, NodeAccess};
-use lovebird_core::ports::extension::{Extension, Hold};
+use lovebird_core::ports::extension::{Extension, Hold, Holder};
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Transport;
 use lovebird_core::service::state_machine::StateMachine;
@@ -370,7 +370,7 @@ impl Extension for Runner {
             || self.plan.feeds.iter().any(|feed| matches!(feed.definition.kind, Kind::Link(_)))
     }
 
-    fn holds(&self, label: &str) -> Vec<Hold> {
+    fn holds(&self, label: &str) -> Vec<(Holder, Hold)> {
         let has_registry = self.plan.has_registry() || self.has_registry.load(Ordering::Relaxed);
         if has_registry || !self.plan.feeds.is_empty() {
             self.board.holds(label, &self.plan.feeds, has_registry)

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use lovebird::feeds::{FIRST, FeedOperator};
 use lovebird::{Options, ProposeError};
 use lovebird_core::ports::transport::backups::BackupHold;
 use lovebird_core::ports::transport::calls;
@@ -62,4 +63,39 @@ async fn the_hold_of_a_killed_tool_ends_within_a_minute() {
     assert_eq!(cluster.node(1).status().first, 1);
     sleep(Duration::from_secs(15)).await;
     assert!(cluster.node(1).status().first > 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_feed_never_yields_and_is_named() {
+    let ledger = Ledger::new();
+    let cluster =
+        small_node().with_feed(move |_| sales(FIRST).exactly_once("report", ledger.clone())).started().await;
+    write(&cluster, COMMAND_BYTES).await.unwrap();
+    cluster.feeds_delivered().await;
+    let operator = cluster.operator();
+    FeedOperator::new(&operator).pause("report").await.unwrap();
+    write(&cluster, DISK_BYTES).await.unwrap_err();
+    // Now even the smallest command would not fit.
+    cluster.disk(1).leave_free(DISK_BYTES / 20);
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(cluster.node(1).status().first, 1);
+
+    // A client may belong to another tenant, so only the operator learns the name.
+    let refusal = write(&cluster, DISK_BYTES).await.unwrap_err().to_string();
+    assert!(refusal.contains("held by feeds") && !refusal.contains("report"), "{refusal}");
+    let troubles = operator.reports().await.remove(0).1.unwrap().troubles.concat();
+    assert!(troubles.contains("held by the feed report"), "{troubles}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_sees_each_hold_while_there_is_still_room() {
+    let retention = lovebird::topics::Retention::time(Duration::from_secs(3600));
+    let cluster = small_node().with_topic::<String>("news", 2, retention).started().await;
+    cluster.group_leader("news", 0).await;
+    hold(&cluster).await;
+    write(&cluster, DISK_BYTES / 8).await.unwrap();
+    let holds = cluster.operator().holds().await.remove(0).1.unwrap();
+    let holders: Vec<&str> = holds.iter().map(|(holder, _)| holder.as_str()).collect();
+    assert_eq!(holders, ["a backup or an archive", "the retention of news"]);
+    assert!((DISK_BYTES / 16..DISK_BYTES / 4).contains(&holds[0].1), "{holds:?}");
 }

@@ -3,7 +3,7 @@
 use super::{Operator, OperatorError};
 use crate::client::history::{all_confirmed, ask};
 use crate::format::identity::ClusterName;
-use crate::ports::transport::{HistoryReply, HistoryRequest, Question};
+use crate::ports::transport::{HistoryReply, HistoryRequest, Question, TransportError, calls};
 
 impl Operator {
     /// Asks the given nodes about the history, one after the other, until one has the answer. Meanwhile, calls `progress` with the log
@@ -19,6 +19,12 @@ impl Operator {
     ) -> Result<HistoryReply, OperatorError> {
         let request = HistoryRequest { cluster: ClusterName::default(), group: self.group, question };
         Ok(ask(|| Ok(self.nodes.clone()), None, request, self.timeout, progress).await?)
+    }
+
+    /// Asks each given node what keeps it from purging its logs: backups, feeds, retentions and the history. An answer describes each
+    /// holder to people, and has the bytes that it would take if it were the only one. A node of an older release answers with an error.
+    pub async fn holds(&self) -> Vec<(String, Result<Vec<(String, u64)>, TransportError>)> {
+        self.ask_all(|node| calls::holds(node, 0)).await
     }
 
     /// Like [`Client::unregister`](crate::client::Client::unregister).

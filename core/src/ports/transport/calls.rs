@@ -217,6 +217,9 @@ macro_rules! table_of_calls {
                 /// Tells a member how badly the sender lacks room on its disk, from 0 to 3.
                 report_shortage(route: Route, shortage: u8) -> Reply<()>,
                     Replicate, REPEATABLE, "report shortage";
+                /// For whom the node keeps records that it would otherwise purge, and the bytes that each takes in all its groups.
+                holds(first: GroupId) -> Reply<Vec<(String, u64)>>,
+                    Monitor, REPEATABLE, "holds";
                 /// Lets commands use the reserve on all members' disks for a while. Returns the members that have agreed.
                 use_reserve(first: GroupId) -> Reply<Result<Vec<NodeId>, String>>,
                     ChangeMembers, ONCE, "use reserve";

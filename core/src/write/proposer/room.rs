@@ -4,6 +4,8 @@ use super::Proposer;
 use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{NodeId, RaftId};
 use crate::peers::shortage::Shortage;
+use crate::ports::extension::Holder;
+use crate::ports::runtime::lock;
 use crate::ports::transport::ProposalKind;
 use crate::ports::transport::refusal::Code;
 
@@ -51,9 +53,15 @@ impl Proposer {
         if shortages.own() > Shortage::None && majority_within(Shortage::None) {
             return Verdict::AwaitHandOver;
         }
-        Verdict::Refuse(Code::LimitReached.mark(format!(
+        let mut reason = format!(
             "the disks of the nodes {short:?} have no room for commands: an operator must free some space"
-        )))
+        );
+        let mut kinds: Vec<&str> = lock(&shortages.holders).iter().map(Holder::kind).collect();
+        kinds.dedup();
+        if !kinds.is_empty() {
+            reason += &format!(". The log is held by {}, as `lovebird status` shows", kinds.join(" and "));
+        }
+        Verdict::Refuse(Code::LimitReached.mark(reason))
     }
 
     fn answers(&self, id: RaftId) -> bool {
