@@ -12,7 +12,9 @@
 //! | 2 | the reserve is spent, and timers wait |
 //! | 1 | a follower takes no more records, and only small snapshots are written |
 //!
-//! The last floor is for votes, purges and changes of members, and for applying what is already committed.
+//! The last floor is for votes, purges, changes of members and the next start, and for applying what is already
+//! committed. A small snapshot may be all that a node needs to purge its log. So small snapshots may take a part of that
+//! floor, but only down to a fixed mark, however many groups there are.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -73,6 +75,21 @@ pub(crate) enum Purpose {
     Copy,
     /// The job lets the node purge its log, or catch up.
     Upkeep,
+    /// Upkeep that writes the checkpoint of a store. Committed commands may have taken half of the last floor before it.
+    Checkpoint,
+}
+
+impl Purpose {
+    /// The room that a job of this size must leave.
+    fn mark(self, job_bytes: u64, floor: u64) -> u64 {
+        let is_small = job_bytes <= floor / 4;
+        match self {
+            Purpose::Copy => 4 * floor,
+            Purpose::Upkeep if is_small => floor - floor / 4,
+            Purpose::Checkpoint if is_small => floor / 4,
+            Purpose::Upkeep | Purpose::Checkpoint => floor,
+        }
+    }
 }
 
 /// The ledger of the room on a node's disk. Clones refer to the same ledger.
@@ -109,8 +126,15 @@ impl Room {
     }
 
     pub(crate) fn reserve_for(&self, purpose: Purpose, bytes: u64) -> io::Result<Reservation> {
-        let mut reservation =
-            Reservation { room: self.clone(), purpose, booked: 0, left: 0, spent: 0, until_look: 0 };
+        let mut reservation = Reservation {
+            room: self.clone(),
+            purpose,
+            booked: 0,
+            left: 0,
+            spent: 0,
+            buffer_bytes: 0,
+            until_look: 0,
+        };
         reservation.renew(bytes)?;
         Ok(reservation)
     }
@@ -178,10 +202,12 @@ impl std::fmt::Debug for Room {
 pub struct Reservation {
     room: Room,
     purpose: Purpose,
-    /// What the ledger holds for this job. It follows `left` at each look at the disk.
+    /// What the ledger holds for this job. It follows `left` and the buffer at each look at the disk.
     booked: u64,
     left: u64,
     spent: u64,
+    /// So many of the spent bytes may still be in memory, where no look at the disk sees them.
+    buffer_bytes: u64,
     /// The job may write this much before it looks at the disk again.
     until_look: u64,
 }
@@ -207,22 +233,26 @@ impl Reservation {
         Metered { reservation: self, inner }
     }
 
+    /// Tells the ledger that the job collects up to `bytes` bytes before it writes them.
+    pub(crate) fn with_buffer(mut self, bytes: u64) -> Reservation {
+        self.buffer_bytes = bytes;
+        self
+    }
+
     /// Looks at the disk, and makes sure that at least `bytes` bytes are reserved and free.
     fn renew(&mut self, bytes: u64) -> io::Result<()> {
+        // Another job may write and end right after the measurement. Its bytes must still count.
+        let reserved_before = self.room.reserved_bytes();
         let Some(disk) = self.room.measure() else {
             self.until_look = FLOOR_BYTES_MAX / LOOKS_PER_FLOOR;
             return Ok(());
         };
         let mut reserved = lock(&self.room.0.reserved);
+        let of_others = reserved_before.max(*reserved) - self.booked;
+        let buffered = self.spent.min(self.buffer_bytes);
+        let untouchable = self.purpose.mark(self.spent.saturating_add(bytes), disk.floor()) + buffered;
         // A job that stays within its reservation need not give way to the other jobs.
-        let of_others = if bytes > self.left { *reserved - self.booked } else { 0 };
-        let untouchable = match self.purpose {
-            Purpose::Copy => 4 * disk.floor() + of_others,
-            // The checkpoint of a store is tiny, and lets the node purge its log.
-            Purpose::Upkeep if self.spent.saturating_add(bytes) <= disk.floor() / 4 => 0,
-            Purpose::Upkeep => disk.floor() + of_others,
-        };
-        let needed = bytes.saturating_add(untouchable);
+        let needed = bytes.saturating_add(untouchable + if bytes > self.left { of_others } else { 0 });
         if needed > disk.free {
             let text = format!(
                 "the disk has no room: this needs at least {} MiB, but only {} MiB are free",
@@ -231,10 +261,13 @@ impl Reservation {
             );
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
-        self.left = self.left.max(bytes);
-        *reserved = *reserved - self.booked + self.left;
-        self.booked = self.left;
-        self.until_look = disk.floor() / LOOKS_PER_FLOOR;
+        // What the job writes before its next look is reserved, too. Otherwise many jobs would pass the mark together.
+        let step = disk.floor() / LOOKS_PER_FLOOR;
+        let unclaimed = disk.free.saturating_sub(untouchable + of_others);
+        self.left = self.left.max(bytes).max(step.min(unclaimed));
+        self.until_look = step.min(self.left);
+        *reserved = *reserved - self.booked + self.left + buffered;
+        self.booked = self.left + buffered;
         Ok(())
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lovebird::{Client, Health, OnceKey, Options, ProposeError, Read};
 use lovebird_storage::Disk;
-use lovebird_tests::in_memory::{ALL, Cluster, Sum, increment, on_machine, operator, steady};
+use lovebird_tests::in_memory::{ALL, Cluster, List, Sum, increment, on_machine, operator, steady};
 
 const FLOOR: u64 = 32 << 10;
 
@@ -167,4 +167,36 @@ async fn no_refused_command_is_applied_when_the_followers_fill_up_under_load() {
             assert_eq!((sum >> bit) & 1 == 1, outcome.is_ok(), "{bit}: {outcome:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_snapshots_of_many_small_groups_leave_room_for_a_restart() {
+    const GROUPS: u32 = 24;
+    let mut cluster = on_small_disks(nodes(1).with_groups("lists", GROUPS, |_| List::default())).await;
+    let groups = cluster.groups::<List>("lists").await;
+    for number in 0..GROUPS {
+        // These numbers cannot be compressed, so each snapshot takes about a tenth of a floor.
+        let client = groups.group(number);
+        let commands = (1..=300_u64).map(|nth| client.propose(nth.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
+        futures_util::future::try_join_all(commands).await.unwrap();
+    }
+    leave(&cluster, &[1], 1.5).await;
+    let free = cluster.disk(1).free_bytes(Path::new("")).unwrap();
+    assert!(free > FLOOR * 2 / 3, "only {free} bytes are free");
+
+    cluster.kill(1).await;
+    cluster.restart(1).await;
+    for number in 0..GROUPS {
+        assert_eq!(groups.group(number).query((), Read::Linearizable).await.unwrap().answer.len(), 300);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_jobs_of_unknown_size_stop_at_their_mark_together() {
+    let cluster = on_small_disks(nodes(1)).await;
+    leave(&cluster, &[1], 5.0).await;
+    let room = cluster.node(1).room();
+    let mut jobs: Vec<_> = (0..100).map(|_| room.reserve(0).unwrap()).collect();
+    let granted = jobs.iter_mut().filter_map(|job| job.spend(FLOOR / 16).ok()).count();
+    assert!((8..=16).contains(&granted), "{granted} jobs got a sixteenth of the one spare floor");
 }

@@ -11,6 +11,9 @@ use crate::ports::snapshot_store::{
 };
 use crate::ports::store_folders::StoreFolders;
 
+/// The writer of a snapshot collects a chunk of this size in memory.
+const CHUNK_BYTES: u64 = 1 << 20;
+
 /// See the module.
 pub(crate) struct MeteredSnapshots {
     pub(crate) inner: Arc<dyn SnapshotStore>,
@@ -24,15 +27,16 @@ impl SnapshotStore for MeteredSnapshots {
         // The checkpoint of a store is small, and its image has a reservation of its own.
         let previous = self.inner.list().pop().filter(|_| !self.has_store);
         let expected = previous.map_or(0, |previous| previous.file_bytes);
-        let reservation = match self.room.reserve_for(Purpose::Upkeep, expected) {
+        let purpose = if self.has_store { Purpose::Checkpoint } else { Purpose::Upkeep };
+        let reservation = match self.room.reserve_for(purpose, expected) {
             // Waiting helps only while other jobs hold room. The state may have shrunk, and only an attempt shows that.
             Err(_) if self.room.reserved_bytes() == 0 => {
                 // The attempt will probably fail. So it must not cost commands while the node has room for them.
-                self.room.reserve(0).or_else(|_| self.room.reserve_for(Purpose::Upkeep, 0))?
+                self.room.reserve(0).or_else(|_| self.room.reserve_for(purpose, 0))?
             }
             reserved => reserved?,
         };
-        Ok(Box::new(Writer(reservation.meter(self.inner.create(meta)?))))
+        Ok(Box::new(Writer(reservation.with_buffer(CHUNK_BYTES).meter(self.inner.create(meta)?))))
     }
 
     fn receive(&self, id: SnapshotId) -> io::Result<Box<dyn SnapshotReceiver>> {
