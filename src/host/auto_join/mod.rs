@@ -11,11 +11,13 @@
 //! | is empty otherwise | It waits. |
 //!
 //! `survey` asks the other nodes, and `plan` decides. `entrance` acts before the node starts, and `watcher`
-//! afterwards.
+//! afterwards. An empty directory may only be a mount point without its volume. So `former_disk` checks that the
+//! cluster can do without the disk that the node would replace.
 
 mod survey;
 mod plan;
 mod entrance;
+mod former_disk;
 mod watcher;
 #[cfg(all(test, not(madsim)))]
 mod tests;

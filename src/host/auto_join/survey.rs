@@ -47,7 +47,7 @@ impl Survey {
     /// Asks the nodes of the settings, and then the leaders that they name. An answer may take `patience` times
     /// as long as usual.
     pub(super) async fn take(config: &Config, transport: &dyn Transport, patience: u32) -> Survey {
-        let silence_max = ANSWER_TIMEOUT_MIN.max(config.options.election * SILENT_ELECTIONS);
+        let silence_max = silence_max(config);
         let timeout = silence_max * patience;
         let candidates = config.auto_join.iter().flat_map(|auto_join| auto_join.candidates.clone());
         let known: BTreeSet<String> = config.contacts().into_iter().chain(candidates).collect();
@@ -77,6 +77,11 @@ impl Survey {
     pub(super) fn leaders(&self) -> impl Iterator<Item = &Answer> {
         self.answers.iter().filter(|answer| answer.leads)
     }
+}
+
+/// A node counts as absent after this time.
+pub(super) fn silence_max(config: &Config) -> Duration {
+    ANSWER_TIMEOUT_MIN.max(config.options.election * SILENT_ELECTIONS)
 }
 
 async fn ask_all(

@@ -3,12 +3,12 @@
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::transport::{Health, Standing, Transport};
+use lovebird_core::ports::transport::{Change, Health, Standing, Transport};
 
 use super::entrance::PATIENCE_MAX;
 use super::plan::{next_change, rival_cluster};
 use super::survey::{Answer, Survey, standings};
-use super::{AutoJoin, PAUSE};
+use super::{AutoJoin, PAUSE, former_disk};
 use crate::Operator;
 use crate::host::contacts::agree;
 use crate::host::{AnyNode, Host};
@@ -85,6 +85,16 @@ impl Watcher {
     async fn ask_for_vote(&self, transport: &dyn Transport, leader: &Answer) {
         let address = self.host.config.known_members().remove(&self.disk.node).unwrap_or_default();
         let Some(change) = next_change(self.disk, address, leader) else { return };
+        if let Change::Replace { node, address, .. } = &change
+            && let Err(reason) = former_disk::check_is_spare(&self.host.config, transport, leader).await
+        {
+            lovebird_core::throttled!(
+                warn,
+                "this node does not replace its former disk, because {reason}. Mount that disk and restart this node, or start \
+                 the other nodes. Only if the disk is lost for good, run `lovebird replace {node} {node}={address}`"
+            );
+            return;
+        }
         tracing::info!(?change, "this node asks for its place in the cluster");
         let operator = Operator::over(transport, [leader.address.clone()]);
         if let Err(error) = operator.change(change, None, drop).await {

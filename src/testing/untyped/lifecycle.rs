@@ -11,7 +11,7 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::runtime;
 
 use super::UntypedCluster;
-use crate::host::{AnyNode, Config, Host, Program};
+use crate::host::{AnyNode, AutoJoin, Config, Host, Program};
 use crate::testing::platform::{CLUSTER, DATA_DIR, MemoryPlatform};
 
 impl UntypedCluster {
@@ -142,6 +142,10 @@ impl UntypedCluster {
             failed_records: self.failed_records,
             has_fast_failover: self.has_fast_failover,
             rebalances: self.rebalances,
+            admits_nodes: self.joins_automatically,
+            auto_join: self
+                .joins_automatically
+                .then(|| AutoJoin { candidates: Vec::new(), initial_nodes: self.initial_members.len() }),
             zone: self.zone_of.as_ref().map(|zone_of| zone_of(id)),
             ..Config::default()
         };

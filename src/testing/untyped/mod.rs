@@ -50,6 +50,8 @@ pub struct UntypedCluster {
     /// Returns the groups that the program of a node defines.
     pub define: Box<dyn Fn(NodeId) -> Vec<GroupDefinition> + Send + Sync>,
     pub rebalances: bool,
+    /// Whether the nodes behave as with `--auto-join`. Set this only after the cluster has formed.
+    pub joins_automatically: bool,
     pub feeds: Vec<DeclareFeeds>,
     pub(super) sources: Vec<SourceFeed>,
     pub(super) make: MakeForNode,
@@ -88,6 +90,7 @@ impl UntypedCluster {
             options: quick(),
             define: Box::new(|_| Vec::new()),
             rebalances: false,
+            joins_automatically: false,
             feeds: Vec::new(),
             sources: Vec::new(),
             make,

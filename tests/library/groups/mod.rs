@@ -6,6 +6,7 @@ pub mod support;
 mod builder;
 mod clients;
 mod deletion;
+mod empty_disks;
 mod founding;
 mod limits;
 mod moves;

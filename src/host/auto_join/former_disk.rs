@@ -1,0 +1,89 @@
+//! Checks that the cluster can do without the former disk of a node. Once that disk is replaced, it can never return.
+//!
+//! A majority of a group's voters has each acknowledged record. So any half of the voters has all of them. If exactly half
+//! remain, the group has no majority, but the cluster revives it without a loss after the replacement.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+use lovebird_core::format::directory::DIRECTORY_GROUP;
+use lovebird_core::format::identity::{GroupId, NodeId};
+use lovebird_core::ports::runtime;
+use lovebird_core::ports::transport::{GroupsReport, GroupsRequest, ReplicaActivity, Role, Transport};
+
+use super::entrance::PATIENCE_MAX;
+use super::survey::{Answer, silence_max};
+use crate::host::{Config, FIRST_GROUP};
+
+/// Asks all other members for their replicas. The first group needs no check, because a majority answers its `leader`.
+/// The error is a sentence.
+pub(super) async fn check_is_spare(
+    config: &Config,
+    transport: &dyn Transport,
+    leader: &Answer,
+) -> Result<(), String> {
+    const SILENT: &str = "the leader does not answer";
+    let timeout = silence_max(config) * PATIENCE_MAX;
+    let endpoint = transport.endpoint(&leader.address);
+    let status = runtime::timeout(timeout, endpoint.status(FIRST_GROUP)).await;
+    let members = status.ok().and_then(Result::ok).ok_or(SILENT)?.members;
+    let addresses: BTreeSet<String> = members.into_iter().map(|member| member.address).collect();
+    let asked = addresses.into_iter().map(|address| async move {
+        let request = GroupsRequest { with_replicas: true, ..GroupsRequest::default() };
+        let endpoint = transport.endpoint(&address);
+        runtime::timeout(timeout, endpoint.groups(request)).await.ok()?.ok()
+    });
+    let mut reports: Vec<GroupsReport> = join_all(asked).await.into_iter().flatten().collect();
+    // After a restore, a node of the old cluster may still answer at a member's address.
+    reports.retain(|report| {
+        report.node != config.id && report.directory.as_ref().is_none_or(|it| it.cluster == leader.cluster.id)
+    });
+    // Silence must not pass for a cluster without groups.
+    if reports.iter().all(|report| report.node != leader.node) {
+        return Err(SILENT.to_owned());
+    }
+    check_groups(&reports, config.id)
+}
+
+fn check_groups(reports: &[GroupsReport], own: NodeId) -> Result<(), String> {
+    let directories = reports.iter().filter_map(|report| report.directory.as_ref());
+    let Some(directory) = directories.max_by_key(|directory| directory.index) else {
+        let has_begun = reports.iter().flat_map(|report| &report.replicas).any(|replica| replica.term > 0);
+        return if has_begun {
+            Err("the directory of the groups has not started".to_owned())
+        } else {
+            Ok(())
+        };
+    };
+    let voting = directory.nodes.iter().filter(|(_, node)| node.should_vote());
+    if !survives(reports, DIRECTORY_GROUP, &voting.map(|(id, _)| *id).collect(), false) {
+        return Err("the directory of the groups has no majority without it".to_owned());
+    }
+    for (group, placement) in &directory.placements {
+        let is_held = placement.replicas().any(|replica| replica.node == own);
+        if is_held && !survives(reports, *group, &placement.voting_nodes(), placement.is_settled) {
+            return Err(format!("the group {} has no majority without it", directory.label(*group)));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the replicas that run have all acknowledged records. Unless the group `is_settled`, its true voters may still
+/// differ from `voters`, so it must also have a leader.
+fn survives(reports: &[GroupsReport], group: GroupId, voters: &BTreeSet<NodeId>, is_settled: bool) -> bool {
+    let mut running = BTreeSet::new();
+    let mut has_leader = false;
+    for report in reports {
+        let Ok(place) = report.replicas.binary_search_by_key(&group, |replica| replica.group) else {
+            continue;
+        };
+        let replica = &report.replicas[place];
+        // Another empty node has a replica of the directory, too, but has never heard from a leader.
+        let counts = replica.role != Role::Learner || replica.leader.is_some();
+        if counts && !matches!(replica.activity, ReplicaActivity::Stopped(_)) {
+            running.insert(report.node);
+            has_leader |= replica.leader == Some(report.node);
+        }
+    }
+    2 * running.intersection(voters).count() >= voters.len() && (is_settled || has_leader)
+}
