@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lovebird_core::error::StartError;
+use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{ClusterInfo, Transport};
 use lovebird_core::service::Model;
@@ -56,13 +57,27 @@ pub(super) async fn ask(
     Err(StartError::NoContact { contacts: contacts.join(", "), reason })
 }
 
-/// The names in the contacts' directories. A node with an empty disk has no directory of its own yet.
-pub(super) async fn names(transport: &dyn Transport, contacts: &[String]) -> BTreeSet<String> {
+/// The names in the contacts' directories. A node with an empty disk has no directory of its own yet. Fails if its
+/// `definitions` contradict these groups, so that it never becomes a member that cannot serve them.
+pub(super) async fn names(
+    transport: &dyn Transport,
+    contacts: &[String],
+    definitions: &[GroupDefinition],
+) -> Result<BTreeSet<String>, StartError> {
     let asked = contacts.iter().map(|contact| async move {
         let node = transport.endpoint(contact);
         runtime::timeout(ANSWER_TIMEOUT, node.groups(Default::default())).await.ok()?.ok()?.directory
     });
-    join_all(asked).await.into_iter().flatten().flat_map(|directory| directory.names.into_keys()).collect()
+    let directories: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+    if let Some(newest) = directories.iter().max_by_key(|directory| directory.index)
+        && let Some(contradiction) =
+            definitions.iter().find_map(|definition| definition.contradiction(newest))
+    {
+        return Err(StartError::Config(format!(
+            "in the cluster to join, {contradiction}. After a reshape, stop all old nodes first"
+        )));
+    }
+    Ok(directories.into_iter().flat_map(|directory| directory.names.into_keys()).collect())
 }
 
 /// Checks the cluster identity that another node has sent. Returns the [`Origin`] for a new data directory.

@@ -144,8 +144,12 @@ impl Host {
 
         let mut found = Discovery { is_new, was_emptied, contacts, cluster: None, names: BTreeSet::new() };
         if is_new && (was_emptied || self.config.if_empty() != IfEmpty::Form) {
-            found.cluster = Some(contacts::ask(transport, &found.contacts, FIRST_GROUP).await?);
-            found.names = contacts::names(transport, &found.contacts).await;
+            let cluster = contacts::ask(transport, &found.contacts, FIRST_GROUP).await?;
+            // The groups of another cluster say nothing. The caller refuses that cluster by its name.
+            if cluster.name == self.config.cluster {
+                found.names = contacts::names(transport, &found.contacts, &self.program.groups).await?;
+            }
+            found.cluster = Some(cluster);
         }
         Ok(found)
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::format::directory::GroupLimits;
+use crate::format::directory::{Directory, GroupLimits};
 use crate::format::identity::NodeId;
 use crate::history::Retention;
 use crate::service::panics::UserValue;
@@ -107,6 +107,30 @@ impl GroupDefinition {
     #[doc(hidden)]
     pub fn make(&self, group: &Group) -> Erased {
         (self.make)(group)
+    }
+
+    /// Says how this definition contradicts the groups that a cluster has, if it does.
+    #[doc(hidden)]
+    pub fn contradiction(&self, directory: &Directory) -> Option<String> {
+        directory.live_names().find_map(|(text, name)| {
+            let is_own = *text == self.name;
+            if name.machine != self.name {
+                return is_own.then(|| {
+                    format!("an operator has created {text} with the state machine of {}: choose another name", name.machine)
+                });
+            }
+            if self.model != name.model {
+                return Some(format!("the groups of {text} use the {} model: define them in this model", name.model));
+            }
+            (is_own && ![0, name.count].contains(&self.count)).then(|| {
+                format!(
+                    "{text} was created with {} groups, but this program asks for {}: the number cannot change, because \
+                     each key would move to another group. Correct it in the program or in --groups. A reshape moves the \
+                     data into more groups",
+                    name.count, self.count
+                )
+            })
+        })
     }
 
     pub(super) fn is_optional(&self) -> bool {

@@ -136,7 +136,10 @@ impl Groups {
     fn misfit(&self, directory: &Directory) -> Option<String> {
         let are_all_deleted = directory.placements.is_empty() && !directory.names.is_empty();
         let lacks_groups = self.definitions.is_empty() && !are_all_deleted;
-        lacks_groups.then(|| super::NEEDS_GROUPS.to_owned()).or_else(|| self.contradiction(directory))
+        lacks_groups
+            .then(|| super::NEEDS_GROUPS.to_owned())
+            .or_else(|| self.contradiction(directory))
+            .or_else(|| self.undefined(directory))
     }
 }
 

@@ -269,25 +269,16 @@ impl Groups {
 
     /// Says how the program's definitions contradict the directory, if they do.
     fn contradiction(&self, directory: &Directory) -> Option<String> {
-        directory.live_names().find_map(|(text, name)| {
-            if *text != name.machine && self.definitions.contains_key(text) {
-                return Some(format!("an operator has created {text} with the state machine of {}: choose another name", name.machine));
-            }
-            let Some(definition) = self.definitions.get(&name.machine) else {
-                let is_held = self.parts.metadata.get().replicas.range(name.groups()).next().is_some();
-                return is_held.then(|| format!("this node holds groups of {text}, but the program does not define {}", name.machine));
-            };
-            if definition.model != name.model {
-                return Some(format!("the groups of {text} use the {} model: define them in this model", name.model));
-            }
-            (*text == name.machine && ![0, name.count].contains(&definition.count)).then(|| {
-                format!(
-                    "{text} was created with {} groups, but this program asks for {}: the number cannot change, because \
-                     each key would move to another group. A reshape moves the data into more groups",
-                    name.count, definition.count
-                )
-            })
-        })
+        self.definitions.values().find_map(|definition| definition.contradiction(directory))
+    }
+
+    /// Names groups that this node holds, but cannot run.
+    fn undefined(&self, directory: &Directory) -> Option<String> {
+        let (text, name) = directory.live_names().find(|(_, name)| {
+            !self.definitions.contains_key(&name.machine)
+                && self.parts.metadata.get().replicas.range(name.groups()).next().is_some()
+        })?;
+        Some(format!("this node holds groups of {text}, but the program does not define {}", name.machine))
     }
 
     /// Stops the tasks, and makes all further groups refuse their requests, because the node has stopped.

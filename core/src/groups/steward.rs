@@ -166,8 +166,8 @@ impl Groups {
         if let Some(members) = self.newer_members(&directory) {
             return self.propose(members).await.map(drop);
         }
-        if let Some(contradiction) = self.contradiction(&directory) {
-            crate::throttled!(warn, "{contradiction}");
+        if let Some(undefined) = self.undefined(&directory) {
+            crate::throttled!(warn, "{undefined}");
         }
         let is_missing = |one: &&GroupDefinition| {
             one.count > 0 && !directory.names.contains_key(&one.name) && !directory.is_deleted(&one.name)

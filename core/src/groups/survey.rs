@@ -60,8 +60,10 @@ impl Groups {
                     }
                 }
             }
+            let fits = self.check_program();
             // In a rolling restart that adds the first groups, no directory can exist before the last node has the new program.
-            self.are_ready.store(readiness.is_ready || self.knows_of_no_directory(), Ordering::Relaxed);
+            self.are_ready
+                .store(fits && (readiness.is_ready || self.knows_of_no_directory()), Ordering::Relaxed);
             tokio::select! {
                 biased;
                 () = self.local.changes.after(changes) => {}
@@ -70,6 +72,20 @@ impl Groups {
             }
             runtime::sleep(PAUSE).await;
         }
+    }
+
+    /// Whether the program fits the directory. Raises an alarm if not. The start has checked only the names that the node knew then.
+    /// The node keeps running, because other groups may need its vote, and a later entry may delete the name.
+    fn check_program(&self) -> bool {
+        let Some(contradiction) = self.directory().and_then(|directory| self.contradiction(&directory))
+        else {
+            return true;
+        };
+        let text = format!("this node is not ready, because {contradiction}");
+        let lasts = self.parts.options.election * 4;
+        // The program's subscriber may panic. The monitor reports that.
+        let _ = contain(|| self.first().replica.telemetry().raise_alarm("program", text, lasts));
+        false
     }
 
     /// Gives each name its share of its rates, and closes the doors of groups that are too large.

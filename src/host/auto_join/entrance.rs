@@ -95,6 +95,8 @@ impl Host {
             }
             Plan::Join(Answer { cluster, address, members, .. }) => {
                 let origin = contacts::origin(cluster.clone(), &self.config.cluster, self.program.model)?;
+                let names =
+                    contacts::names(transport, std::slice::from_ref(address), &self.program.groups).await?;
                 let storage = match leftover {
                     Some(storage) if members.contains_key(&storage.directory.identity().id) => storage,
                     leftover => {
@@ -104,7 +106,7 @@ impl Host {
                 };
                 let mut entrance = entrance(storage, IfEmpty::Wait);
                 entrance.contacts.push(address.clone());
-                entrance.names = contacts::names(transport, std::slice::from_ref(address)).await;
+                entrance.names = names;
                 Ok(ControlFlow::Break(entrance))
             }
         }

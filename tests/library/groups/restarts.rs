@@ -223,3 +223,36 @@ async fn assert_no_timer_has_fired(client: &GroupClient<Counts>, count: u64) {
         assert_eq!(client.query(Get(key), Read::Linearizable).await.unwrap().answer, count);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_node_refuses_a_program_that_contradicts_the_groups_of_its_cluster() {
+    let mut cluster = with_counts(3, 2, None).await;
+    cluster.kill(3).await;
+    cluster.lose_disk(3);
+    cluster.define = Box::new(|_| vec![counts(1, None)]);
+    for (if_empty, is_automatic) in [(IfEmpty::Wait, false), (IfEmpty::Replace, false), (IfEmpty::Form, true)]
+    {
+        cluster.joins_automatically = is_automatic;
+        let refusal = cluster.start_again(3, if_empty).await.unwrap_err().to_string();
+        assert!(refusal.contains("was created with 2 groups, but this program asks for 1"), "{refusal}");
+    }
+    cluster.define = Box::new(|_| vec![counts(2, None)]);
+    cluster.restart(3).await;
+    cluster.until_in_place().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_learns_of_a_contradiction_after_its_start_is_not_ready() {
+    let mut cluster = with_counts(1, 2, None).await;
+    // The second start finds a data directory, so it asks nobody. But that directory knows no groups yet.
+    cluster.join(2).await;
+    cluster.shut_down(2).await;
+    cluster.define = Box::new(|_| vec![counts(1, None)]);
+    cluster.restart(2).await;
+    let standing = lovebird::Standing::Learner;
+    cluster.change(Change::Add { node: 2, address: cluster.address(2), standing }).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let report = cluster.node(2).endpoint().report(0).await.unwrap();
+    assert_ne!(report.health, Health::Ready);
+    assert!(report.troubles.concat().contains("was created with 2 groups"), "{:?}", report.troubles);
+}

@@ -167,7 +167,7 @@ async fn a_retired_cluster_says_so_and_admits_no_node() {
     becomes(true, async || troubles().await.contains("a reshape has replaced this cluster")).await;
 
     let (address, folder) = (ports::free_address(), temporary());
-    let newcomer = wallets(on_disk, 2).cluster(CLUSTER).id(2).listen(&address).join([&site.address]);
+    let newcomer = wallets(on_disk, 1).cluster(CLUSTER).id(2).listen(&address).join([&site.address]);
     let newcomer = newcomer.data_dir(folder.path()).start().await.unwrap();
     let change = Change::Add { node: 2, address, standing: Standing::Learner };
     let error = site.operator().change(change, None, drop).await.unwrap_err().to_string();
