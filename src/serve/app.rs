@@ -176,7 +176,9 @@ impl<S: Service> App<S> {
     /// The node's health, as the probes show it.
     pub(super) fn health(&self) -> Health {
         match self.0.node.health() {
-            Health::Ready if self.0.is_joining.load(Ordering::Relaxed) => Health::CatchingUp,
+            Health::Ready if self.0.is_joining.load(Ordering::Relaxed) || self.lacks_groups() => {
+                Health::CatchingUp
+            }
             health => health,
         }
     }
@@ -255,11 +257,14 @@ impl<S: Service> App<S> {
         self.0.metrics.render()
     }
 
+    /// Whether the service has groups that the cluster has not created. No request can work then.
+    fn lacks_groups(&self) -> bool {
+        self.routing().groups().is_some_and(|name| !self.node().access().has_had(name))
+    }
+
     /// Whether the node has a state from a time without groups. The new groups would not have it.
     pub(super) fn would_hide_data(&self) -> bool {
-        self.routing().groups().is_some_and(|name| !self.node().access().has_had(name))
-            && self.node().status().last > 0
-            && !self.node().access().is_vacated()
+        self.lacks_groups() && self.node().status().last > 0 && !self.node().access().is_vacated()
     }
 
     /// Proposes a command as `POST /commands` does, under the call's key.

@@ -64,3 +64,19 @@ fn a_node_refuses_to_look_for_its_variables_in_other_groups() {
         assert_eq!(cluster.read(1, "x"), (1, 5), "the refused start must change nothing");
     }
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_server_is_not_ready_before_its_groups_exist() {
+    let mut cluster = Cluster::stopped_shared(2, &["--groups", "2"]);
+    cluster.node(2).set_flags("");
+    cluster.start_all();
+    cluster.node(1).wait_for_metric("ready", "", 1.0);
+    assert!(!cluster.node(1).is_ready(), "node 2 has no groups, so no request can work");
+
+    cluster.node(2).kill();
+    cluster.node(2).set_flags("--groups 2");
+    cluster.node(2).start();
+    cluster.node(1).wait_for_readiness(200);
+    assert_eq!(cluster.propose_with_retries(1, "x+=5"), (1, 5));
+}
