@@ -53,7 +53,7 @@ struct Follower<'a> {
 impl Follower<'_> {
     async fn learn_lease(&self) {
         let Instance { consensus, peers, .. } = self.instance;
-        if !consensus.has_fast_failover() {
+        if !consensus.may_shorten_promise() {
             return;
         }
         for _ in 0..LEASE_QUESTIONS_MAX {

@@ -56,8 +56,9 @@ pub struct Options {
     /// neither votes nor stands for election until that lease has ended. If the whole cluster restarts, its former leader can be elected at
     /// once. Without the former leader, the cluster takes up to one election timeout longer to start.
     ///
-    /// All nodes of a cluster need the same value. While the nodes have different values, for example during a rolling restart,
-    /// [`crate::ports::transport::Read::Lease`] may return old answers.
+    /// The nodes may have different values, for example during a rolling restart. A [`crate::ports::transport::Read::Lease`] relies on at
+    /// most 500 ms of the lease. A node with a shorter timeout waits that long before it elects another leader, unless its leader has
+    /// named a shorter lease.
     pub election: Duration,
     /// The node's wall clock. Returns nanoseconds since the Unix epoch. The default is the system's clock. Some tests use a clock that
     /// shows a wrong time.

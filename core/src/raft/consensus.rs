@@ -22,7 +22,7 @@ use openraft::{Config, Raft, SnapshotPolicy};
 use super::failed_reads::FailedReads;
 use super::leadership::elections::Timer;
 use super::leadership::followers::Followers;
-use super::leadership::promise::{SHORT_LEASES_PER_ELECTION, Succession};
+use super::leadership::promise::{LEASE_MAX, SHORT_LEASES_PER_ELECTION, Succession};
 use super::leadership::{Leadership, LeadershipWatch, leadership_of};
 use super::log::LogAdapter;
 use super::machine::{MachineAdapter, SnapshotHandle, to_raft_snapshot};
@@ -80,6 +80,11 @@ impl ConsensusConfig {
     /// A stream fails if no reply arrives within this time.
     pub(super) fn stall(&self) -> Duration {
         (self.election * 2).max(Duration::from_secs(1))
+    }
+
+    fn read_lease(&self) -> Duration {
+        let leases = if self.has_fast_failover { SHORT_LEASES_PER_ELECTION } else { 1 };
+        LEASE_MAX.min(self.election / leases)
     }
 
     fn to_raft(self, cluster: String) -> Result<Config, StartError> {
@@ -164,6 +169,7 @@ pub(crate) struct Consensus {
     pub(super) lease: Duration,
     /// The part of the lease on which this node's reads rely.
     pub(super) read_lease: Duration,
+    pub(super) has_fast_failover: bool,
     pub(crate) succession: Arc<Succession>,
     pub(super) patience: Arc<Patience>,
     pub(super) on_demand: Option<Arc<OnDemand>>,
@@ -195,7 +201,13 @@ impl Consensus {
         if machine.replica.gate().settings.is_some() {
             raft_config.state_machine_channel_size = Some(PARKED_COMMITS_MAX);
         }
-        let succession = Arc::new(Succession::new(config.election, peers.patience().now()));
+        let followed =
+            stored.vote.filter(|vote| vote.committed && vote.node != id && !planted::is(Bug::ForgetLease));
+        let succession = Arc::new(Succession::new(
+            config.election,
+            peers.patience().now(),
+            followed.map(|vote| vote.term),
+        ));
         let start = |log: LogAdapter| {
             let network = Network::new(
                 peers.clone(),
@@ -239,7 +251,8 @@ impl Consensus {
             clock,
             followers,
             lease,
-            read_lease: if config.has_fast_failover { lease / SHORT_LEASES_PER_ELECTION } else { lease },
+            read_lease: config.read_lease(),
+            has_fast_failover: config.has_fast_failover,
             succession,
             patience,
             on_demand,

@@ -1,14 +1,15 @@
-//! A voter that granted a lease to the leader must respect this lease even after a restart.
+//! A voter that granted a lease to the leader must respect this lease even after a restart, and whatever its own election timeout is.
 
 use std::time::Duration;
 
-use lovebird::Options;
+use lovebird::{Options, Read};
 use lovebird_core::format::identity::{ClusterId, RaftId};
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::transport::{Route, VoteReply, VoteRequest};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use lovebird_tests::in_memory::{Cluster, LONG, Sum, quick};
+use lovebird_tests::network::{Fault, Firewall};
 
 const ELECTION: Duration = Duration::from_secs(1);
 
@@ -72,4 +73,56 @@ async fn restarted_voter_votes_at_once_when_its_leader_hands_over() {
     cluster.restart(restarts).await;
     assert!(would_vote(&cluster, other, restarts, true).await.granted);
     cluster.kill_all().await;
+}
+
+/// The followers get a shorter election timeout than their leader, as in a rolling change. Then the leader is cut off.
+#[tokio::test(start_paused = true)]
+async fn a_lease_read_is_fresh_although_the_followers_have_a_shorter_election_timeout() {
+    let timeout =
+        |ms| Options { heartbeat: Duration::from_millis(20), election: Duration::from_millis(ms), ..quick() };
+    for (leaders_ms, followers_ms, is_fast) in [(10_000, 500, true), (3_000, 600, false), (500, 100, false)] {
+        let mut cluster = Cluster::new(3, Sum::for_node).with_options(timeout(leaders_ms));
+        cluster.has_fast_failover = is_fast;
+        let mut cluster = cluster.started().await;
+        cluster.make_leader(1).await;
+        cluster.options = timeout(followers_ms);
+        for follower in [2, 3] {
+            cluster.kill(follower).await;
+            cluster.restart(follower).await;
+            sleep(ELECTION).await;
+        }
+        cluster.make_leader(1).await;
+        let writer = cluster.client_at("writer", &[2, 3]);
+        let reader = cluster.node(1).client().with_timeout(Duration::from_millis(100));
+        writer.propose(1).await.unwrap();
+        assert_eq!(reader.query((), Read::Lease).await.unwrap().answer, 1);
+
+        cluster.isolate(1);
+        cluster.leader_among(&[2, 3]).await;
+        assert_eq!(writer.propose(1).await.unwrap().reply, 2);
+        let read = reader.query((), Read::Lease).await.map(|answered| answered.answer);
+        assert!(read.is_err(), "{leaders_ms} ms and {followers_ms} ms: {read:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_restarts_with_a_shorter_election_timeout_keeps_the_lease_of_its_last_run() {
+    let (firewall, network) =
+        Firewall::closed(Fault::Loss, |message| matches!(message.kind, "append" | "pre-vote" | "lease"));
+    firewall.open();
+    let mut cluster = Cluster::start_on(network, 3, Options::default(), Sum::for_node).await;
+    cluster.make_leader(1).await;
+    cluster.client().propose(1).await.unwrap();
+    cluster.applied(1).await;
+    // The peers answer the starting node, so that it need not wait. But nobody renews the lease, or names its length.
+    firewall.close();
+    cluster.kill(2).await;
+    cluster.options = Options { election: Duration::from_millis(100), ..quick() };
+    let restarted = Instant::now();
+    cluster.restart(2).await;
+    while !would_vote(&cluster, 3, 2, false).await.granted {
+        assert!(restarted.elapsed() < ELECTION, "the lease should end");
+        sleep(Duration::from_millis(10)).await;
+    }
+    assert!(restarted.elapsed() >= Options::default().election, "{:?}", restarted.elapsed());
 }

@@ -55,7 +55,7 @@ impl Consensus {
         let (begun, term) = (Instant::now(), self.leadership().term);
         // A short lease ends between two heartbeats. In a slow world, any lease may end before the answers that grant it
         // have arrived. The margin lets the lease last until the check below.
-        let may_lapse = self.has_fast_failover() || self.patience.factor() > 1;
+        let may_lapse = self.read_lease < self.lease || self.patience.factor() > 1;
         let is_lapsing = may_lapse && !self.has_lease(term, self.read_lease * 9 / 10);
         let confirm = if is_lapsing { Confirm::Quorum } else { confirm };
         let policy = match confirm {
@@ -81,10 +81,6 @@ impl Consensus {
             Err(RaftError::Fatal(_)) => Err(STOPPED.to_owned()),
             Err(error) => Err(error.to_string()),
         }
-    }
-
-    pub(crate) fn has_fast_failover(&self) -> bool {
-        self.read_lease < self.lease
     }
 
     /// The lease on which this node relies as the leader of `term`. A leadership never outlasts a restart, so the answer

@@ -38,7 +38,7 @@ impl Consensus {
     pub(crate) async fn stand_against(&self, term: u64) {
         let promise = self.succession.promise.lock().await;
         let is_free =
-            self.vote_for_leader_of(term).is_some() && !promise.is_renewed(term, self.patience.now());
+            self.vote_for_leader_of(term).is_some() && !promise.has_hidden_lease(term, self.patience.now());
         if is_free && lock(&self.election_timer).takes_part {
             crate::sometimes!("a follower stands as soon as a dead leader's lease has ended");
             // An error means that consensus has stopped.
@@ -46,14 +46,17 @@ impl Consensus {
         }
     }
 
-    /// The refusal that openraft would give, if this follower had not waived its lease earlier in the term.
+    /// The refusal that openraft would give, if it knew of the leader's lease.
     fn refusal_by(&self, promise: &Promise, request: &VoteRequest) -> Option<VoteReply> {
         let vote = self.latest_vote()?;
         let has_leaders_consent = request.leadership_transfer || request.vote.node == vote.node;
-        if has_leaders_consent || !promise.is_renewed(vote.term, self.patience.now()) {
+        if has_leaders_consent || !promise.has_hidden_lease(vote.term, self.patience.now()) {
             return None;
         }
-        crate::sometimes!("a follower keeps the lease of a leader that it had given up");
+        crate::sometimes!(
+            promise.has_returned(vote.term),
+            "a follower keeps the lease of a leader that it had given up"
+        );
         Some(VoteReply { vote, granted: false, last: None, runs: Vec::new() })
     }
 

@@ -3,8 +3,12 @@
 //! openraft keeps that promise for one election timeout. With fast failover, a leader relies on only a fifth of it, for
 //! its whole term. A follower that has heard this from the leader may *waive* the rest once the leader seems dead.
 //!
+//! The nodes' election timeouts may differ, and a node's own may change with a restart. So no leader relies on more than
+//! [`LEASE_MAX`]. A follower with a shorter timeout keeps its promise for that long, until the leader has named its lease.
+//!
 //! # Invariants
 //!
+//! - A promise lasts at least as long as the lease on which its leader relies.
 //! - A follower waives only after the short lease of its last append has ended. So a wrong suspicion is harmless.
 //! - After a waiver, openraft keeps no lease for the rest of the term. If the leader returns, this module keeps it.
 //! - No append reaches openraft between a check of the promise and the vote that relies on it.
@@ -25,6 +29,9 @@ use crate::raft::types::{Types, to_raft_vote};
 /// With fast failover, a leader's lease is the election timeout divided by this number.
 pub(in crate::raft) const SHORT_LEASES_PER_ELECTION: u32 = 5;
 
+/// The longest lease on which any leader relies. Followers of this release count on it, so it must never grow.
+pub(in crate::raft) const LEASE_MAX: Duration = Duration::from_millis(500);
+
 /// What the tasks of one replica share about the end of a leadership.
 #[derive(Debug)]
 pub(crate) struct Succession {
@@ -38,22 +45,25 @@ pub(crate) struct Succession {
 }
 
 impl Succession {
-    /// The promise begins at `start`, because the node may have answered an append just before a restart.
-    pub(in crate::raft) fn new(election: Duration, start: Reading) -> Succession {
+    /// The promise begins at `start`, because the node may have answered an append just before a restart. `followed` is the
+    /// term of the leader that it followed then.
+    pub(in crate::raft) fn new(election: Duration, start: Reading, followed: Option<u64>) -> Succession {
         Succession {
-            promise: Mutex::new(Promise::new(election, start)),
+            promise: Mutex::new(Promise { followed, ..Promise::new(election, start) }),
             outlasting: Mutex::default(),
             closed_streams: Signal::default(),
             lagging_candidates: Signal::default(),
         }
     }
 
-    /// Whether openraft's timer has begun a pre-vote against the leader of `term` too early, because of a waiver.
+    /// Whether openraft's timer has begun a pre-vote against the leader of `term` too early, because of a waiver or of a
+    /// short election timeout.
     pub(in crate::raft) async fn is_premature(&self, term: u64, now: Reading) -> bool {
         let promise = self.promise.lock().await;
-        promise.has_returned(term)
+        let has_waived_in_vain = promise.has_returned(term)
             && now < promise.last_append + promise.election * 3 / 2
-            && !planted::is(Bug::WaiveForGood)
+            && !planted::is(Bug::WaiveForGood);
+        has_waived_in_vain || promise.is_extended(term, now)
     }
 }
 
@@ -62,6 +72,10 @@ impl Succession {
 pub(super) struct Promise {
     election: Duration,
     last_append: Reading,
+    /// The latest term in which this replica has followed a leader.
+    followed: Option<u64>,
+    /// A term, and the lease that its leader has named.
+    named: Option<(u64, Duration)>,
     /// A term, and the shortened length of the promise to its leader.
     shortened: Option<(u64, Duration)>,
     /// The term and the time of the last waiver.
@@ -70,7 +84,7 @@ pub(super) struct Promise {
 
 impl Promise {
     fn new(election: Duration, start: Reading) -> Promise {
-        Promise { election, last_append: start, shortened: None, waived: None }
+        Promise { election, last_append: start, followed: None, named: None, shortened: None, waived: None }
     }
 
     fn shorten(&mut self, term: u64, leaders_lease: Duration) {
@@ -86,35 +100,60 @@ impl Promise {
         self.last_append + self.election + self.election / 50
     }
 
+    /// The end of the lease on which the leader of `term` may rely, if that is longer than openraft's.
+    fn extended_end(&self, term: u64) -> Option<Reading> {
+        let lease = match self.named {
+            Some((of_term, lease)) if of_term == term => lease.min(LEASE_MAX),
+            _ => LEASE_MAX,
+        };
+        (self.followed == Some(term) && lease > self.election).then(|| self.last_append + lease + lease / 50)
+    }
+
+    fn is_extended(&self, term: u64, now: Reading) -> bool {
+        self.extended_end(term).is_some_and(|end| now < end)
+    }
+
     /// The time from which the leader of `term` no longer relies on this follower.
     fn end(&self, term: u64) -> Reading {
         match self.shortened {
             Some((of_term, length)) if of_term == term => self.last_append + length,
-            _ => self.whole_end(),
+            _ => self.extended_end(term).unwrap_or(self.whole_end()),
         }
     }
 
     /// Whether the leader of `term` has sent an append since a waiver.
-    fn has_returned(&self, term: u64) -> bool {
+    pub(super) fn has_returned(&self, term: u64) -> bool {
         self.waived.is_some_and(|(of_term, at)| of_term == term && self.last_append >= at)
     }
 
     /// Whether the leader of `term` holds a lease that openraft does not know of.
-    pub(super) fn is_renewed(&self, term: u64, now: Reading) -> bool {
-        self.has_returned(term) && now < self.whole_end() && !planted::is(Bug::WaiveForGood)
+    pub(super) fn has_hidden_lease(&self, term: u64, now: Reading) -> bool {
+        let has_waived_in_vain =
+            self.has_returned(term) && now < self.whole_end() && !planted::is(Bug::WaiveForGood);
+        has_waived_in_vain || self.is_extended(term, now)
     }
 }
 
 impl Consensus {
-    /// Call this before consensus gets an append.
-    pub(crate) async fn renew_promise(&self) {
+    /// Call this before consensus gets an append from the leader of `term`.
+    pub(crate) async fn renew_promise(&self, term: u64) {
         let mut promise = self.succession.promise.lock().await;
         promise.last_append = self.patience.now();
+        promise.followed = promise.followed.max(Some(term));
+    }
+
+    /// Whether this follower's promise can end sooner if it knows its leader's lease.
+    pub(crate) fn may_shorten_promise(&self) -> bool {
+        self.has_fast_failover || self.lease < LEASE_MAX
     }
 
     /// Notes that the leader of `term` relies on no more than this lease.
     pub(crate) async fn shorten_promise(&self, term: u64, leaders_lease: Duration) {
-        self.succession.promise.lock().await.shorten(term, leaders_lease);
+        let mut promise = self.succession.promise.lock().await;
+        promise.named = Some((term, leaders_lease));
+        if self.has_fast_failover {
+            promise.shorten(term, leaders_lease);
+        }
     }
 
     /// Waits until this follower may replace the leader of `term`, which seems dead. Returns `false` if an append has
@@ -181,10 +220,10 @@ mod tests {
         let start = Reading::now();
         let mut promise = Promise::new(500 * MS, start);
         promise.waived = Some((7, start + 120 * MS));
-        assert!(!promise.is_renewed(7, start + 120 * MS));
+        assert!(!promise.has_hidden_lease(7, start + 120 * MS));
         promise.last_append = start + 120 * MS;
-        assert!(promise.is_renewed(7, start + 600 * MS));
-        assert!(!promise.is_renewed(8, start + 600 * MS));
-        assert!(!promise.is_renewed(7, start + 630 * MS));
+        assert!(promise.has_hidden_lease(7, start + 600 * MS));
+        assert!(!promise.has_hidden_lease(8, start + 600 * MS));
+        assert!(!promise.has_hidden_lease(7, start + 630 * MS));
     }
 }
