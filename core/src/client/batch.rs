@@ -15,7 +15,9 @@ use crate::ports::limits::BATCH_BYTES_MAX;
 use crate::ports::limits::REQUEST_RECORDS_MAX;
 use crate::ports::queue::Queue;
 use crate::ports::runtime::Instant;
+use crate::ports::transport::Outcome;
 use crate::ports::transport::outcome::Pieces;
+use crate::ports::transport::refusal::{self, Code};
 use crate::service::Service;
 use crate::service::encoding::Values;
 
@@ -49,17 +51,55 @@ impl<S: Service> Client<S> {
         if self.numbering != Numbering::None {
             return self.propose_each(proposals, deadline).await;
         }
+        self.propose_batch(proposals, deadline).await
+    }
+
+    async fn propose_batch(
+        &self,
+        proposals: &[S::Proposal],
+        deadline: Instant,
+    ) -> Result<Outcomes<S>, ProposeError> {
         let encoding = self.encoding_of::<S>().await;
-        let (batch, count) = encode_batch::<S>(encoding, proposals)?;
-        let mut pending = self.send(Numbering::None, Content::Batch(batch, count), deadline, None);
-        Ok(match pending.outcome(deadline).await {
-            Delivery::Outcome(outcome) => self.read_outcomes(Pieces::new(outcome, count), count, &pending),
-            Delivery::UnknownForGood(reason) => (0..count)
-                .map(|_| self.read_outcome(Delivery::UnknownForGood(reason.clone()), &pending))
-                .collect(),
-            // Only a batch of one command gets a short reply.
-            short @ Delivery::Short(..) => vec![self.read_outcome(short, &pending)],
-        })
+        // A batch that needs too new a version is refused as a whole. It is then sent again without the commands that need it.
+        let mut refusals: Vec<(u32, String)> = Vec::new();
+        let outcomes = loop {
+            let too_new = refusals.last().map_or(u32::MAX, |(version, _)| *version);
+            let batch = encode_batch::<S>(encoding, proposals, too_new)?;
+            let count = batch.count();
+            let version = batch.version();
+            if count == 0 {
+                break Vec::new();
+            }
+            let mut pending = self.send(Numbering::None, batch, deadline, None);
+            break match pending.outcome(deadline).await {
+                Delivery::Outcome(Outcome::NotCommitted { reason, .. })
+                    if version > 1 && Code::of(&reason) == Code::VersionNotInForce =>
+                {
+                    refusals.push((version, refusal::text(&reason)));
+                    continue;
+                }
+                Delivery::Outcome(outcome) => {
+                    self.read_outcomes(Pieces::new(outcome, count), count, &pending)
+                }
+                Delivery::UnknownForGood(reason) => (0..count)
+                    .map(|_| self.read_outcome(Delivery::UnknownForGood(reason.clone()), &pending))
+                    .collect(),
+                // Only a batch of one command gets a short reply.
+                short @ Delivery::Short(..) => vec![self.read_outcome(short, &pending)],
+            };
+        };
+        if refusals.is_empty() {
+            return Ok(outcomes);
+        }
+        let mut sent = outcomes.into_iter();
+        let outcome_of = |proposal| {
+            let needed = Values::<S>::unstated_version(proposal);
+            match refusals.iter().find(|(version, _)| *version == needed) {
+                Some((_, reason)) => Some(Err(refused(reason.clone()))),
+                None => sent.next(),
+            }
+        };
+        Ok(proposals.iter().filter_map(outcome_of).collect())
     }
 
     fn read_outcomes(&self, mut pieces: Pieces, count: u32, ticket: &Ticket<&Queue<Command>>) -> Outcomes<S> {
@@ -98,19 +138,29 @@ impl<S: Service> Client<S> {
 /// The outcomes of several commands, in their order.
 type Outcomes<S> = Vec<Result<Committed<<S as Service>::Reply>, ProposeError>>;
 
-/// Encodes the commands as a batch of records without sequence numbers. Returns the batch and the count of its records.
+/// Encodes the commands that need a version below `too_new`, as a batch of records without sequence numbers.
 fn encode_batch<S: Service>(
     encoding: Encoding,
     proposals: &[S::Proposal],
-) -> Result<(Vec<u8>, u32), ProposeError> {
-    let count = proposals.len();
-    let too_many =
-        || refused(format!("{count} commands are too many: propose at most {REQUEST_RECORDS_MAX} at once"));
-    let count =
-        u32::try_from(count).ok().filter(|count| *count <= REQUEST_RECORDS_MAX).ok_or_else(too_many)?;
+    too_new: u32,
+) -> Result<Content, ProposeError> {
+    if proposals.len() > REQUEST_RECORDS_MAX as usize {
+        let count = proposals.len();
+        return Err(refused(format!(
+            "{count} commands are too many: propose at most {REQUEST_RECORDS_MAX} at once"
+        )));
+    }
     let mut batch = Vec::new();
-    for (nth, proposal) in proposals.iter().enumerate() {
-        if nth == 1 {
+    let mut count = 0;
+    let mut version = 1;
+    for proposal in proposals {
+        let needed = Values::<S>::unstated_version(proposal);
+        if needed >= too_new {
+            continue;
+        }
+        version = version.max(needed);
+        count += 1;
+        if count == 2 {
             // The commands of one call usually have similar sizes. This guess saves the copies of a growing buffer.
             batch.reserve(batch.len().saturating_mul(proposals.len()).min(RESERVED_BYTES_MAX));
         }
@@ -129,5 +179,5 @@ fn encode_batch<S: Service>(
             )));
         }
     }
-    Ok((batch, count))
+    Ok(Content::Batch { records: batch, count, version })
 }

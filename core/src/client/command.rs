@@ -47,6 +47,8 @@ pub(crate) struct Command {
     pub(crate) caller: CallerId,
     /// Whether an earlier attempt may have put the command into the log.
     pub(crate) in_doubt: bool,
+    /// Whether the command was already queued when the client last asked for the version in force.
+    pub(crate) precedes_question: bool,
     /// The reason why the client's last attempt failed.
     pub(crate) failure: Option<Arc<str>>,
     pub(crate) span: Option<Box<ProposeSpan>>,
@@ -96,8 +98,8 @@ impl Command {
 pub(crate) enum Content {
     /// The payload of one record.
     One(Payload),
-    /// A batch of records without sequence numbers, and the count of its records.
-    Batch(Vec<u8>, u32),
+    /// A batch of records without sequence numbers.
+    Batch { records: Vec<u8>, count: u32, version: u32 },
 }
 
 impl Content {
@@ -105,7 +107,15 @@ impl Content {
     pub(crate) fn count(&self) -> u32 {
         match self {
             Content::One(_) => 1,
-            Content::Batch(_, count) => *count,
+            Content::Batch { count, .. } => *count,
+        }
+    }
+
+    /// The version of the service that must be in force before the records are sent.
+    pub(crate) fn version(&self) -> u32 {
+        match self {
+            Content::One(payload) => payload.version,
+            Content::Batch { version, .. } => *version,
         }
     }
 
@@ -113,7 +123,7 @@ impl Content {
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Content::One(payload) => RECORD_HEADER_BYTES + payload.as_slice().len(),
-            Content::Batch(records, _) => records.len(),
+            Content::Batch { records, .. } => records.len(),
         }
     }
 
@@ -121,7 +131,7 @@ impl Content {
     pub(crate) fn push(&self, batch: &mut BytesMut, number: Number) {
         match self {
             Content::One(payload) => push_record(batch, number, payload.as_slice()),
-            Content::Batch(records, _) => batch.extend_from_slice(records),
+            Content::Batch { records, .. } => batch.extend_from_slice(records),
         }
     }
 }
@@ -213,7 +223,7 @@ pub(super) mod tests {
         numbering: Numbering,
         timeout: Duration,
     ) -> Ticket<&Queue<Command>> {
-        let content = Content::One(Payload::Long(b"payload".to_vec()));
+        let content = Content::One(Payload::encode(b"payload").unwrap());
         Ticket::issue(queue, (kind, numbering), content, Instant::now() + timeout, None)
     }
 
@@ -226,7 +236,7 @@ pub(super) mod tests {
     pub(in crate::client) fn own(byte: u8) -> Command {
         let queue = Queue::default();
         push_own(&queue);
-        Command { content: Content::One(Payload::Long(vec![byte])), ..queue.take(1 << 20, 1).remove(0) }
+        Command { content: Content::One(Payload::encode(&byte).unwrap()), ..queue.take(1 << 20, 1).remove(0) }
     }
 
     /// Regression test for this bug: the first queued command had just expired, and the next item was a request to open a session. The

@@ -67,20 +67,22 @@ impl<S: Service> Client<S> {
     }
 
     /// Proposes the commands that follow a link's cursor, each with the log index of its source. Returns the new cursor. They must fit
-    /// into one request. After an error, any number of the first commands may be in the log.
+    /// into one request. After an error, any number of the first commands may be in the log. None is sent unless `version`
+    /// of the service is in force.
     pub async fn propose_linked(
         &self,
         link: LinkId,
         mut cursor: LinkCursor,
         commands: &[(u64, Vec<u8>)],
+        version: u32,
     ) -> Result<LinkCursor, String> {
         let mut batch = BytesMut::new();
         for (index, command) in commands {
             push_record(&mut batch, cursor.next(link, *index), command);
             cursor.advance(*index);
         }
-        let (content, deadline) =
-            (Content::Batch(batch.into(), commands.len() as u32), Instant::now() + self.timeout);
+        let content = Content::Batch { records: batch.into(), count: commands.len() as u32, version };
+        let deadline = Instant::now() + self.timeout;
         match self.send(Numbering::None, content, deadline, None).outcome(deadline).await {
             Delivery::Short(..) => Ok(cursor),
             Delivery::Outcome(outcome) => is_in_log(&outcome).map(|()| cursor),

@@ -17,16 +17,23 @@ use crate::service::encoding::Values;
 /// A command of at most this length needs no allocation.
 const SHORT_BYTES_MAX: usize = 126;
 
-/// The bytes of one command.
+/// One encoded command.
 #[derive(Clone, Debug)]
-pub(crate) enum Payload {
+pub(crate) struct Payload {
+    buffer: Buffer,
+    /// See [`Values::unstated_version`].
+    pub(super) version: u32,
+}
+
+#[derive(Clone, Debug)]
+enum Buffer {
     Short { length: u8, bytes: [u8; SHORT_BYTES_MAX] },
     Long(Vec<u8>),
 }
 
-impl Default for Payload {
+impl Default for Buffer {
     fn default() -> Self {
-        Payload::Short { length: 0, bytes: [0; SHORT_BYTES_MAX] }
+        Buffer::Short { length: 0, bytes: [0; SHORT_BYTES_MAX] }
     }
 }
 
@@ -36,19 +43,23 @@ impl Payload {
         encoding: Encoding,
         proposal: &S::Proposal,
     ) -> Result<Payload, ProposeError> {
-        Payload::written_by(|out| Values::<S>::write_proposal(encoding, proposal, out))
+        Payload::written_by(Values::<S>::unstated_version(proposal), |out| {
+            Values::<S>::write_proposal(encoding, proposal, out)
+        })
     }
 
     /// Encodes a value of the library.
     pub(super) fn encode<T: Serialize>(value: &T) -> Result<Payload, ProposeError> {
-        Payload::written_by(|out| Bincode::encode_to(value, out))
+        Payload::written_by(1, |out| Bincode::encode_to(value, out))
     }
 
     fn written_by(
-        write: impl FnOnce(&mut Payload) -> Result<(), CodecError>,
+        version: u32,
+        write: impl FnOnce(&mut Buffer) -> Result<(), CodecError>,
     ) -> Result<Payload, ProposeError> {
-        let mut payload = Payload::default();
-        write(&mut payload).map_err(|error| refused(format!("the command cannot be encoded: {error}")))?;
+        let mut payload = Payload { buffer: Buffer::default(), version };
+        write(&mut payload.buffer)
+            .map_err(|error| refused(format!("the command cannot be encoded: {error}")))?;
         let bytes = payload.as_slice().len();
         if bytes > PAYLOAD_BYTES_MAX {
             return Err(refused(format!(
@@ -60,9 +71,16 @@ impl Payload {
 
     #[inline]
     pub(super) fn as_slice(&self) -> &[u8] {
+        self.buffer.as_slice()
+    }
+}
+
+impl Buffer {
+    #[inline]
+    fn as_slice(&self) -> &[u8] {
         match self {
-            Payload::Short { length, bytes } => &bytes[..usize::from(*length)],
-            Payload::Long(bytes) => bytes,
+            Buffer::Short { length, bytes } => &bytes[..usize::from(*length)],
+            Buffer::Long(bytes) => bytes,
         }
     }
 
@@ -71,11 +89,11 @@ impl Payload {
         let mut long = Vec::with_capacity(2 * SHORT_BYTES_MAX + more.len());
         long.extend_from_slice(self.as_slice());
         long.extend_from_slice(more);
-        *self = Payload::Long(long);
+        *self = Buffer::Long(long);
     }
 }
 
-impl Write for Payload {
+impl Write for Buffer {
     fn write(&mut self, more: &[u8]) -> io::Result<usize> {
         self.write_all(more).map(|()| more.len())
     }
@@ -83,14 +101,14 @@ impl Write for Payload {
     #[inline]
     fn write_all(&mut self, more: &[u8]) -> io::Result<()> {
         match self {
-            Payload::Short { length, bytes } => match bytes[usize::from(*length)..].get_mut(..more.len()) {
+            Buffer::Short { length, bytes } => match bytes[usize::from(*length)..].get_mut(..more.len()) {
                 Some(room) => {
                     room.copy_from_slice(more);
                     *length += more.len() as u8;
                 }
                 None => self.spill(more),
             },
-            Payload::Long(bytes) => bytes.extend_from_slice(more),
+            Buffer::Long(bytes) => bytes.extend_from_slice(more),
         }
         Ok(())
     }
@@ -112,7 +130,7 @@ mod tests {
             let (payload, expected) =
                 (Payload::encode(&command).unwrap(), Bincode::encode(&command).unwrap());
             assert_eq!(payload.as_slice(), expected);
-            assert_eq!(matches!(payload, Payload::Short { .. }), expected.len() <= SHORT_BYTES_MAX);
+            assert_eq!(matches!(payload.buffer, Buffer::Short { .. }), expected.len() <= SHORT_BYTES_MAX);
         }
     }
 }

@@ -49,6 +49,7 @@ impl<Q: Deref<Target = Queue<Command>>> Ticket<Q> {
                     deadline,
                     caller,
                     in_doubt: false,
+                    precedes_question: false,
                     failure: None,
                     span,
                 });

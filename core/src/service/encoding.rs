@@ -41,6 +41,10 @@ impl<S: Service> Values<S> {
     /// Whether the versions have different encodings.
     pub const SWITCHES: bool = matches!(S::DESCRIBED_SINCE, Some(2..));
 
+    /// Whether [`Values::unstated_version`] can exceed 1.
+    pub const HAS_UNSTATED_VERSIONS: bool =
+        S::PROPOSAL_VERSION_MAX > 1 && matches!(Self::at(2), Encoding::Bincode);
+
     /// The encoding of the newest version.
     pub const NEWEST: Encoding = Self::at(u32::MAX);
 
@@ -86,6 +90,18 @@ impl<S: Service> Values<S> {
             }
         }
         Bincode::encode_to(proposal, out)
+    }
+
+    /// The version that a proposal needs, if its bytes may not state it, and otherwise 1. The sender must see that version in force.
+    #[inline]
+    pub fn unstated_version(proposal: &S::Proposal) -> u32 {
+        if !Self::HAS_UNSTATED_VERSIONS {
+            return 1;
+        }
+        // Under this build's newest version, the leader knows all that this build knows. So it can judge a panic, or a need beyond.
+        let needed = contain(|| S::version_of_proposal(proposal)).unwrap_or(u32::MAX);
+        let needed = needed.clamp(1, S::PROPOSAL_VERSION_MAX);
+        if Self::at(needed) == Encoding::Bincode { needed } else { 1 }
     }
 
     /// A value that bincode cannot hold is new in the version of the switch, whether or not its client has seen that version.

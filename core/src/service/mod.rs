@@ -73,6 +73,10 @@ pub trait Service: Send + 'static {
     #[doc(hidden)]
     const DESCRIBED_SINCE: Option<u32> = None;
 
+    /// The newest version that a proposal of this build can need.
+    #[doc(hidden)]
+    const PROPOSAL_VERSION_MAX: u32 = 1;
+
     /// The version that a proposal needs, as far as its client can tell.
     #[doc(hidden)]
     fn version_of_proposal(_proposal: &Self::Proposal) -> u32 {
@@ -122,6 +126,7 @@ impl<S: Service> Service for OfBuild<S> {
 
     const MODEL: Model = S::MODEL;
     const IS_ON_DISK: bool = S::IS_ON_DISK;
+    const PROPOSAL_VERSION_MAX: u32 = S::PROPOSAL_VERSION_MAX;
     const DESCRIBED_SINCE: Option<u32> = S::DESCRIBED_SINCE;
 
     fn version_of_proposal(proposal: &S::Proposal) -> u32 {
@@ -164,6 +169,7 @@ impl<S: StateMachine> Service for S {
     type Snapshot = S::Snapshot;
 
     const MODEL: Model = Model::StateMachine;
+    const PROPOSAL_VERSION_MAX: u32 = S::VERSION;
     const DESCRIBED_SINCE: Option<u32> = match S::ENCODING {
         Encoding::Bincode => None,
         Encoding::SelfDescribing => Some(S::ENCODING_SINCE),

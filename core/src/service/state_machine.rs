@@ -213,8 +213,8 @@ pub trait StateMachine: Send + 'static {
     /// - **Called** by the leader for each proposed command, before the command enters the log. If that version is not in force yet, the
     ///   leader refuses the command, and the client gets [`ProposeError::NotCommitted`](crate::error::ProposeError::NotCommitted). So no
     ///   node gets a command that its build cannot decode. In the primary-backup model, the primary calls this method for each command that
-    ///   `execute` returns. With [`Encoding::SelfDescribing`], the client calls it too, and tells the leader. So a leader of an older
-    ///   build also refuses a command that uses a field which it does not know.
+    ///   `execute` returns. The client calls it too, so a command with a new field is refused even if the leader's build does not
+    ///   know that field.
     /// - **Thread**: a task of the leader, on the async runtime. (In the primary-backup model: the primary's thread.) All later commands
     ///   wait until this method returns.
     /// - **Panic**: the leader refuses this command and continues.

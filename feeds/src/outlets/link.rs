@@ -36,8 +36,9 @@ type Commands = Vec<(u64, Vec<u8>)>;
 /// Returns the commands for each of so many target groups.
 type Route = dyn Fn(&SourceId, Input, u32) -> Result<SmallMap<u32, Commands>, Failure> + Send + Sync;
 
-/// Encodes the commands again if their target has not switched to its newest encoding yet.
-pub(crate) type Adapt = for<'a> fn(&'a AnyClient, &'a mut Commands) -> BoxFuture<'a, Result<(), String>>;
+/// Encodes the commands again if their target has not switched to its newest encoding yet. Returns the version of the
+/// target that must be in force before they are sent.
+pub(crate) type Adapt = for<'a> fn(&'a AnyClient, &'a mut Commands) -> BoxFuture<'a, Result<u32, String>>;
 
 pub(crate) struct Link {
     adapt: Adapt,
@@ -99,13 +100,20 @@ pub(crate) fn encode<G: Service>(encoding: Encoding, command: &G::Proposal) -> R
     }
 }
 
-pub(crate) async fn adapt<G: Service>(target: &AnyClient, commands: &mut Commands) -> Result<(), String> {
+pub(crate) async fn adapt<G: Service>(target: &AnyClient, commands: &mut Commands) -> Result<u32, String> {
+    let mut version = 1;
+    if Values::<G>::HAS_UNSTATED_VERSIONS {
+        // The leader refuses a command that cannot be decoded.
+        for command in commands.iter().filter_map(|(_, bytes)| Values::<G>::decode(bytes).ok()) {
+            version = version.max(Values::<G>::unstated_version(&command));
+        }
+    }
     if Values::<G>::SWITCHES && target.encoding_of::<G>().await == Encoding::Bincode {
         for (_, bytes) in commands {
             *bytes = encode::<G>(Encoding::Bincode, &Values::<G>::decode(bytes).map_err(|error| error.0)?)?;
         }
     }
-    Ok(())
+    Ok(version)
 }
 
 impl Outlet for Link {
@@ -164,8 +172,8 @@ impl Pipe for LinkPipe {
             let (client, id, known) = (targets.client(*number), self.id, self.cursors.get(number).copied());
             async move {
                 let client = client?;
-                adapt(&client, commands).await?;
-                send(client, id, known, commands).await
+                let version = adapt(&client, commands).await?;
+                send(client, id, known, commands, version).await
             }
         });
         let results = join_all(sending).await;
@@ -190,6 +198,7 @@ pub(crate) async fn send(
     id: LinkId,
     known: Option<LinkCursor>,
     commands: &[(u64, Vec<u8>)],
+    version: u32,
 ) -> Result<LinkCursor, String> {
     let mut cursor = match known {
         Some(cursor) => cursor,
@@ -206,7 +215,7 @@ pub(crate) async fn send(
         });
         match &missing[..count.count()] {
             [] => return Ok(cursor),
-            request => cursor = target.propose_linked(id, cursor, request).await?,
+            request => cursor = target.propose_linked(id, cursor, request, version).await?,
         }
     }
 }

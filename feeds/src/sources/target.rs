@@ -147,8 +147,9 @@ impl Writer {
         let this = &*self;
         let sending = by_group.into_iter().map(|(group, mut commands)| async move {
             let client = this.groups.client(group)?;
-            (this.target.adapt)(&client, &mut commands).await?;
-            let cursor = link::send(client, this.link, Some(this.cursors[group as usize]), &commands).await;
+            let version = (this.target.adapt)(&client, &mut commands).await?;
+            let cursor =
+                link::send(client, this.link, Some(this.cursors[group as usize]), &commands, version).await;
             cursor
                 .map(|cursor| (group, cursor))
                 .map_err(|reason| format!("the target's group {group} has not taken a command: {reason}"))

@@ -96,7 +96,7 @@ impl<const VERSION: u32, const TIMERS_SINCE: u32> StateMachine for OnlyAdd<VERSI
 }
 
 /// The command `Set` needs the newest version of the build.
-struct AddAndSet<const VERSION: u32>(u64);
+pub struct AddAndSet<const VERSION: u32>(u64);
 
 impl<const VERSION: u32> StateMachine for AddAndSet<VERSION> {
     type Command = Command;

@@ -3,14 +3,14 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use lovebird::{Change, Client, Options, ProposeError, Read, Standing, Stopped, Versions};
+use lovebird::{Cause, Change, Client, OnceKey, Options, ProposeError, Read, Standing, Stopped, Versions};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::in_memory::{ALL, Cluster, quick, steady, stop_reason, until};
 use lovebird_tests::network::{Fault, Firewall};
 use lovebird_transport::MemoryNetwork;
 
 use super::builds::Build::{self, Newer, Older, SameVersion, Timed, TimedTooEarly};
-use super::builds::Command;
+use super::builds::{AddAndSet, Command};
 use super::trees::{Tree, Trees};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -222,4 +222,32 @@ async fn a_build_without_the_timers_of_the_leader_stops_at_a_wake() {
     let stopped = stop_reason(cluster.node(3)).await.to_string();
     assert!(stopped.contains("record 2 is a wake, but no timer is due here"), "{stopped}");
     assert_eq!(sum(&cluster, 1).await, 100);
+}
+
+/// The leader can decode `Set`, but does not know that it needs version 2. So it is with a new field inside opaque bytes.
+#[tokio::test(start_paused = true)]
+async fn a_command_that_needs_a_new_version_never_reaches_a_leader_that_would_take_it_for_an_old_one() {
+    use Command::{Add, Set};
+
+    let mut cluster = start([SameVersion, Newer, Newer]).await;
+    cluster.make_leader(1).await;
+    let client = client(&cluster, &ALL).retyped::<AddAndSet<2>>();
+    let reason = refused(client.propose(Set(10)).await);
+    assert!(reason.contains("needs version 2 of the service, and version 1 is in force"), "{reason}");
+    refused(client.attempt(Set(10)).unwrap().outcome().await);
+    let keyed = client.propose_once(&OnceKey::plain("set"), Set(10)).await;
+    assert!(matches!(keyed, Err(ProposeError::Unknown { cause: Cause::Refused, .. })), "{keyed:?}");
+    for (client, before) in [(client.clone(), 0), (client.without_session(), 3)] {
+        let mut outcomes = client.propose_all(&[Add(1), Set(10), Add(2)]).await.unwrap();
+        refused(outcomes.remove(1));
+        let sums: Vec<u64> = outcomes.into_iter().map(|outcome| outcome.unwrap().reply).collect();
+        assert_eq!(sums, [before + 1, before + 3]);
+        refused(client.propose_all(&[Set(10)]).await.unwrap().remove(0));
+    }
+
+    // A later command does not overtake one for which the client asks first.
+    restart_with(&mut cluster, 1, Newer).await;
+    await_version(&cluster, 1, 2).await;
+    let (set, added) = tokio::join!(biased; client.propose(Set(10)), client.propose(Add(1)));
+    assert_eq!((set.unwrap().reply, added.unwrap().reply), (10, 12));
 }

@@ -93,7 +93,7 @@ mod tests {
     fn byte(command: &Command) -> u8 {
         match &command.content {
             Content::One(payload) => payload.as_slice()[0],
-            Content::Batch(..) => panic!("a command of a session is one record"),
+            Content::Batch { .. } => panic!("a command of a session is one record"),
         }
     }
 

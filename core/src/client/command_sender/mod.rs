@@ -20,6 +20,7 @@
 
 mod in_flight;
 mod resend;
+mod versions;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -46,6 +47,7 @@ use crate::ports::transport::{
 use crate::session::{CLIENTS_MAX, Opened, Opening, Order};
 use in_flight::InFlight;
 use resend::{ANSWER_TIMEOUT, ANSWER_TIMEOUT_MAX};
+use versions::KnownVersion;
 
 /// Pause between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(15);
@@ -126,6 +128,7 @@ struct Stream {
     failed: bool,
     /// Commands to send again.
     again: Vec<Command>,
+    version: KnownVersion,
 }
 
 impl CommandSender {
@@ -237,10 +240,12 @@ impl CommandSender {
             if stream.messages.in_flight.is_empty() && (stream.failed || waiting.is_closed()) {
                 return if stream.failed { Err(()) } else { Ok(()) };
             }
+            let is_asking = stream.version.is_asking();
             let free = pipeline.has_room(stream.messages.in_flight.len())
                 && !stream.failed
                 && !stream.messages.in_flight.values().any(|message| message.opens)
                 && self.window_has_room()
+                && !is_asking
                 && !waiting.is_closed();
             tokio::select! {
                 biased;
@@ -251,11 +256,12 @@ impl CommandSender {
                         return Err(());
                     }
                 },
+                answer = stream.version.answer(), if is_asking => self.take_version(stream, answer),
                 () = waiting.wait_or_closed(), if free => {
                     waiting.gather().await;
                     self.send(stream);
                 }
-                () = runtime::sleep(now.until(self.next_check)), if !stream.messages.in_flight.is_empty() => {
+                () = runtime::sleep(now.until(self.next_check)), if is_asking || !stream.messages.in_flight.is_empty() => {
                     self.check_deadlines(Some(stream));
                     if stream.messages.in_flight.values().any(|message| message.is_overdue(&waiting, self.answer_timeout())) {
                         crate::sometimes!("a node does not answer a client in time");
@@ -286,6 +292,7 @@ impl CommandSender {
         {
             self.waiting.put_back(commands.split_off(first));
         }
+        self.hold_back_newer(stream, &mut commands);
         // `peek` saw the first queued command, but this command may have expired since then. So read the kind from the commands that `take`
         // has returned.
         let Some(kind) = commands.first().map(|command| command.kind) else { return };
@@ -451,7 +458,12 @@ impl Stream {
             Box::pin(nodes.open_timeout.limit(nodes.checked(&**endpoint, endpoint.propose(open, requests))))
         })
         .await?;
-        Ok(Stream { messages, failed: false, again: Vec::new() })
+        Ok(Stream {
+            messages,
+            failed: false,
+            again: Vec::new(),
+            version: KnownVersion::new(endpoint.clone()),
+        })
     }
 
     fn send(

@@ -45,16 +45,19 @@ pub enum Code {
     Other,
     /// The key of the command belongs to another request.
     KeyReused,
+    /// The client has not sent the command, because the version that it needs is not in force.
+    VersionNotInForce,
 }
 
 /// The names of the codes on the wire.
-const NAMES: [(Code, &str); 6] = [
+const NAMES: [(Code, &str); 7] = [
     (Code::SessionsFull, "sessions-full"),
     (Code::LimitReached, "limit-reached"),
     (Code::NoReplayFree, "no-replay-free"),
     (Code::UnknownCall, "unknown-call"),
     (Code::Other, "other"),
     (Code::KeyReused, "key-reused"),
+    (Code::VersionNotInForce, "version-not-in-force"),
 ];
 
 impl Code {
