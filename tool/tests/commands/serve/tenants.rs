@@ -82,7 +82,7 @@ fn a_tenant_keeps_to_its_services_and_away_from_feeds_and_jobs() {
         let commands = [(1, Bincode::encode(&"tea".to_owned()).unwrap())];
         let linked = client(APP, "visits")
             .await
-            .propose_linked(LinkId::from_hash(1), LinkCursor::default(), &commands)
+            .propose_linked(LinkId::from_hash(1), LinkCursor::default(), &commands, 1)
             .await;
         assert!(linked.unwrap_err().contains("feeds and jobs"));
     });
