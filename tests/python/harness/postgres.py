@@ -1,4 +1,4 @@
-"""A PostgreSQL server from Debian's package, on loopback."""
+"""A PostgreSQL server on loopback. It is Debian's, unless LOVEBIRD_POSTGRES names another installation."""
 
 import json
 import os
@@ -26,7 +26,8 @@ class Postgres(ExitStack):
 
     def __init__(self, *settings: str) -> None:
         super().__init__()
-        self.programs = max(Path("/usr/lib/postgresql").iterdir()) / "bin"
+        installation = os.environ.get("LOVEBIRD_POSTGRES") or max(Path("/usr/lib/postgresql").iterdir())
+        self.programs = Path(installation) / "bin"
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
         self.log = self.folder / "postgres.log"
         self.ports = self.enter_context(Ports())

@@ -141,6 +141,8 @@ async fn check(
 ) -> Result<Table, SourceError> {
     server.check().await?;
     let table = Table::find(server, &settings.table).await?;
+    settings.publication.withdraw_if_harmful(server, &table, position).await?;
+    table.check(server).await?;
     if let Some(position) = position.filter(|position| position.has_slot()) {
         settings.slot(position).check(server, &table, position).await?;
     }

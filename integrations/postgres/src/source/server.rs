@@ -36,8 +36,12 @@ const NO_POOL: &str = "connect to PostgreSQL itself, and not to a pool";
 /// `pgoutput` sends markers from this version on.
 const VERSION_MIN: i32 = 14_00_00;
 
+/// From this version on, a publication can have stored generated columns.
+const GENERATED_COLUMNS_VERSION: i32 = 18_00_00;
+
 pub(super) struct Server {
     pub(super) client: Client,
+    version: i32,
     pub(super) user: String,
     pub(super) database: String,
 }
@@ -60,29 +64,34 @@ impl Server {
         config.options(options);
         let client = connect_to(config, mode, tls).await.map_err(|error| cannot_connect(&error))?;
 
-        let sql = "SELECT session_user, current_database() FROM pg_settings WHERE name = 'row_security' AND source = 'client'";
-        let names = client.query_typed(sql, &[]).await?.pop().ok_or(NO_POOL)?;
-        Ok(Server { client, user: names.try_get(0)?, database: names.try_get(1)? })
+        let sql = "SELECT session_user, current_database(), current_setting('server_version_num')::int
+            FROM pg_settings WHERE name = 'row_security' AND source = 'client'";
+        let row = client.query_typed(sql, &[]).await?.pop().ok_or(NO_POOL)?;
+        Ok(Server { client, user: row.try_get(0)?, database: row.try_get(1)?, version: row.try_get(2)? })
+    }
+
+    /// Such a server also counts all generated columns as part of `REPLICA IDENTITY FULL`.
+    pub(super) fn publishes_generated_columns(&self) -> bool {
+        self.version >= GENERATED_COLUMNS_VERSION
     }
 
     pub(super) async fn check(&self) -> Result<(), SourceError> {
-        let sql = "SELECT current_setting('server_version_num')::int, current_setting('wal_level'), pg_is_in_recovery(),
-            current_setting('synchronous_standby_names')";
+        let sql = "SELECT current_setting('wal_level'), pg_is_in_recovery(), current_setting('synchronous_standby_names')";
         let row = self.client.query_typed_one(sql, &[]).await?;
-        if row.try_get::<_, i32>(0)? < VERSION_MIN {
+        if self.version < VERSION_MIN {
             return Err("a source needs PostgreSQL 14 or later: upgrade the server".into());
         }
-        let wal_level: &str = row.try_get(1)?;
+        let wal_level: &str = row.try_get(0)?;
         if wal_level != "logical" {
             let remedy = "run `ALTER SYSTEM SET wal_level = logical`, and restart PostgreSQL";
             return Err(format!("PostgreSQL's wal_level is {wal_level}: {remedy}").into());
         }
-        if row.try_get(2)? {
+        if row.try_get(1)? {
             return Err(
                 "this PostgreSQL server is a standby: give the source the address of the primary".into()
             );
         }
-        let standbys: &str = row.try_get(3)?;
+        let standbys: &str = row.try_get(2)?;
         if standbys.contains('*') || standbys.to_lowercase().contains(STREAM_NAME) {
             return Err("PostgreSQL would count the source as a synchronous standby, and acknowledge commits that no \
                         replica has: list only the real standbys in synchronous_standby_names, and no *".into());

@@ -16,6 +16,7 @@ const TABLE: &str = "
         relkind = 'r' AND relpersistence = 'p' AS is_logged, relreplident = 'f' AS has_old_rows,
         has_table_privilege(c.oid, 'SELECT') AS may_read, row_security_active(c.oid) AS hides_rows,
         EXISTS (SELECT FROM pg_inherits WHERE inhparent = c.oid) AS has_children,
+        (SELECT min(quote_ident(attname)) FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 'v') AS virtual_column,
         coalesce((SELECT oid FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p'), 0) AS primary_key
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)";
 
@@ -25,6 +26,18 @@ const COLUMNS: &str = "
         concat(format_type(atttypid, atttypmod), ' COLLATE ' || nullif(attcollation, 0)::regcollation) AS sql_type
     FROM pg_attribute LEFT JOIN pg_constraint ON conrelid = attrelid AND contype = 'p' AND NOT condeferrable
     WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY place_in_key, attnum";
+
+/// A publication that leaves out columns of the table: by a list, or from version 18 on because they are generated. A
+/// partition can be published through its ancestors.
+const NARROW_PUBLICATION: &str = "
+    WITH lineage AS (SELECT $1 AS relid UNION SELECT relid::oid FROM pg_partition_ancestors($1))
+    SELECT quote_ident(pubname) FROM pg_publication p WHERE (pubupdate OR pubdelete) AND (
+        EXISTS (SELECT FROM pg_publication_rel r JOIN lineage ON relid = prrelid
+            WHERE prpubid = p.oid AND to_jsonb(r) ->> 'prattrs' IS NOT NULL)
+        OR to_jsonb(p) ->> 'pubgencols' = 'n'
+            AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = $1 AND attgenerated <> '')
+            AND EXISTS (SELECT FROM pg_get_publication_tables(pubname::text) JOIN lineage USING (relid)))
+    ORDER BY 1 LIMIT 1";
 
 const TYPE: &str =
     "SELECT typbasetype, typelem, typoutput = 'array_out'::regproc, typdelim FROM pg_type WHERE oid = $1";
@@ -41,7 +54,10 @@ pub(super) struct Table {
     pub(super) name: String,
     /// The name and the type's OID of each column that the stream has.
     pub(super) columns: Vec<(String, u32)>,
+    /// The generated columns that the stream lacks.
     generated: Vec<String>,
+    /// The result of [`TABLE`].
+    facts: Row,
     /// The name and the SQL type of each column of the primary key.
     key: Vec<(String, String)>,
 }
@@ -54,7 +70,6 @@ pub(super) struct Layout {
 }
 
 impl Table {
-    /// Fails with the remedy if a source cannot read this table.
     pub(super) async fn find(server: &Server, name: &str) -> Result<Table, SourceError> {
         let found = server.client.query_typed_opt(TABLE, &[(&name, Type::TEXT)]).await;
         let found = found.map_err(|error| match error.as_db_error() {
@@ -79,22 +94,20 @@ impl Table {
             columns: Vec::new(),
             generated: Vec::new(),
             key: Vec::new(),
+            facts: row,
         };
         for column in server.client.query_typed(COLUMNS, &[(&table.oid, Type::OID)]).await? {
-            table.add_column(&column)?;
+            table.add_column(server, &column)?;
         }
-        match table.fault(&row, &escape_identifier(&server.user))? {
-            Some(fault) => Err(format!("the table {} {fault}", table.name).into()),
-            None => Ok(table),
-        }
+        Ok(table)
     }
 
-    fn add_column(&mut self, column: &Row) -> Result<(), SourceError> {
+    fn add_column(&mut self, server: &Server, column: &Row) -> Result<(), SourceError> {
         let name: String = column.try_get("attname")?;
         if column.try_get::<_, Option<i32>>("place_in_key")?.is_some() {
             self.key.push((name.clone(), column.try_get("sql_type")?));
         }
-        if column.try_get("is_generated")? {
+        if column.try_get::<_, bool>("is_generated")? && !server.publishes_generated_columns() {
             self.generated.push(name);
         } else {
             self.columns.push((name, column.try_get("atttypid")?));
@@ -102,10 +115,13 @@ impl Table {
         Ok(())
     }
 
-    fn fault(&self, row: &Row, user: &str) -> Result<Option<String>, SourceError> {
-        let is_set = |flag: &str| row.try_get::<_, bool>(flag);
+    /// Fails with the remedy if a source cannot read this table, or would harm it.
+    pub(super) async fn check(&self, server: &Server) -> Result<(), SourceError> {
+        let is_set = |flag: &str| self.facts.try_get::<_, bool>(flag);
+        let virtual_column: Option<&str> = self.facts.try_get("virtual_column")?;
+        let user = escape_identifier(&server.user);
         let name = &self.name;
-        Ok(Some(if is_set("is_partitioned")? {
+        let fault = if is_set("is_partitioned")? {
             "is partitioned, and PostgreSQL does not report the rows of attached or dropped partitions: give each \
              partition a source"
                 .to_owned()
@@ -113,6 +129,11 @@ impl Table {
             "has child tables, whose rows the source would miss: give each child a source".to_owned()
         } else if !is_set("is_logged")? {
             "is a view, or is not in the WAL: name an ordinary table that is logged".to_owned()
+        } else if let Some(column) = virtual_column {
+            format!(
+                "has the virtual generated column {column}, so PostgreSQL would refuse each UPDATE and DELETE once a \
+                 source publishes it: replace that column by a STORED one"
+            )
         } else if !is_set("may_read")? {
             format!("cannot be read: run `GRANT SELECT ON {name} TO {user}`")
         } else if is_set("hides_rows")? {
@@ -122,10 +143,23 @@ impl Table {
                 "needs a primary key that is neither deferrable nor computed: run `ALTER TABLE {name} ADD PRIMARY KEY (…)`"
             )
         } else if !is_set("has_old_rows")? {
-            format!("does not log whole rows: run `ALTER TABLE {name} REPLICA IDENTITY FULL`")
+            format!("does not log whole rows: {}", self.way_to_whole_rows(server).await?)
         } else {
-            return Ok(None);
-        }))
+            return Ok(());
+        };
+        Err(format!("the table {name} {fault}").into())
+    }
+
+    /// Each publication must have all columns of the replica identity. So the identity cannot always grow.
+    async fn way_to_whole_rows(&self, server: &Server) -> Result<String, SourceError> {
+        Ok(match server.client.query_typed_opt(NARROW_PUBLICATION, &[(&self.oid, Type::OID)]).await? {
+            None => format!("run `ALTER TABLE {} REPLICA IDENTITY FULL`", self.name),
+            Some(row) => format!(
+                "do not change that yet, because the publication {} has a column list, or lacks a generated column. \
+                 PostgreSQL would refuse each UPDATE and DELETE. First let it publish all columns, if its subscribers allow that",
+                row.try_get::<_, &str>(0)?
+            ),
+        })
     }
 
     /// The query for the rows after a key, in their order.
