@@ -10,7 +10,7 @@
 //! | module | job |
 //! |---|---|
 //! | `position` | what the cluster stores, and the rules that find a repeat or a gap |
-//! | `server`, `table`, `publication`, `slot` | the SQL for each of these |
+//! | `server`, `table`, `key_order`, `publication`, `slot` | the SQL for each of these |
 //! | `copy`, `follow`, `batch` | the two last stages, and their result |
 //! | `replication` | the connection for the stream |
 //! | `decode` | the stream's messages, and rows as serde values |
@@ -19,6 +19,7 @@ mod batch;
 mod copy;
 pub mod decode;
 mod follow;
+mod key_order;
 mod position;
 mod publication;
 mod replication;

@@ -8,6 +8,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use super::decode::{self, Column, Kind};
+use super::key_order::{self, Operators};
 use super::position::Key;
 use super::server::Server;
 
@@ -20,10 +21,19 @@ const TABLE: &str = "
         coalesce((SELECT oid FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p'), 0) AS primary_key
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)";
 
-/// A deferrable key can be the same in two rows for a moment. So it does not count.
+/// A deferrable key can be the same in two rows for a moment. So it does not count. In a B-tree, the strategies 4 and 5
+/// are "at least" and "after".
 const COLUMNS: &str = "
     SELECT attname, atttypid, attgenerated <> '' AS is_generated, array_position(conkey, attnum) AS place_in_key,
-        concat(format_type(atttypid, atttypmod), ' COLLATE ' || nullif(attcollation, 0)::regcollation) AS sql_type
+        concat(format_type(atttypid, atttypmod), ' COLLATE ' || nullif(attcollation, 0)::regcollation) AS sql_type,
+        ARRAY(
+            SELECT format('OPERATOR(%s.%s)', oprnamespace::regnamespace, oprname)
+            FROM pg_index JOIN pg_opclass indexed ON indexed.oid = indclass[array_position(conkey, attnum) - 1]
+                JOIN pg_opclass sorted ON sorted.opcintype = indexed.opcintype AND sorted.opcdefault
+                JOIN pg_am ON pg_am.oid = sorted.opcmethod AND amname = 'btree'
+                JOIN pg_amop ON amopfamily = sorted.opcfamily AND amoplefttype = sorted.opcintype AND amoprighttype = amoplefttype
+                JOIN pg_operator ON pg_operator.oid = amopopr
+            WHERE indexrelid = conindid AND amopstrategy IN (4, 5) ORDER BY amopstrategy) AS operators
     FROM pg_attribute LEFT JOIN pg_constraint ON conrelid = attrelid AND contype = 'p' AND NOT condeferrable
     WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY place_in_key, attnum";
 
@@ -60,6 +70,8 @@ pub(super) struct Table {
     facts: Row,
     /// The name and the SQL type of each column of the primary key.
     key: Vec<(String, String)>,
+    /// How each of those columns sorts.
+    operators: Vec<Operators>,
 }
 
 /// The columns of some rows, in their order. It changes with `ALTER TABLE`.
@@ -94,6 +106,7 @@ impl Table {
             columns: Vec::new(),
             generated: Vec::new(),
             key: Vec::new(),
+            operators: Vec::new(),
             facts: row,
         };
         for column in server.client.query_typed(COLUMNS, &[(&table.oid, Type::OID)]).await? {
@@ -105,6 +118,14 @@ impl Table {
     fn add_column(&mut self, server: &Server, column: &Row) -> Result<(), SourceError> {
         let name: String = column.try_get("attname")?;
         if column.try_get::<_, Option<i32>>("place_in_key")?.is_some() {
+            let operators: Vec<String> = column.try_get("operators")?;
+            let [at_least, after] = <[String; 2]>::try_from(operators).map_err(|_| {
+                format!(
+                    "the table {} needs a primary key that can be sorted, unlike its column {name}",
+                    self.name
+                )
+            })?;
+            self.operators.push(Operators { at_least, after });
             self.key.push((name.clone(), column.try_get("sql_type")?));
         }
         if column.try_get::<_, bool>("is_generated")? && !server.publishes_generated_columns() {
@@ -165,8 +186,11 @@ impl Table {
     /// The query for the rows after a key, in their order.
     pub(super) fn select_after(&self, key: Option<&Key>) -> String {
         let columns = list(self.columns.iter().map(|(name, _)| escape_identifier(name)));
-        let order = list(self.key.iter().map(|(name, _)| escape_identifier(name)));
-        let condition = key.map_or("true".to_owned(), |key| format!("({order}) > ({})", self.literals(key)));
+        let names: Vec<String> = self.key.iter().map(|(name, _)| escape_identifier(name)).collect();
+        let order = names.join(", ");
+        let condition = key.map_or("true".to_owned(), |key| {
+            key_order::is_after(&self.operators, &names, &self.literals(key))
+        });
         format!("SELECT {columns} FROM ONLY {} WHERE {condition} ORDER BY {order}", self.name)
     }
 
@@ -178,16 +202,14 @@ impl Table {
         other: &Key,
     ) -> Result<Vec<bool>, SourceError> {
         let other = self.literals(other);
-        let comparisons = list(keys.iter().map(|key| format!("({}) > ({other})", self.literals(key))));
+        let comparisons =
+            list(keys.iter().map(|key| key_order::is_after(&self.operators, &self.literals(key), &other)));
         Ok(server.client.query_typed_one(&format!("SELECT ARRAY[{comparisons}]"), &[]).await?.try_get(0)?)
     }
 
-    fn literals(&self, key: &Key) -> String {
-        list(
-            key.iter()
-                .zip(&self.key)
-                .map(|(value, (_, sql_type))| format!("{}::{sql_type}", escape_literal(value))),
-        )
+    fn literals(&self, key: &Key) -> Vec<String> {
+        let typed = key.iter().zip(&self.key);
+        typed.map(|(value, (_, sql_type))| format!("{}::{sql_type}", escape_literal(value))).collect()
     }
 
     /// `sent` has the name and the type's OID of each value in a row.

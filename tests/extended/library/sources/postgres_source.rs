@@ -148,13 +148,17 @@ fn apply(rows: &mut Counters, change: RowChange<Counter>) {
     }
 }
 
+const ENGLISH_TEXT: &str = r#"text COLLATE "en-x-icu""#;
+
 /// Each batch comes from a new connector. Rows change and move between the first ones.
-async fn interrupt_after_each_batch(truncates: bool) {
+async fn interrupt_after_each_batch(name_type: &str, truncates: bool) {
     // A batch has about 25 rows. The keys sort neither as bytes nor as texts do.
     let fill = r"INSERT INTO counters
         SELECT (ARRAY['a', 'B', 'c''\'])[1 + n % 3], n, 0, repeat('x', 20000) FROM generate_series(1, 150) n";
-    let create = r#"CREATE TABLE counters
-        (name text COLLATE "en-x-icu", number int, count int, padding text, PRIMARY KEY (name, number))"#;
+    let create = format!(
+        "CREATE SCHEMA extensions; CREATE EXTENSION citext SCHEMA extensions; CREATE DOMAIN email AS extensions.citext;
+        CREATE TABLE counters (name {name_type}, number int, count int, padding text, PRIMARY KEY (name, number))"
+    );
     let mut reading = Reading::of("counters", &format!("{create}; {fill}")).await;
     let mut rng = Rng(setting("PROPTEST_RNG_SEED").unwrap_or(1));
     let mut rows = Counters::new();
@@ -187,11 +191,19 @@ async fn interrupt_after_each_batch(truncates: bool) {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn an_interrupted_copy_and_an_interrupted_transaction_bring_each_change_once() {
-    interrupt_after_each_batch(false).await;
+    interrupt_after_each_batch(ENGLISH_TEXT, false).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn a_truncate_between_two_parts_of_the_copy_loses_no_later_row() {
-    interrupt_after_each_batch(true).await;
+    interrupt_after_each_batch(ENGLISH_TEXT, true).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_interrupted_copy_keeps_the_order_of_a_type_outside_the_search_path() {
+    for name_type in ["extensions.citext", "email"] {
+        interrupt_after_each_batch(name_type, false).await;
+    }
 }
