@@ -4,14 +4,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
+use lovebird_transport::{GrpcTransport, Security};
 
 use super::discovery::Place;
 use super::flags::GroupFlags;
 use super::signals::shutdown_signal;
 use super::{Outcome, Server};
+use crate::feeds::{FeedOperator, FeedStatus, Kind, Mode};
 use crate::reshape::Reshape;
 use crate::security::Identities;
-use crate::{NodeId, Service, Tls};
+use crate::{NodeId, Operator, Service, Tls};
 
 /// A client would have to add a parameter to its retry, which makes that another request.
 const NO_KEYS: &str = "the server could not find the group of a retried command: implement `Keyed` for the commands and \
@@ -134,10 +136,7 @@ async fn obey(reshape: Reshape, flags: &ReshapeFlags) -> Outcome {
         }
         println!("The cluster takes commands.");
         if flags.go_back {
-            println!(
-                "Before the clients return, remove the new cluster's items from the sink of each exactly-once feed, and run \
-                 `lovebird feeds reset FEED --from now`, even if the feed is not lost. Also empty the sinks of views."
-            );
+            advise_on_feeds(flags).await?;
         }
     } else {
         println!("{}", reshape.run(&flags.nodes).await?);
@@ -146,6 +145,50 @@ async fn obey(reshape: Reshape, flags: &ReshapeFlags) -> Outcome {
             "Stop all old nodes before you start a new one, and keep their data until the new cluster works. Then start this program on all nodes \
              with {groups}--auto-join: that node on {}, the others on empty data directories.",
             flags.data.clone().unwrap_or_default().display()
+        );
+    }
+    Ok(())
+}
+
+/// Says which sinks may have items of the new cluster. The target of a link has gone back together with its source.
+async fn advise_on_feeds(flags: &ReshapeFlags) -> Outcome {
+    let transport = GrpcTransport::with_security(flags.tls()?.map_or(Security::Plaintext, Security::Tls));
+    let operator = Operator::over(&transport, flags.nodes.clone());
+    let feeds = match FeedOperator::new(&operator).status().await {
+        Ok(feeds) => feeds,
+        // The cluster has gone back, so the command has succeeded.
+        Err(error) => {
+            println!(
+                "Its feeds cannot be listed: {error}. If it has any, follow \"Go back\" in `lovebird::guide::growing` before \
+                 the clients return. Do not reset links."
+            );
+            return Ok(());
+        }
+    };
+    let needs_reset = |feed: &&FeedStatus| feed.kind == Kind::ExactlyOnce && feed.mode != Mode::Removed;
+    let resets: Vec<String> = feeds
+        .iter()
+        .filter(needs_reset)
+        .map(|feed| format!("  lovebird feeds reset {} --from now", feed.name))
+        .collect();
+    if resets.is_empty() {
+        println!("No exactly-once feed has a sink that needs a reset.");
+    } else {
+        println!(
+            "Before the clients return, remove the new cluster's items from the sinks of these feeds, and reset them, even if \
+             they are not lost. That skips the records that they have not delivered, also those of timers and sources.\n{}",
+            resets.join("\n")
+        );
+    }
+    if feeds.iter().any(|feed| matches!(feed.kind, Kind::Link(_))) {
+        println!(
+            "Do not reset links: they continue by themselves, and would lose the commands that are under way."
+        );
+    }
+    for view in feeds.iter().filter(|feed| feed.kind == Kind::View) {
+        println!(
+            "If a sink of the view {} has rows of the new cluster, empty it while its node is stopped.",
+            view.name
         );
     }
     Ok(())

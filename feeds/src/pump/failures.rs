@@ -187,7 +187,9 @@ impl Pump {
                 "the job's input is lost: {reason}; {reset} goes on with a gap; then reprocess the job with a new version"
             )
         } else {
-            format!("the feed is lost: {reason}; {reset} (or `state`) begins it again")
+            format!(
+                "the feed is lost: {reason}; {reset} (or `state`) begins it again, and gives up the records that it has not delivered"
+            )
         }
     }
 }

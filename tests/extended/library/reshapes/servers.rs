@@ -1,6 +1,8 @@
 //! The built-in server on data of another shape.
 
-use lovebird_tests::harness::{Cluster, Node, until};
+use std::process::Command;
+
+use lovebird_tests::harness::{Cluster, Node, program, until};
 
 const DEPOSIT: &str = r#"{"Deposit":{"account":"ada","cents":1}}"#;
 
@@ -38,4 +40,28 @@ fn a_server_refuses_another_shape_but_can_serve_a_new_name_beside_the_old_one() 
     server.kill();
     start(server, "--in-memory --served=others");
     assert_eq!(deposit(server, "third"), 1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn going_back_asks_to_reset_the_feed_with_a_sink_and_no_link() {
+    let mut cluster = Cluster::of("reported_wallet", 1, &[]);
+    let folder = cluster.directory().to_owned();
+    let server = cluster.node(1);
+    start(server, "--groups=1");
+    deposit(server, "first");
+    let reshape = |flags: &str| {
+        let line = format!("reshape --cluster test --sink sink --node {} {flags}", server.raft);
+        let mut command = Command::new(program::named("reported_wallet"));
+        let output = command.args(line.split(' ')).current_dir(&folder).output().unwrap();
+        eprintln!("{}", String::from_utf8_lossy(&output.stderr));
+        output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+    };
+    // A reshape refuses a cluster whose feeds have not begun yet.
+    until("the reshape has finished", || reshape("--groups=2 --data=new"));
+
+    let advice = reshape("--go-back").unwrap();
+    let resets: Vec<&str> = advice.lines().filter(|line| line.contains("feeds reset")).collect();
+    assert_eq!(resets, ["  lovebird feeds reset report --from now"]);
+    assert!(advice.contains("Do not reset links"), "{advice}");
 }
