@@ -7,10 +7,11 @@
 //! 4. As the leader, it adds the other members that the directory names, as after any move.
 //!
 //! If the gone replicas were no majority either, such as one of two, the best replica has all acknowledged records. Only then does the
-//! cluster do this by itself.
+//! cluster do this by itself. Otherwise the nodes ask for an operator.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 
@@ -33,6 +34,17 @@ const TERMS_SKIPPED: u64 = 1 << 20;
 /// The leader of the first group looks for such groups once in this many election timeouts.
 const PAUSE_ELECTIONS: u32 = 4;
 
+const ALARM: &str = "groups without a majority";
+
+/// The alarm names at most so many groups.
+const NAMED_MAX: usize = 8;
+
+/// Whether a majority of these voters is on none of these disks. It may then have acknowledged records that nobody else has.
+fn is_majority_gone(voters: &BTreeSet<RaftId>, disks: &BTreeSet<RaftId>) -> bool {
+    let gone = voters.iter().filter(|id| !disks.iter().any(|disk| is_on_disk(**id, *disk)));
+    2 * gone.count() > voters.len()
+}
+
 /// A revival that is about to happen.
 struct Plan {
     /// The best replica, and its disk.
@@ -49,6 +61,7 @@ impl Groups {
     pub(super) async fn revive_without_loss(self: Arc<Self>) {
         loop {
             runtime::sleep(self.parts.options.election * PAUSE_ELECTIONS).await;
+            self.report_lost_majorities();
             let Some(directory) = self.directory().filter(|_| self.first().leads()) else { continue };
             let disks = self.remaining_disks(&BTreeSet::new());
             let is_gone = |id: RaftId| !disks.iter().any(|disk| is_on_disk(id, *disk));
@@ -74,6 +87,47 @@ impl Groups {
                 }
             }
         }
+    }
+
+    /// Shows the groups that only an operator can revive.
+    fn report_lost_majorities(&self) {
+        let telemetry = self.first().replica.telemetry();
+        let labels = self.lost_majorities();
+        if labels.is_empty() {
+            return telemetry.end_alarm(ALARM);
+        }
+        let text = format!(
+            "groups have lost their majority, because most of their voters' disks were replaced or removed ({} in all). \
+             `lovebird groups revive {}` lets them continue from their best remaining replica, without the records that \
+             only those disks had",
+            labels.len(),
+            labels[..labels.len().min(NAMED_MAX)].join(" ")
+        );
+        telemetry.raise_alarm(ALARM, text, Duration::MAX);
+    }
+
+    /// The labels of those groups, as far as this node can tell without asking another one.
+    fn lost_majorities(&self) -> Vec<String> {
+        // Without a leader, this node may not know the present disks.
+        let Some(directory) = self.directory().filter(|_| self.first().seems_available()) else {
+            return Vec::new();
+        };
+        let disks = self.remaining_disks(&BTreeSet::new());
+        let has_lost = |group: &GroupId| match directory.placements.get(group) {
+            Some(placement) if placement.is_settled => is_majority_gone(&placement.voters, &disks),
+            // Only a replica knows the voters of the directory, or of a group that moves.
+            _ => self.replicas.servers_of(*group).is_ok_and(|own| {
+                let Instance { consensus, peers, .. } = &*own.instance;
+                // A replica that catches up passes through old memberships, but has a leader.
+                !consensus
+                    .leadership()
+                    .leader
+                    .is_some_and(|leader| leader != own.instance.identity.id && peers.seems_up(leader))
+                    && consensus.membership().voters.iter().any(|voters| is_majority_gone(voters, &disks))
+            }),
+        };
+        let groups = [DIRECTORY_GROUP].into_iter().chain(directory.placements.keys().copied());
+        groups.filter(has_lost).map(|group| directory.label(group)).collect()
     }
 
     /// Revives a group for an operator, who has given up the nodes `lost`. Both results are sentences.
@@ -158,11 +212,7 @@ impl Groups {
         let gone = gone
             .filter(|_| !best.membership.is_majority(remains))
             .ok_or("the group still has a majority, so it needs no revival")?;
-        let may_lose = best
-            .membership
-            .voters
-            .iter()
-            .any(|set| 2 * set.iter().filter(|id| !remains(**id)).count() > set.len());
+        let may_lose = best.membership.voters.iter().any(|voters| is_majority_gone(voters, &disks));
         let term = if may_lose { term.next_multiple_of(TERMS_PER_LIFE) } else { term };
         Ok(Plan { best, disk, gone, term, may_lose })
     }

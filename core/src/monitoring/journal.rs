@@ -94,6 +94,7 @@ mod tests {
         for second in 0..seconds {
             let mut sample = Sample {
                 health: Health::Ready,
+                delay: None,
                 is_member: true,
                 silences: [(2, Duration::ZERO)].into_iter().collect(),
                 silence_max: Duration::from_secs(1),

@@ -69,10 +69,33 @@ impl Trouble {
     }
 }
 
+/// Why a node is not ready, however far it has applied the log of its first group.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Delay {
+    HangingDisk,
+    Replacement,
+    Groups,
+}
+
+impl Delay {
+    fn text(self) -> &'static str {
+        match self {
+            Delay::HangingDisk => "this node is not ready, because its disk does not finish a write",
+            Delay::Replacement => {
+                "this node is not ready, because its new disk has not replaced the former one yet"
+            }
+            Delay::Groups => {
+                "this node is not ready, because it waits for some of its groups: see `lovebird groups`"
+            }
+        }
+    }
+}
+
 /// The facts about a node that may show a trouble.
 #[derive(Clone, Debug)]
 pub(crate) struct Sample {
     pub(crate) health: Health,
+    pub(crate) delay: Option<Delay>,
     /// Whether the node is a member of a formed cluster.
     pub(crate) is_member: bool,
     /// Time since each peer's last answer. Empty unless this node leads.
@@ -105,9 +128,10 @@ impl Sample {
                 Trouble::NoLeader,
                 "this node is not a member yet: it waits until the cluster forms or adds it",
             ),
-            Health::CatchingUp => {
-                add(Trouble::CatchingUp, "this node has not applied the latest commands yet")
-            }
+            Health::CatchingUp => add(
+                Trouble::CatchingUp,
+                self.delay.map_or("this node has not applied the latest commands yet", Delay::text),
+            ),
             Health::Ready | Health::Stopped => {}
         }
         for (peer, _) in self.silences.iter().filter(|(_, silence)| **silence > self.silence_max) {

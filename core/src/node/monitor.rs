@@ -11,7 +11,7 @@ use crate::instance::Instance;
 use crate::members::replace_lost_disk::is_replacing;
 use crate::monitoring::journal::{Journal, Severity};
 use crate::monitoring::keys::KeyGauges;
-use crate::monitoring::troubles::Sample;
+use crate::monitoring::troubles::{Delay, Sample};
 use crate::monitoring::{NodeState, Summary, Telemetry, metrics};
 use crate::ports::access::Rejection;
 use crate::ports::budget::Budget;
@@ -137,6 +137,7 @@ impl Monitor {
         let wall_s = status.clock.map_or(0, |clock| clock.wall_ns / 1_000_000_000);
         let sample = Sample {
             health,
+            delay: self.delay(now),
             is_member: status.members.iter().any(|member| member.id == status.id),
             silences: self.sample_peers(&status, now),
             silence_max: self.silence_max(),
@@ -179,12 +180,23 @@ impl Monitor {
         self.targets.retain(|(at, earlier)| at.until(now) <= lag_max && *earlier <= target);
         self.targets.push_back((now, target));
         let applied = replica.position().last.map(|entry| entry.raft_index);
-        // A node that replaces its disk has no vote yet. A rolling restart must wait for it.
-        let is_replacing = is_replacing(identity.id, &consensus.membership());
+        if applied >= Some(self.targets[0].1) && self.delay(now).is_none() {
+            Health::Ready
+        } else {
+            Health::CatchingUp
+        }
+    }
+
+    fn delay(&self, now: Instant) -> Option<Delay> {
         // An idle first group does not notice a disk that hangs.
-        let syncs = self.telemetry.load.sync_wait(now) < SYNC_WAIT_MAX;
-        let is_complete = syncs && !is_replacing && self.groups_are_ready.load(Ordering::Relaxed);
-        if applied >= Some(self.targets[0].1) && is_complete { Health::Ready } else { Health::CatchingUp }
+        if self.telemetry.load.sync_wait(now) >= SYNC_WAIT_MAX {
+            return Some(Delay::HangingDisk);
+        }
+        // A node that replaces its disk has no vote yet. A rolling restart must wait for it.
+        if is_replacing(self.instance.identity.id, &self.instance.consensus.membership()) {
+            return Some(Delay::Replacement);
+        }
+        (!self.groups_are_ready.load(Ordering::Relaxed)).then_some(Delay::Groups)
     }
 
     /// Announces a new leader and new members.

@@ -3,6 +3,7 @@
 use lovebird::{Health, SubscribeError};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::network::{Fault, Firewall};
+use lovebird_tests::services::fragile::{troubles, until_trouble};
 
 use super::support::{FIRST, Groups, counts, defining, with_counts, write_to_all};
 
@@ -63,6 +64,7 @@ async fn the_directory_continues_from_its_last_replica() {
     firewall.open();
     tokio::time::sleep(cluster.options.election * 10).await;
     assert_ne!(cluster.nodes[&2].health(), Health::Ready);
+    until_trouble(&cluster.operator(), "`lovebird groups revive directory").await;
     for group in [1, FIRST] {
         cluster.operator().for_group(group).revive(&[]).await.unwrap();
     }
@@ -107,4 +109,30 @@ async fn after_a_revival_neither_the_lost_nodes_nor_their_positions_count() {
         }
     }
     write_to_all(&client, 5).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn nodes_name_a_lost_majority_until_it_is_revived_and_do_not_call_it_lag() {
+    let mut cluster = with_counts(5, 1, Some(3)).await;
+    let holders: Vec<u64> = cluster.directory().placements[&FIRST].voting_nodes().into_iter().collect();
+    for id in &holders[1..] {
+        cluster.kill(*id).await;
+        cluster.lose_disk(*id);
+    }
+    for id in &holders[1..] {
+        cluster.start_again(*id, IfEmpty::Replace).await.unwrap();
+    }
+    let operator = cluster.operator();
+    until_trouble(&operator, &format!("`lovebird groups revive {}`", cluster.directory().label(FIRST))).await;
+    until_trouble(&operator, "it waits for some of its groups").await;
+    tokio::time::sleep(cluster.options.election * 10).await;
+    let said = troubles(&operator).await.concat();
+    assert!(!said.contains("has not applied"), "{said}");
+
+    cluster.operator().for_group(FIRST).revive(&[]).await.unwrap();
+    cluster.until_in_place().await;
+    tokio::time::sleep(cluster.options.election * 5).await;
+    let said = troubles(&operator).await.concat();
+    assert!(!said.contains("revive"), "{said}");
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use lovebird::directory::{DIRECTORY_GROUP, Name};
 use lovebird::{GroupLimits, NodeId, OperatorError};
+use lovebird_core::format::directory::is_on_disk;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -134,12 +135,33 @@ fn answer(map: &GroupMap, listed: Option<Vec<GroupRow>>) -> Answer {
         let advice = "Start the nodes that do not answer. If a group's majority is lost for good, see `lovebird groups revive --help`.";
         parts.push(advice.to_owned());
     }
+    let stranded = lost_majorities(map);
+    if !stranded.is_empty() {
+        parts.push(format!(
+            "Most voters of {} were on disks that have been replaced or removed. `lovebird groups revive GROUP…` continues \
+             without the records that only those disks had.",
+            render::first_few(&stranded)
+        ));
+    }
     parts.push(overview.summary.clone());
     let mut json = json!(overview);
     json["names"] = names().map(|(text, name)| name_json(map, text, name)).collect();
     (json["nodes"], json["groups"]) = (json!(spread), json!(rows));
     // Texts from the network must not control the terminal.
     Answer { text: parts.join("\n\n").replace(|c: char| c.is_control() && c != '\n', "?"), json }
+}
+
+/// The labels of the groups that stay without a leader even if all nodes run.
+fn lost_majorities(map: &GroupMap) -> Vec<String> {
+    let directory = &map.directory;
+    let stranded = directory.placements.iter().filter(|(group, placement)| {
+        let gone = placement
+            .voters
+            .iter()
+            .filter(|id| !directory.nodes.values().any(|node| is_on_disk(**id, node.disk)));
+        2 * gone.count() > placement.voters.len() && map.leader(**group).is_none()
+    });
+    stranded.map(|(group, _)| directory.label(*group)).collect()
 }
 
 /// The versions of the service and of the library that are in force in the groups of a name.
