@@ -8,6 +8,7 @@ use super::groups::GroupMap;
 use crate::args::Repair;
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
+use crate::render;
 
 pub(super) async fn run(cluster: &Cluster, Repair { id, keep_state, .. }: Repair) -> Result<Answer, Failure> {
     let (id, label) = (
@@ -54,11 +55,30 @@ pub(super) async fn revive(
     outcome?;
     let check = cluster.command_line("groups");
     Ok(Answer {
-        text: format!(
-            "The lost nodes are no members any more. Add new nodes in their place.\nCheck: {check}"
-        ),
+        text: format!("{}Check: {check}", describe_lost(cluster, lost).await),
         json: json!({ "done": "revive", "groups": labels, "check": check }),
     })
+}
+
+/// A revival removes only those of the nodes `lost` that do not answer. Returns whole lines.
+async fn describe_lost(cluster: &Cluster, lost: &[NodeId]) -> String {
+    let Ok(leader) = cluster.operator.leader(&cluster.transport).await else {
+        return format!("See which nodes are left: {}\n", cluster.command_line("members"));
+    };
+    let (kept, removed): (Vec<NodeId>, Vec<NodeId>) =
+        lost.iter().partition(|id| leader.members.iter().any(|member| member.id == **id));
+    let mut text = String::new();
+    if !kept.is_empty() {
+        text +=
+            &format!("The cluster keeps {}, because a node that runs is not removed.\n", render::nodes(kept));
+    }
+    if !removed.is_empty() {
+        text += &format!(
+            "The cluster no longer has {}. Add a new node for each lost one.\n",
+            render::nodes(removed)
+        );
+    }
+    text
 }
 
 pub(super) async fn correct_time(cluster: &Cluster) -> Result<Answer, Failure> {

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use lovebird::Read;
+use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::harness::{WAIT_TIMEOUT, until};
 use lovebird_tests::in_memory::HookedSum;
 use serde_json::{Value, json};
@@ -210,4 +211,29 @@ fn after_a_restore_a_running_client_finds_its_own_groups_or_fails() {
         assert_eq!(orders.propose(3).await.unwrap().reply, 3);
     });
     assert_eq!(nodes.sums("bob"), [1000]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_revival_keeps_the_nodes_that_run_on_new_disks() {
+    let mut nodes = Nodes::start(5, 1, Some(3));
+    assert_eq!(nodes.row("orders/0")["voters"], json!([1, 2, 3]));
+    for id in [2, 3] {
+        nodes.stop(id);
+        fs::remove_dir_all(nodes.cluster.data_dir(id)).unwrap();
+    }
+    for id in [2, 3] {
+        nodes.runtime.block_on(nodes.cluster.start_again(id, IfEmpty::Replace)).unwrap();
+    }
+    until("the list names the way out", || {
+        nodes.tool("groups").out.contains("Most voters of orders/0").then_some(())
+    });
+    nodes.stop(3);
+    let said = until("the group is revived", || {
+        let output = nodes.tool("groups revive orders/0 --lost 2,3");
+        eprintln!("{}", output.err);
+        (output.code == 0).then_some(output.out)
+    });
+    assert!(said.contains("keeps node 2,") && said.contains("no longer has node 3."), "{said}");
+    assert_eq!(nodes.add("orders", 0, 5), 5);
 }
