@@ -142,12 +142,19 @@ impl Groups {
             let revived = calls::revive(&*endpoint, 0, group, lost.iter().copied().collect()).await;
             return revived.map_err(|error| format!("the leader of group 0 does not answer: {error}"))?;
         }
-        self.plan(group, lost).await?;
+        let mut plan = self.plan(group, lost).await?;
         for disk in &self.remaining_disks(&BTreeSet::new()) - &self.remaining_disks(lost) {
             self.remove_at_once(disk.node).await?;
         }
-        let plan = self.plan(group, &BTreeSet::new()).await?;
-        self.carry_out(group, &plan).await?;
+        let outcome = async {
+            plan = self.plan(group, &BTreeSet::new()).await?;
+            self.carry_out(group, &plan).await
+        }
+        .await;
+        // Without the lost nodes, the cluster's own revival can overtake this one. And a reply can be lost.
+        if outcome.is_err() && !self.has_happened(group, &plan).await {
+            outcome?;
+        }
         let loss = if plan.may_lose {
             "Later records that only the lost nodes had are gone"
         } else {
@@ -157,6 +164,21 @@ impl Groups {
             "the group continues from node {}, with all records up to log index {}. {loss}",
             plan.disk.node, plan.best.last_index
         ))
+    }
+
+    /// Whether anybody has revived the plan's replica. Gives a revival that is under way a moment to write its entry.
+    async fn has_happened(&self, group: GroupId, plan: &Plan) -> bool {
+        for _ in 0..PAUSE_ELECTIONS {
+            let Ok(Some((_, end))) = self.ask_for_end(plan.disk, group).await else { return false };
+            // Only a revival skips so many terms.
+            if end.replica == plan.best.replica
+                && end.last.0.saturating_sub(plan.best.last.0) >= TERMS_SKIPPED
+            {
+                return true;
+            }
+            runtime::sleep(self.parts.options.election).await;
+        }
+        false
     }
 
     /// Removes a node without waiting for its groups to move. Only the leader of the first group can do that.

@@ -1,8 +1,11 @@
 //! A group that has lost its majority for good continues from its last replica.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
 use lovebird::{Health, SubscribeError};
 use lovebird_core::node::formation::IfEmpty;
-use lovebird_tests::network::{Fault, Firewall};
+use lovebird_tests::network::{Fault, Firewall, faulty_network};
 use lovebird_tests::services::fragile::{troubles, until_trouble};
 
 use super::support::{FIRST, Groups, counts, defining, with_counts, write_to_all};
@@ -135,4 +138,26 @@ async fn nodes_name_a_lost_majority_until_it_is_revived_and_do_not_call_it_lag()
     tokio::time::sleep(cluster.options.election * 5).await;
     let said = troubles(&operator).await.concat();
     assert!(!said.contains("revive"), "{said}");
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn a_revival_that_another_one_overtakes_has_succeeded() {
+    // The operator's order to the last replica is late, and the cluster's own order is not.
+    let is_first = AtomicBool::new(true);
+    let network = faulty_network(move |envelope| {
+        let is_late = envelope.kind == "continue alone" && is_first.swap(false, Ordering::SeqCst);
+        is_late.then_some(Fault::Delay(Duration::from_millis(1990)))
+    });
+    let mut cluster = defining(3, |_| vec![counts(1, Some(2))]).on(network).in_place().await;
+    let client = cluster.counts().await;
+    write_to_all(&client, 1).await;
+    let lost = [cluster.leaders()[&FIRST]];
+    cluster.kill(lost[0]).await;
+    tokio::time::sleep(cluster.options.election * 10).await;
+    cluster.make_leader(3).await;
+    let operator = cluster.operator().for_group(FIRST);
+    let said = operator.revive(&lost).await.unwrap();
+    assert!(said.contains("No acknowledged record is lost"), "{said}");
+    write_to_all(&client, 2).await;
 }
