@@ -78,6 +78,22 @@ async fn a_new_member_that_could_apply_the_record_skips_it_even_without_the_sett
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_member_does_not_report_an_old_skip_again() {
+    let mut cluster = three(&Weak::new(&ALL), FailedRecords::skip()).started().await;
+    let client = cluster.client();
+    join_all([1, POISON, 2].map(|number| client.propose(number))).await;
+    cluster.join(4).await;
+    let add = Change::Add { node: 4, address: cluster.address(4), standing: Standing::Voter };
+    cluster.operator().change(add, None, |_| ()).await.unwrap();
+    until_applied(&cluster, 4, 3).await;
+    for (id, count) in [(1, 1), (4, 0)] {
+        let events = cluster.node(id).endpoint().report(0).await.unwrap().events;
+        let skips = events.iter().filter(|event| event.text.starts_with("record 2 is skipped"));
+        assert_eq!(skips.count(), count, "node {id}: {events:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_record_that_one_member_has_applied_stays_and_the_others_take_its_state() {
     for (weak, leader) in [(&[1][..], 1), (&[2, 3], 1)] {
         let mut cluster = three(&Weak::new(weak), FailedRecords::skip()).started().await;

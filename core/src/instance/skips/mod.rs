@@ -115,18 +115,14 @@ async fn tell_suspects(instance: &Instance) {
 async fn announce(instance: &Instance) {
     let gate = instance.replica.gate();
     let telemetry = instance.replica.telemetry();
-    let mut known = gate.verdicts();
     loop {
-        let verdicts =
-            gate.changes.until(|| (gate.skip_count() != known.len()).then(|| gate.verdicts())).await;
-        for (record, verdict) in verdicts.iter().filter(|(record, _)| !known.contains_key(record)) {
-            let reason = verdict.failure.map(|failure| format!(", because {failure}")).unwrap_or_default();
+        let skips =
+            gate.changes.until(|| Some(gate.take_unannounced()).filter(|skips| !skips.is_empty())).await;
+        for (index, failure) in skips {
+            let reason = failure.map(|failure| format!(", because {failure}")).unwrap_or_default();
             telemetry.labels.counter(metrics::SKIPPED_RECORDS).increment(1);
-            telemetry.announce(
-                Severity::Warning,
-                format!("record {} is skipped on all replicas{reason}", record.index),
-            );
+            telemetry
+                .announce(Severity::Warning, format!("record {index} is skipped on all replicas{reason}"));
         }
-        known = verdicts;
     }
 }

@@ -110,6 +110,8 @@ pub(super) struct State {
     pub(super) passed_elsewhere: u64,
     /// When the verdicts of the last minute have arrived.
     pub(super) recent_verdicts: VecDeque<Instant>,
+    /// The log index and the failure of each verdict that this run has taken, and has not logged yet.
+    pub(super) unannounced: Vec<(u64, Option<FailureKind>)>,
     /// The suspects that have not confirmed a verdict during this run.
     pub(super) untold: BTreeSet<(RaftId, RecordId)>,
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::gate::{Gate, Obstacle, State};
 use crate::format::identity::RaftId;
-use crate::format::skip::{Ledger, RecordId, Verdict, Verdicts};
+use crate::format::skip::{FailureKind, Ledger, RecordId, Verdict, Verdicts};
 use crate::format::versions::SURVIVAL_VERSION;
 use crate::ports::runtime::{Instant, lock};
 use crate::ports::transport::skips::{Demand, FailedRecord, Inquiry, Testimony};
@@ -89,7 +89,16 @@ impl Gate {
         }
         state.recent_verdicts.push_back(Instant::now());
         drop(state);
-        self.save_and_adopt(|ledger| _ = ledger.verdicts.insert(record, verdict)).map(Ok)
+        let failure = verdict.failure;
+        self.save_and_adopt(|ledger| _ = ledger.verdicts.insert(record, verdict))?;
+        lock(&self.state).unannounced.push((record.index, failure));
+        self.changes.raise();
+        Ok(Ok(()))
+    }
+
+    /// Returns each skip of [`Gate::take_verdict`] once. The verdicts in a snapshot or a clearance are no news.
+    pub(crate) fn take_unannounced(&self) -> Vec<(u64, Option<FailureKind>)> {
+        std::mem::take(&mut lock(&self.state).unannounced)
     }
 
     /// Lets the replica run the records up to this log index without limits, because an earlier cluster has applied them.
