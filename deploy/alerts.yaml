@@ -1,0 +1,167 @@
+# Alert rules for Prometheus. Add this file to `rule_files`, and scrape the /metrics of all nodes, ready or not, in a job named `lovebird`.
+# Each `manual` is a page in Lovebird's repository.
+groups:
+  - name: lovebird-nodes
+    rules:
+      - alert: LovebirdNothingScraped
+        expr: absent(up{job="lovebird"})
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: Prometheus knows no node. Either all are gone, or their job has another name.
+          manual: docs/monitoring.md#alerts
+      # A node that has stopped, or waits for its cluster, has no metrics. The average also catches one that restarts again and again.
+      - alert: LovebirdNodeDown
+        expr: avg_over_time(up{job="lovebird"}[5m]) < 0.5
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer. Its last log line gives the reason."
+          manual: docs/recovery.md
+      # If the job has several clusters, add a label of their targets that tells them apart.
+      - alert: LovebirdClusterDown
+        expr: max by (job, namespace) (avg_over_time(up{job="lovebird"}[2m])) < 0.5
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: No node answers. Their last log lines give the reason.
+          manual: docs/recovery.md
+      - alert: LovebirdNoLeader
+        expr: max by (cluster) (lovebird_leader) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.cluster }} has no quorum."
+          manual: docs/recovery.md#no-majority
+      # This also catches a member that Prometheus no longer knows.
+      - alert: LovebirdMemberSilent
+        expr: max by (cluster, peer) (lovebird_peer_silence_seconds) > 180
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.peer }} of {{ $labels.cluster }} does not answer its leader."
+          manual: docs/monitoring.md#warnings
+      - alert: LovebirdNodeNotReady
+        expr: lovebird_ready == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.cluster }} is not ready. `lovebird status` gives the reason."
+          manual: docs/monitoring.md#warnings
+      - alert: LovebirdStoppedByReshape
+        expr: max by (cluster) (lovebird_reshape_stage) > 0
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "A reshape has stopped or retired {{ $labels.cluster }}."
+          manual: docs/guide/growing.md
+      - alert: LovebirdCertificateExpires
+        expr: lovebird_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate or a CA of node {{ $labels.node }} of {{ $labels.cluster }} expires within a week."
+          manual: docs/security.md#renew-a-certificate
+
+  - name: lovebird-data
+    rules:
+      # Raise this mark to what your cluster writes in a day.
+      - alert: LovebirdDiskNearlyFull
+        expr: lovebird_disk_free_bytes < 256 * 1024 * 1024
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of node {{ $labels.node }} of {{ $labels.cluster }} is almost full."
+          manual: docs/recovery.md#a-disk-is-full-or-fails
+      - alert: LovebirdDiskFull
+        expr: lovebird_disk_shortage > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.cluster }} has no room for commands."
+          manual: docs/recovery.md#a-disk-is-full-or-fails
+      - alert: LovebirdSnapshotsFail
+        expr: increase(lovebird_snapshot_failures_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.cluster }} has failed to take a snapshot."
+          manual: docs/monitoring.md#warnings
+      - alert: LovebirdLogWentBack
+        expr: max by (cluster) (lovebird_commit_index and lovebird_ready == 1) < max by (cluster) (lovebird_commit_index offset 1h)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.cluster }} has fewer records than an hour ago. Unless you have restored it, it may have begun again on empty disks."
+          manual: docs/recovery.md#restore-a-backup
+      - alert: LovebirdCommandFailed
+        expr: lovebird_parked_replicas > 0 or increase(lovebird_skipped_records_total[1h]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.cluster }} waits before a command, or has skipped one."
+          manual: docs/recovery.md#a-command-panics
+      - alert: LovebirdReplicasDiffer
+        expr: lovebird_diverged > 0 or increase(lovebird_audit_mismatches_total[1h]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Replicas of {{ $labels.cluster }} differ. Run `lovebird audit` before you restart a node."
+          manual: docs/recovery.md#a-replica-differs
+      # The second part catches repairs before the first scrape.
+      - alert: LovebirdRepaired
+        expr: increase(lovebird_repairs_total[1h]) > 0 or (lovebird_repairs_total > 0 unless lovebird_repairs_total offset 1h)
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.cluster }} has repaired a file or a replica."
+          manual: docs/recovery.md#a-file-is-damaged
+      - alert: LovebirdKeyBudgetNearlyFull
+        expr: max by (cluster, name, budget) (lovebird_key_budget_used_ratio{budget!="session_reply_bytes"}) > 0.75
+        labels: { severity: warning }
+        annotations:
+          summary: "The budget {{ $labels.budget }} of {{ $labels.cluster }} is nearly used up."
+          manual: docs/guide/retries.md#budgets
+
+  - name: lovebird-shards
+    rules:
+      - alert: LovebirdGroupWithoutLeader
+        expr: max by (cluster, name) (lovebird_groups{state="no_leader"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A shard of {{ $labels.name }} in {{ $labels.cluster }} has no leader. `lovebird groups` shows its nodes."
+          manual: docs/recovery.md#a-group-has-lost-its-majority
+      # A replica also counts as stopped while it starts.
+      - alert: LovebirdGroupStopped
+        expr: lovebird_groups{state="stopped"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A replica of {{ $labels.name }} has stopped on node {{ $labels.node }} of {{ $labels.cluster }}."
+          manual: docs/monitoring.md#warnings
+
+  - name: lovebird-feeds
+    rules:
+      # This covers sources, too. The lag also catches a feed whose process is down.
+      - alert: LovebirdFeedStopped
+        expr: max by (cluster, feed) (lovebird_feed_stopped) > 0 or max by (cluster, feed) (lovebird_feed_lag_seconds) > 300
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The feed {{ $labels.feed }} of {{ $labels.cluster }} has stopped, or is far behind."
+          manual: docs/guide/feeds.md#operate
+      - alert: LovebirdJobResultsWrong
+        expr: max by (cluster, name) (lovebird_job_missed_records + lovebird_job_reset_inputs) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The job {{ $labels.name }} of {{ $labels.cluster }} may have missed or repeated records."
+          manual: docs/guide/jobs.md#missed-or-repeated-input
+      # Allow for the job's lateness, and for twice its idle_after.
+      - alert: LovebirdJobWatermarkStuck
+        expr: max by (cluster, name) (lovebird_job_timer_delay_seconds) > 900
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The timers of the job {{ $labels.name }} of {{ $labels.cluster }} wait for its watermark."
+          manual: docs/guide/jobs.md#metrics
+      - alert: LovebirdJobLateRecords
+        expr: sum by (cluster, name) (increase(lovebird_job_late_records[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The job {{ $labels.name }} of {{ $labels.cluster }} gets late records."
+          manual: docs/guide/jobs.md#metrics
