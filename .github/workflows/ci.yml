@@ -35,3 +35,14 @@ jobs:
           init-shell: none
       - if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
         run: .ci/run full
+
+  # The tests need Linux, so this job only builds, and starts two programs.
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install
+      - run: cargo run --locked --example arithmetic -- --help
+      - run: cargo run --locked -p lovebird-tool -- --help
+      - run: cargo build --locked -p lovebird-sqlite -p lovebird-redb -p lovebird-postgres

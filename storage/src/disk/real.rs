@@ -73,7 +73,6 @@ impl Disk for RealDisk {
         with_reserve(|| File::open(dir)).and_then(|file| file.sync_all()).map_err(|e| at(dir, e))
     }
 
-    #[cfg(target_os = "linux")]
     fn free_bytes(&self, dir: &Path) -> Option<u64> {
         rustix::fs::statvfs(dir)
             .ok()
