@@ -46,6 +46,11 @@ fn grow(mode: &str, has_tls: bool) {
         until("the status names the reshape", || {
             status().contains("a reshape has replaced this cluster").then_some(())
         });
+        let top = until("the view shows the node as retired", || {
+            Some(run(&format!("top --once --node {node} {admin}")).out)
+                .filter(|top| top.contains("  retired  "))
+        });
+        assert!(top.contains("is unavailable") && !top.contains("Ready:"), "{top}");
         assert!(cluster.node(1).terminate().success());
 
         // The three local nodes would form an empty cluster within that directory.

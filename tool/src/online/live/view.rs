@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lovebird::feeds::FeedOperator;
 use lovebird::{Health, NodeId, Operator, Report, Role, Timings};
+use lovebird_core::format::drain::Stage;
 use lovebird_core::ports::runtime::{self, Instant};
 use serde::Serialize;
 
@@ -25,6 +26,9 @@ const NO_GROUPS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A node waits up to a second for the figures of groups that it does not hold.
 const FEEDS_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// Timeout for the question whether a reshape has stopped the cluster.
+const STAGE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Number of points in a curve: five minutes.
 const POINTS_MAX: usize = 600;
@@ -60,7 +64,7 @@ pub(super) struct Lane {
     pub(super) node: Option<NodeId>,
     pub(super) address: String,
     votes: bool,
-    /// The role of a ready node. For other nodes, their health, or `down`.
+    /// The role of a ready node. For other nodes, their health, `retired` or `down`.
     pub(super) state: String,
     pub(super) troubles: Vec<String>,
     /// `None` if the node is down.
@@ -159,10 +163,21 @@ impl<'a> Observer<'a> {
         self.view.feeds.sort_by_key(|row| !row.is_stopped());
     }
 
+    /// The health of a node does not show a reshape. A trouble does, so a cluster without any needs no question.
+    async fn reshape_stage(&self) -> Option<Stage> {
+        let mut ready = self.poller.reports().filter(|(_, report)| report.health == Health::Ready);
+        let (address, report) = ready.find(|(_, report)| !report.troubles.is_empty())?;
+        let node =
+            Operator::over(&self.poller.cluster.transport, [address.clone()]).with_timeout(Duration::ZERO);
+        let (drain, _) = runtime::timeout(STAGE_TIMEOUT, node.drain_status()).await.ok()?.ok()?;
+        Some(drain.stage_in(report.status.cluster.id))
+    }
+
     async fn update(&mut self) {
         let (now, time_ms) = (Instant::now(), runtime::unix_time() / 1_000_000);
         self.poller.poll().await;
         self.update_groups().await;
+        let stage = self.reshape_stage().await.unwrap_or(Stage::Open);
         let (view, nodes) = (&mut self.view, self.poller.nodes());
         let reports: Vec<&Report> = nodes.iter().filter_map(|node| node.report.clone().ok()).collect();
         let committed = reports.iter().map(|report| report.status.committed).max().unwrap_or(0);
@@ -172,6 +187,7 @@ impl<'a> Observer<'a> {
             (time_ms, newest.map(|status| status.cluster.name.clone()).unwrap_or_default());
         view.set_lanes(nodes.iter().map(|node| lane(node, &voters, committed, &self.progress)).collect());
         view.summarize(&reports, &voters);
+        view.show_reshape(stage);
         for report in &reports {
             let ids = report.events.iter().map(|event| event.id).collect();
             let seen = self.seen.insert(report.status.id, ids).unwrap_or_default();
@@ -243,6 +259,21 @@ impl View {
                 )
             }
         };
+    }
+
+    fn show_reshape(&mut self, stage: Stage) {
+        let summary = match stage {
+            Stage::Open => return,
+            Stage::Draining | Stage::Frozen => "A reshape has stopped it, so it takes no commands.",
+            Stage::Retired => {
+                for lane in self.nodes.iter_mut().filter(|lane| lane.figures.is_some()) {
+                    lane.state = "retired".to_owned();
+                }
+                "A reshape has replaced it."
+            }
+        };
+        self.state = "unavailable";
+        self.summary = summary.to_owned();
     }
 
     fn add(&mut self, event: Event) {
