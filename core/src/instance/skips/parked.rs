@@ -83,7 +83,18 @@ pub(super) async fn attend(instance: &Instance, provenance: &Provenance, index: 
                         .show(stall, "An earlier run of this node has applied it, so go back to that build");
                 }
                 (Err(Hindrance::Passed(node)), Obstacle::Failed(failure)) if has_run_again => {
-                    notice.show(stall, &format!("Node {node} has applied it, so this replica needs a later state, or a build that can apply it"));
+                    let remedy = match failure {
+                        FailureKind::Space => "more free disk space or memory",
+                        // The system ends a process that runs out of memory.
+                        FailureKind::Abort => "more memory or a build that can apply it",
+                        _ => "a build that can apply it",
+                    };
+                    notice.show(
+                        stall,
+                        &format!(
+                            "Node {node} has applied it, so this replica needs a later state, or {remedy}"
+                        ),
+                    );
                     if let Err(error) = jump(instance, provenance, &case).await {
                         crate::throttled!(warn, %error, index, "a parked replica cannot take over a later state yet");
                         runtime::sleep(JUMP_PAUSE).await;

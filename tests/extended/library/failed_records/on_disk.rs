@@ -1,10 +1,11 @@
 //! A store skips a record, and keeps the other records of its transaction.
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use lovebird::FailedRecords;
-use lovebird_tests::in_memory::restart_all;
+use lovebird_tests::in_memory::{Cluster, restart_all, until};
 
-use crate::on_disk::till::{Command, Till, sales, tills};
+use crate::on_disk::till::{Command, Till, sales, service, tills};
 use lovebird_tests::services::fragile::assert_skipped;
 
 #[tokio::test(start_paused = true)]
@@ -28,4 +29,18 @@ async fn an_error_of_a_service_on_disk_costs_only_its_own_command() {
         cluster.assert_equal_states().await;
         restart_all(&mut cluster).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_without_room_for_a_record_asks_for_room_and_not_for_a_build() {
+    let cluster = Cluster::new(3, |node| service(&Till { is_full: node == 3, ..Till::default() }));
+    let cluster = cluster.with_failed_records(FailedRecords::park()).started().await;
+    cluster.make_leader(1).await;
+    cluster.client().propose(Command::Sell(0)).await.unwrap();
+    let advice = until("node 3 says what it needs", || {
+        let report = cluster.node(3).endpoint().report(0).now_or_never()?.ok()?;
+        report.events.into_iter().find(|event| event.text.contains("this replica needs"))
+    })
+    .await;
+    assert!(advice.text.ends_with("or more free disk space or memory"), "{advice:?}");
 }

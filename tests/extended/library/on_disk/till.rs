@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use lovebird::store::Result;
 use lovebird::{Client, Context, DiskStateMachine, OnDisk, Options, Read};
 use lovebird_core::service::OfBuild;
+use lovebird_sqlite::rusqlite::{self, ffi};
 use lovebird_sqlite::{SqliteStore, Transaction, View};
 use lovebird_tests::in_memory::{Cluster, Gate, LONG, quick, until};
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,8 @@ pub struct Till {
     pub gate: Gate,
     /// Whether each migration stores a random number.
     pub draws_in_migrations: bool,
+    /// Whether each sale fails as on a full disk.
+    pub is_full: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -47,6 +50,9 @@ fn second(context: &Context) -> i64 {
 
 impl Till {
     fn sell(&self, transaction: &Transaction, context: &Context, amount: u64) -> Result<u64> {
+        if self.is_full {
+            return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_FULL), None).into());
+        }
         context.emit(&amount);
         let stored = (amount + self.error.load(Ordering::SeqCst)) as i64;
         transaction.execute("INSERT INTO sales (amount, receipt) VALUES (?, randomblob(1000))", [stored])?;
