@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lovebird::{Change, Health, Node, NodeState, NodeWatch, Primary, Report, Service, Standing};
+use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::runtime::unix_time;
 use lovebird_tests::in_memory::{
     Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, operator, quick, rest, steady, three_nodes, until,
@@ -119,4 +120,19 @@ async fn a_leader_without_a_majority_is_no_leader() {
     tokio::time::sleep(time).await;
     let error = cluster.operator().with_timeout(time).leader(&transport).await.unwrap_err().to_string();
     assert!(error.starts_with(&format!("node {leader} has led, but no majority answers it")), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_of_three_new_nodes_name_the_third() {
+    let mut cluster = Cluster::new(3, Sum::for_node);
+    for id in [1, 2] {
+        cluster.start_again(id, IfEmpty::Form).await.unwrap();
+    }
+    for id in [1, 2] {
+        report_with_trouble(
+            cluster.node(id),
+            &format!("no answer comes from node 3 at {}", cluster.address(3)),
+        )
+        .await;
+    }
 }

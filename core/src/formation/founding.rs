@@ -205,6 +205,7 @@ impl Formation {
             let number = self.claim_number();
             let answers = self.ask(consensus, peers, false).await;
             let answers = answers.map_err(|error| Stopped::Refused(error.to_string()))?;
+            self.note_absent(&answers, peers);
             if number > 0
                 && let Some(members) = self.found(number, &answers, peers)
                 && reached_all.get_or_insert_with(Instant::now).until(Instant::now()) >= self.listen_time
@@ -225,6 +226,23 @@ impl Formation {
                 .await;
         }
         Ok(())
+    }
+
+    fn note_absent(&self, answers: &[HelloReply], peers: &Peers) {
+        let is_forming = self.if_empty == IfEmpty::Form && answers.iter().all(|answer| !answer.formed);
+        let is_absent = |node: &&NodeId| {
+            is_forming
+                && **node != self.identity.id.node
+                && answers.iter().all(|answer| answer.id.node != **node)
+        };
+        let absent = self.identity.initial_members.iter().filter(is_absent);
+        *lock(&self.absent) =
+            absent.filter_map(|node| Some((*node, peers.configured().get(node)?.clone()))).collect();
+    }
+
+    /// The initial members without which the cluster cannot form, with their addresses.
+    pub(crate) fn absent_members(&self) -> Vec<(NodeId, String)> {
+        if self.is_formed() { Vec::new() } else { lock(&self.absent).clone() }
     }
 
     /// Detects that all initial members have lost their disks. They know no other node that they could ask. But if their cluster has grown,

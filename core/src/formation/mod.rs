@@ -80,6 +80,8 @@ pub(crate) struct Formation {
     next_claim: AtomicU64,
     /// A node that is already a member of the cluster. It contacted this node while this node's log was empty.
     existing_member: Mutex<Option<RaftId>>,
+    /// The initial members that have not answered the last attempt to form the cluster, with their addresses.
+    absent: Mutex<Vec<(NodeId, String)>>,
     /// A founder listens this long for members of a former cluster.
     listen_time: Duration,
     /// Whether this node may vote and stand for election.
@@ -114,6 +116,7 @@ impl Formation {
             versions,
             next_claim,
             existing_member: Mutex::default(),
+            absent: Mutex::default(),
             listen_time,
             takes_part: watch::Sender::new(planted::is(Bug::ForgetLease)),
             leaders,

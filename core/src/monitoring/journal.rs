@@ -96,6 +96,7 @@ mod tests {
                 health: Health::Ready,
                 delay: None,
                 is_member: true,
+                absent_members: Vec::new(),
                 silences: [(2, Duration::ZERO)].into_iter().collect(),
                 silence_max: Duration::from_secs(1),
                 longest_sync: Duration::ZERO,

@@ -98,6 +98,8 @@ pub(crate) struct Sample {
     pub(crate) delay: Option<Delay>,
     /// Whether the node is a member of a formed cluster.
     pub(crate) is_member: bool,
+    /// The initial members for which a new cluster waits, with their addresses.
+    pub(crate) absent_members: Vec<(NodeId, String)>,
     /// Time since each peer's last answer. Empty unless this node leads.
     pub(crate) silences: SmallMap<NodeId, Duration>,
     /// A peer is lost after this silence.
@@ -123,6 +125,18 @@ impl Sample {
                     Trouble::NoLeader,
                     "this node has no leader: check that it can reach a majority of the voters",
                 );
+            }
+            Health::NoLeader if !self.absent_members.is_empty() => {
+                let absent: Vec<String> = self
+                    .absent_members
+                    .iter()
+                    .map(|(node, address)| format!("node {node} at {address}"))
+                    .collect();
+                let text = format!(
+                    "this node is not a member yet: a new cluster needs all its initial members, and no answer comes from {}",
+                    absent.join(" and ")
+                );
+                add(Trouble::NoLeader, &text);
             }
             Health::NoLeader => add(
                 Trouble::NoLeader,

@@ -139,6 +139,7 @@ impl Monitor {
             health,
             delay: self.delay(now),
             is_member: status.members.iter().any(|member| member.id == status.id),
+            absent_members: self.instance.formation.absent_members(),
             silences: self.sample_peers(&status, now),
             silence_max: self.silence_max(),
             longest_sync: Duration::from_micros(measurements.sync.longest_us),
