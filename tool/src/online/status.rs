@@ -61,6 +61,7 @@ async fn with_groups(cluster: &Cluster, answers: &[NodeStatus], leader: Option<&
     let running: Vec<String> =
         answers.iter().filter(|(_, status)| status.is_ok()).map(|(address, _)| address.clone()).collect();
     add_troubles(cluster, &running, &mut answer).await;
+    add_holds(cluster, &running, &mut answer).await;
     if let Some(leader) = leader.filter(|_| cluster.target.is_none() && !running.is_empty()) {
         add_zones(Operator::over(&cluster.transport, running.clone()), leader, &mut answer).await;
     }
@@ -108,6 +109,23 @@ async fn add_troubles(cluster: &Cluster, running: &[String], answer: &mut Answer
         }
         if !troubles.is_empty() {
             answer.json["troubles"][&address] = troubles.into();
+        }
+    }
+}
+
+/// Adds a line for each node that keeps records for a backup, a feed, a retention or the history.
+async fn add_holds(cluster: &Cluster, running: &[String], answer: &mut Answer) {
+    if running.is_empty() {
+        return;
+    }
+    for (address, holds) in Operator::over(&cluster.transport, running.to_vec()).holds().await {
+        let holds = holds.unwrap_or_default();
+        if !holds.is_empty() {
+            let texts: Vec<String> =
+                holds.iter().map(|(holder, bytes)| format!("{holder} ({})", render::bytes(*bytes))).collect();
+            answer.text += &format!("\nAt {address}, the log is held by {}.", texts.join(", "));
+            let rows = holds.iter().map(|(holder, bytes)| json!({ "holder": holder, "bytes": bytes }));
+            answer.json["holds"][&address] = rows.collect();
         }
     }
 }

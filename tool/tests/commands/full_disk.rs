@@ -1,4 +1,4 @@
-//! Another program fills the file system of a node.
+//! What takes the room on the disk of a node.
 
 use std::fs;
 use std::io::Write;
@@ -7,7 +7,7 @@ use std::process::Command;
 use lovebird_tests::harness::{Cluster, until};
 use lovebird_tests::own_process;
 
-use crate::support::run;
+use crate::support::{json, run};
 
 #[test]
 #[ignore = "slow"]
@@ -48,4 +48,15 @@ fn the_status_shows_a_full_disk_and_its_advice_lets_commands_through() {
         assert!(node.terminate().success());
         assert!(Command::new("umount").arg(&node.data).status().unwrap().success());
     });
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_status_names_what_holds_the_log() {
+    let mut cluster = Cluster::start_shared(1, &["--history-hours", "1"]);
+    let address = cluster.node(1).raft.clone();
+    let status = format!("status --node {address}");
+    let text = run(&status).done();
+    assert!(text.contains("the log is held by the history ("), "{text}");
+    assert_eq!(json(&status)["holds"][&address][0]["holder"], "the history");
 }
