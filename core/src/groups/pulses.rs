@@ -78,6 +78,7 @@ impl Groups {
             members_at,
             has_directory,
             takes_leaders: self.are_ready.load(Ordering::Relaxed)
+                && first.membership().is_majority(|disk| self.parts.liveness.is_node_up(disk))
                 && !self.replicas.is_leaving.load(Ordering::SeqCst),
             machines: self.definitions.keys().cloned().chain([CAN_DELETE.to_owned()]).collect(),
             stopped: self.parts.not_running.list(),

@@ -172,6 +172,7 @@ pub(crate) struct Consensus {
     pub(super) has_fast_failover: bool,
     pub(crate) succession: Arc<Succession>,
     pub(super) patience: Arc<Patience>,
+    pub(super) peers: Arc<Peers>,
     pub(super) on_demand: Option<Arc<OnDemand>>,
     pub(super) probes: Arc<Mutex<Probes>>,
 }
@@ -255,6 +256,7 @@ impl Consensus {
             has_fast_failover: config.has_fast_failover,
             succession,
             patience,
+            peers,
             on_demand,
             probes: Arc::default(),
         })

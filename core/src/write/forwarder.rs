@@ -39,13 +39,15 @@ pub(crate) enum End {
     Refused,
 }
 
-/// Sends queued proposals until `until` is ready, the stream ends, or the leader refuses a proposal.
+/// Sends queued proposals until `until` is ready, the stream ends, or the leader refuses a proposal. Calls `on_silence` again
+/// and again while proposals wait for a silent leader.
 pub(crate) async fn forward_queued(
     endpoint: &Arc<dyn Endpoint>,
     open: ProposeOpen,
     queue: &Arc<Queue<Proposal>>,
     open_timeout: impl Future<Output = ()>,
     until: impl Future<Output = ()>,
+    on_silence: impl Fn(),
 ) -> End {
     let mut until = pin!(until);
     let opened = tokio::select! {
@@ -66,7 +68,7 @@ pub(crate) async fn forward_queued(
         last_reply: Instant::now(),
         closes_when_idle: open.group != 0,
     };
-    let end = forwarder.run(until).await;
+    let end = forwarder.run(until, on_silence).await;
     match end {
         End::Broken(ref error) => {
             let reason =
@@ -93,7 +95,7 @@ struct Forwarder {
 }
 
 impl Forwarder {
-    async fn run(&mut self, until: impl Future<Output = ()>) -> End {
+    async fn run(&mut self, until: impl Future<Output = ()>, on_silence: impl Fn()) -> End {
         let mut until = pin!(until.fuse());
         let queue = self.queue.clone();
         loop {
@@ -118,6 +120,9 @@ impl Forwarder {
                 () = runtime::sleep(TICK), if !self.stream.in_flight.is_empty() => {
                     queue.expire();
                     let is_silent = self.last_reply.until(Instant::now()) > SILENCE_MAX;
+                    if is_silent {
+                        on_silence();
+                    }
                     if is_silent && self.stream.in_flight.values().all(Batch::has_expired) {
                         crate::sometimes!("a leader does not answer forwarded commands before their deadlines");
                         return End::Broken(no_answer());
@@ -219,7 +224,7 @@ mod tests {
             closes_when_idle: false,
         };
         let end = runtime::spawn(async move {
-            forwarder.run(std::future::pending()).await;
+            forwarder.run(std::future::pending(), || ()).await;
         });
         LeaderStream { queue, at_leader, answers, end }
     }

@@ -230,3 +230,30 @@ async fn a_leader_that_has_slept_fetches_its_snapshot() {
     leader.for_group(FIRST).take_snapshot().await.unwrap();
     assert!(*fetched.lock().unwrap() > 0);
 }
+
+/// Only node 5 reaches a majority. The other nodes still lead groups, and their heartbeats reach node 5.
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn leaders_without_a_majority_give_way_to_the_only_node_that_reaches_one() {
+    let cluster = defining(5, |_| vec![counts(5, None)]).with_fast_failover().in_place().await;
+    let election = cluster.options.election;
+    let client = &cluster.nodes[&5].groups(super::support::NAME).await.unwrap().with_timeout(election * 2);
+    write_to_all(client, 1).await;
+    for from in 1..5 {
+        (1..5).filter(|to| *to != from).for_each(|to| cluster.cut(from, to));
+    }
+    let begun = tokio::time::Instant::now();
+    futures_util::future::join_all(keys(client).into_iter().map(|key| async move {
+        while client.propose(count(key.clone())).await.is_err() {
+            assert!(begun.elapsed() < election * 7, "the group of {key:?} has no leader");
+            tokio::time::sleep(election / 2).await;
+        }
+    }))
+    .await;
+
+    // Node 5 does not return a group to a node that cannot win its election.
+    let terms = || cluster.replicas(5).iter().map(|replica| replica.term).collect::<Vec<_>>();
+    let before = terms();
+    tokio::time::sleep(election * 20).await;
+    assert_eq!(terms(), before);
+}

@@ -15,7 +15,7 @@ pub struct Pulse {
     pub members_at: u64,
     /// Whether the node's replica of the directory has an entry, or is about to get its first one.
     pub has_directory: bool,
-    /// Whether the node has started its groups, and is not shutting down.
+    /// Whether the node has started its groups, hears a majority of the nodes, and is not shutting down.
     pub takes_leaders: bool,
     /// The names under which the node's program has registered state machines.
     pub machines: Vec<String>,

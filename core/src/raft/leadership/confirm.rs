@@ -59,7 +59,9 @@ impl Consensus {
         let is_lapsing = may_lapse && !self.has_lease(term, self.read_lease * 9 / 10);
         let confirm = if is_lapsing { Confirm::Quorum } else { confirm };
         let policy = match confirm {
-            Confirm::Quorum if !self.may_probe() => return Err("no majority answers this leader".to_owned()),
+            Confirm::Quorum if self.is_cut_off() || !self.may_probe() => {
+                return Err("no majority answers this leader".to_owned());
+            }
             Confirm::Quorum => ReadPolicy::ReadIndex,
             Confirm::Lease => {
                 self.renew_lease().await;
@@ -81,6 +83,14 @@ impl Consensus {
             Err(RaftError::Fatal(_)) => Err(STOPPED.to_owned()),
             Err(error) => Err(error.to_string()),
         }
+    }
+
+    /// Whether this leader of a further group gets neither pulses nor answers from a majority. A request must then cause no heartbeat:
+    /// a follower that asks whether this node still leads would take that for a yes, although it could be elected itself.
+    fn is_cut_off(&self) -> bool {
+        self.leadership().role == Role::Leader
+            && !self.membership().is_majority(|id| self.peers.seems_up(id))
+            && !self.has_majority(*self.raft().node_id(), self.patience.stretch(self.lease))
     }
 
     /// The lease on which this node relies as the leader of `term`. A leadership never outlasts a restart, so the answer

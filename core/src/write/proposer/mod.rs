@@ -184,7 +184,11 @@ impl Proposer {
             }
         };
         let link = self.peers.pace.link(leader.node);
-        match forward_queued(&endpoint, open, &self.queue, link.patience.sleep(OPEN_TIMEOUT), changed).await {
+        // Only a replica that is awake doubts its leader.
+        let wake = || self.consensus.wake();
+        match forward_queued(&endpoint, open, &self.queue, link.patience.sleep(OPEN_TIMEOUT), changed, wake)
+            .await
+        {
             End::Interrupted => {}
             End::Broken(error) => {
                 tracing::debug!(leader = leader.node, %error, "cannot forward commands to the leader");
