@@ -117,9 +117,33 @@ impl Ledger {
         self.verdicts.contains_key(&record)
     }
 
-    /// Adds the verdicts of another replica of the group.
-    pub fn add_verdicts_of(&mut self, other: Ledger) {
-        self.verdicts.extend(other.verdicts);
+    /// The ledger of this replica after a rescue.
+    ///
+    /// Its promises stay. The lost members may have completed such a skip, and told a caller that the command has no effect. So the
+    /// replica waits before the record until an operator decides.
+    pub fn rescued(self) -> Ledger {
+        Ledger {
+            verdicts: self.verdicts,
+            incarnation: self.incarnation,
+            promises: self.promises,
+            ..Ledger::default()
+        }
+    }
+
+    /// The ledger of the replica `incarnation`, which a rescue puts together from several copies. Each comes with whether it is
+    /// certainly the latest state of its replica.
+    pub fn joined(incarnation: u64, copies: &[(Ledger, bool)]) -> Ledger {
+        let mut joined = Ledger { incarnation, ..Ledger::default() };
+        for (copy, _) in copies {
+            joined.verdicts.extend(copy.verdicts.clone());
+            joined.promises.extend(copy.promises.keys().map(|record| (*record, false)));
+        }
+        // A skip needs the promise of each member. So a member without one shows that there was none.
+        for (copy, _) in copies.iter().filter(|(_, is_latest)| *is_latest) {
+            joined.promises.retain(|record, _| copy.promises.contains_key(record));
+        }
+        joined.promises.retain(|record, _| !joined.verdicts.contains_key(record));
+        joined
     }
 }
 
@@ -189,4 +213,24 @@ pub(crate) fn with_placeholders(entry: Entry, skipped: &[u64], out: &mut Vec<Ent
     }
     let end = entry.header.first_index + u64::from(entry.header.record_count);
     push(entry.header.kind, next, end, rest);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_joined_ledger_keeps_a_promise_unless_a_copy_settles_it() {
+        let record = RecordId { index: 7, term: 1, time: 0 };
+        let promised = Ledger { promises: [(record, true)].into(), ..Ledger::default() };
+        let skipped = Ledger::restored([(record, Verdict { failure: None, suspects: Vec::new() })].into(), 7);
+        let beside = |other: Ledger, is_latest| {
+            let joined = Ledger::joined(1, &[(promised.clone(), true), (other, is_latest)]);
+            (joined.promises.contains_key(&record), joined.has_skipped(record))
+        };
+        assert_eq!(beside(promised.clone(), true), (true, false));
+        assert_eq!(beside(Ledger::default(), false), (true, false));
+        assert_eq!(beside(Ledger::default(), true), (false, false));
+        assert_eq!(beside(skipped, false), (false, true));
+    }
 }

@@ -41,12 +41,9 @@ fn write(disk: &dyn Disk, data: &Path, ledgers: &Ledgers) -> io::Result<()> {
     text_file::replace_bytes(disk, &data.join(SKIPS), LEDGERS, &seal(ledgers))
 }
 
-/// Gives a rescued directory the verdicts of all `sources`. Promises end, because they were made to members that are gone.
-pub(crate) fn keep_verdicts(disk: &dyn Disk, data: &Path, sources: Vec<Ledgers>) -> io::Result<()> {
-    let mut kept = Ledgers::new();
-    for (group, ledger) in sources.into_iter().flatten() {
-        kept.entry(group).or_default().add_verdicts_of(ledger);
-    }
+/// Gives a rescued or restored directory what outlasts the old cluster of these ledgers.
+pub(crate) fn carry_over(disk: &dyn Disk, data: &Path, ledgers: Ledgers) -> io::Result<()> {
+    let kept: Ledgers = ledgers.into_iter().map(|(group, ledger)| (group, ledger.rescued())).collect();
     if kept.is_empty() { Ok(()) } else { write(disk, data, &kept) }
 }
 

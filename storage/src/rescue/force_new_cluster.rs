@@ -95,7 +95,7 @@ pub fn rescue(disk: Arc<dyn Disk>, path: &Path, cluster: ClusterId) -> Result<Re
         append(&disk, path, &directory_state, entries)?;
         crate::stores::doubt_all(&*disk, path, Doubt::Rescued)?;
         MetadataFile::new(disk.clone(), path).save(&metadata(&directory_state.survey))?;
-        directory::skips::keep_verdicts(&*disk, path, vec![ledgers])?;
+        directory::skips::carry_over(&*disk, path, ledgers)?;
         identity::write(&*disk, path, &done)
     };
     write_all().map_err(RescueError::Disk)?;

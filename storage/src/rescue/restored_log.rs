@@ -230,5 +230,5 @@ pub(super) fn write_all(target: &Target<'_>, groups: &[RestoredLog]) -> io::Resu
         (state.meta.group, Ledger::restored(tail.verdicts.clone(), tail.end.index))
     };
     let ledgers = groups.iter().filter(|group| !group.tail.verdicts.is_empty()).map(ledger).collect();
-    skips::keep_verdicts(&**target.disk, target.path, vec![ledgers])
+    skips::carry_over(&**target.disk, target.path, ledgers)
 }

@@ -1,10 +1,14 @@
 //! Replicas park, and an operator decides.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird::feeds::events;
 use lovebird::{Change, FailedRecords, FailureKind, Primary, Read, Standing};
-use lovebird_tests::in_memory::{ALL, Cluster, restart_all};
+use lovebird_core::format::identity::ClusterId;
+use lovebird_storage::rescue::{Join, rescue};
+use lovebird_tests::in_memory::{ALL, Cluster, operator, restart_all};
+use lovebird_tests::network::{Fault, faulty_network};
 
 use lovebird_tests::services::fragile::*;
 
@@ -143,4 +147,41 @@ async fn only_an_operator_skips_the_command_of_a_link_and_the_link_then_continue
     cluster.operator().skip(2).await.unwrap();
     cluster.feeds_delivered().await;
     assert_eq!(numbers(&cluster).await, [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rescued_node_that_has_missed_a_verdict_does_not_apply_the_command_that_was_reported_as_skipped() {
+    for joins in [false, true] {
+        let weak = Weak::new(&ALL);
+        let mut cluster = three(&weak, FailedRecords::skip());
+        // Node 3 answers and promises, but neither gets the verdict nor can ask for it.
+        cluster.network = faulty_network(|message| {
+            matches!(
+                (message.from, message.kind, message.to),
+                (_, "verdict", "node-3") | ("node-3", "testify", _)
+            )
+            .then_some(Fault::Loss)
+        });
+        let mut cluster = cluster.started().await;
+        cluster.make_leader(1).await;
+        let client = cluster.client_at("client", &[1]);
+        client.propose(1).await.unwrap();
+        assert_skipped(&client.propose(POISON).await.unwrap_err());
+        cluster.kill_all().await;
+
+        let disk = Arc::new(cluster.disk(3).mount());
+        match joins {
+            false => rescue(disk, "".as_ref(), ClusterId(7)).unwrap(),
+            true => Join::look(&*disk, &["".into()]).unwrap().rescue(disk, ClusterId(7)).unwrap(),
+        };
+        weak.set(&[]);
+        cluster.restart(3).await;
+        let client = cluster.client_at("client", &[3]).with_timeout(Duration::from_secs(3));
+        let early = client.query((), Read::Linearizable).await;
+        assert!(early.is_err(), "{early:?}");
+        let operator = operator(&cluster, &[3]);
+        until_trouble(&operator, "lovebird skip 2").await;
+        operator.skip_accepting_risk(2).await.unwrap();
+        assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, [1]);
+    }
 }

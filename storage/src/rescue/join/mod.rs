@@ -16,7 +16,7 @@ use std::{fmt, io};
 use lovebird_core::collections::SmallMap;
 use lovebird_core::format::directory::{DIRECTORY_GROUP, is_on_disk};
 use lovebird_core::format::identity::{ClusterId, GroupId, Identity};
-use lovebird_core::format::skip::Ledgers;
+use lovebird_core::format::skip::{Ledger, Ledgers};
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 
 use super::error::RescueError;
@@ -45,7 +45,7 @@ pub struct Join {
     logs: BTreeMap<GroupId, (Pool, Chain)>,
     groups: BTreeMap<GroupId, JoinedGroup>,
     /// What the directories know about skipped records.
-    ledgers: Vec<Ledgers>,
+    ledgers: Ledgers,
     locks: Vec<DiskLock>,
 }
 
@@ -71,6 +71,7 @@ impl Join {
         let mut sources = sources::read_all(disk, directories)?;
         // No other copy can make up for the lost end of the only one.
         let lacks_end = matches!(&sources[..], [only] if only.has_lost_its_end(disk));
+        let ledgers = ledgers_by_group(disk, &sources);
         let mut holdings: SmallMap<GroupId, Vec<Holding>> = SmallMap::new();
         for (group, holding) in sources.iter_mut().flat_map(|source| std::mem::take(&mut source.groups)) {
             holdings.entry(group).or_default().push(holding);
@@ -117,8 +118,10 @@ impl Join {
             .max()
             .unwrap_or(0);
         let (directory, source) = (source.named.clone(), source.path.clone());
-        let ledgers =
-            sources.iter().filter_map(|source| directory::skips::read(disk, &source.path).ok()).collect();
+        let ledgers = ledgers
+            .into_iter()
+            .map(|(group, copies)| (group, Ledger::joined(identity.id.incarnation, &copies)))
+            .collect();
         Ok(Join { ledgers, directory, source, identity, directory_index, logs, groups, locks: Vec::new() })
     }
 
@@ -198,7 +201,7 @@ impl Join {
         if disk.exists(&self.source.join(SUBSCRIBERS))? {
             copy(&**disk, &self.source.join(SUBSCRIBERS), new)?;
         }
-        directory::skips::keep_verdicts(&**disk, new, self.ledgers.clone())?;
+        directory::skips::carry_over(&**disk, new, self.ledgers.clone())?;
         MetadataFile::new(disk.clone(), new).save(&metadata)
     }
 
@@ -230,6 +233,22 @@ impl Join {
         log.close();
         first.failure().map_or(Ok(()), |cause| Err(io::Error::other(cause)))
     }
+}
+
+/// The readable ledgers of each group that has any, as [`Ledger::joined`] takes them.
+fn ledgers_by_group(disk: &dyn Disk, sources: &[sources::Source]) -> SmallMap<GroupId, Vec<(Ledger, bool)>> {
+    let read: Vec<_> = sources
+        .iter()
+        .filter_map(|source| Some((source, directory::skips::read(disk, &source.path).ok()?)))
+        .collect();
+    let copies_of = |group: &GroupId| {
+        let copies = read.iter().map(|(source, ledgers)| {
+            let is_current = source.groups.get(group).is_some_and(|holding| holding.disk.is_some());
+            (ledgers.get(group).cloned().unwrap_or_default(), is_current && source.path == source.named)
+        });
+        (*group, copies.collect())
+    };
+    read.iter().flat_map(|(_, ledgers)| ledgers.keys()).map(copies_of).collect()
 }
 
 fn describe(pool: &Pool, chain: &Chain, has_hole: bool) -> JoinedGroup {
