@@ -8,10 +8,10 @@ use futures_util::{StreamExt, stream};
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::format::skip::Verdicts;
 use lovebird_core::ports::runtime::{self, Instant};
-use lovebird_core::ports::transport::backups::{BackupHold, Cut, End, Life};
+use lovebird_core::ports::transport::backups::{BackupHold, End, Life};
 use lovebird_storage::rescue::tail::{Start, Tail};
 
-use crate::cluster::{CopyError, STATES_AT_ONCE, Source, check_obstacle, records_left_out};
+use crate::cluster::{CopyError, Cut, STATES_AT_ONCE, Source, check_obstacle, records_left_out};
 use crate::group_files::{self, GroupFiles};
 use crate::{Cluster, Error, Folder, clock};
 
@@ -168,7 +168,7 @@ impl Job<'_> {
             pause: cut.pause,
             groups,
             records_left_out: records_left_out(&cut),
-            lost: cut.lost,
+            lost: cut.lost.clone(),
         })
     }
 
@@ -195,8 +195,7 @@ impl Job<'_> {
         progress: &mut impl FnMut(usize, usize),
     ) -> Result<(), Error> {
         let mut missing = Source::all(self.cluster, look);
-        missing
-            .retain(|source| self.states.get(&source.id).is_none_or(|(life, _)| *life != source.group.life));
+        missing.retain(|source| self.states.get(&source.id).is_none_or(|(life, _)| *life != source.life()));
         let mut done = look.groups.len() - missing.len();
         let folder = self.folder;
         let copy = |source| async move { (source, copy_state(source, folder).await) };
@@ -250,11 +249,11 @@ impl Job<'_> {
 async fn copy_state(source: Source<'_>, folder: &Folder) -> Result<(Life, End), Error> {
     let files = GroupFiles::of(folder, source.id);
     files.remove()?;
-    let meta = source.copy_state(&files.state.partial()).await?.meta;
+    let view = source.copy_state(&files.state.partial()).await?;
     if !source.is_retained() {
         files.state.finish().await?;
     }
-    Ok((Life::of(&meta), End::of(&meta)))
+    Ok((source.life_of(&view), End::of(&view.meta)))
 }
 
 async fn copy_tail(

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::try_join;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime::{self, Instant};
-use lovebird_core::ports::transport::backups::{BackupHold, Cut, HOLD_TIME};
+use lovebird_core::ports::transport::backups::{BackupHold, HOLD_TIME};
 use tokio::sync::Notify;
 
 use super::layout::timeline_of;
@@ -17,7 +17,7 @@ use super::shelf::Shelf;
 use super::track::NewState;
 use super::upkeep::Upkeep;
 use super::writer::Writer;
-use crate::cluster::{Source, check_obstacle, records_left_out};
+use crate::cluster::{Cut, Source, check_obstacle, records_left_out};
 use crate::{Cluster, Error, Folder, Place, clock};
 
 /// After a cut, commands run undisturbed for at least this many times its pause.

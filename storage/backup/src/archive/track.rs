@@ -68,7 +68,7 @@ impl Uploader {
         let file = self.temporary();
         let view = source.copy_state(&file.0).await?;
         let snapshot = self.shelf.upload(&file.0, &view, self.next_point).await?;
-        Ok((source.id, NewState { life: Life::of(&view.meta), snapshot }))
+        Ok((source.id, NewState { life: source.life_of(&view), snapshot }))
     }
 
     async fn history(&self, source: Source<'_>) -> Result<HistoryStart, Error> {
@@ -93,7 +93,7 @@ impl Copied {
         let track = Track {
             label: source.group.label.clone(),
             seed: source.group.seed,
-            life: source.group.life,
+            life: source.life(),
             state,
             history: HistoryStart::State,
             stream,
@@ -158,7 +158,7 @@ async fn copy(
     let mut bytes = 0;
     while let Some(entries) = source.entries(&mut next, last).await? {
         bytes += entries.bytes.len() as u64;
-        packer.lock().await.add(source.id, source.group.life, entries).await?;
+        packer.lock().await.add(source.id, source.life(), entries).await?;
     }
     Ok(bytes)
 }

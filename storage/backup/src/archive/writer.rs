@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use lovebird_core::format::identity::GroupId;
-use lovebird_core::ports::transport::backups::Cut;
 use tokio::sync::Mutex;
 
 use super::layout::{ENTRIES, PLANS, POINTS, Plan, Point, RECORDS, numbered, unique};
@@ -14,7 +13,7 @@ use super::pieces::Packer;
 use super::shelf::{Shelf, is_loss};
 use super::track::{Copied, NewState, Uploader};
 use super::upkeep::{Stock, Upkeep};
-use crate::cluster::{CopyError, LOGS_AT_ONCE, Source};
+use crate::cluster::{CopyError, Cut, LOGS_AT_ONCE, Source};
 use crate::{Error, Event, Folder, clock};
 
 /// An idle cluster gets a point at this interval, so that the archive itself shows that it is current.

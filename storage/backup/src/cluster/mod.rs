@@ -1,20 +1,22 @@
 //! Reaches the nodes of a cluster, and asks them for cuts.
 
+mod cut;
 mod source;
 mod turns;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lovebird_core::ports::runtime::{self, Instant};
-use lovebird_core::ports::transport::backups::{BackupHold, Cut, HOLD_TIME, Obstacle};
+use lovebird_core::ports::transport::backups::{BackupHold, HOLD_TIME, Obstacle};
 use lovebird_core::ports::transport::refusal::{self, Code};
 use lovebird_core::ports::transport::{Endpoint, Transport, TransportError, TransportResult, calls};
 
 use crate::clock::{CLOCKS_APART_MAX, nanos};
 use crate::{Error, lock};
+pub(crate) use cut::Cut;
 pub(crate) use source::{CopyError, Source, records_left_out};
 
 /// Number of snapshots that a backup copies at the same time. Each costs its node a snapshot.
@@ -108,13 +110,20 @@ impl Cluster {
             return Err(Error::Unavailable("the cluster is still forming".to_owned()));
         }
         cut.log_time = self.latest_time(address, cut.log_time).await;
+        // This question follows the cut, so its answer has each skip on which the cut's ends are built.
+        let holders: BTreeSet<_> = cut.groups.values().flat_map(|group| &group.holders).copied().collect();
+        let asking = calls::risky_skips(&*node, 0, Vec::from_iter(holders));
+        let risky_skips = match self.call(address, CUT_TIMEOUT, asking).await {
+            Err(Error::OlderNodes(_)) => Vec::new(),
+            answer => answer?,
+        };
         *lock(&self.members) = cut.addresses.values().cloned().collect();
         // The obstacle may be in the view of this node alone.
         match cut.obstacle {
             Some(_) => self.suspect(address),
             None => *lock(&self.preferred) = Some(address.to_owned()),
         }
-        Ok(cut)
+        Ok(Cut::new(cut, &risky_skips))
     }
 
     /// Operators take their times from a wall clock or from the log. So a cut gets the later one, and has no later command by either.

@@ -7,11 +7,11 @@ use lovebird_core::client::operator::{Operator, OperatorError};
 use lovebird_core::format::entry::decode_entries;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::transport::backups::{Cut, End, Entries, GroupEnd, Life};
+use lovebird_core::ports::transport::backups::{End, Entries, GroupEnd, Life};
 use lovebird_core::ports::transport::calls;
 use lovebird_storage::snapshot::inspect::{Depth, FileView, inspect_file};
 
-use super::{Cluster, TIMEOUT_MIN, most_telling};
+use super::{Cluster, Cut, TIMEOUT_MIN, most_telling};
 use crate::folder::LocalFile;
 use crate::{Error, lock};
 
@@ -58,9 +58,23 @@ impl<'a> Source<'a> {
         name_of(self.group)
     }
 
+    /// The life to which copies of the group belong. A skip at a risk ends it, because earlier copies may have the record's effect.
+    pub(crate) fn life(&self) -> Life {
+        self.after_skips(self.group.life)
+    }
+
+    /// The life of a snapshot that was taken after the cut.
+    pub(crate) fn life_of(&self, snapshot: &FileView) -> Life {
+        self.after_skips(Life::of(&snapshot.meta))
+    }
+
+    fn after_skips(&self, life: Life) -> Life {
+        self.cut.risky_skips.get(&self.id).map_or(life, |skips| life.after(skips))
+    }
+
     /// Whether entries can lead from this state to the cut.
     pub(crate) fn follows(&self, life: Life, state: End) -> bool {
-        life == self.group.life && state.raft_index <= self.group.end.raft_index
+        life == self.life() && state.raft_index <= self.group.end.raft_index
     }
 
     /// The operator may reach the nodes at other addresses than they reach each other. So the given ones are tried, too.
@@ -158,7 +172,9 @@ impl<'a> Source<'a> {
         let first = *next;
         let ask = |address: String| async move { self.entries_from(&address, first, last).await };
         let failures = match self.cluster.ask_in_turn(self.addresses(), ask).await {
-            Ok((entries, count)) => {
+            Ok((mut entries, count)) => {
+                // The sender may not have heard of these skips yet.
+                entries.verdicts.extend(self.cut.risky_skips.get(&self.id).cloned().unwrap_or_default());
                 *next += count;
                 return Ok(Some(entries));
             }

@@ -4,5 +4,7 @@ mod archives;
 mod cuts;
 mod exactness;
 mod imports;
+mod remote;
 mod silent_nodes;
+mod skips;
 pub mod site;
