@@ -31,6 +31,7 @@ struct Row {
     until: Option<String>,
     groups: Option<usize>,
     problem: Option<String>,
+    doubts: Vec<String>,
 }
 
 pub(super) async fn run(arguments: &Backups, output: &mut Output) -> Result<(), Failure> {
@@ -74,7 +75,7 @@ async fn rows(arguments: &Backups) -> Result<Vec<Row>, Failure> {
             let ranges = checked.map_err(|error| offline("check the archive", error))?;
             for range in ranges {
                 let row = archive_row(&timeline, range.first, range.last).await;
-                own.push(Row { problem: range.problem.or(row.problem), ..row });
+                own.push(Row { problem: range.problem.or(row.problem), doubts: range.doubts, ..row });
             }
         } else if let Some((first, last)) = timeline.numbers().first().zip(timeline.numbers().last()) {
             own.push(archive_row(&timeline, *first, *last).await);
@@ -98,6 +99,7 @@ async fn archive_row(timeline: &Timeline, first: u64, last: u64) -> Row {
         until: newest.as_ref().ok().map(|point| rfc3339(point.time())),
         groups: newest.as_ref().ok().map(|point| point.groups().len()),
         problem: oldest.and(newest).err().map(|error| error.to_string()),
+        doubts: Vec::new(),
     }
 }
 
@@ -135,6 +137,7 @@ fn answer(rows: &[Row], arguments: &Backups) -> Answer {
     let cells = |row: &Row| {
         let state = match row.problem {
             Some(_) => "DAMAGED",
+            None if !row.doubts.is_empty() => "DOUBTFUL",
             None if arguments.check => "verified",
             None => "unchecked",
         };
@@ -150,7 +153,9 @@ fn answer(rows: &[Row], arguments: &Backups) -> Answer {
     };
     let heading = ["name", "kind", "points", "from", "until", "groups", "state"];
     let mut lines = vec![render::table(&heading, &Vec::from_iter(rows.iter().map(cells)))];
-    lines.extend(rows.iter().filter_map(|row| Some(format!("{}: {}", row.name, row.problem.as_ref()?))));
+    for row in rows {
+        lines.extend(row.problem.iter().chain(&row.doubts).map(|text| format!("{}: {text}", row.name)));
+    }
     if rows.iter().any(|row| row.kind == "archive" && row.problem.is_some()) {
         lines.push(
             "If the newest points are damaged, delete the named object, and restart `lovebird export --follow`. \

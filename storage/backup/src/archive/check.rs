@@ -7,7 +7,8 @@ use std::io;
 use futures_util::{StreamExt, stream};
 
 use super::fetch::IfLost;
-use super::layout::POINTS;
+use super::late_skips::LateSkips;
+use super::layout::{POINTS, Point};
 use super::shelf::{REQUESTS_AT_ONCE, is_loss};
 use crate::{Error, Folder, RestorePoint, Timeline, group_files};
 
@@ -22,6 +23,8 @@ pub struct Checked {
     pub last: u64,
     /// Why they cannot be restored, as a sentence.
     pub problem: Option<String>,
+    /// Why some of them may not be what an operator expects, although they can be restored. Each is a sentence.
+    pub doubts: Vec<String>,
 }
 
 impl Timeline {
@@ -35,25 +38,26 @@ impl Timeline {
         };
         let reading = stream::iter(self.numbers.clone()).map(plan_of).buffered(REQUESTS_AT_ONCE);
         let plans: Vec<(u64, Option<String>)> = reading.collect().await;
+        let runs = plans
+            .chunk_by(|before, after| before.0 + 1 == after.0 && before.1.is_some() && before.1 == after.1);
+        // The newest points come first, because they know of the skips that the older ones lack.
         let mut results: Vec<Checked> = Vec::new();
-        for run in plans
-            .chunk_by(|before, after| before.0 + 1 == after.0 && before.1.is_some() && before.1 == after.1)
-        {
+        let mut skips = LateSkips::default();
+        for run in runs.rev() {
             let numbers: Vec<u64> = run.iter().map(|(number, _)| *number).collect();
-            if let Some(first) =
-                results.last().map(|before| before.last + 1).filter(|first| *first < numbers[0])
-            {
-                let last = numbers[0] - 1;
-                let problem = Some(match first == last {
-                    true => format!("the restore point {first} of {} is missing", self.shelf),
-                    false => format!("the restore points {first} to {last} of {} are missing", self.shelf),
-                });
-                results.push(Checked { first, last, problem });
+            let first = numbers[numbers.len() - 1] + 1;
+            if let Some(last) = results.last().map(|after| after.first - 1).filter(|last| first <= *last) {
+                let verb = if first == last { "is" } else { "are" };
+                let problem = Some(format!("{} of {} {verb} missing", points(first, last), self.shelf));
+                results.push(Checked { first, last, problem, doubts: Vec::new() });
             }
-            let (sound, problem) = self.count_sound(&numbers, scratch).await?;
-            push(&mut results, &numbers[..sound], None);
-            push(&mut results, &numbers[sound..], problem);
+            skips.found.clear();
+            let (sound, problem) = self.count_sound(&numbers, scratch, &mut skips).await?;
+            let doubts = self.undone_records(&numbers[..sound], &skips).await?;
+            push_earlier(&mut results, &numbers[sound..], problem, Vec::new());
+            push_earlier(&mut results, &numbers[..sound], None, doubts);
         }
+        results.reverse();
         scratch.emptied(SCRATCH)?;
         // Points that have expired during the check are no loss.
         let oldest = self.shelf.numbers(POINTS).await?.first().copied().unwrap_or(0);
@@ -62,13 +66,38 @@ impl Timeline {
         Ok(results)
     }
 
+    /// Says which of these points of one plan have a record that was skipped later.
+    async fn undone_records(&self, numbers: &[u64], skips: &LateSkips) -> io::Result<Vec<String>> {
+        let mut doubts = Vec::new();
+        let Some(&last) = numbers.last().filter(|_| !skips.found.is_empty()) else { return Ok(doubts) };
+        let (_, plan) = self.shelf.point_and_plan(last).await?;
+        for (position, (group, track)) in plan.tracks.iter().enumerate() {
+            let Some(&index) = skips.found.get(group) else { continue };
+            let lacks_it = |point: &Point| point.ends.get(position).is_none_or(|end| end.index < index);
+            if let (_, Some(first)) = self.shelf.bisect(numbers, lacks_it).await? {
+                doubts.push(format!(
+                    "record {index} of group {} takes effect in {}, but the cluster has skipped it since: choose an earlier or \
+                     a later point",
+                    track.label,
+                    points(first, last)
+                ));
+            }
+        }
+        Ok(doubts)
+    }
+
     /// How many points of one plan restore, and what is wrong with the next one.
-    async fn count_sound(&self, numbers: &[u64], scratch: &Folder) -> io::Result<(usize, Option<String>)> {
+    async fn count_sound(
+        &self,
+        numbers: &[u64],
+        scratch: &Folder,
+        skips: &mut LateSkips,
+    ) -> io::Result<(usize, Option<String>)> {
         let mut unknown = 0..numbers.len();
         let mut first_problem = None;
         let mut probe = numbers.len() - 1;
         while !unknown.is_empty() {
-            match self.problem_of(numbers[probe], scratch).await? {
+            match self.problem_of(numbers[probe], scratch, skips).await? {
                 None => unknown.start = probe + 1,
                 problem => {
                     unknown.end = probe;
@@ -80,10 +109,16 @@ impl Timeline {
         Ok((unknown.start, first_problem))
     }
 
-    async fn problem_of(&self, number: u64, scratch: &Folder) -> io::Result<Option<String>> {
+    async fn problem_of(
+        &self,
+        number: u64,
+        scratch: &Folder,
+        skips: &mut LateSkips,
+    ) -> io::Result<Option<String>> {
         let folder = scratch.emptied(SCRATCH)?;
-        let fetching =
-            async { RestorePoint::read(&self.shelf, number).await?.write_files(&folder, IfLost::Fail).await };
+        let fetching = async {
+            RestorePoint::read(&self.shelf, number).await?.write_files(&folder, IfLost::Fail, skips).await
+        };
         match fetching.await {
             Ok(snapshots) => {
                 Ok(group_files::verify(&folder, snapshots).await.err().map(|error| error.to_string()))
@@ -94,10 +129,20 @@ impl Timeline {
     }
 }
 
-fn push(results: &mut Vec<Checked>, numbers: &[u64], problem: Option<String>) {
+fn points(first: u64, last: u64) -> String {
+    match first == last {
+        true => format!("the restore point {first}"),
+        false => format!("the restore points {first} to {last}"),
+    }
+}
+
+fn push_earlier(results: &mut Vec<Checked>, numbers: &[u64], problem: Option<String>, doubts: Vec<String>) {
     let (Some(&first), Some(&last)) = (numbers.first(), numbers.last()) else { return };
     match results.last_mut() {
-        Some(before) if before.problem == problem => before.last = last,
-        _ => results.push(Checked { first, last, problem }),
+        Some(after) if after.problem == problem => {
+            after.first = first;
+            after.doubts.extend(doubts);
+        }
+        _ => results.push(Checked { first, last, problem, doubts }),
     }
 }

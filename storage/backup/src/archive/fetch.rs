@@ -16,6 +16,7 @@ use lovebird_core::format::skip::Verdicts;
 use lovebird_core::ports::transport::backups::End;
 use lovebird_storage::rescue::tail::{Start, Tail};
 
+use super::late_skips::LateSkips;
 use super::layout::{HistoryStart, Plan, Point, Span, Track, numbered};
 use super::pieces::{Piece, Section};
 use super::shelf::{REQUESTS_AT_ONCE, Shelf, is_loss};
@@ -101,12 +102,12 @@ impl RestorePoint {
 
     /// Writes the files of a backup into an empty folder, without syncing them. Returns the snapshots, for an import.
     pub async fn fetch(&self, into: &Folder) -> Result<Vec<PathBuf>, Error> {
-        Ok(self.write_files(into, IfLost::Fail).await?)
+        Ok(self.write_files(into, IfLost::Fail, &mut LateSkips::default()).await?)
     }
 
     /// Like [`RestorePoint::fetch`], but leaves out the groups of which an object is missing or damaged.
     pub async fn salvage(&self, into: &Folder) -> Result<Vec<PathBuf>, Error> {
-        let snapshots = self.write_files(into, IfLost::LeaveOut).await?;
+        let snapshots = self.write_files(into, IfLost::LeaveOut, &mut LateSkips::default()).await?;
         for (group, track) in self.plan.tracks.range(..=DIRECTORY_GROUP) {
             if !snapshots.contains(&GroupFiles::of(into, *group).state.path) {
                 return Err(Error::Files(format!(
@@ -119,7 +120,12 @@ impl RestorePoint {
         Ok(snapshots)
     }
 
-    pub(super) async fn write_files(&self, into: &Folder, if_lost: IfLost) -> io::Result<Vec<PathBuf>> {
+    pub(super) async fn write_files(
+        &self,
+        into: &Folder,
+        if_lost: IfLost,
+        skips: &mut LateSkips,
+    ) -> io::Result<Vec<PathBuf>> {
         let mut streams = BTreeMap::<&str, BTreeMap<GroupId, Spool<'_>>>::new();
         for ((group, track), end) in self.plan.tracks.iter().zip(&self.point.ends) {
             let spool = Spool::begin(track, GroupFiles::of(into, *group), *end, self)?;
@@ -127,7 +133,7 @@ impl RestorePoint {
         }
         for (stream, spools) in &mut streams {
             while let Some(first) = spools.values().filter_map(Spool::wanted_piece).min() {
-                self.sweep(stream, first, spools, if_lost).await?;
+                self.sweep(stream, first, spools, if_lost, skips).await?;
             }
         }
         let finishing = streams.into_values().flatten().map(|(_, spool)| spool.finish(&self.shelf));
@@ -143,6 +149,7 @@ impl RestorePoint {
         first: u64,
         spools: &mut BTreeMap<GroupId, Spool<'_>>,
         if_lost: IfLost,
+        skips: &mut LateSkips,
     ) -> io::Result<()> {
         let end = self.point.pieces.get(stream).copied().unwrap_or(0);
         if if_lost == IfLost::LeaveOut {
@@ -167,7 +174,7 @@ impl RestorePoint {
             // A group takes its entries without a gap. So a lost piece stops exactly the groups that had entries in it.
             for section in if_lost.forgive(piece)?.unwrap_or_default() {
                 if let Some(spool) = spools.get_mut(&section.group).filter(|spool| wants(spool)) {
-                    spool.take(section)?;
+                    spool.take(section, skips)?;
                 }
             }
             spools.values_mut().filter(|spool| wants(spool)).for_each(Spool::leave_piece);
@@ -213,7 +220,7 @@ impl<'a> Spool<'a> {
         (self.next <= self.tail.end.raft_index).then_some(self.piece)
     }
 
-    fn take(&mut self, section: Section) -> io::Result<()> {
+    fn take(&mut self, section: Section, skips: &mut LateSkips) -> io::Result<()> {
         if section.life != self.track.life {
             return Ok(());
         }
@@ -224,6 +231,7 @@ impl<'a> Spool<'a> {
                 taken.push(self.up_to_last_index(entry));
             }
         }
+        skips.note(section.group, &taken, &section.verdicts);
         self.tail.verdicts.extend(section.verdicts);
         self.files.tail.append(&encode_entries(&taken))
     }

@@ -29,6 +29,7 @@ mod track;
 mod writer;
 mod upkeep;
 mod follow;
+mod late_skips;
 mod fetch;
 mod timeline;
 mod check;

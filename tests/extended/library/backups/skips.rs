@@ -51,3 +51,19 @@ async fn later_points_lack_a_command_that_a_skip_has_undone() {
         archive.check().await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_check_names_the_points_that_have_an_undone_command() {
+    let archive = Remote::new();
+    let cluster = undo_an_archived_command(&archive, false).await;
+    let undone = archive.check().await.last;
+    archive.catch_up(&cluster).await;
+    cluster.client().propose(2).await.unwrap();
+    archive.catch_up(&cluster).await;
+    let doubts = archive.check().await.doubts;
+    let [doubt] = &doubts[..] else { panic!("{doubts:?}") };
+    assert!(
+        doubt.starts_with("record 2 of group 0") && doubt.contains(&format!(" {undone}, but")),
+        "{doubt}"
+    );
+}
