@@ -259,11 +259,12 @@ fn unix_ms(time: SystemTime) -> u64 {
 }
 
 /// The list of a backup. `None` if the backup is incomplete.
-pub(crate) fn manifest(folder: &Path) -> Result<Option<Manifest>, Failure> {
+pub(crate) fn manifest(folder: &Path) -> io::Result<Option<Manifest>> {
     let path = folder.join(MANIFEST);
     match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+        Ok(manifest) => Ok(Some(manifest)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).map_err(failed("read", &path)),
+        Err(error) => Err(io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display()))),
     }
 }
 

@@ -56,8 +56,9 @@ impl PartialFile {
         let verified =
             self.file.sync_all().and_then(|()| inspect_file(&ReadOnlyDisk, &self.partial, Depth::Everything));
         verified.map(drop).map_err(|error| {
+            let state = if lovebird_backup::is_loss(&error) { "is damaged" } else { "cannot be verified" };
             Failure::File(format!(
-                "the exported file is damaged, and is not kept: {error}; check this disk and the node's disk"
+                "the exported file {state}, and is not kept: {error}; check this disk and the node's disk"
             ))
         })
     }

@@ -7,8 +7,8 @@ use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime;
 use lovebird_storage::rescue::{RescueError, records, tail, verify_groups};
 
+use crate::Folder;
 use crate::folder::LocalFile;
-use crate::{Error, Folder};
 
 pub(crate) struct GroupFiles {
     pub(crate) state: LocalFile,
@@ -34,10 +34,10 @@ impl GroupFiles {
 }
 
 /// Reads these snapshots and the files beside them as an import would.
-pub(crate) async fn verify(folder: &Folder, snapshots: Vec<PathBuf>) -> Result<(), Error> {
+pub(crate) async fn verify(folder: &Folder, snapshots: Vec<PathBuf>) -> io::Result<()> {
     let disk = folder.disk.clone();
     runtime::blocking(move || verify_groups(&*disk, &snapshots)).await.map_err(|error| match error {
-        RescueError::Snapshot(error) => error.into(),
-        error => Error::Files(error.to_string()),
+        RescueError::Snapshot(error) => error,
+        error => io::Error::new(io::ErrorKind::InvalidData, error.to_string()),
     })
 }

@@ -54,6 +54,14 @@ impl From<io::Error> for Error {
     }
 }
 
+/// Whether an object or a file is missing or damaged. Other errors say nothing about it.
+pub fn is_loss(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::NotFound | io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
+    )
+}
+
 /// Adds the failed step and its object to an error.
 fn cannot(verb: &str, object: impl std::fmt::Display, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot {verb} {object}: {error}"))

@@ -110,7 +110,8 @@ fn read(
         |offset, what: String| invalid(format!("{} is damaged at byte {offset}: {what}", path.display()));
     let next = |header: Header| header.first_index.saturating_add(header.record_count.into());
     while offset < length {
-        let entry = entry_at(&*file, offset).map_err(|error| damaged(offset, error.to_string()))?;
+        let entry = entry_at(&*file, offset)
+            .map_err(|error| unreadable_or(path, error, |what| damaged(offset, what)))?;
         let header = entry.header;
         let follows = ends.map_or(header.first_index > 0, |(_, before)| header.first_index == next(before));
         if !follows || header.group != group || !has_its_records(&entry) {
@@ -138,6 +139,18 @@ fn has_its_records(entry: &Entry) -> bool {
     let count = records(entry.body.clone())
         .try_fold(0, |count, record| (record.ok()?.payload.len() <= PAYLOAD_BYTES_MAX).then_some(count + 1));
     entry.header.kind.holds_records() && count == Some(entry.header.record_count)
+}
+
+/// Describes wrong or missing bytes with `damaged`. A failure of the disk keeps its kind, because it says nothing about the file.
+pub(super) fn unreadable_or(
+    path: &Path,
+    error: io::Error,
+    damaged: impl FnOnce(String) -> io::Error,
+) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => damaged(error.to_string()),
+        kind => io::Error::new(kind, format!("cannot read {}: {error}", path.display())),
+    }
 }
 
 pub(super) fn invalid(reason: impl ToString) -> io::Error {

@@ -23,7 +23,7 @@ use lovebird_core::service::on_disk::{Contents, contents_of, write_first_checkpo
 
 use super::import::{Import, copy, meta};
 use super::log_batch::{self, unchecked};
-use super::records::{self, BATCH_BYTES, invalid};
+use super::records::{self, BATCH_BYTES, invalid, unreadable_or};
 use super::single_node;
 use super::tail::{Start, Tail, TailReader, base_beside};
 use crate::directory::{SNAPSHOTS, skips};
@@ -46,8 +46,9 @@ impl RestoredLog {
     /// Verifies every byte of the files beside `state`. `None` if it has no tail.
     pub(super) fn verify(from: &dyn Disk, state: &FileView) -> io::Result<Option<RestoredLog>> {
         let path = records::beside(&state.path);
-        let damaged = |error| invalid(format!("{} is damaged: {error}", path.display()));
-        let Some(reader) = TailReader::open(from, &path).map_err(damaged)? else { return Ok(None) };
+        let damaged = |what| invalid(format!("{} is damaged: {what}", path.display()));
+        let failed = |error| unreadable_or(&path, error, damaged);
+        let Some(reader) = TailReader::open(from, &path).map_err(failed)? else { return Ok(None) };
         let base = match reader.tail.start {
             Start::Base => Some(verify_base(from, &base_beside(&state.path))?),
             Start::State | Start::Beginning => None,
@@ -55,7 +56,7 @@ impl RestoredLog {
         let tail = reader.tail.clone();
         let mut log =
             RestoredLog { state: state.clone(), base, tail, first: None, numbering: FenceState::default() };
-        log.follow(reader).map_err(damaged)?;
+        log.follow(reader).map_err(failed)?;
         Ok(Some(log))
     }
 

@@ -1,11 +1,12 @@
 //! `backups`: lists and checks what can be restored from a place.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use lovebird_backup::{Timeline, rfc3339};
+use lovebird_backup::{Timeline, is_loss, rfc3339};
 use lovebird_storage::ReadOnlyDisk;
-use lovebird_storage::rescue::verify_groups;
+use lovebird_storage::rescue::{RescueError, verify_groups};
 use lovebird_storage::snapshot::inspect::{Depth, inspect_file};
 use serde::Serialize;
 use serde_json::json;
@@ -14,7 +15,7 @@ use super::import::{self, IfMissing};
 use super::rescue::offline;
 use crate::archive::{Location, Scratch};
 use crate::args::Backups;
-use crate::backup_folder::{self, failed};
+use crate::backup_folder;
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
 use crate::render;
@@ -31,7 +32,20 @@ struct Row {
     until: Option<String>,
     groups: Option<usize>,
     problem: Option<String>,
+    /// Whether the problem is that bytes are wrong or missing. After any other problem, the backup may well be sound.
+    damaged: bool,
     doubts: Vec<String>,
+}
+
+impl Row {
+    fn with_error(self, error: Option<io::Error>) -> Row {
+        let Some(error) = error else { return self };
+        Row { problem: Some(error.to_string()), damaged: is_loss(&error), ..self }
+    }
+}
+
+fn damage(text: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
 pub(super) async fn run(arguments: &Backups, output: &mut Output) -> Result<(), Failure> {
@@ -42,7 +56,8 @@ pub(super) async fn run(arguments: &Backups, output: &mut Output) -> Result<(), 
     }
     output.answer(&answer(&rows, arguments))?;
     if rows.iter().any(|row| row.problem.is_some()) {
-        return Err(Failure::Offline(format!("not everything in {shown} can be restored")));
+        let verb = if rows.iter().any(|row| row.damaged) { "restored" } else { "read" };
+        return Err(Failure::Offline(format!("not everything in {shown} can be {verb}")));
     }
     Ok(())
 }
@@ -75,7 +90,7 @@ async fn rows(arguments: &Backups) -> Result<Vec<Row>, Failure> {
             let ranges = checked.map_err(|error| offline("check the archive", error))?;
             for range in ranges {
                 let row = archive_row(&timeline, range.first, range.last).await;
-                own.push(Row { problem: range.problem.or(row.problem), doubts: range.doubts, ..row });
+                own.push(Row { doubts: range.doubts, ..row.with_error(range.problem.map(damage)) });
             }
         } else if let Some((first, last)) = timeline.numbers().first().zip(timeline.numbers().last()) {
             own.push(archive_row(&timeline, *first, *last).await);
@@ -91,44 +106,52 @@ async fn rows(arguments: &Backups) -> Result<Vec<Row>, Failure> {
 async fn archive_row(timeline: &Timeline, first: u64, last: u64) -> Row {
     let oldest = timeline.point(first).await;
     let newest = timeline.point(last).await;
-    Row {
+    let row = Row {
         name: if timeline.name().is_empty() { "." } else { timeline.name() }.to_owned(),
         kind: "archive",
         points: (first..=last).count(),
         from: oldest.as_ref().ok().map(|point| rfc3339(point.time())),
         until: newest.as_ref().ok().map(|point| rfc3339(point.time())),
         groups: newest.as_ref().ok().map(|point| point.groups().len()),
-        problem: oldest.and(newest).err().map(|error| error.to_string()),
-        doubts: Vec::new(),
-    }
+        ..Row::default()
+    };
+    row.with_error(oldest.and(newest).err())
 }
 
 async fn backup_row(path: PathBuf, check: bool) -> Row {
     let name = path.file_name().unwrap_or(path.as_os_str()).display().to_string();
     let mut row = Row { name, kind: "backup", points: 1, ..Row::default() };
     lovebird_core::ports::runtime::blocking(move || {
-        row.problem = examine(&path, check, &mut row).err().map(|failure| failure.message());
-        row
+        let error = examine(&path, check, &mut row).err();
+        row.with_error(error)
     })
     .await
 }
 
 /// Fills in what can be read of a backup.
-fn examine(path: &Path, check: bool, row: &mut Row) -> Result<(), Failure> {
-    let files = import::files(path, IfMissing::Refuse)?;
+fn examine(path: &Path, check: bool, row: &mut Row) -> io::Result<()> {
     let manifest = if path.is_dir() { backup_folder::manifest(path)? } else { None };
+    let files = import::files(path, IfMissing::Refuse).map_err(|failure| match failure {
+        Failure::Offline(incomplete) => damage(incomplete),
+        failure => io::Error::other(failure.message()),
+    })?;
     let cut = manifest.and_then(|manifest| manifest.cut_ms).map(Duration::from_millis);
     // Without a cut, the time of a backup is the latest log time in it.
     let mut latest = Duration::ZERO;
     for file in &files {
-        let view = inspect_file(&ReadOnlyDisk, file, Depth::Ends).map_err(failed("read", file))?;
+        let view = inspect_file(&ReadOnlyDisk, file, Depth::Ends).map_err(|error| {
+            io::Error::new(error.kind(), format!("cannot read {}: {error}", file.display()))
+        })?;
         latest = latest.max(Duration::from_nanos(view.meta.numbering.time));
     }
     row.until = Some(rfc3339(UNIX_EPOCH + cut.unwrap_or(latest)));
     row.from.clone_from(&row.until);
     row.groups = Some(files.len());
     if check {
-        verify_groups(&ReadOnlyDisk, &files).map_err(|error| Failure::Offline(error.to_string()))?;
+        verify_groups(&ReadOnlyDisk, &files).map_err(|error| match error {
+            RescueError::Snapshot(error) if !is_loss(&error) => error,
+            error => damage(error.to_string()),
+        })?;
     }
     Ok(())
 }
@@ -136,7 +159,8 @@ fn examine(path: &Path, check: bool, row: &mut Row) -> Result<(), Failure> {
 fn answer(rows: &[Row], arguments: &Backups) -> Answer {
     let cells = |row: &Row| {
         let state = match row.problem {
-            Some(_) => "DAMAGED",
+            Some(_) if row.damaged => "DAMAGED",
+            Some(_) => "UNREADABLE",
             None if !row.doubts.is_empty() => "DOUBTFUL",
             None if arguments.check => "verified",
             None => "unchecked",
@@ -156,9 +180,12 @@ fn answer(rows: &[Row], arguments: &Backups) -> Answer {
     for row in rows {
         lines.extend(row.problem.iter().chain(&row.doubts).map(|text| format!("{}: {text}", row.name)));
     }
-    if rows.iter().any(|row| row.kind == "archive" && row.problem.is_some()) {
+    if rows.iter().any(|row| row.problem.is_some() && !row.damaged) {
+        lines
+            .push("What is unreadable may be sound, so keep it. Remove the cause, and try again.".to_owned());
+    } else if rows.iter().any(|row| row.kind == "archive" && row.damaged) {
         lines.push(
-            "If the newest points are damaged, delete the named object, and restart `lovebird export --follow`. \
+            "If the newest points are damaged, move the named object out of the archive, and restart `lovebird export --follow`. \
              --since leaves older points out of this check."
                 .to_owned(),
         );

@@ -156,7 +156,7 @@ pub(super) fn files(path: &Path, missing: IfMissing) -> Result<Vec<PathBuf>, Fai
     }
     let mut present = backup_folder::group_files(path)?;
     let advice = "choose another backup, or accept the loss of the missing groups with --lose-missing-groups";
-    match backup_folder::manifest(path)? {
+    match backup_folder::manifest(path).map_err(|error| Failure::File(error.to_string()))? {
         None if present.is_empty() => {
             return Err(offline("restore the backup", format!("{shown} is no backup: name one in it")));
         }

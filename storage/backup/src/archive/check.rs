@@ -9,8 +9,8 @@ use futures_util::{StreamExt, stream};
 use super::fetch::IfLost;
 use super::late_skips::LateSkips;
 use super::layout::{POINTS, Point};
-use super::shelf::{REQUESTS_AT_ONCE, is_loss};
-use crate::{Error, Folder, RestorePoint, Timeline, group_files};
+use super::shelf::REQUESTS_AT_ONCE;
+use crate::{Error, Folder, RestorePoint, Timeline, group_files, is_loss};
 
 const SCRATCH: &str = "check";
 
@@ -116,13 +116,12 @@ impl Timeline {
         skips: &mut LateSkips,
     ) -> io::Result<Option<String>> {
         let folder = scratch.emptied(SCRATCH)?;
-        let fetching = async {
-            RestorePoint::read(&self.shelf, number).await?.write_files(&folder, IfLost::Fail, skips).await
+        let restoring = async {
+            let point = RestorePoint::read(&self.shelf, number).await?;
+            group_files::verify(&folder, point.write_files(&folder, IfLost::Fail, skips).await?).await
         };
-        match fetching.await {
-            Ok(snapshots) => {
-                Ok(group_files::verify(&folder, snapshots).await.err().map(|error| error.to_string()))
-            }
+        match restoring.await {
+            Ok(()) => Ok(None),
             Err(error) if is_loss(&error) => Ok(Some(error.to_string())),
             Err(error) => Err(error),
         }

@@ -19,10 +19,10 @@ use lovebird_storage::rescue::tail::{Start, Tail};
 use super::late_skips::LateSkips;
 use super::layout::{HistoryStart, Plan, Point, Span, Track, numbered};
 use super::pieces::{Piece, Section};
-use super::shelf::{REQUESTS_AT_ONCE, Shelf, is_loss};
+use super::shelf::{REQUESTS_AT_ONCE, Shelf};
 use crate::cluster::STATES_AT_ONCE;
 use crate::group_files::GroupFiles;
-use crate::{Error, Folder, clock};
+use crate::{Error, Folder, clock, is_loss};
 
 /// A state of a cluster that an archive can bring back.
 #[derive(Clone)]

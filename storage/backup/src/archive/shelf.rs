@@ -14,7 +14,7 @@ use super::layout::{
     PART_BYTES, PLANS, POINTS, Plan, Point, SNAPSHOTS, Snapshot, number_in, numbered, unique,
 };
 use crate::folder::LocalFile;
-use crate::{Place, cannot};
+use crate::{Place, cannot, is_loss};
 
 /// Number of small requests to a place at the same time.
 pub(super) const REQUESTS_AT_ONCE: usize = 8;
@@ -165,9 +165,4 @@ impl Shelf {
         }
         Ok(())
     }
-}
-
-/// Whether an object is missing or damaged. Other errors say nothing about the archive.
-pub(super) fn is_loss(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData)
 }

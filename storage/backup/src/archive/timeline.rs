@@ -1,11 +1,12 @@
 //! Lists the timelines of an archive, and chooses a restore point.
 
+use std::io;
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use super::layout::{POINTS, Point, is_timeline};
-use super::shelf::{Shelf, is_loss};
-use crate::{Error, Place, RestorePoint, clock, rfc3339};
+use super::shelf::Shelf;
+use crate::{Error, Place, RestorePoint, clock, is_loss, rfc3339};
 
 /// The restore points of one cluster. It has at least one.
 #[derive(Clone)]
@@ -111,7 +112,7 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
     match until {
         Until::Time(_) => timeline.at_time(time, number).await,
         // An operator must choose an earlier point knowingly. So a damaged last point is an error.
-        Until::Last => timeline.point(timeline.numbers.last().copied().unwrap_or(number)).await,
+        Until::Last => Ok(timeline.point(timeline.numbers.last().copied().unwrap_or(number)).await?),
         Until::Index(index) => timeline.at_index(index, &timeline.shelf.point(number).await?).await,
     }
 }
@@ -149,9 +150,9 @@ impl Timeline {
         Ok(self)
     }
 
-    /// Reads the description of a point.
-    pub async fn point(&self, number: u64) -> Result<RestorePoint, Error> {
-        Ok(RestorePoint::read(&self.shelf, number).await?)
+    /// Reads the description of a point. [`is_loss`] tells damage from a failure to read.
+    pub async fn point(&self, number: u64) -> io::Result<RestorePoint> {
+        RestorePoint::read(&self.shelf, number).await
     }
 
     fn cluster_name(&self) -> Option<&str> {

@@ -6,7 +6,8 @@ use std::io;
 use lovebird_core::format::identity::GroupId;
 
 use super::layout::{ENTRIES, PLANS, POINTS, Plan, Point, RECORDS, SNAPSHOTS, Track, number_in};
-use super::shelf::{Shelf, is_loss};
+use super::shelf::Shelf;
+use crate::is_loss;
 
 /// A timeline, and its last point when the upkeep began.
 pub(super) struct Upkeep {

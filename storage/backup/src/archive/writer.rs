@@ -10,11 +10,11 @@ use tokio::sync::Mutex;
 
 use super::layout::{ENTRIES, PLANS, POINTS, Plan, Point, RECORDS, numbered, unique};
 use super::pieces::Packer;
-use super::shelf::{Shelf, is_loss};
+use super::shelf::Shelf;
 use super::track::{Copied, NewState, Uploader};
 use super::upkeep::{Stock, Upkeep};
 use crate::cluster::{CopyError, Cut, LOGS_AT_ONCE, Source};
-use crate::{Error, Event, Folder, clock};
+use crate::{Error, Event, Folder, clock, is_loss};
 
 /// An idle cluster gets a point at this interval, so that the archive itself shows that it is current.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);

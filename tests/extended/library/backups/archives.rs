@@ -10,6 +10,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use lovebird_backup::{Event, Place, Until, find};
 use lovebird_core::ports::runtime::random_u64;
+use lovebird_storage::ReadOnlyDisk;
+use lovebird_storage::rescue::verify_groups;
 use lovebird_tests::in_memory::{LONG, until};
 
 use super::site::*;
@@ -389,4 +391,17 @@ async fn the_other_groups_survive_the_loss_of_a_topics_records() {
     assert!(point.fetch(&folder(fetched.path())).await.unwrap_err().to_string().contains("is missing"));
     let files = point.salvage(&folder(fetched.path())).await.unwrap();
     assert_eq!(files, [0, 1, 2].map(|group| fetched.path().join(format!("group-{group}.snapshot"))));
+}
+
+#[tokio::test]
+async fn records_that_cannot_be_read_are_not_called_damaged() {
+    let site = Site::new(LONE).await;
+    let backup = temporary();
+    let files = site.back_up(backup.path()).await;
+    site.stop().await;
+    let records = files[0].with_extension("records");
+    fs::remove_file(&records).unwrap();
+    fs::create_dir(&records).unwrap();
+    let error = verify_groups(&ReadOnlyDisk, &files).unwrap_err().to_string();
+    assert!(error.contains("cannot read") && !error.contains("damaged"), "{error}");
 }

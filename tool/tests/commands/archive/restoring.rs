@@ -244,3 +244,25 @@ fn the_other_groups_are_restored_on_request_if_one_has_lost_its_snapshot() {
     assert_eq!(required, 4, "each group needs one snapshot");
     assert_eq!(salvaged, 2, "group 0 and the directory are always required");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_file_that_cannot_be_read_is_not_called_damaged() {
+    let cluster = Cluster::start_shared(1, &["--groups", "1"]);
+    stop(follow(&cluster, ""));
+    json(&format!("export --out {} {}", place(&cluster), at(&cluster, &[1])));
+    let all = objects(place(&cluster));
+    let list = format!("backups {}", place(&cluster));
+    for part in ["/plans/", "/points/", "group-0.snapshot", "group-0.records", "backup.json"] {
+        let file = all.iter().find(|file| file.to_str().unwrap().contains(part)).unwrap();
+        let aside = cluster.directory().join("aside");
+        fs::rename(file, &aside).unwrap();
+        // Not even root can read a link to itself.
+        std::os::unix::fs::symlink(file, file).unwrap();
+        for output in [run(&list), run(&format!("{list} --check"))] {
+            let said = format!("{}{}", output.out, output.err).to_lowercase();
+            assert!(output.code == 1 && said.contains("cannot read") && !said.contains("damaged"), "{said}");
+        }
+        fs::rename(aside, file).unwrap();
+    }
+}
