@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use lovebird_core::ports::transport::backups::Cut;
 use time::OffsetDateTime;
 
-const NANOS_PER_MILLI: u64 = 1_000_000;
+pub(crate) const NANOS_PER_MILLI: u64 = 1_000_000;
 
 /// Clocks that differ by more are not both right.
 pub(crate) const CLOCKS_APART_MAX: Duration = Duration::from_secs(10);

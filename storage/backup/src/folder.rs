@@ -73,6 +73,8 @@ impl Folder {
         let _turn = lock(&self.naming);
         let _lock = self.disk.lock(&parent.join(LOCK))?;
         if self.disk.exists(path)? {
+            // The caller may rely on this file, but its writer may have ended before the sync.
+            self.disk.sync_dir(parent)?;
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         self.disk.rename(partial, path)?;

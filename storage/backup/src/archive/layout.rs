@@ -8,6 +8,8 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::backups::{Cut, End, Life};
 use serde::{Deserialize, Serialize};
 
+use crate::clock::NANOS_PER_MILLI;
+
 pub(super) const POINTS: &str = "points";
 pub(super) const PLANS: &str = "plans";
 pub(super) const SNAPSHOTS: &str = "snapshots";
@@ -35,6 +37,14 @@ pub(super) struct Point {
     /// When all groups last got a new snapshot, and the size of the entries since then.
     pub(super) base_time: u64,
     pub(super) bytes_since_base: u64,
+}
+
+impl Point {
+    /// A writer knows its own point by the bytes. So these must differ even if two writers make the same cut in the same millisecond.
+    /// The time of the base has room for that, because its fraction of a millisecond means nothing.
+    pub(super) fn sign(&mut self, random: u64) {
+        self.base_time = self.base_time - self.base_time % NANOS_PER_MILLI + random % NANOS_PER_MILLI;
+    }
 }
 
 /// Says where the data of a point is.

@@ -44,13 +44,27 @@ impl Shelf {
         if path.is_empty() { place } else { format!("{}/{path}", place.trim_end_matches('/')) }
     }
 
-    /// Returns the size of the object.
+    /// Returns the size of the object. Fails with `AlreadyExists` only if the name has other bytes.
     pub(super) async fn create(&self, folder: &str, name: &str, value: &impl Data) -> io::Result<u64> {
         let path = self.path(folder, name);
         let bytes = Bytes::from(seal(value));
         let size = bytes.len() as u64;
-        self.place.create(&path, bytes).await.map_err(|error| cannot("write", self.shown(&path), &error))?;
+        self.store(&path, &bytes).await.map_err(|error| cannot("write", self.shown(&path), &error))?;
         Ok(size)
+    }
+
+    /// A request that is repeated after a lost answer meets its own object.
+    async fn store(&self, path: &str, bytes: &Bytes) -> io::Result<()> {
+        match self.place.create(path, bytes.clone()).await {
+            Err(conflict) if conflict.kind() == io::ErrorKind::AlreadyExists => {
+                match self.place.read(path).await {
+                    Ok(found) if found == *bytes => Ok(()),
+                    Ok(_) => Err(conflict),
+                    Err(error) => Err(error),
+                }
+            }
+            created => created,
+        }
     }
 
     pub(super) async fn read<T: Data>(&self, folder: &str, name: &str) -> io::Result<T> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use lovebird_core::format::identity::GroupId;
+use lovebird_core::ports::runtime;
 use tokio::sync::Mutex;
 
 use super::layout::{ENTRIES, PLANS, POINTS, Plan, Point, RECORDS, numbered, unique};
@@ -244,6 +245,7 @@ impl<'a> Writer<'a> {
         }
         self.point.time = time;
         self.point.ends = ends;
+        self.point.sign(runtime::random_u64());
         let written = self.shelf.create(POINTS, &numbered(number), &self.point).await;
         let point_bytes = written.map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => {

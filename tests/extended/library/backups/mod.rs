@@ -4,6 +4,7 @@ mod archives;
 mod cuts;
 mod exactness;
 mod imports;
+mod places;
 mod remote;
 mod silent_nodes;
 mod skips;

@@ -1,0 +1,41 @@
+//! An archive's place loses requests and answers, stalls, and fails. These tests run in virtual time.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+
+use lovebird_backup::{Event, Until, find};
+use lovebird_tests::in_memory::{Cluster, List};
+
+use super::remote::{Fate, Remote};
+
+async fn write_point(archive: &Remote, cluster: &Cluster<List>) {
+    let index = cluster.client().propose(0).await.unwrap().index;
+    archive.point().await;
+    assert_eq!(find(archive.place(), Until::Last).await.unwrap().groups()[0].1, index);
+}
+
+fn troubles(archive: &Remote) -> usize {
+    archive.count(|event| matches!(event, Event::Failed(_) | Event::Warning(_)))
+}
+
+/// The first request with one of these verbs meets this fate, for each object.
+async fn assert_harmless(verbs: &'static [&str], fate: fn() -> Fate) {
+    let cluster = Cluster::start(1, List::default).await;
+    cluster.client().propose(0).await.unwrap();
+    let archive = Remote::new();
+    let mut seen = BTreeSet::new();
+    archive.set_faults(move |verb, name| {
+        if verbs.contains(&verb) && seen.insert(format!("{verb} {name}")) { fate() } else { Fate::Served }
+    });
+    for _ in 0..2 {
+        archive.follow(&cluster, write_point(&archive, &cluster)).await;
+    }
+    assert_eq!(troubles(&archive), 0);
+    assert_eq!(archive.bases(), 1);
+    archive.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_meets_its_own_object_has_succeeded() {
+    assert_harmless(&["create"], || Fate::Unconfirmed(ErrorKind::AlreadyExists)).await;
+}
