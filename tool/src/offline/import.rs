@@ -128,6 +128,15 @@ fn with_point(
         [] => String::new(),
         lost => format!(" By then, it had lost {}.", render::first_few(lost)),
     };
+    if !point.earlier_timelines().is_empty() {
+        let hint = format!(
+            "This point is in the subfolder {}. For the cluster before a restore or a rescue, give its subfolder: {}.\n",
+            point.timeline(),
+            render::first_few(point.earlier_timelines())
+        );
+        answer.text.insert_str(0, &hint);
+        answer.json["earlier_archives"] = point.earlier_timelines().into();
+    }
     answer.text = format!(
         "Restored the cluster {:?} as it was at {time}.{lost}\n{}",
         point.cluster_name(),

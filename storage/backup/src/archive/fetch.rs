@@ -33,6 +33,7 @@ pub struct RestorePoint {
     pub(super) plan: Plan,
     /// A lone group may stop at this log index, before the end of the point.
     pub(super) last_index: Option<u64>,
+    pub(super) earlier_timelines: Vec<String>,
 }
 
 /// What becomes of a group of which an object is missing or damaged.
@@ -54,7 +55,14 @@ impl IfLost {
 impl RestorePoint {
     pub(super) async fn read(shelf: &Shelf, number: u64) -> io::Result<RestorePoint> {
         let (point, plan) = shelf.point_and_plan(number).await?;
-        Ok(RestorePoint { shelf: shelf.clone(), number, point, plan, last_index: None })
+        Ok(RestorePoint {
+            shelf: shelf.clone(),
+            number,
+            point,
+            plan,
+            last_index: None,
+            earlier_timelines: Vec::new(),
+        })
     }
 
     /// Its number within its timeline.
@@ -65,6 +73,11 @@ impl RestorePoint {
     /// The name of its timeline. Empty if the place is the timeline's own folder.
     pub fn timeline(&self) -> &str {
         &self.shelf.name
+    }
+
+    /// The names of the timelines that [`find`](crate::find) has passed over, because this one continues their data.
+    pub fn earlier_timelines(&self) -> &[String] {
+        &self.earlier_timelines
     }
 
     /// The point has no command from after this time.

@@ -48,7 +48,8 @@ pub async fn timelines(place: Arc<dyn Place>) -> Result<Vec<Timeline>, Error> {
 /// Chooses a restore point. If clusters have followed each other, it belongs to the one that was archived at that time.
 ///
 /// # Errors
-/// [`Error::Refused`] if there is no such point, if it may have expired or been lost, or if several clusters were archived side by side.
+/// [`Error::Refused`] if there is no such point, if it may have expired or been lost, or if several clusters were archived side by side
+/// or are unrelated.
 pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, Error> {
     let time = if let Until::Time(time) = until { clock::unix_nanos(time) } else { u64::MAX };
     let mut candidates = Vec::new();
@@ -84,6 +85,16 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
             rfc3339(other.time)
         )));
     }
+    if let Some(other) = candidates.iter().rfind(|other| other.timeline.key() != chosen.timeline.key()) {
+        return Err(Error::Refused(format!(
+            "the newer cluster may have begun empty, because it was not restored from the archive of the older one: name {} \
+             (the older, with a point from {}) or {} (the newer, from {}) as the place",
+            other.timeline.shelf,
+            rfc3339(other.time),
+            chosen.timeline.shelf,
+            rfc3339(chosen.time)
+        )));
+    }
     // Only the newest timeline loses its old points. A time among those must not lead to the end of the cluster before it.
     let successor =
         later.iter().find(|(_, timeline)| timeline.cluster_name() == chosen.timeline.cluster_name());
@@ -109,12 +120,14 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
         )));
     }
     let Candidate { timeline, number, .. } = chosen;
-    match until {
+    let point = match until {
         Until::Time(_) => timeline.at_time(time, number).await,
         // An operator must choose an earlier point knowingly. So a damaged last point is an error.
         Until::Last => Ok(timeline.point(timeline.numbers.last().copied().unwrap_or(number)).await?),
         Until::Index(index) => timeline.at_index(index, &timeline.shelf.point(number).await?).await,
-    }
+    }?;
+    let earlier_timelines = candidates.iter().map(|earlier| earlier.timeline.name().to_owned()).collect();
+    Ok(RestorePoint { earlier_timelines, ..point })
 }
 
 /// The best point of one timeline.
@@ -157,6 +170,11 @@ impl Timeline {
 
     fn cluster_name(&self) -> Option<&str> {
         self.name().split('-').next()
+    }
+
+    /// A cluster draws its key when it is formed. A rescue keeps it, and so does a restore from an archive or a backup folder.
+    fn key(&self) -> Option<&str> {
+        self.name().rsplit('-').next()
     }
 
     fn has_lost_first_points(&self) -> bool {

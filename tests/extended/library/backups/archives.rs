@@ -290,6 +290,24 @@ async fn a_restored_cluster_gets_a_timeline_of_its_own() {
 }
 
 #[tokio::test]
+async fn a_cluster_that_was_formed_anew_does_not_hide_the_lost_one() {
+    let archive = Archive::new();
+    let lost = Site::new(LONE).await;
+    sell(&lost.till(), 0..2).await;
+    let before = archive.catch_up(&lost).await;
+    lost.stop().await;
+    let empty = Site::new(LONE).await;
+    let after = archive.catch_up(&empty).await;
+    empty.stop().await;
+    for until in [Until::Last, Until::Time(after)] {
+        let error = find(archive.place(), until).await.err().expect("a refusal").to_string();
+        let is_named = |folder: &std::path::PathBuf| error.contains(folder.to_str().unwrap());
+        assert_eq!(objects(archive.root.path()).into_iter().filter(is_named).count(), 2, "{error}");
+    }
+    assert_eq!(find(archive.place(), Until::Time(before)).await.unwrap().groups()[0].1, 2);
+}
+
+#[tokio::test]
 async fn an_expired_time_does_not_lead_to_the_cluster_before_a_restore() {
     let mut archive = Archive::new();
     let old = Site::new(LONE).await;

@@ -48,7 +48,9 @@ fn a_delete_without_where_is_undone() {
     assert_eq!(listed.as_array().unwrap().len(), 2);
     assert_eq!(listed[0]["name"], answer["archive"]);
     assert!(answer["ends_earlier"].is_null());
-    assert_eq!(restore(&mut cluster, "--until 22000101T000000Z")["ends_earlier"], true);
+    let newest = restore(&mut cluster, "--until 22000101T000000Z");
+    assert_eq!(newest["ends_earlier"], true);
+    assert_eq!(newest["earlier_archives"], json!([answer["archive"]]));
     assert_eq!(rows(&cluster), after);
 }
 
