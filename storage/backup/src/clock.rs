@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use lovebird_core::ports::transport::backups::Cut;
+use lovebird_core::ports::runtime;
 use time::OffsetDateTime;
 
 pub(crate) const NANOS_PER_MILLI: u64 = 1_000_000;
@@ -10,9 +10,14 @@ pub(crate) const NANOS_PER_MILLI: u64 = 1_000_000;
 /// Clocks that differ by more are not both right.
 pub(crate) const CLOCKS_APART_MAX: Duration = Duration::from_secs(10);
 
-/// The time of a cut, in whole milliseconds.
-pub(crate) fn time_of(cut: &Cut) -> u64 {
-    cut.log_time.checked_next_multiple_of(NANOS_PER_MILLI).unwrap_or(cut.log_time)
+/// A time in whole milliseconds.
+pub(crate) fn rounded_up(time: u64) -> u64 {
+    time.checked_next_multiple_of(NANOS_PER_MILLI).unwrap_or(time)
+}
+
+/// No right clock has shown a later time yet, if this machine's clock is right.
+pub(crate) fn latest_possible() -> u64 {
+    runtime::unix_time().saturating_add(nanos(CLOCKS_APART_MAX))
 }
 
 pub(crate) fn system_time(nanos: u64) -> SystemTime {

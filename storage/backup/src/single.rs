@@ -147,7 +147,7 @@ impl Job<'_> {
         }
         self.copy_states(&look, progress).await?;
         let cut = self.cluster.cut(Some(self.hold.clone())).await?;
-        let time = clock::time_of(&cut);
+        let time = cut.time;
         let sources = Source::all(self.cluster, &cut);
         if let Some(new) = sources.iter().find(|source| self.state_for(source).is_none()) {
             return Err(Error::Unavailable(format!("{} has begun during the backup", new.group.label)));

@@ -81,7 +81,9 @@ impl Past {
         points: &[RestorePoint],
         rng: &mut Rng,
     ) -> Result<(RestorePoint, Oracle), Broken> {
-        let last = points.iter().max_by_key(|point| point.time()).ok_or("the archive has no point")?;
+        let latest = points.iter().max_by_key(|point| point.time()).ok_or("the archive has no point")?;
+        // After a wrong clock, the last point need not have the latest time.
+        let last = points.iter().rfind(|point| point.timeline() == latest.timeline()).unwrap_or(latest);
         // Only a point of the last cluster gives the restore of a restore.
         let may_be_older = rng.once_in(4);
         let candidates: Vec<_> =

@@ -10,7 +10,7 @@ use super::fetch::IfLost;
 use super::late_skips::LateSkips;
 use super::layout::{POINTS, Point};
 use super::shelf::REQUESTS_AT_ONCE;
-use crate::{Error, Folder, RestorePoint, Timeline, group_files, is_loss};
+use crate::{Error, Folder, RestorePoint, Timeline, clock, group_files, is_loss};
 
 const SCRATCH: &str = "check";
 
@@ -33,11 +33,13 @@ impl Timeline {
     /// # Errors
     /// Fails if the place or the scratch folder does. A missing or damaged object is a result.
     pub async fn check(&self, scratch: &Folder) -> Result<Vec<Checked>, Error> {
-        let plan_of = |number: u64| async move {
-            (number, self.shelf.point(number).await.ok().map(|point| point.plan))
+        let read = |number: u64| async move {
+            let (plan, time) =
+                self.shelf.point(number).await.ok().map(|point| (point.plan, point.time)).unzip();
+            ((number, plan), (number, time))
         };
-        let reading = stream::iter(self.numbers.clone()).map(plan_of).buffered(REQUESTS_AT_ONCE);
-        let plans: Vec<(u64, Option<String>)> = reading.collect().await;
+        let reading = stream::iter(self.numbers.clone()).map(read).buffered(REQUESTS_AT_ONCE);
+        let (plans, times): (Vec<_>, Vec<_>) = reading.unzip().await;
         let runs = plans
             .chunk_by(|before, after| before.0 + 1 == after.0 && before.1.is_some() && before.1 == after.1);
         // The newest points come first, because they know of the skips that the older ones lack.
@@ -58,6 +60,14 @@ impl Timeline {
             push_earlier(&mut results, &numbers[..sound], None, doubts);
         }
         results.reverse();
+        for (first, last) in ahead_of_their_time(&times) {
+            if let Some(checked) = results.iter_mut().find(|checked| checked.last >= last) {
+                let points = points(first, last);
+                checked.doubts.push(format!(
+                    "a clock was ahead for {points}, so `import --until` may need an exact time"
+                ));
+            }
+        }
         scratch.emptied(SCRATCH)?;
         // Points that have expired during the check are no loss.
         let oldest = self.shelf.numbers(POINTS).await?.first().copied().unwrap_or(0);
@@ -126,6 +136,22 @@ impl Timeline {
             Err(error) => Err(error),
         }
     }
+}
+
+/// The ranges of points whose times lie far after that of a later point, or in the future. `times` has the number and the time of each.
+fn ahead_of_their_time(times: &[(u64, Option<u64>)]) -> Vec<(u64, u64)> {
+    let mut ranges: Vec<(u64, u64)> = Vec::new();
+    let mut latest = clock::latest_possible();
+    for (number, time) in times.iter().rev().filter_map(|(number, time)| Some((*number, (*time)?))) {
+        match ranges.last_mut() {
+            _ if time <= latest => {
+                latest = latest.min(time.saturating_add(clock::nanos(clock::CLOCKS_APART_MAX)))
+            }
+            Some((first, _)) if *first == number + 1 => *first = number,
+            _ => ranges.push((number, number)),
+        }
+    }
+    ranges
 }
 
 fn points(first: u64, last: u64) -> String {

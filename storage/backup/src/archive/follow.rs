@@ -187,7 +187,7 @@ impl Follower<'_> {
                 next_upkeep = Instant::now() + (keep / UPKEEPS_PER_KEEP).min(UPKEEP_INTERVAL_MAX);
             }
             if Instant::now() >= next_base
-                && writer.is_base_due(clock::time_of(&cut), base_every)
+                && writer.is_base_due(cut.time, base_every)
                 && !self.renew_base(&mut writer, &cut).await?
             {
                 next_base = Instant::now() + BASE_RETRY.min(base_every);
@@ -223,7 +223,7 @@ impl Follower<'_> {
 
     /// If groups need a first snapshot, copies these instead. Only a later cut can use them.
     async fn add_point(&self, writer: &mut Writer<'_>, cut: Cut) -> Result<Option<Cut>, Error> {
-        let time = clock::time_of(&cut);
+        let time = cut.time;
         let rested = Instant::now() + cut.pause * RUN_PER_PAUSE;
         let sources = Source::all(self.cluster, &cut);
         let lacking: Vec<Source<'_>> =
@@ -280,7 +280,7 @@ impl Follower<'_> {
     async fn renew_base(&self, writer: &mut Writer<'_>, cut: &Cut) -> Result<bool, Error> {
         // The nodes keep their older snapshots, too, until a point has found out which it needs.
         self.copied.take();
-        let time = clock::time_of(cut);
+        let time = cut.time;
         writer.begin_base();
         let sources = Source::all(self.cluster, cut);
         let uploader = writer.uploader();
@@ -301,7 +301,7 @@ impl Follower<'_> {
                 "the archive may lack the oldest records of {name}: no node has a snapshot before them"
             ));
         }
-        let apart = Duration::from_nanos(writer.point.time.max(cut.log_time).abs_diff(runtime::unix_time()));
+        let apart = Duration::from_nanos(cut.time.abs_diff(runtime::unix_time()));
         if apart > clock::CLOCKS_APART_MAX + self.last_cut.get().until(Instant::now()) {
             writer.warn(format!("the times of the restore points differ from this machine's clock by {apart:.0?}: check all clocks"));
         }
@@ -314,7 +314,7 @@ impl Follower<'_> {
     }
 
     async fn expire(&self, upkeep: &Upkeep, cut: &Cut, keep: Duration) {
-        // One wrong clock must not expire anything.
+        // A wrong clock must not expire anything. Log time does not follow a large jump, even if all wall clocks make it.
         let now = runtime::unix_time().min(cut.log_time);
         let own_point = match &*self.own_point.borrow() {
             // Points go on during an upkeep, but the upkeep knows only the plans up to its own last point.

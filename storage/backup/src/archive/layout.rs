@@ -27,7 +27,7 @@ const CLUSTER_NAME_CHARS: usize = 64;
 /// A restore point.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Point {
-    /// It is not before the cut, nor before the time of an earlier point.
+    /// It is not before the cut, nor before the time of an earlier point of its plan.
     pub(super) time: u64,
     pub(super) plan: String,
     /// The ends of the plan's groups, in their order.

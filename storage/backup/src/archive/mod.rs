@@ -21,9 +21,11 @@
 //!    A restore takes each entry from the first piece that has it.
 //! 4. Of two writers, only one gets the next point. The other forgets its work, and reads the timeline again.
 //! 5. A writer deletes a snapshot that no plan names only if it has itself written a point since that snapshot was begun.
+//! 6. The times of the points run backwards only where a new plan begins.
 
 mod layout;
 mod shelf;
+mod times;
 mod pieces;
 mod track;
 mod writer;

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use super::layout::{POINTS, Point, is_timeline};
 use super::shelf::Shelf;
+use super::times::{Search, Stamp};
 use crate::{Error, Place, RestorePoint, clock, is_loss, rfc3339};
 
 /// The restore points of one cluster. It has at least one.
@@ -49,7 +50,7 @@ pub async fn timelines(place: Arc<dyn Place>) -> Result<Vec<Timeline>, Error> {
 ///
 /// # Errors
 /// [`Error::Refused`] if there is no such point, if it may have expired or been lost, or if several clusters were archived side by side
-/// or are unrelated.
+/// or are unrelated. Also if a wrong clock leaves several points for the time.
 pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, Error> {
     let time = if let Until::Time(time) = until { clock::unix_nanos(time) } else { u64::MAX };
     let mut candidates = Vec::new();
@@ -57,11 +58,9 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
     let mut later = Vec::new();
     for timeline in timelines(place.clone()).await? {
         let Some(began) = timeline.began().await? else { continue };
-        if let (Some(number), _) =
-            timeline.shelf.bisect(&timeline.numbers, |point| point.time <= time).await?
-        {
-            let time = clock::system_time(timeline.shelf.point(number).await?.time);
-            candidates.push(Candidate { timeline, began, number, time });
+        let search = Search::run(&timeline.shelf, &timeline.numbers, time).await?;
+        if let Some(Stamp { number, time }) = search.best() {
+            candidates.push(Candidate { timeline, began, number, time: clock::system_time(time), search });
         } else {
             later.push((began, timeline));
         }
@@ -119,9 +118,12 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
             chosen.timeline.shelf, earlier.timeline.shelf
         )));
     }
-    let Candidate { timeline, number, .. } = chosen;
+    let Candidate { timeline, number, search, .. } = chosen;
     let point = match until {
-        Until::Time(_) => timeline.at_time(time, number).await,
+        Until::Time(_) => {
+            timeline.check_clocks(&search)?;
+            timeline.at_time(time, number).await
+        }
         // An operator must choose an earlier point knowingly. So a damaged last point is an error.
         Until::Last => Ok(timeline.point(timeline.numbers.last().copied().unwrap_or(number)).await?),
         Until::Index(index) => timeline.at_index(index, &timeline.shelf.point(number).await?).await,
@@ -136,6 +138,7 @@ struct Candidate {
     began: SystemTime,
     number: u64,
     time: SystemTime,
+    search: Search,
 }
 
 impl Candidate {
@@ -158,7 +161,7 @@ impl Timeline {
     /// Leaves out the points that a restore to `time` or later cannot need. The last point always stays.
     pub async fn since(mut self, time: SystemTime) -> Result<Timeline, Error> {
         let time = clock::unix_nanos(time);
-        let (before, _) = self.shelf.bisect(&self.numbers, |point| point.time <= time).await?;
+        let before = Search::run(&self.shelf, &self.numbers, time).await?.best().map(|point| point.number);
         self.numbers.retain(|number| Some(*number) >= before);
         Ok(self)
     }
@@ -192,6 +195,22 @@ impl Timeline {
             ))),
             point => Ok(Some(clock::system_time(point?.time))),
         }
+    }
+
+    fn check_clocks(&self, search: &Search) -> Result<(), Error> {
+        let mut candidates = search.rivals(clock::latest_possible());
+        if candidates.is_empty() {
+            return Ok(());
+        }
+        candidates.extend(search.best());
+        let describe =
+            |point: &Stamp| format!("{} (point {})", rfc3339(clock::system_time(point.time)), point.number);
+        Err(Error::Refused(format!(
+            "a clock was wrong, so several restore points of {} may belong to that time. Give the exact time of one. \
+             They were made in this order: {}",
+            self.shelf,
+            Vec::from_iter(candidates.iter().map(describe)).join(", ")
+        )))
     }
 
     /// `number` is the last readable point at or before `time`. A lost point after it may have been the right one.

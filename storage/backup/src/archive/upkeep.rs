@@ -7,6 +7,7 @@ use lovebird_core::format::identity::GroupId;
 
 use super::layout::{ENTRIES, PLANS, POINTS, Plan, Point, RECORDS, SNAPSHOTS, Track, number_in};
 use super::shelf::Shelf;
+use super::times::{Search, Stamp};
 use crate::is_loss;
 
 /// A timeline, and its last point when the upkeep began.
@@ -58,8 +59,8 @@ impl Upkeep {
     pub(super) async fn expire(&self, time: u64, own_point: u64) -> io::Result<usize> {
         let mut numbers = self.shelf.numbers(POINTS).await?;
         numbers.retain(|number| *number <= self.number);
-        let (early, late) = self.shelf.bisect(&numbers, |point| point.time <= time).await?;
-        let Some(oldest) = early.or(late) else { return Ok(0) };
+        let search = Search::run(&self.shelf, &numbers, time).await?;
+        let Some(Stamp { number: oldest, .. }) = search.best().or(search.first()) else { return Ok(0) };
         let point = self.shelf.point(oldest).await?;
         let first_plan = number_in(&point.plan).unwrap_or(0);
 

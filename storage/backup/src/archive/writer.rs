@@ -171,7 +171,7 @@ impl<'a> Writer<'a> {
         if is_first {
             self.note_base(time);
         }
-        Ok(self.write_point(cut, time.max(self.point.time)).await?)
+        Ok(self.write_point(cut, time).await?)
     }
 
     /// The track of a group, with its newest state.
@@ -235,7 +235,8 @@ impl<'a> Writer<'a> {
         let ends: Vec<_> = self.copied.values().map(|copied| copied.end).collect();
         let number = self.number + 1;
         let pause = cut.pause;
-        if self.plan.as_ref() != Some(&plan) {
+        // A search relies on the order of the times within a plan.
+        if self.plan.as_ref() != Some(&plan) || time < self.point.time {
             self.point.plan = unique(number);
             self.added_bytes += self.shelf.create(PLANS, &self.point.plan, &plan).await?;
             self.plan = Some(plan);

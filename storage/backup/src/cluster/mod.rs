@@ -14,7 +14,7 @@ use lovebird_core::ports::transport::backups::{BackupHold, HOLD_TIME, Obstacle};
 use lovebird_core::ports::transport::refusal::{self, Code};
 use lovebird_core::ports::transport::{Endpoint, Transport, TransportError, TransportResult, calls};
 
-use crate::clock::{CLOCKS_APART_MAX, nanos};
+use crate::clock::{CLOCKS_APART_MAX, nanos, rounded_up};
 use crate::{Error, lock};
 pub(crate) use cut::Cut;
 pub(crate) use source::{CopyError, Source, records_left_out};
@@ -104,12 +104,12 @@ impl Cluster {
 
     async fn cut_at(&self, address: &str, hold: Option<BackupHold>, is_exact: bool) -> Result<Cut, Error> {
         let node = self.node(address);
-        let mut cut = self.call(address, CUT_TIMEOUT, calls::cut(&*node, 0, hold, is_exact)).await?;
+        let cut = self.call(address, CUT_TIMEOUT, calls::cut(&*node, 0, hold, is_exact)).await?;
         // The key is part of a backup's name.
         if cut.key == 0 && cut.obstacle.is_none() {
             return Err(Error::Unavailable("the cluster is still forming".to_owned()));
         }
-        cut.log_time = self.latest_time(address, cut.log_time).await;
+        let time = rounded_up(self.latest_time(address, cut.log_time).await);
         // This question follows the cut, so its answer has each skip on which the cut's ends are built.
         let holders: BTreeSet<_> = cut.groups.values().flat_map(|group| &group.holders).copied().collect();
         let asking = calls::risky_skips(&*node, 0, Vec::from_iter(holders));
@@ -123,7 +123,7 @@ impl Cluster {
             Some(_) => self.suspect(address),
             None => *lock(&self.preferred) = Some(address.to_owned()),
         }
-        Ok(Cut::new(cut, &risky_skips))
+        Ok(Cut::new(cut, time, &risky_skips))
     }
 
     /// Operators take their times from a wall clock or from the log. So a cut gets the later one, and has no later command by either.

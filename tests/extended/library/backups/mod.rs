@@ -1,6 +1,7 @@
 //! Cuts, backups and archives. The tool's commands are tested in `tool/tests`, and faults in the simulator.
 
 mod archives;
+mod clocks;
 mod cuts;
 mod exactness;
 mod imports;

@@ -1,0 +1,86 @@
+//! The clocks were wrong while an archive got a point. These tests run in virtual time.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use lovebird_backup::{RestorePoint, Until, find, rfc3339};
+use lovebird_core::format::skip::{seal, unseal};
+use lovebird_core::ports::transport::backups::End;
+use lovebird_tests::in_memory::{Cluster, List};
+
+use super::remote::{EVERY, Remote};
+
+const YEAR: Duration = Duration::from_hours(365 * 24);
+const MOMENT: Duration = Duration::from_millis(10);
+
+/// A point as the archive stores it. It begins with its time.
+type Stored = (u64, String, Vec<End>, BTreeMap<String, u64>, u64, u64);
+
+/// Adds a command and its point, as an archiver would whose clock is `ahead`. Returns the time of that point.
+async fn add_point(archive: &Remote, cluster: &Cluster<List>, ahead: Duration) -> SystemTime {
+    cluster.client().propose(0).await.unwrap();
+    archive.catch_up(cluster).await;
+    let place = archive.place();
+    let point = find(place.clone(), Until::Last).await.unwrap();
+    let name = format!("{}/points/{:012}", point.timeline(), point.number());
+    let mut stored: Stored = unseal(&place.read(&name).await.unwrap()).unwrap();
+    stored.0 += ahead.as_nanos() as u64;
+    place.delete(&name).await.unwrap();
+    place.create(&name, seal(&stored).into()).await.unwrap();
+    point.time() + ahead
+}
+
+/// The log index to which a restore goes, or its refusal.
+async fn index_at(archive: &Remote, time: SystemTime) -> Result<u64, String> {
+    let index = |point: RestorePoint| point.groups()[0].1;
+    find(archive.place(), Until::Time(time)).await.map(index).map_err(|error| error.to_string())
+}
+
+async fn assert_lists(archive: &Remote, time: SystemTime, candidates: &[SystemTime]) {
+    let error = index_at(archive, time).await.unwrap_err();
+    assert!(
+        error.contains("clock") && candidates.iter().all(|time| error.contains(&rfc3339(*time))),
+        "{error}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_jump_of_a_year_affects_only_its_own_points() {
+    let cluster = Cluster::start(1, List::default).await;
+    let archive = Remote::new();
+    let before = add_point(&archive, &cluster, Duration::ZERO).await;
+    let wrong = add_point(&archive, &cluster, YEAR).await;
+    let after = add_point(&archive, &cluster, Duration::ZERO).await;
+    assert!(after < before + EVERY * 10);
+    assert_eq!(index_at(&archive, after + MOMENT).await, Ok(3));
+    assert_lists(&archive, before + MOMENT, &[before, wrong]).await;
+    assert_eq!(index_at(&archive, before).await, Ok(1));
+    assert_eq!(index_at(&archive, wrong).await, Ok(2));
+    let doubts = archive.check().await.doubts;
+    assert!(doubts.len() == 1 && doubts[0].contains("the restore point 2"), "{doubts:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_archive_that_ends_in_the_future_gives_no_early_point_in_silence() {
+    let cluster = Cluster::start(1, List::default).await;
+    let archive = Remote::new();
+    let before = add_point(&archive, &cluster, Duration::ZERO).await;
+    let wrong = add_point(&archive, &cluster, YEAR).await;
+    assert_lists(&archive, wrong - YEAR + MOMENT, &[before, wrong]).await;
+    assert_eq!(archive.check().await.doubts.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_time_that_the_clock_has_shown_twice_has_two_candidates() {
+    let cluster = Cluster::start(1, List::default).await;
+    let archive = Remote::new();
+    let first = add_point(&archive, &cluster, EVERY * 6).await;
+    let second = add_point(&archive, &cluster, Duration::ZERO).await;
+    assert!(second < first);
+    assert_lists(&archive, first + MOMENT, &[first, second]).await;
+    assert_eq!(index_at(&archive, second).await, Ok(2));
+
+    tokio::time::sleep(EVERY * 6).await;
+    let third = add_point(&archive, &cluster, Duration::ZERO).await;
+    assert_eq!(index_at(&archive, third + MOMENT).await, Ok(3));
+}
