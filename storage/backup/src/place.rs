@@ -6,6 +6,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 /// Stores objects that never change. Their names have parts with `/` between them. An object has a few MiB, unless one entry is larger.
+///
+/// `ConnectionReset`, `TimedOut` and `ResourceBusy` are passing failures. The request may have taken effect, and is repeated.
 #[async_trait]
 pub trait Place: fmt::Display + Send + Sync {
     /// Stores a new object, atomically and durably. Fails with `AlreadyExists` instead of replacing one.

@@ -100,6 +100,10 @@ fn explain(error: Error) -> io::Error {
     let causes = || iter::successors(error.source(), |cause| (*cause).source());
     match causes().last() {
         Some(root) if causes().any(|cause| cause.is::<reqwest::Error>()) => {
+            // `object_store` tries again to connect, but it does not repeat a conditional write that it has sent.
+            let mut requests = causes().filter_map(|cause| cause.downcast_ref::<reqwest::Error>());
+            let kind =
+                if requests.any(reqwest::Error::is_connect) { kind } else { io::ErrorKind::ConnectionReset };
             io::Error::new(kind, format!("the S3 server cannot be reached ({root})"))
         }
         _ => io::Error::new(kind, text),

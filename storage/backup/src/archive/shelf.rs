@@ -1,12 +1,14 @@
 //! Reads and writes the objects of one timeline. Each error names its object.
 
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lovebird_core::format::codec::Data;
 use lovebird_core::format::skip::{seal, unseal};
+use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::backups::End;
 use lovebird_storage::snapshot::inspect::FileView;
 
@@ -18,6 +20,10 @@ use crate::{Place, cannot, is_loss};
 
 /// Number of small requests to a place at the same time.
 pub(super) const REQUESTS_AT_ONCE: usize = 8;
+
+/// The pauses before a request is repeated. They bridge a hiccup, but the operator must hear of an outage.
+const RETRY_PAUSES: [Duration; 3] =
+    [Duration::from_millis(20), Duration::from_millis(200), Duration::from_secs(1)];
 
 #[derive(Clone)]
 pub(super) struct Shelf {
@@ -49,7 +55,9 @@ impl Shelf {
         let path = self.path(folder, name);
         let bytes = Bytes::from(seal(value));
         let size = bytes.len() as u64;
-        self.store(&path, &bytes).await.map_err(|error| cannot("write", self.shown(&path), &error))?;
+        insist(|| self.store(&path, &bytes))
+            .await
+            .map_err(|error| cannot("write", self.shown(&path), &error))?;
         Ok(size)
     }
 
@@ -60,6 +68,10 @@ impl Shelf {
                 match self.place.read(path).await {
                     Ok(found) if found == *bytes => Ok(()),
                     Ok(_) => Err(conflict),
+                    // S3 also reports a conflict with a request that is still under way, and that may yet fail.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                        Err(io::Error::new(io::ErrorKind::ResourceBusy, conflict))
+                    }
                     Err(error) => Err(error),
                 }
             }
@@ -69,7 +81,7 @@ impl Shelf {
 
     pub(super) async fn read<T: Data>(&self, folder: &str, name: &str) -> io::Result<T> {
         let path = self.path(folder, name);
-        let value = self.place.read(&path).await.and_then(|bytes| unseal(&bytes));
+        let value = insist(|| self.place.read(&path)).await.and_then(|bytes| unseal(&bytes));
         value.map_err(|error| {
             let shown = self.shown(&path);
             match error.kind() {
@@ -85,8 +97,9 @@ impl Shelf {
     /// The names in a folder, sorted.
     pub(super) async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
         let path = self.path(folder, "");
-        let mut names =
-            self.place.list(&path).await.map_err(|error| cannot("list", self.shown(&path), &error))?;
+        let mut names = insist(|| self.place.list(&path))
+            .await
+            .map_err(|error| cannot("list", self.shown(&path), &error))?;
         names.sort();
         Ok(names)
     }
@@ -107,7 +120,9 @@ impl Shelf {
         names.retain(|name| number_in(name).is_some_and(|number| is_needless(number, name)));
         let deletions = names.into_iter().map(|name| async move {
             let path = self.path(folder, &name);
-            self.place.delete(&path).await.map_err(|error| cannot("delete", self.shown(&path), &error))
+            insist(|| self.place.delete(&path))
+                .await
+                .map_err(|error| cannot("delete", self.shown(&path), &error))
         });
         // A gap in the numbers of the points counts as a loss, so a kill must leave none.
         let at_once = if folder == POINTS { 1 } else { REQUESTS_AT_ONCE };
@@ -179,4 +194,17 @@ impl Shelf {
         }
         Ok(())
     }
+}
+
+/// Repeats a request after the failures that [`Place`] calls passing.
+async fn insist<T, F: Future<Output = io::Result<T>>>(request: impl Fn() -> F) -> io::Result<T> {
+    use io::ErrorKind::{ConnectionReset, ResourceBusy, TimedOut};
+    for pause in RETRY_PAUSES {
+        match request().await {
+            Err(error) if matches!(error.kind(), ConnectionReset | ResourceBusy | TimedOut) => {}
+            ended => return ended,
+        }
+        runtime::sleep(pause).await;
+    }
+    request().await
 }

@@ -39,3 +39,11 @@ async fn assert_harmless(verbs: &'static [&str], fate: fn() -> Fate) {
 async fn a_write_that_meets_its_own_object_has_succeeded() {
     assert_harmless(&["create"], || Fate::Unconfirmed(ErrorKind::AlreadyExists)).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_a_timeout_or_a_conflict_without_an_object_costs_only_its_request() {
+    let all = &["create", "read", "list"];
+    assert_harmless(all, || Fate::Refused(ErrorKind::ConnectionReset)).await;
+    assert_harmless(all, || Fate::Unconfirmed(ErrorKind::TimedOut)).await;
+    assert_harmless(&["create"], || Fate::Refused(ErrorKind::AlreadyExists)).await;
+}
