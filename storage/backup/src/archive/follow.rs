@@ -107,6 +107,8 @@ pub async fn follow(
         backup: runtime::random_u64(),
         copied: RefCell::default(),
         own_point: RefCell::default(),
+        known_point: RefCell::default(),
+        is_stuck: Cell::default(),
         failing_since: Cell::default(),
         last_cut: Cell::new(Instant::now()),
         next_cut: Cell::new(Instant::now()),
@@ -129,6 +131,10 @@ struct Follower<'a> {
     copied: RefCell<BTreeMap<GroupId, u64>>,
     /// The timeline and the number of the last point that this call has written.
     own_point: RefCell<Option<(String, u64)>>,
+    /// The same for the last point that it has found up to date, whoever has written it.
+    known_point: RefCell<Option<(String, u64)>>,
+    /// Whether the last writer could read the timeline, but has not brought it up to date.
+    is_stuck: Cell<bool>,
     /// The first failure since the last point or base.
     failing_since: Cell<Option<Instant>>,
     last_cut: Cell<Instant>,
@@ -166,12 +172,13 @@ impl Follower<'_> {
         let look = self.cluster.look(self.hold()).await?;
         check_obstacle(&look)?;
         let shelf = Shelf { place: self.place.clone(), name: timeline_of(&look) };
-        let mut writer = Writer::open(shelf, scratch, self.report).await?;
+        let known = self.known_point.borrow().clone().filter(|(timeline, _)| *timeline == shelf.name);
+        let mut writer = Writer::open(shelf, known.map(|(_, number)| number), scratch, self.report).await?;
         // In a place that was emptied, the numbers have begun again.
         self.own_point.borrow_mut().take_if(|(_, number)| *number > writer.number);
 
         let keep = self.settings.keep.unwrap_or(Duration::MAX);
-        if self.failing_since.get().is_some() {
+        if self.is_stuck.replace(true) {
             // The place may be full.
             self.expire(&writer.upkeep(), &look, keep).await;
         }
@@ -235,6 +242,8 @@ impl Follower<'_> {
             if writer.number > before {
                 self.own_point.replace(Some((writer.shelf.name.clone(), writer.number)));
             }
+            self.known_point.replace(Some((writer.shelf.name.clone(), writer.number)));
+            self.is_stuck.set(false);
             return Ok(Some(cut));
         }
         self.copied.take();

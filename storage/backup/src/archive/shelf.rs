@@ -21,6 +21,9 @@ use crate::{Place, cannot, is_loss};
 /// Number of small requests to a place at the same time.
 pub(super) const REQUESTS_AT_ONCE: usize = 8;
 
+/// Reading more points than these one by one may take longer than listing all.
+const NEARBY_POINTS: u64 = 64;
+
 /// The pauses before a request is repeated. They bridge a hiccup, but the operator must hear of an outage.
 const RETRY_PAUSES: [Duration; 3] =
     [Duration::from_millis(20), Duration::from_millis(200), Duration::from_secs(1)];
@@ -141,6 +144,25 @@ impl Shelf {
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         Ok((point, plan))
+    }
+
+    /// Whether a point exists, even if it is damaged.
+    pub(super) async fn has_point(&self, number: u64) -> io::Result<bool> {
+        match self.point(number).await {
+            Err(error) if is_loss(&error) => Ok(error.kind() != io::ErrorKind::NotFound),
+            point => point.map(|_| true),
+        }
+    }
+
+    /// The last point, if the point `known` still exists and only a few follow it.
+    pub(super) async fn last_point_near(&self, known: Option<u64>) -> io::Result<Option<u64>> {
+        let Some(known) = known else { return Ok(None) };
+        for number in known..known + NEARBY_POINTS {
+            if !self.has_point(number).await? {
+                return Ok((number > known).then(|| number - 1));
+            }
+        }
+        Ok(None)
     }
 
     /// The last point that `is_early`, and the first one that is not. A lost point does not hide the others.

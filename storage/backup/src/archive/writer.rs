@@ -41,13 +41,18 @@ pub(super) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// Continues after the last point of the timeline, if it has one.
+    /// Continues after the last point of the timeline, if it has one. `known` is a recent point, which saves listing the timeline.
     pub(super) async fn open(
         shelf: Shelf,
+        known: Option<u64>,
         scratch: Folder,
         report: &'a dyn Fn(Event),
     ) -> io::Result<Writer<'a>> {
-        let number = shelf.numbers(POINTS).await?.pop().unwrap_or(0);
+        let nearby = shelf.last_point_near(known).await?;
+        let number = match nearby {
+            Some(number) => number,
+            None => shelf.numbers(POINTS).await?.pop().unwrap_or(0),
+        };
         let mut writer = Writer {
             shelf,
             scratch,
@@ -62,8 +67,10 @@ impl<'a> Writer<'a> {
         if number > 0 {
             writer.load().await?;
         }
-        let stock = writer.upkeep().take_stock().await?;
-        writer.correct(stock);
+        if nearby.is_none() || writer.plan.is_none() {
+            let stock = writer.upkeep().take_stock().await?;
+            writer.correct(stock);
+        }
         Ok(writer)
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 
 use lovebird_backup::{Event, Until, find};
-use lovebird_tests::in_memory::{Cluster, List};
+use lovebird_tests::in_memory::{Cluster, LONG, List};
 
 use super::remote::{Fate, Remote};
 
@@ -46,4 +46,27 @@ async fn a_reset_a_timeout_or_a_conflict_without_an_object_costs_only_its_reques
     assert_harmless(all, || Fate::Refused(ErrorKind::ConnectionReset)).await;
     assert_harmless(all, || Fate::Unconfirmed(ErrorKind::TimedOut)).await;
     assert_harmless(&["create"], || Fate::Refused(ErrorKind::AlreadyExists)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_point_after_a_failure_waits_for_no_listing() {
+    for fate in [Fate::Refused, Fate::Unconfirmed] {
+        let cluster = Cluster::start(1, List::default).await;
+        let archive = Remote::new();
+        let story = async {
+            write_point(&archive, &cluster).await;
+            let before = troubles(&archive);
+            let mut failure = Some(fate(ErrorKind::Other));
+            archive.set_faults(move |verb, name| match verb {
+                "list" => Fate::Delayed(LONG * 10),
+                "create" if name.contains("/points/") => failure.take().unwrap_or(Fate::Served),
+                _ => Fate::Served,
+            });
+            write_point(&archive, &cluster).await;
+            write_point(&archive, &cluster).await;
+            assert_eq!(troubles(&archive), before + 1);
+        };
+        archive.follow(&cluster, story).await;
+        archive.check().await;
+    }
 }
