@@ -19,7 +19,8 @@
 //! 2. A point is written after all that it needs, and deleted before. So a kill leaves only whole points.
 //! 3. A piece has only committed entries, each with the life of its group. So the pieces of a killed or a second writer do no harm.
 //!    A restore takes each entry from the first piece that has it.
-//! 4. Of two writers, only one gets the next point. The other forgets its work, and reads the timeline again.
+//! 4. Of two writers, only one gets the next point. The other forgets its work, and reads the timeline again. A writer that
+//!    has stalled can get a number that has expired since. It notices that at once, and deletes this point.
 //! 5. A writer deletes a snapshot that no plan names only if it has itself written a point since that snapshot was begun.
 //! 6. The times of the points run backwards only where a new plan begins.
 

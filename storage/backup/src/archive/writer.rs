@@ -256,14 +256,35 @@ impl<'a> Writer<'a> {
         self.point.sign(runtime::random_u64());
         let written = self.shelf.create(POINTS, &numbered(number), &self.point).await;
         let point_bytes = written.map_err(|error| match error.kind() {
-            io::ErrorKind::AlreadyExists => {
-                io::Error::other(format!("another export also writes to {}: stop one of them", self.shelf))
-            }
+            io::ErrorKind::AlreadyExists => self.other_writer(),
             _ => error,
         })?;
+        self.confirm(number).await?;
         self.number = number;
         let bytes = std::mem::take(&mut self.added_bytes) + point_bytes;
         (self.report)(Event::Point { number, time: clock::system_time(time), pause, bytes });
         Ok(())
+    }
+
+    /// Makes sure that a new point continues the timeline, or else deletes it. Any time may have passed since it was begun.
+    async fn confirm(&self, number: u64) -> io::Result<()> {
+        // Points expire oldest first. So while its predecessor exists, this number was never used, and nothing that it needs has expired.
+        if self.shelf.has_point(number - 1).await? {
+            return Ok(());
+        }
+        let stock = self.upkeep().take_stock().await?;
+        let error = if self.shelf.numbers(POINTS).await?.last() > Some(&number) {
+            self.other_writer()
+        } else if !stock.has_plan || !stock.broken.is_empty() {
+            io::Error::other(format!("objects have vanished from {}, so it needs a new base", self.shelf))
+        } else {
+            return Ok(());
+        };
+        self.shelf.delete(POINTS, |other, _| other == number).await?;
+        Err(error)
+    }
+
+    fn other_writer(&self) -> io::Error {
+        io::Error::other(format!("another export also writes to {}: stop one of them", self.shelf))
     }
 }

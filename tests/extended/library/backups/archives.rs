@@ -346,7 +346,6 @@ async fn an_idle_writer_fills_an_emptied_place_again() {
     let trash = temporary();
     let emptying = async {
         archive.point().await;
-        // A writer that is in the middle of a point notices the loss only at its next upkeep.
         let is_idle =
             || archive.events.borrow().iter().rev().take(5).all(|e| matches!(e, Event::Unchanged { .. }));
         until("the writer is idle", || is_idle().then_some(())).await;

@@ -5,8 +5,9 @@ use std::io::ErrorKind;
 
 use lovebird_backup::{Event, Until, find};
 use lovebird_tests::in_memory::{Cluster, LONG, List};
+use tokio::time::sleep;
 
-use super::remote::{Fate, Remote};
+use super::remote::{EVERY, Fate, Remote};
 
 async fn write_point(archive: &Remote, cluster: &Cluster<List>) {
     let index = cluster.client().propose(0).await.unwrap().index;
@@ -69,4 +70,60 @@ async fn the_next_point_after_a_failure_waits_for_no_listing() {
         archive.follow(&cluster, story).await;
         archive.check().await;
     }
+}
+
+/// The next point reaches the place only after this many intervals.
+fn delay_next_point(archive: &Remote, intervals: u32) {
+    let mut delay = Some(Fate::Delayed(EVERY * intervals));
+    archive.set_faults(move |verb, name| {
+        delay.take_if(|_| verb == "create" && name.contains("/points/")).unwrap_or(Fate::Served)
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_writer_does_not_bring_an_expired_number_back() {
+    let cluster = Cluster::start(1, List::default).await;
+    let mut archive = Remote::new();
+    archive.settings.keep = Some(EVERY * 4);
+    let overtaking = async {
+        for _ in 0..8 {
+            write_point(&archive, &cluster).await;
+        }
+    };
+    let story = async {
+        write_point(&archive, &cluster).await;
+        delay_next_point(&archive, 40);
+        cluster.client().propose(0).await.unwrap();
+        sleep(EVERY * 2).await;
+        archive.follow(&cluster, overtaking).await;
+        let overtaken = archive.check().await.last;
+        archive.events.take();
+        write_point(&archive, &cluster).await;
+        let is_old = |event: &Event| matches!(event, Event::Point { number, .. } if *number <= overtaken);
+        assert!(!archive.events.borrow().iter().any(is_old));
+    };
+    archive.follow(&cluster, story).await;
+    archive.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_place_that_is_emptied_in_the_middle_of_a_point_gets_a_new_base() {
+    let cluster = Cluster::start(1, List::default).await;
+    let archive = Remote::new();
+    let story = async {
+        write_point(&archive, &cluster).await;
+        delay_next_point(&archive, 4);
+        cluster.client().propose(0).await.unwrap();
+        sleep(EVERY * 2).await;
+        let place = archive.place();
+        let timeline = place.list("").await.unwrap().remove(0);
+        for folder in place.list(&timeline).await.unwrap() {
+            for name in place.list(&format!("{timeline}/{folder}")).await.unwrap() {
+                place.delete(&format!("{timeline}/{folder}/{name}")).await.unwrap();
+            }
+        }
+        write_point(&archive, &cluster).await;
+    };
+    archive.follow(&cluster, story).await;
+    archive.check().await;
 }
