@@ -21,9 +21,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// After a long copy, the patience may be over before the first retry. So there are at least this many attempts.
 const ATTEMPTS_MIN: u32 = 2;
 
-/// If the hold cannot be ended within this time, it expires by itself.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// A complete backup.
 #[derive(Clone, Debug)]
 pub struct Backup {
@@ -68,7 +65,7 @@ pub async fn back_up(
         outcome = job.insist(&mut progress) => outcome,
         never = cluster.renew(|| Some(hold.clone())) => match never {},
     };
-    let _ = runtime::timeout(RELEASE_TIMEOUT, cluster.look(Some(BackupHold { copied: None, ..hold }))).await;
+    cluster.release().await;
     let synced = folder.sync().await;
     let backup = outcome?;
     synced?;

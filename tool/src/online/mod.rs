@@ -50,6 +50,8 @@ pub(crate) struct Cluster {
     target: Option<Target>,
     /// Keeps the connections of [`Cluster::node`] open.
     connections: RefCell<BTreeMap<String, Operator>>,
+    /// The last result of [`Cluster::for_backups`].
+    backup_source: RefCell<Option<Arc<lovebird_backup::Cluster>>>,
     /// Time during which a command retries.
     timeout: std::time::Duration,
     tls: Option<Tls>,
@@ -104,8 +106,10 @@ impl Cluster {
     }
 
     /// The handle with which `lovebird_backup` reaches these nodes.
-    fn for_backups(&self, addresses: Vec<String>) -> lovebird_backup::Cluster {
-        lovebird_backup::Cluster::new(Arc::new(transport(self.tls.clone())), addresses, self.timeout)
+    fn for_backups(&self, addresses: Vec<String>) -> Arc<lovebird_backup::Cluster> {
+        let source =
+            lovebird_backup::Cluster::new(Arc::new(transport(self.tls.clone())), addresses, self.timeout);
+        self.backup_source.borrow_mut().insert(Arc::new(source)).clone()
     }
 
     fn backup_failure(&self, task: &str, error: lovebird_backup::Error) -> Failure {
@@ -153,6 +157,7 @@ pub(crate) fn run(options: &GlobalOptions, command: Online, mut output: Output) 
             nodes: options.nodes.clone(),
             target: None,
             connections: RefCell::default(),
+            backup_source: RefCell::default(),
             timeout: options.timeout(),
             tls,
             tls_flags: tls_flags.unwrap_or_default(),
@@ -163,7 +168,12 @@ pub(crate) fn run(options: &GlobalOptions, command: Online, mut output: Output) 
             cluster.operator = cluster.operator_for(&target);
             cluster.target = Some(target);
         }
-        dispatch(&cluster, command, &mut output).await
+        let outcome = dispatch(&cluster, command, &mut output).await;
+        // A signal drops a backup at any point. The nodes must not go on keeping their logs for it.
+        if let Some(source) = cluster.backup_source.take() {
+            source.release().await;
+        }
+        outcome
     })
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::try_join;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime::{self, Instant};
-use lovebird_core::ports::transport::backups::{BackupHold, HOLD_TIME};
+use lovebird_core::ports::transport::backups::BackupHold;
 use tokio::sync::Notify;
 
 use super::layout::timeline_of;
@@ -25,6 +25,9 @@ const RUN_PER_PAUSE: u32 = 10;
 
 /// After a failure of the place, the wait doubles up to this time.
 const RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// The nodes keep their logs through failures for this time, so that a hiccup costs no new base.
+const HOLD_WHILE_FAILING: Duration = Duration::from_secs(30);
 
 /// A new base that has failed is not begun again for this time.
 const BASE_RETRY: Duration = Duration::from_secs(60);
@@ -144,7 +147,7 @@ struct Follower<'a> {
 impl Follower<'_> {
     /// An archive that keeps failing must not fill the disks of the nodes.
     fn hold(&self) -> Option<BackupHold> {
-        let has_hope = self.failing_for() < HOLD_TIME;
+        let has_hope = self.failing_for() < HOLD_WHILE_FAILING;
         Some(BackupHold { backup: self.backup, copied: has_hope.then(|| self.copied.borrow().clone()) })
     }
 

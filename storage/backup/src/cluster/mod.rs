@@ -39,6 +39,9 @@ const SUSPECT_FOR: Duration = Duration::from_secs(60);
 
 const RENEWALS_PER_HOLD: u32 = 10;
 
+/// If the hold cannot be ended within this time, it expires by itself.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The cluster of which a backup is made.
 pub struct Cluster {
     transport: Arc<dyn Transport>,
@@ -50,6 +53,8 @@ pub struct Cluster {
     /// The node that has made the last cut.
     preferred: Mutex<Option<String>>,
     failures: Mutex<BTreeMap<String, Instant>>,
+    /// The backup for which the nodes were last asked to keep their logs.
+    holder: Mutex<Option<u64>>,
     pub(crate) patience: Duration,
     /// It doubles whenever a node exceeds it.
     snapshot_timeout: Mutex<Duration>,
@@ -67,6 +72,7 @@ impl Cluster {
             members: Mutex::default(),
             preferred: Mutex::default(),
             failures: Mutex::default(),
+            holder: Mutex::default(),
             patience,
             snapshot_timeout: Mutex::new(patience.max(TIMEOUT_MIN)),
             silence: Mutex::new(turns::SILENCE_MIN),
@@ -93,7 +99,17 @@ impl Cluster {
         }
     }
 
+    /// Lets the nodes purge what they keep for a backup or an archive. Call this after you have dropped its future.
+    pub async fn release(&self) {
+        let Some(backup) = *lock(&self.holder) else { return };
+        let _ = runtime::timeout(RELEASE_TIMEOUT, self.look(Some(BackupHold { backup, copied: None }))).await;
+        *lock(&self.holder) = None;
+    }
+
     async fn ask_for_cut(&self, hold: Option<BackupHold>, is_exact: bool) -> Result<Cut, Error> {
+        if let Some(hold) = &hold {
+            *lock(&self.holder) = Some(hold.backup);
+        }
         let preferred = lock(&self.preferred).take();
         let members = lock(&self.members).clone();
         let addresses = self.in_order(preferred.iter().chain(&self.given).chain(&members));

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::time::Duration;
 
+use lovebird::Options;
 use lovebird_backup::{Event, Until, find};
-use lovebird_tests::in_memory::{Cluster, LONG, List};
+use lovebird_tests::in_memory::{Cluster, LONG, List, quick};
 use tokio::time::sleep;
 
 use super::remote::{EVERY, Fate, Remote};
@@ -125,5 +127,29 @@ async fn a_place_that_is_emptied_in_the_middle_of_a_point_gets_a_new_base() {
         write_point(&archive, &cluster).await;
     };
     archive.follow(&cluster, story).await;
+    archive.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_archive_whose_place_fails_lets_the_log_go_and_later_takes_a_new_base() {
+    let cluster = Cluster::start_with(1, Options { keep_records: 0, ..quick() }, |_| List::default()).await;
+    let archive = Remote::new();
+    let is_log_held = async || {
+        let index = cluster.client().propose(0).await.unwrap().index;
+        cluster.operator().take_snapshot().await.unwrap();
+        sleep(Duration::from_secs(3)).await;
+        cluster.node(1).status().first <= index
+    };
+    let story = async {
+        write_point(&archive, &cluster).await;
+        archive.set_faults(|_, _| Fate::Refused(ErrorKind::StorageFull));
+        assert!(is_log_held().await, "a hiccup must not cost a base");
+        sleep(Duration::from_secs(40)).await;
+        assert!(!is_log_held().await);
+        archive.set_faults(|_, _| Fate::Served);
+        write_point(&archive, &cluster).await;
+    };
+    archive.follow(&cluster, story).await;
+    assert_eq!(archive.bases(), 2);
     archive.check().await;
 }

@@ -3,7 +3,9 @@
 use std::fs;
 use std::process::Command;
 
+use lovebird_core::ports::transport::backups::HOLD_TIME;
 use lovebird_tests::harness::http::Http;
+use lovebird_tests::harness::wait::within;
 use lovebird_tests::harness::{Cluster, ports, until};
 use lovebird_tests::own_process::with_own_mounts;
 
@@ -123,6 +125,22 @@ fn the_tool_starts_on_a_full_archive() {
         stop(tool);
         assert!(Command::new("umount").arg(&place).status().unwrap().success());
     });
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_nodes_keep_no_log_for_a_tool_that_was_stopped() {
+    let cluster = Cluster::start_shared(1, &["--history-hours", "0", "--keep-records", "0"]);
+    cluster.propose(1, "x+=1");
+    // After its first point, this tool has no cut in flight that could renew the hold.
+    let node = at(&cluster, &[1]);
+    let tool = spawn(&cluster, &format!("export --follow --every 1h --out {} {node}", place(&cluster)));
+    until("there is a point", || tool.output().find("is up to date"));
+    stop(tool);
+    let (index, _) = cluster.propose(1, "x+=1");
+    json(&format!("snapshot {node}"));
+    let is_purged = || (cluster.http(1).get("/status").ok()?.body["first"].as_u64()? > index).then_some(());
+    assert!(within(HOLD_TIME / 2, is_purged).is_some());
 }
 
 #[test]
