@@ -13,6 +13,7 @@ use crate::clock::NANOS_PER_MILLI;
 pub(super) const POINTS: &str = "points";
 pub(super) const PLANS: &str = "plans";
 pub(super) const SNAPSHOTS: &str = "snapshots";
+pub(super) const WALL_TIMES: &str = "wall-times";
 /// The stream of the groups without a retention. A *stream* is a folder of pieces.
 pub(super) const ENTRIES: &str = "entries";
 /// Begins the names of all other streams.
@@ -151,4 +152,14 @@ pub(super) fn unique(next_point: u64) -> String {
 /// The number with which a name begins. `None` for other people's files.
 pub(super) fn number_in(name: &str) -> Option<u64> {
     name.get(..DIGITS)?.parse().ok()
+}
+
+/// The name of the note that a point was made at this time of the wall clocks.
+pub(super) fn wall_time_note(point: u64, time: u64) -> String {
+    format!("{}-{time}", numbered(point))
+}
+
+/// The time in the name of such a note.
+pub(super) fn wall_time_in(name: &str) -> Option<u64> {
+    name.split_once('-')?.1.parse().ok()
 }

@@ -9,6 +9,7 @@
 //! | `snapshots/N-R.K` | part K of a snapshot file |
 //! | `entries/P` | a piece: entries of any groups without a retention |
 //! | `records-G/P` | a piece with entries of the name whose first group is G. They outlive many snapshots |
+//! | `wall-times/N-T` | nothing: the wall clocks showed T at point N, and log time was ahead. No restore needs it |
 //!
 //! N is the number of the point that was next when the object was begun, R is random, and P counts the pieces of one folder. Each
 //! object is a sealed value (`lovebird_core::format::skip::seal`), so it has a layout and a checksum.

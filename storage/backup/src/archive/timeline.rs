@@ -121,7 +121,7 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
     let Candidate { timeline, number, search, .. } = chosen;
     let point = match until {
         Until::Time(_) => {
-            timeline.check_clocks(&search)?;
+            timeline.check_clocks(&search).await?;
             timeline.at_time(time, number).await
         }
         // An operator must choose an earlier point knowingly. So a damaged last point is an error.
@@ -197,14 +197,18 @@ impl Timeline {
         }
     }
 
-    fn check_clocks(&self, search: &Search) -> Result<(), Error> {
+    async fn check_clocks(&self, search: &Search) -> Result<(), Error> {
         let mut candidates = search.rivals(clock::latest_possible());
+        let by_wall_clocks = search.by_wall_clocks(&self.shelf, &self.numbers).await?;
+        candidates.extend(by_wall_clocks);
         if candidates.is_empty() {
             return Ok(());
         }
         candidates.extend(search.best());
-        let describe =
-            |point: &Stamp| format!("{} (point {})", rfc3339(clock::system_time(point.time)), point.number);
+        let describe = |point: &Stamp| {
+            let hint = if Some(*point) == by_wall_clocks { ", the right one by the wall clocks" } else { "" };
+            format!("{} (point {}{hint})", rfc3339(clock::system_time(point.time)), point.number)
+        };
         Err(Error::Refused(format!(
             "a clock was wrong, so several restore points of {} may belong to that time. Give the exact time of one. \
              They were made in this order: {}",

@@ -8,7 +8,7 @@ use std::io;
 
 use futures_util::{StreamExt, stream};
 
-use super::layout::{PLANS, number_in};
+use super::layout::{PLANS, WALL_TIMES, number_in, wall_time_in};
 use super::shelf::{REQUESTS_AT_ONCE, Shelf};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,6 +60,17 @@ impl Search {
     pub(super) fn best(&self) -> Option<Stamp> {
         let early = self.stretches.iter().filter_map(|stretch| stretch.early);
         early.max_by_key(|point| (point.time == self.time, point.number))
+    }
+
+    /// The point for this time by the wall clocks, if log time was ahead of them, and so leads to an earlier one.
+    pub(super) async fn by_wall_clocks(&self, shelf: &Shelf, numbers: &[u64]) -> io::Result<Option<Stamp>> {
+        let Some(best) = self.best().filter(|best| best.time != self.time) else { return Ok(None) };
+        let mut notes = shelf.list(WALL_TIMES).await?;
+        notes.retain(|name| wall_time_in(name).is_some_and(|time| time <= self.time));
+        let noted = notes.iter().filter_map(|name| number_in(name));
+        let last =
+            noted.filter(|number| *number > best.number && numbers.binary_search(number).is_ok()).max();
+        stamp(shelf, last).await
     }
 
     /// The further points that an operator may mean, because a clock was wrong. No point was made after `now`.

@@ -5,7 +5,7 @@ use std::io;
 
 use lovebird_core::format::identity::GroupId;
 
-use super::layout::{ENTRIES, PLANS, POINTS, Plan, Point, RECORDS, SNAPSHOTS, Track, number_in};
+use super::layout::{ENTRIES, PLANS, POINTS, Plan, Point, RECORDS, SNAPSHOTS, Track, WALL_TIMES, number_in};
 use super::shelf::Shelf;
 use super::times::{Search, Stamp};
 use crate::is_loss;
@@ -79,6 +79,7 @@ impl Upkeep {
         }
 
         self.shelf.delete(POINTS, |number, _| number < oldest).await?;
+        self.shelf.delete(WALL_TIMES, |number, _| number < oldest).await?;
         self.shelf.delete(PLANS, |number, _| number < first_plan).await?;
         // A snapshot that no plan names may be the unfinished base of another writer, whose points go on meanwhile. It is abandoned only
         // if this process has taken one of the later points: the other writer has then lost that point, and forgets its work.

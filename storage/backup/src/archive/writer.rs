@@ -9,7 +9,9 @@ use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime;
 use tokio::sync::Mutex;
 
-use super::layout::{ENTRIES, PLANS, POINTS, Plan, Point, RECORDS, numbered, unique};
+use super::layout::{
+    ENTRIES, PLANS, POINTS, Plan, Point, RECORDS, WALL_TIMES, numbered, unique, wall_time_note,
+};
 use super::pieces::Packer;
 use super::shelf::Shelf;
 use super::track::{Copied, NewState, Uploader};
@@ -250,6 +252,9 @@ impl<'a> Writer<'a> {
         } else if ends == self.point.ends && time - self.point.time < clock::nanos(IDLE_INTERVAL) {
             (self.report)(Event::Unchanged { time: clock::system_time(time), pause });
             return Ok(());
+        }
+        if let Some(wall_time) = cut.wall_time {
+            self.shelf.create(WALL_TIMES, &wall_time_note(number, wall_time), &()).await?;
         }
         self.point.time = time;
         self.point.ends = ends;

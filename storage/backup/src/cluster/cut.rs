@@ -11,13 +11,20 @@ pub(crate) struct Cut {
     answer: backups::Cut,
     /// The time by which operators know it, in whole milliseconds. Unlike its log time, it follows each jump of the wall clocks.
     pub(crate) time: u64,
+    /// Its time by the wall clocks, if log time is ahead of them.
+    pub(crate) wall_time: Option<u64>,
     /// The records that an operator has skipped although a replica may have applied them.
     pub(super) risky_skips: BTreeMap<GroupId, Verdicts>,
 }
 
 impl Cut {
     /// `known` has the skips at a risk, as each replica knows them.
-    pub(super) fn new(mut answer: backups::Cut, time: u64, known: &[(NodeId, GroupId, Verdicts)]) -> Cut {
+    pub(super) fn new(
+        mut answer: backups::Cut,
+        time: u64,
+        wall_time: Option<u64>,
+        known: &[(NodeId, GroupId, Verdicts)],
+    ) -> Cut {
         let mut risky_skips = BTreeMap::<GroupId, Verdicts>::new();
         for (_, group, verdicts) in known {
             risky_skips.entry(*group).or_default().extend(verdicts.clone());
@@ -31,7 +38,7 @@ impl Cut {
                     .any(|(node, group, own)| node == holder && group == id && own.len() == all.len())
             });
         }
-        Cut { answer, time, risky_skips }
+        Cut { answer, time, wall_time, risky_skips }
     }
 }
 

@@ -34,6 +34,9 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// The time of a cut may be late by this much, without a look at the node's clocks.
 const FRESH_FOR: Duration = Duration::from_millis(20);
 
+/// If log time is further ahead of the wall clocks, a cut has two times.
+const LEAD_MAX: Duration = Duration::from_secs(1);
+
 /// A node that has failed is asked last for this time.
 const SUSPECT_FOR: Duration = Duration::from_secs(60);
 
@@ -126,6 +129,7 @@ impl Cluster {
             return Err(Error::Unavailable("the cluster is still forming".to_owned()));
         }
         let time = rounded_up(self.latest_time(address, cut.log_time).await);
+        let wall_time = self.earlier_wall_time(address, time).await;
         // This question follows the cut, so its answer has each skip on which the cut's ends are built.
         let holders: BTreeSet<_> = cut.groups.values().flat_map(|group| &group.holders).copied().collect();
         let asking = calls::risky_skips(&*node, 0, Vec::from_iter(holders));
@@ -139,7 +143,7 @@ impl Cluster {
             Some(_) => self.suspect(address),
             None => *lock(&self.preferred) = Some(address.to_owned()),
         }
-        Ok(Cut::new(cut, time, &risky_skips))
+        Ok(Cut::new(cut, time, wall_time, &risky_skips))
     }
 
     /// Operators take their times from a wall clock or from the log. So a cut gets the later one, and has no later command by either.
@@ -158,6 +162,15 @@ impl Cluster {
             wall = wall.min(clock.map_or(0, |clock| clock.wall_ns.saturating_sub(age)));
         }
         wall.max(log_time)
+    }
+
+    /// The present time, if both this machine's clock and the node's are well behind `time`.
+    async fn earlier_wall_time(&self, address: &str, time: u64) -> Option<u64> {
+        let is_behind = |wall: &u64| time.saturating_sub(*wall) > nanos(LEAD_MAX);
+        let now = Some(runtime::unix_time()).filter(is_behind)?;
+        let status = self.call(address, TIMEOUT_MIN, self.node(address).status(0)).await;
+        let clock = status.ok().and_then(|status| status.clock);
+        Some(clock.map_or(now, |clock| clock.wall_ns.max(now))).filter(is_behind)
     }
 
     /// Each address once. Those that have failed lately come last.

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use lovebird_backup::{RestorePoint, Until, find, rfc3339};
 use lovebird_core::format::skip::{seal, unseal};
+use lovebird_core::ports::runtime::unix_time;
 use lovebird_core::ports::transport::backups::End;
 use lovebird_tests::in_memory::{Cluster, List};
 
@@ -83,4 +84,19 @@ async fn a_time_that_the_clock_has_shown_twice_has_two_candidates() {
     tokio::time::sleep(EVERY * 6).await;
     let third = add_point(&archive, &cluster, Duration::ZERO).await;
     assert_eq!(index_at(&archive, third + MOMENT).await, Ok(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_time_that_is_ahead_of_the_wall_clocks_gives_a_candidate_for_each() {
+    let cluster = Cluster::start(1, List::default).await;
+    let archive = Remote::new();
+    let before = add_point(&archive, &cluster, Duration::ZERO).await;
+    let ahead = Duration::from_secs(8);
+    cluster.node(1).advance_log_time(unix_time() + ahead.as_nanos() as u64);
+    let wanted = add_point(&archive, &cluster, Duration::ZERO).await;
+    let wall = SystemTime::UNIX_EPOCH + Duration::from_nanos(unix_time());
+    tokio::time::sleep(EVERY).await;
+    add_point(&archive, &cluster, Duration::ZERO).await;
+    assert_lists(&archive, wall, &[before, wanted]).await;
+    assert_eq!(index_at(&archive, wanted).await, Ok(2));
 }
