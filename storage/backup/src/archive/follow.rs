@@ -113,6 +113,7 @@ pub async fn follow(
         known_point: RefCell::default(),
         is_stuck: Cell::default(),
         failing_since: Cell::default(),
+        has_begun_base: Cell::default(),
         last_cut: Cell::new(Instant::now()),
         next_cut: Cell::new(Instant::now()),
     };
@@ -140,6 +141,8 @@ struct Follower<'a> {
     is_stuck: Cell<bool>,
     /// The first failure since the last point or base.
     failing_since: Cell<Option<Instant>>,
+    /// Whether a base was begun since the last failure. However long it takes, it is useless without the log after it.
+    has_begun_base: Cell<bool>,
     last_cut: Cell<Instant>,
     next_cut: Cell<Instant>,
 }
@@ -147,7 +150,7 @@ struct Follower<'a> {
 impl Follower<'_> {
     /// An archive that keeps failing must not fill the disks of the nodes.
     fn hold(&self) -> Option<BackupHold> {
-        let has_hope = self.failing_for() < HOLD_WHILE_FAILING;
+        let has_hope = self.has_begun_base.get() || self.failing_for() < HOLD_WHILE_FAILING;
         Some(BackupHold { backup: self.backup, copied: has_hope.then(|| self.copied.borrow().clone()) })
     }
 
@@ -156,6 +159,7 @@ impl Follower<'_> {
     }
 
     fn fail(&self, error: Error) {
+        self.has_begun_base.set(false);
         self.failing_since.set(self.failing_since.get().or(Some(Instant::now())));
         (self.report)(Event::Failed(error));
     }
@@ -250,6 +254,11 @@ impl Follower<'_> {
             return Ok(Some(cut));
         }
         self.copied.take();
+        self.has_begun_base.set(true);
+        if self.failing_for() >= HOLD_WHILE_FAILING {
+            // The nodes have been told to let the log go.
+            self.cluster.look(self.hold()).await?;
+        }
         self.next_cut.set(rested);
         let (states, outcome) = writer.uploader().states(lacking).await;
         self.adopt(writer, states);
@@ -316,6 +325,10 @@ impl Follower<'_> {
         let apart = Duration::from_nanos(cut.time.abs_diff(runtime::unix_time()));
         if apart > clock::CLOCKS_APART_MAX + self.last_cut.get().until(Instant::now()) {
             writer.warn(format!("the times of the restore points differ from this machine's clock by {apart:.0?}: check all clocks"));
+        }
+        let lag = Duration::from_nanos(cut.time.saturating_sub(cut.log_time));
+        if self.settings.keep.is_some() && lag > clock::CLOCKS_APART_MAX {
+            writer.warn(format!("log time is {lag:.0?} behind the wall clocks, so old restore points stay that much longer: if the clocks are right, run `lovebird correct-time`"));
         }
         let upkeep = writer.upkeep();
         match self.tick_during(writer, upkeep.take_stock()).await? {

@@ -153,3 +153,24 @@ async fn an_archive_whose_place_fails_lets_the_log_go_and_later_takes_a_new_base
     assert_eq!(archive.bases(), 2);
     archive.check().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_base_after_a_failure_keeps_its_hold() {
+    let cluster = Cluster::start_with(1, Options { keep_records: 0, ..quick() }, |_| List::default()).await;
+    let archive = Remote::new();
+    // The first upload fails, and each later one takes longer than a failing archive holds the log.
+    let mut first = Some(Fate::Refused(ErrorKind::StorageFull));
+    archive.set_faults(move |verb, name| match verb == "create" && name.contains("/snapshots/") {
+        true => first.take().unwrap_or(Fate::Delayed(Duration::from_secs(55))),
+        false => Fate::Served,
+    });
+    let purging = async {
+        while archive.count(|event| matches!(event, Event::Point { .. })) == 0 {
+            cluster.client().propose(0).await.unwrap();
+            cluster.operator().take_snapshot().await.unwrap();
+            sleep(Duration::from_secs(2)).await;
+        }
+    };
+    archive.follow(&cluster, purging).await;
+    assert_eq!(archive.bases(), 1);
+}
