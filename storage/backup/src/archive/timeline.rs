@@ -56,17 +56,38 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
     let mut candidates = Vec::new();
     // The timelines whose points all lie after that time.
     let mut later = Vec::new();
+    // Those of their points that were made by then all the same, because log time was ahead.
+    let mut by_wall_clocks = Vec::new();
     for timeline in timelines(place.clone()).await? {
         let Some(began) = timeline.began().await? else { continue };
         let search = Search::run(&timeline.shelf, &timeline.numbers, time).await?;
         if let Some(Stamp { number, time }) = search.best() {
             candidates.push(Candidate { timeline, began, number, time: clock::system_time(time), search });
         } else {
+            if let Some(point) = search.by_wall_clocks(&timeline.shelf, &timeline.numbers).await? {
+                by_wall_clocks.push(format!(
+                    "{} in {}",
+                    rfc3339(clock::system_time(point.time)),
+                    timeline.shelf
+                ));
+            }
             later.push((began, timeline));
         }
     }
     later.sort_by_key(|(began, _)| *began);
     candidates.sort_by_key(|candidate| candidate.time);
+    let is_exact = candidates.last().is_some_and(|last| clock::unix_nanos(last.time) == time);
+    if !by_wall_clocks.is_empty() && !is_exact {
+        let by_log_time = candidates
+            .last()
+            .map(|last| format!(", and by log time {} in {}", rfc3339(last.time), last.timeline.shelf));
+        return Err(Error::Refused(format!(
+            "log time was ahead of the wall clocks. By the wall clocks, the restore point is {}{}: give the exact time of a point, \
+             and name its folder as the place",
+            by_wall_clocks.join(" or "),
+            by_log_time.unwrap_or_default()
+        )));
+    }
     let Some(chosen) = candidates.pop() else {
         return Err(Error::Refused(match later.first() {
             Some((first, _)) => {

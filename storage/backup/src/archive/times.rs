@@ -62,14 +62,16 @@ impl Search {
         early.max_by_key(|point| (point.time == self.time, point.number))
     }
 
-    /// The point for this time by the wall clocks, if log time was ahead of them, and so leads to an earlier one.
+    /// The point for this time by the wall clocks, if log time was ahead of them, and so leads to an earlier one or to none.
     pub(super) async fn by_wall_clocks(&self, shelf: &Shelf, numbers: &[u64]) -> io::Result<Option<Stamp>> {
-        let Some(best) = self.best().filter(|best| best.time != self.time) else { return Ok(None) };
+        let best = match self.best() {
+            Some(best) if best.time == self.time => return Ok(None),
+            best => best.map(|best| best.number),
+        };
         let mut notes = shelf.list(WALL_TIMES).await?;
         notes.retain(|name| wall_time_in(name).is_some_and(|time| time <= self.time));
         let noted = notes.iter().filter_map(|name| number_in(name));
-        let last =
-            noted.filter(|number| *number > best.number && numbers.binary_search(number).is_ok()).max();
+        let last = noted.filter(|number| Some(*number) > best && numbers.binary_search(number).is_ok()).max();
         stamp(shelf, last).await
     }
 

@@ -100,3 +100,15 @@ async fn log_time_that_is_ahead_of_the_wall_clocks_gives_a_candidate_for_each() 
     assert_lists(&archive, wall, &[before, wanted]).await;
     assert_eq!(index_at(&archive, wanted).await, Ok(2));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_whose_log_time_was_ahead_from_its_first_point_is_found_by_the_wall_clocks() {
+    let archive = Remote::new();
+    add_point(&archive, &Cluster::start(1, List::default).await, Duration::ZERO).await;
+    let restored = archive.restore(Cluster::new(1, |_| List::default())).await;
+    restored.leader().await;
+    restored.node(1).advance_log_time(unix_time() + Duration::from_secs(30).as_nanos() as u64);
+    let wanted = add_point(&archive, &restored, Duration::ZERO).await;
+    assert_lists(&archive, SystemTime::UNIX_EPOCH + Duration::from_nanos(unix_time()), &[wanted]).await;
+    assert_eq!(index_at(&archive, wanted).await, Ok(2));
+}
