@@ -88,12 +88,12 @@ impl Watcher {
         if let Change::Replace { node, address, .. } = &change
             && let Err(reason) = former_disk::check_is_spare(&self.host.config, transport, leader).await
         {
-            lovebird_core::throttled!(
-                warn,
+            let trouble = format!(
                 "this node does not replace its former disk, because {reason}. Mount that disk and restart this node, or start \
-                 the other nodes. Only if the disk is lost for good, run `lovebird replace {node} {node}={address}`"
+                 the other nodes. Only if disks are lost for good, run `lovebird groups revive GROUP… --lost NODES` for the groups that \
+                 have lost their majority, or `lovebird replace {node} {node}={address}` if a group has no replica left"
             );
-            return;
+            return self.node.access().set_alarm("former disk", Some(trouble));
         }
         tracing::info!(?change, "this node asks for its place in the cluster");
         let operator = Operator::over(transport, [leader.address.clone()]);

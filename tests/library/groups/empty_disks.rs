@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lovebird::{Health, NodeId};
 use lovebird_tests::in_memory::operator;
+use lovebird_tests::services::fragile::until_trouble;
 
 use super::support::{Cluster, FIRST, Groups, with_counts, write_to_all};
 
@@ -66,6 +67,7 @@ async fn an_empty_disk_replaces_one_whose_records_the_other_replicas_have() {
 async fn empty_disks_join_once_an_operator_has_given_up_the_former_ones() {
     let (mut cluster, lost) = after_loss(5, 3, 2).await;
     start_empty(&mut cluster, &lost).await;
+    until_trouble(&operator(&cluster, &lost), "lovebird groups revive").await;
     let member = cluster.ids().into_iter().find(|id| !lost.contains(id)).unwrap();
     operator(&cluster, &[member]).for_group(FIRST).revive(&lost).await.unwrap();
     cluster.until_in_place().await;
