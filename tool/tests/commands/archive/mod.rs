@@ -3,6 +3,7 @@
 mod following;
 mod restoring;
 mod s3;
+mod s3_proxy;
 
 use std::fs;
 use std::path::{Path, PathBuf};

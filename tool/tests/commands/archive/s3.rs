@@ -12,6 +12,7 @@ use std::{env, fs};
 use lovebird_tests::harness::process::Process;
 use lovebird_tests::harness::{Cluster, ports, until};
 
+use super::s3_proxy::Proxy;
 use super::{FOLLOW, catch_up, destroy, import, start_alone, stop};
 use crate::support::{ToolOutput, at, finish, run_program};
 
@@ -185,4 +186,26 @@ fn two_tools_overwrite_nothing_and_old_objects_expire() {
     });
     stop(tool);
     assert_eq!(server.restore(&mut cluster, ""), last);
+}
+
+#[test]
+#[ignore = "needs an S3 server; `.ci/run s3` runs it"]
+fn a_reset_a_timeout_a_conflict_or_a_false_error_costs_one_request() {
+    let mut cluster = Cluster::start_shared(1, &["--groups", "4"]);
+    let (server, _process) = Server::create(&cluster);
+    let proxy = Proxy::start(server.address.clone());
+    let settings = format!("AWS_ENDPOINT_URL=http://{} AWS_TIMEOUT=5s", proxy.address);
+    let tool = server.spawn(&server.tool_line(&settings, &export(&cluster, PLACE)), "tool.log");
+    for _ in 0..5 {
+        cluster.propose(1, "x+=1");
+        catch_up(&tool);
+    }
+    let output = tool.output();
+    stop(tool);
+    assert!(!output.contains("warning") && !output.contains("another export"), "{output}");
+    let writes = proxy.writes.lock().unwrap().clone();
+    assert!(writes.values().all(|count| *count <= 2), "{writes:#?}");
+    // The first group, the directory and the four shards have one snapshot each.
+    assert_eq!(writes.keys().filter(|path| path.contains("/snapshots/")).count(), 6, "{writes:#?}");
+    assert_eq!(server.restore(&mut cluster, ""), 5);
 }
