@@ -83,6 +83,7 @@ pub(super) struct CommandSender {
 }
 
 /// A part of a message in flight.
+#[allow(clippy::large_enum_variant, reason = "a box would cost each command with a key an allocation")]
 enum Slot {
     /// The sequence numbers of consecutive commands in the client's own session.
     Own(Range<u64>),
