@@ -202,7 +202,7 @@ fn a_reset_a_timeout_a_conflict_or_a_false_error_costs_one_request() {
     }
     let output = tool.output();
     stop(tool);
-    assert!(!output.contains("warning") && !output.contains("another export"), "{output}");
+    assert!(!output.contains("\"error\""), "{output}");
     let writes = proxy.writes.lock().unwrap().clone();
     assert!(writes.values().all(|count| *count <= 2), "{writes:#?}");
     // The first group, the directory and the four shards have one snapshot each.
