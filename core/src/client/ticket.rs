@@ -199,7 +199,7 @@ mod tests {
         deadline: Instant,
         task: &Arc<Task>,
     ) -> Ticket<Arc<Queue<Command>>> {
-        let (content, waker) = (Content::One(Payload::default()), Waker::from(task.clone()));
+        let (content, waker) = (Content::One(Payload::encode(&()).unwrap()), Waker::from(task.clone()));
         Ticket::issue(
             queue.clone(),
             (ProposalKind::Commands, Numbering::Own),
