@@ -203,7 +203,9 @@ fn a_reset_a_timeout_a_conflict_or_a_false_error_costs_one_request() {
     let output = tool.output();
     stop(tool);
     assert!(!output.contains("\"error\""), "{output}");
-    let writes = proxy.writes.lock().unwrap().clone();
+    let mut writes = proxy.writes.lock().unwrap().clone();
+    // The tool writes its notice once more, to check that the server refuses to overwrite.
+    *writes.get_mut("/bucket/some/prefix/lovebird-archive.txt").unwrap() -= 1;
     assert!(writes.values().all(|count| *count <= 2), "{writes:#?}");
     // The first group, the directory and the four shards have one snapshot each.
     assert_eq!(writes.keys().filter(|path| path.contains("/snapshots/")).count(), 6, "{writes:#?}");
