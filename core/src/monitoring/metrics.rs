@@ -10,7 +10,8 @@ pub(crate) struct Metric(pub(crate) &'static str, pub(crate) &'static str);
 
 pub(crate) const ROLE: Metric =
     Metric("lovebird_role", "1 for the current role of the node, 0 for the other roles");
-pub(crate) const READY: Metric = Metric("lovebird_ready", "1 if the node has a leader and is caught up");
+pub(crate) const READY: Metric =
+    Metric("lovebird_ready", "1 if the node has a leader and is caught up, unless its cluster is retired");
 pub(crate) const LEADER: Metric = Metric("lovebird_leader", "Id of the leader, or 0 if the node has none");
 pub(crate) const TERM: Metric = Metric("lovebird_term", "Current term");
 pub(crate) const ELECTIONS: Metric =

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::collections::SmallMap;
+use crate::format::drain::Stage;
 use crate::format::identity::{NodeId, Standing};
 use crate::instance::Instance;
 use crate::members::replace_lost_disk::is_replacing;
@@ -311,7 +312,8 @@ impl Monitor {
         for role in [Role::Leader, Role::Follower, Role::Candidate, Role::Learner] {
             labels.and("role", role).gauge(metrics::ROLE).set(u8::from(role == state.role));
         }
-        labels.gauge(metrics::READY).set(u8::from(state.health == Health::Ready));
+        let is_ready = state.health == Health::Ready && self.instance.replica.stage() != Stage::Retired;
+        labels.gauge(metrics::READY).set(u8::from(is_ready));
         labels.gauge(metrics::LEADER).set(state.leader.unwrap_or(0) as f64);
         labels.gauge(metrics::TERM).set(state.term as f64);
         labels.gauge(metrics::VOTERS).set(state.voters.len() as f64);

@@ -39,6 +39,16 @@ def flip_bit(process, number):
                 os.pwrite(memory.fileno(), new, start + found.start())
 
 
+def serves_grpc(cluster, service):
+    """Asks node 1 with gRPC's health check. The last byte of the reply is the status."""
+    request = cluster.folder / "request"
+    request.write_bytes(bytes([0, 0, 0, 0, len(service) + 2, 10, len(service)]) + service.encode())
+    url = f"http://{cluster.raft[1]}/grpc.health.v1.Health/Check"
+    flags = ["--silent", "--noproxy", "*", "--http2-prior-knowledge", "-H", "content-type: application/grpc"]
+    reply = run("curl", *flags, "--data-binary", f"@{request}", url)
+    return {1: True, 2: False}[ord(reply[-1])]
+
+
 class Manual(unittest.TestCase):
     def test_each_symptom_of_the_recovery_page_has_a_test(self):
         symptoms = (ROOT / "docs/recovery.md").read_text().split("\n## ")[0]
@@ -212,6 +222,7 @@ class Outages(unittest.TestCase):
 
     def test_a_reshape_has_retired_the_cluster(self):
         cluster = self.start(size=1)
+        self.assertTrue(serves_grpc(cluster, ""))
         run(
             cluster.program,
             "reshape",
@@ -219,7 +230,9 @@ class Outages(unittest.TestCase):
             f"--node={cluster.raft[1]}",
             f"--data={cluster.folder}/new",
         )
-        self.assert_fires("LovebirdStoppedByReshape")
+        self.assertFalse(serves_grpc(cluster, ""))
+        self.assertTrue(serves_grpc(cluster, "liveness"))
+        self.assert_fires("LovebirdStoppedByReshape", "LovebirdNodeNotReady")
 
     def test_a_certificate_expires(self):
         cluster = self.create(program="ledger", size=1)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::transport::{Endpoint, Health};
+use lovebird_core::ports::transport::{Endpoint, Health, calls};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -59,7 +59,11 @@ pub(super) async fn answer(
 
 async fn status(node: &dyn Endpoint, service: &str) -> i32 {
     match (service, node.report(0).await.map_or(Health::Stopped, |report| report.health)) {
-        ("", Health::Ready) => SERVING,
+        // The nodes of a retired cluster are healthy, but refuse all requests. A program's own endpoint may not know this call.
+        ("", Health::Ready) => match calls::is_retired(node, 0).await {
+            Ok(true) => NOT_SERVING,
+            Ok(false) | Err(_) => SERVING,
+        },
         ("", _) | ("liveness", Health::Stopped) => NOT_SERVING,
         ("liveness", _) => SERVING,
         _ => SERVICE_UNKNOWN,
