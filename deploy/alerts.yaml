@@ -126,6 +126,14 @@ groups:
         annotations:
           summary: "A shard of {{ $labels.name }} in {{ $labels.cluster }} has no leader. `lovebird groups` shows its nodes."
           manual: docs/recovery.md#a-group-has-lost-its-majority
+      # A shard without a running replica has nobody to report it, so this rule counts the leaders.
+      - alert: LovebirdGroupUnserved
+        expr: max by (cluster, name) (lovebird_groups_defined) > sum by (cluster, name) (lovebird_groups{state="leader"})
+        for: 3m
+        labels: { severity: critical }
+        annotations:
+          summary: "A shard of {{ $labels.name }} in {{ $labels.cluster }} has no leader among the scraped nodes. `lovebird groups` shows its nodes."
+          manual: docs/recovery.md#a-group-has-lost-its-majority
       # A replica also counts as stopped while it starts.
       - alert: LovebirdGroupStopped
         expr: lovebird_groups{state="stopped"} > 0

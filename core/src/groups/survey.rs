@@ -167,6 +167,8 @@ impl Groups {
             labels
                 .gauge(metrics::GROUPS_AWAKE)
                 .set(count(&|status| status.activity == ReplicaActivity::Awake));
+            let defined = if directory.is_deleted(text) { 0 } else { name.count };
+            labels.gauge(metrics::GROUPS_DEFINED).set(defined);
             let moving =
                 directory.placements.range(name.groups()).filter(|(_, placement)| !placement.is_settled);
             labels.gauge(metrics::GROUPS_MOVING).set(moving.count() as f64);

@@ -109,6 +109,10 @@ pub(crate) const GROUPS: Metric = Metric(
     "lovebird_groups",
     "Groups of a name on this node, by state: leader, follower, no_leader or stopped",
 );
+pub(crate) const GROUPS_DEFINED: Metric = Metric(
+    "lovebird_groups_defined",
+    "Groups that a name has in the whole cluster, with or without a replica",
+);
 pub(crate) const GROUPS_AWAKE: Metric =
     Metric("lovebird_groups_awake", "Groups of a name that do not sleep on this node");
 pub(crate) const GROUPS_MOVING: Metric =

@@ -203,6 +203,13 @@ class Outages(unittest.TestCase):
         self.wait_for_line(voters[0], "lovebird groups revive")
         self.assert_fires("LovebirdGroupWithoutLeader")
 
+    def test_a_shard_has_no_running_replica(self):
+        cluster = self.create("--groups=2", "--replicas=1").start().ready()
+        cluster.until("the shards rest", lambda: cluster.tool("groups")["states"].keys() == {"asleep"})
+        self.note_health()
+        cluster.kill(*cluster.tool("groups", "variables/0")["groups"][0]["voters"])
+        self.assert_fires("LovebirdGroupUnserved")
+
     def test_rolling_upgrades(self):
         cluster = self.start()
         cluster.stop(3)
