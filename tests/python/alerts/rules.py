@@ -16,9 +16,9 @@ from harness.programs import ROOT
 RULES = ROOT / "deploy/alerts.yaml"
 METRICS = set(re.findall(r"lovebird_\w+", RULES.read_text()))
 
-# The rules look back for up to an hour, and wait for up to ten minutes.
+# The rules look back for up to an hour, and wait for up to ten minutes. Some forget a change after 15 minutes.
 MINUTES_BEFORE = 70
-MINUTES_AFTER = 15
+MINUTES_AFTER = 13
 SCRAPE_SECONDS = 5
 
 # The value of each series, under its name and labels.
