@@ -1,5 +1,9 @@
 """The application can change its table, whatever the source does or advises."""
 
+import re
+
+from harness.programs import ROOT
+
 from .following import Following
 
 GENERATED = "ALTER TABLE pgbench_accounts ADD doubled int GENERATED ALWAYS AS (2 * abalance)"
@@ -46,6 +50,17 @@ class Application(Following):
     def test_the_source_yields_to_a_later_virtual_column(self):
         self.need(18)
         self.assert_source_yields(GENERATED, "column doubled", "ALTER TABLE pgbench_accounts DROP doubled")
+
+    def test_with_the_guides_trigger_a_later_virtual_column_blocks_no_write(self):
+        self.need(18)
+        guide = (ROOT / "docs/guide/postgres.md").read_text()
+        self.sql(*re.findall(r"```sql\n(CREATE FUNCTION lovebird_yield.*?)```", guide, re.DOTALL))
+        self.sql("CREATE ROLE application; ALTER TABLE pgbench_accounts OWNER TO application")
+        self.follow()
+        # These statements are one transaction, so the source cannot act between them.
+        self.sql(f"SET ROLE application; {GENERATED}; UPDATE pgbench_accounts SET abalance = 1")
+        self.sql("ALTER TABLE pgbench_accounts DROP doubled")
+        self.assert_lost_until_reset("publication", [1, 2])
 
     def test_the_source_yields_to_a_table_without_an_identity(self):
         identity = "ALTER TABLE pgbench_accounts REPLICA IDENTITY"
