@@ -4,6 +4,7 @@ mod archives;
 mod clocks;
 mod cuts;
 mod exactness;
+mod forks;
 mod imports;
 mod places;
 mod remote;

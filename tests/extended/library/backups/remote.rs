@@ -9,7 +9,9 @@ use std::{fmt, io};
 use async_trait::async_trait;
 use bytes::Bytes;
 use lovebird::Service;
-use lovebird_backup::{Checked, Event, Folder, Place, Settings, Until, find, follow, timelines};
+use lovebird_backup::{
+    Checked, Event, Folder, Place, RestorePoint, Settings, Until, find, follow, timelines,
+};
 use lovebird_storage::rescue::import_groups;
 use lovebird_storage::{Disk, MemoryDisk};
 use lovebird_tests::in_memory::{Cluster, LONG};
@@ -92,6 +94,12 @@ fn empty_folder() -> (Arc<MemoryDisk>, Folder) {
     (disk.clone(), Folder::new(disk, "/files"))
 }
 
+pub fn nodes_of<S: Service>(cluster: &Cluster<S>) -> lovebird_backup::Cluster {
+    let transport = Arc::new(cluster.network.transport("archiver"));
+    let addresses = cluster.ids().into_iter().map(|id| cluster.address(id)).collect();
+    lovebird_backup::Cluster::new(transport, addresses, LONG)
+}
+
 impl Remote {
     pub fn new() -> Remote {
         let server = Server { folder: empty_folder().1, faults: Mutex::new(Box::new(|_, _| Fate::Served)) };
@@ -110,9 +118,11 @@ impl Remote {
 
     /// Follows the cluster during `work`, and is killed at its end.
     pub async fn follow<S: Service>(&self, cluster: &Cluster<S>, work: impl Future<Output = ()>) {
-        let transport = Arc::new(cluster.network.transport("archiver"));
-        let addresses = cluster.ids().into_iter().map(|id| cluster.address(id)).collect();
-        let source = lovebird_backup::Cluster::new(transport, addresses, LONG);
+        self.follow_nodes(nodes_of(cluster), work).await;
+    }
+
+    /// The same for work that changes the cluster.
+    pub async fn follow_nodes(&self, source: lovebird_backup::Cluster, work: impl Future<Output = ()>) {
         let scratch = empty_folder().1;
         let report: &dyn Fn(Event) = &|event| {
             println!("{event:?}");
@@ -155,15 +165,19 @@ impl Remote {
     }
 
     /// Starts a cluster of one node from the newest point.
-    pub async fn restore<S: Service>(&self, mut cluster: Cluster<S>) -> Cluster<S> {
-        let (fetched, folder) = empty_folder();
-        let point = find(self.place(), Until::Last).await.unwrap();
-        let files = point.fetch(&folder).await.unwrap();
-        let disk = MemoryDisk::new();
-        let new = new_cluster(point.cluster_name(), 1, cluster.address(1), point.model());
-        import_groups(&*fetched, &files, Arc::new(disk.mount()), Path::new(""), &new).unwrap();
-        cluster.put_disk(1, disk);
-        cluster.restart(1).await;
-        cluster
+    pub async fn restore<S: Service>(&self, cluster: Cluster<S>) -> Cluster<S> {
+        restore(&find(self.place(), Until::Last).await.unwrap(), cluster).await
     }
+}
+
+/// Starts a cluster of one node from a point.
+pub async fn restore<S: Service>(point: &RestorePoint, mut cluster: Cluster<S>) -> Cluster<S> {
+    let (fetched, folder) = empty_folder();
+    let files = point.fetch(&folder).await.unwrap();
+    let disk = MemoryDisk::new();
+    let new = new_cluster(point.cluster_name(), 1, cluster.address(1), point.model());
+    import_groups(&*fetched, &files, Arc::new(disk.mount()), Path::new(""), &new).unwrap();
+    cluster.put_disk(1, disk);
+    cluster.restart(1).await;
+    cluster
 }
