@@ -10,7 +10,8 @@ use super::fetch::IfLost;
 use super::late_skips::LateSkips;
 use super::layout::{POINTS, Point};
 use super::shelf::REQUESTS_AT_ONCE;
-use crate::{Error, Folder, RestorePoint, Timeline, clock, group_files, is_loss};
+use super::times::Stamp;
+use crate::{Error, Folder, Timeline, clock, group_files, is_loss};
 
 const SCRATCH: &str = "check";
 
@@ -36,7 +37,8 @@ impl Timeline {
         let read = |number: u64| async move {
             let (plan, time) =
                 self.shelf.point(number).await.ok().map(|point| (point.plan, point.time)).unzip();
-            ((number, plan), (number, time))
+            let shown = time.map(|time| self.wall_times.shown(Stamp { number, time }));
+            ((number, plan), (number, shown))
         };
         let reading = stream::iter(self.numbers.clone()).map(read).buffered(REQUESTS_AT_ONCE);
         let (plans, times): (Vec<_>, Vec<_>) = reading.unzip().await;
@@ -127,7 +129,7 @@ impl Timeline {
     ) -> io::Result<Option<String>> {
         let folder = scratch.emptied(SCRATCH)?;
         let restoring = async {
-            let point = RestorePoint::read(&self.shelf, number).await?;
+            let point = self.point(number).await?;
             group_files::verify(&folder, point.write_files(&folder, IfLost::Fail, skips).await?).await
         };
         match restoring.await {

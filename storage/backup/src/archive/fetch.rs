@@ -20,6 +20,8 @@ use super::late_skips::LateSkips;
 use super::layout::{HistoryStart, Plan, Point, Span, Track, numbered};
 use super::pieces::{Piece, Section};
 use super::shelf::{REQUESTS_AT_ONCE, Shelf};
+use super::times::Stamp;
+use super::wall_times::WallTimes;
 use crate::cluster::STATES_AT_ONCE;
 use crate::group_files::GroupFiles;
 use crate::{Error, Folder, clock, is_loss};
@@ -31,6 +33,7 @@ pub struct RestorePoint {
     pub(super) number: u64,
     pub(super) point: Point,
     pub(super) plan: Plan,
+    pub(super) wall_times: WallTimes,
     /// A lone group may stop at this log index, before the end of the point.
     pub(super) last_index: Option<u64>,
     pub(super) earlier_timelines: Vec<String>,
@@ -53,13 +56,14 @@ impl IfLost {
 }
 
 impl RestorePoint {
-    pub(super) async fn read(shelf: &Shelf, number: u64) -> io::Result<RestorePoint> {
+    pub(super) async fn read(shelf: &Shelf, wall_times: &WallTimes, number: u64) -> io::Result<RestorePoint> {
         let (point, plan) = shelf.point_and_plan(number).await?;
         Ok(RestorePoint {
             shelf: shelf.clone(),
             number,
             point,
             plan,
+            wall_times: wall_times.clone(),
             last_index: None,
             earlier_timelines: Vec::new(),
         })
@@ -80,16 +84,17 @@ impl RestorePoint {
         &self.earlier_timelines
     }
 
-    /// The point has no command from after this time.
+    /// The point has no command from after this time of the wall clocks.
     pub fn time(&self) -> SystemTime {
-        clock::system_time(self.point.time)
+        clock::system_time(self.wall_times.shown(Stamp { number: self.number, time: self.point.time }))
     }
 
     /// The time of the next point of its timeline, if that one can be read and has further records.
     pub async fn next_time(&self) -> Option<SystemTime> {
         let next = self.shelf.point(self.number + 1).await.ok()?;
         let indexes = |point: &Point| Vec::from_iter(point.ends.iter().map(|end| end.index));
-        (indexes(&next) != indexes(&self.point)).then(|| clock::system_time(next.time))
+        let time = self.wall_times.shown(Stamp { number: self.number + 1, time: next.time });
+        (indexes(&next) != indexes(&self.point)).then(|| clock::system_time(time))
     }
 
     /// The name of the archived cluster.

@@ -322,9 +322,13 @@ impl Follower<'_> {
                 "the archive may lack the oldest records of {name}: no node has a snapshot before them"
             ));
         }
-        let apart = Duration::from_nanos(cut.time.abs_diff(runtime::unix_time()));
+        let apart = Duration::from_nanos(cut.wall_time.unwrap_or(cut.time).abs_diff(runtime::unix_time()));
         if apart > clock::CLOCKS_APART_MAX + self.last_cut.get().until(Instant::now()) {
             writer.warn(format!("the times of the restore points differ from this machine's clock by {apart:.0?}: check all clocks"));
+        }
+        let lead = Duration::from_nanos(cut.time.saturating_sub(cut.wall_time.unwrap_or(cut.time)));
+        if lead > clock::CLOCKS_APART_MAX {
+            writer.warn(format!("log time is {lead:.0?} ahead of the wall clocks, which give the restore points their times: check all clocks"));
         }
         let lag = Duration::from_nanos(cut.time.saturating_sub(cut.log_time));
         if self.settings.keep.is_some() && lag > clock::CLOCKS_APART_MAX {

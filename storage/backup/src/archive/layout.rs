@@ -8,7 +8,7 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::backups::{Cut, End, Life};
 use serde::{Deserialize, Serialize};
 
-use crate::clock::NANOS_PER_MILLI;
+use crate::clock::{NANOS_PER_MILLI, rounded_up};
 
 pub(super) const POINTS: &str = "points";
 pub(super) const PLANS: &str = "plans";
@@ -154,12 +154,24 @@ pub(super) fn number_in(name: &str) -> Option<u64> {
     name.get(..DIGITS)?.parse().ok()
 }
 
-/// The name of the note that a point was made at this time of the wall clocks.
-pub(super) fn wall_time_note(point: u64, time: u64) -> String {
-    format!("{}-{time}", numbered(point))
+/// The note that a point was made at this time of the wall clocks. Its name says all of that.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct WallTime {
+    pub(super) number: u64,
+    pub(super) time: u64,
+    /// The time that the point stores. A name may lack it.
+    pub(super) stored: Option<u64>,
 }
 
-/// The time in the name of such a note.
-pub(super) fn wall_time_in(name: &str) -> Option<u64> {
-    name.split_once('-')?.1.parse().ok()
+impl WallTime {
+    pub(super) fn name(number: u64, time: u64, stored: u64) -> String {
+        format!("{}-{time}-{stored}", numbered(number))
+    }
+
+    pub(super) fn parse(name: &str) -> Option<WallTime> {
+        let mut fields = name.split('-').map(str::parse::<u64>);
+        let number = fields.next()?.ok()?;
+        let time = rounded_up(fields.next()?.ok()?);
+        Some(WallTime { number, time, stored: fields.next().transpose().ok()? })
+    }
 }

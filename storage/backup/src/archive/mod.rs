@@ -9,7 +9,7 @@
 //! | `snapshots/N-R.K` | part K of a snapshot file |
 //! | `entries/P` | a piece: entries of any groups without a retention |
 //! | `records-G/P` | a piece with entries of the name whose first group is G. They outlive many snapshots |
-//! | `wall-times/N-T` | nothing: the wall clocks showed T at point N, and log time was ahead. No restore needs it |
+//! | `wall-times/N-T-L` | nothing: the wall clocks showed T at point N, and log time was ahead, at L. No restore needs it |
 //!
 //! N is the number of the point that was next when the object was begun, R is random, and P counts the pieces of one folder. Each
 //! object is a sealed value (`lovebird_core::format::skip::seal`), so it has a layout and a checksum.
@@ -23,11 +23,12 @@
 //! 4. Of two writers, only one gets the next point. The other forgets its work, and reads the timeline again. A writer that
 //!    has stalled can get a number that has expired since. It notices that at once, and deletes this point.
 //! 5. A writer deletes a snapshot that no plan names only if it has itself written a point since that snapshot was begun.
-//! 6. The times of the points run backwards only where a new plan begins.
+//! 6. The stored times of the points run backwards only where a new plan begins.
 
 mod layout;
 mod shelf;
 mod times;
+mod wall_times;
 mod pieces;
 mod track;
 mod writer;

@@ -4,9 +4,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use super::layout::{POINTS, Point, is_timeline};
+use super::layout::{POINTS, Point, WALL_TIMES, is_timeline};
 use super::shelf::Shelf;
 use super::times::{Search, Stamp};
+use super::wall_times::WallTimes;
 use crate::{Error, Place, RestorePoint, clock, is_loss, rfc3339};
 
 /// The restore points of one cluster. It has at least one.
@@ -14,6 +15,7 @@ use crate::{Error, Place, RestorePoint, clock, is_loss, rfc3339};
 pub struct Timeline {
     pub(super) shelf: Shelf,
     pub(super) numbers: Vec<u64>,
+    pub(super) wall_times: WallTimes,
 }
 
 /// How far a restore goes.
@@ -40,7 +42,8 @@ pub async fn timelines(place: Arc<dyn Place>) -> Result<Vec<Timeline>, Error> {
         let shelf = Shelf { place: place.clone(), name };
         let numbers = shelf.numbers(POINTS).await?;
         if !numbers.is_empty() {
-            timelines.push(Timeline { shelf, numbers });
+            let wall_times = WallTimes::from_names(&shelf.list(WALL_TIMES).await?);
+            timelines.push(Timeline { shelf, numbers, wall_times });
         }
     }
     Ok(timelines)
@@ -56,38 +59,18 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
     let mut candidates = Vec::new();
     // The timelines whose points all lie after that time.
     let mut later = Vec::new();
-    // Those of their points that were made by then all the same, because log time was ahead.
-    let mut by_wall_clocks = Vec::new();
     for timeline in timelines(place.clone()).await? {
-        let Some(began) = timeline.began().await? else { continue };
+        let Some(first) = timeline.first().await? else { continue };
         let search = Search::run(&timeline.shelf, &timeline.numbers, time).await?;
-        if let Some(Stamp { number, time }) = search.best() {
-            candidates.push(Candidate { timeline, began, number, time: clock::system_time(time), search });
-        } else {
-            if let Some(point) = search.by_wall_clocks(&timeline.shelf, &timeline.numbers).await? {
-                by_wall_clocks.push(format!(
-                    "{} in {}",
-                    rfc3339(clock::system_time(point.time)),
-                    timeline.shelf
-                ));
+        match timeline.by_wall_clocks(&search, time).await? {
+            Some(best) => {
+                candidates.push(Candidate { time: timeline.shown(best), timeline, first, best, search })
             }
-            later.push((began, timeline));
+            None => later.push((timeline.shown(first), timeline)),
         }
     }
     later.sort_by_key(|(began, _)| *began);
     candidates.sort_by_key(|candidate| candidate.time);
-    let is_exact = candidates.last().is_some_and(|last| clock::unix_nanos(last.time) == time);
-    if !by_wall_clocks.is_empty() && !is_exact {
-        let by_log_time = candidates
-            .last()
-            .map(|last| format!(", and by log time {} in {}", rfc3339(last.time), last.timeline.shelf));
-        return Err(Error::Refused(format!(
-            "log time was ahead of the wall clocks. By the wall clocks, the restore point is {}{}: give the exact time of a point, \
-             and name its folder as the place",
-            by_wall_clocks.join(" or "),
-            by_log_time.unwrap_or_default()
-        )));
-    }
     let Some(chosen) = candidates.pop() else {
         return Err(Error::Refused(match later.first() {
             Some((first, _)) => {
@@ -98,7 +81,7 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
     };
     if let Some(other) = candidates.iter().find(|other| !chosen.succeeds(other)) {
         return Err(Error::Refused(format!(
-            "several clusters were archived side by side: name {} (with a point from {}) or {} (from {}) as the place",
+            "several clusters were archived side by side, or the clocks leave their order open: name {} (with a point from {}) or {} (from {}) as the place",
             chosen.timeline.shelf,
             rfc3339(chosen.time),
             other.timeline.shelf,
@@ -120,7 +103,7 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
         later.iter().find(|(_, timeline)| timeline.cluster_name() == chosen.timeline.cluster_name());
     if let Some((began, successor)) = successor
         && successor.has_lost_first_points()
-        && chosen.timeline.numbers.last() == Some(&chosen.number)
+        && chosen.timeline.numbers.last() == Some(&chosen.best.number)
         && clock::unix_nanos(chosen.time) < time
     {
         return Err(Error::Refused(format!(
@@ -139,12 +122,12 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
             chosen.timeline.shelf, earlier.timeline.shelf
         )));
     }
-    let Candidate { timeline, number, search, .. } = chosen;
+    if matches!(until, Until::Time(_)) && clock::unix_nanos(chosen.time) != time {
+        chosen.check_clocks(&candidates)?;
+    }
+    let Candidate { timeline, best: Stamp { number, .. }, .. } = chosen;
     let point = match until {
-        Until::Time(_) => {
-            timeline.check_clocks(&search).await?;
-            timeline.at_time(time, number).await
-        }
+        Until::Time(_) => timeline.at_time(time, number).await,
         // An operator must choose an earlier point knowingly. So a damaged last point is an error.
         Until::Last => Ok(timeline.point(timeline.numbers.last().copied().unwrap_or(number)).await?),
         Until::Index(index) => timeline.at_index(index, &timeline.shelf.point(number).await?).await,
@@ -156,15 +139,58 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
 /// The best point of one timeline.
 struct Candidate {
     timeline: Timeline,
-    began: SystemTime,
-    number: u64,
+    first: Stamp,
+    best: Stamp,
+    /// The time of `best` by the wall clocks.
     time: SystemTime,
     search: Search,
 }
 
 impl Candidate {
     fn succeeds(&self, earlier: &Candidate) -> bool {
-        self.began > earlier.time && self.timeline.cluster_name() == earlier.timeline.cluster_name()
+        // A noted time is too early if the wall clocks were behind, instead of log time being ahead. So log time must not contradict.
+        let is_noted = clock::unix_nanos(earlier.time) != earlier.best.time;
+        self.timeline.shown(self.first) > earlier.time
+            && (!is_noted || self.first.time > earlier.first.time)
+            && self.timeline.cluster_name() == earlier.timeline.cluster_name()
+    }
+
+    /// Fails if an operator may mean another point, of this timeline or of an `earlier` one.
+    fn check_clocks(&self, earlier: &[Candidate]) -> Result<(), Error> {
+        let timeline = &self.timeline;
+        let Some(by_log_time) = self.search.best() else {
+            let other = earlier.iter().rev().find_map(|Candidate { timeline, search, .. }| {
+                let time = rfc3339(timeline.shown(search.best()?));
+                Some(format!(", and by log time {time} in {}", timeline.shelf))
+            });
+            return Err(Error::Refused(format!(
+                "log time was ahead of the wall clocks. By the wall clocks, the restore point is {} in {}{}: give the exact time \
+                 of a point",
+                rfc3339(self.time),
+                timeline.shelf,
+                other.unwrap_or_default()
+            )));
+        };
+        let limit = timeline.wall_times.limit_for(by_log_time.number + 1, clock::latest_possible());
+        let mut points = self.search.rivals(limit);
+        points.extend([by_log_time, self.best]);
+        if points.len() == 1 {
+            return Ok(());
+        }
+        let describe = |point: &Stamp| {
+            let hint = match (*point == self.best, *point == by_log_time) {
+                (true, false) => ", the right one by the wall clocks",
+                (false, true) => ", the right one by log time",
+                _ => "",
+            };
+            format!("{} (point {}{hint})", rfc3339(timeline.shown(*point)), point.number)
+        };
+        Err(Error::Refused(format!(
+            "a clock was wrong, so several restore points of {} may belong to that time. Give the exact time of one. \
+             They were made in this order: {}",
+            timeline.shelf,
+            Vec::from_iter(points.iter().map(describe)).join(", ")
+        )))
     }
 }
 
@@ -182,14 +208,18 @@ impl Timeline {
     /// Leaves out the points that a restore to `time` or later cannot need. The last point always stays.
     pub async fn since(mut self, time: SystemTime) -> Result<Timeline, Error> {
         let time = clock::unix_nanos(time);
-        let before = Search::run(&self.shelf, &self.numbers, time).await?.best().map(|point| point.number);
+        let search = Search::run(&self.shelf, &self.numbers, time).await?;
+        // Unless the time names a point, it may be a log time, which leads to an earlier one.
+        let named =
+            self.by_wall_clocks(&search, time).await?.filter(|point| self.wall_times.shown(*point) == time);
+        let before = named.or(search.best()).map(|point| point.number);
         self.numbers.retain(|number| Some(*number) >= before);
         Ok(self)
     }
 
     /// Reads the description of a point. [`is_loss`] tells damage from a failure to read.
     pub async fn point(&self, number: u64) -> io::Result<RestorePoint> {
-        RestorePoint::read(&self.shelf, number).await
+        RestorePoint::read(&self.shelf, &self.wall_times, number).await
     }
 
     fn cluster_name(&self) -> Option<&str> {
@@ -205,8 +235,8 @@ impl Timeline {
         self.numbers.first() != Some(&1)
     }
 
-    /// The time of the first point that can be read.
-    async fn began(&self) -> Result<Option<SystemTime>, Error> {
+    /// The first point that can be read.
+    async fn first(&self) -> Result<Option<Stamp>, Error> {
         let (_, first) = self.shelf.bisect(&self.numbers, |_| false).await?;
         let Some(first) = first.or(self.numbers.first().copied()) else { return Ok(None) };
         match self.shelf.point(first).await {
@@ -214,34 +244,25 @@ impl Timeline {
                 "{error}. No point of {} can be read: to restore another cluster, name its folder as the place",
                 self.shelf
             ))),
-            point => Ok(Some(clock::system_time(point?.time))),
+            point => Ok(Some(Stamp { number: first, time: point?.time })),
         }
     }
 
-    async fn check_clocks(&self, search: &Search) -> Result<(), Error> {
-        let mut candidates = search.rivals(clock::latest_possible());
-        let by_wall_clocks = search.by_wall_clocks(&self.shelf, &self.numbers).await?;
-        candidates.extend(by_wall_clocks);
-        if candidates.is_empty() {
-            return Ok(());
-        }
-        candidates.extend(search.best());
-        let describe = |point: &Stamp| {
-            let hint = if Some(*point) == by_wall_clocks { ", the right one by the wall clocks" } else { "" };
-            format!("{} (point {}{hint})", rfc3339(clock::system_time(point.time)), point.number)
-        };
-        Err(Error::Refused(format!(
-            "a clock was wrong, so several restore points of {} may belong to that time. Give the exact time of one. \
-             They were made in this order: {}",
-            self.shelf,
-            Vec::from_iter(candidates.iter().map(describe)).join(", ")
-        )))
+    fn shown(&self, point: Stamp) -> SystemTime {
+        clock::system_time(self.wall_times.shown(point))
+    }
+
+    /// The point that has exactly this time by the wall clocks, or else the last one before it. `search` is for the same time.
+    async fn by_wall_clocks(&self, search: &Search, time: u64) -> io::Result<Option<Stamp>> {
+        let noted = self.wall_times.at(&self.shelf, &self.numbers, time).await?;
+        let points = noted.into_iter().chain(search.best());
+        Ok(points.max_by_key(|point| (self.wall_times.shown(*point) == time, point.number)))
     }
 
     /// `number` is the last readable point at or before `time`. A lost point after it may have been the right one.
     async fn at_time(&self, time: u64, number: u64) -> Result<RestorePoint, Error> {
         let point = self.point(number).await?;
-        let is_named = time == point.point.time;
+        let is_named = time == clock::unix_nanos(point.time());
         if is_named || self.numbers.last() == Some(&number) {
             return Ok(point);
         }

@@ -1,6 +1,6 @@
 //! Finds the point for a time, although clocks jump.
 //!
-//! A point's time is never before its log time, which does not run backwards. So a wrong time is too late, and shows when a later
+//! A point's stored time is never before its log time, which does not run backwards. So a wrong time is too late, and shows when a later
 //! point has an earlier one. A *stretch* is a range of points between such steps back.
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use std::io;
 
 use futures_util::{StreamExt, stream};
 
-use super::layout::{PLANS, WALL_TIMES, number_in, wall_time_in};
+use super::layout::{PLANS, number_in};
 use super::shelf::{REQUESTS_AT_ONCE, Shelf};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,20 +62,7 @@ impl Search {
         early.max_by_key(|point| (point.time == self.time, point.number))
     }
 
-    /// The point for this time by the wall clocks, if log time was ahead of them, and so leads to an earlier one or to none.
-    pub(super) async fn by_wall_clocks(&self, shelf: &Shelf, numbers: &[u64]) -> io::Result<Option<Stamp>> {
-        let best = match self.best() {
-            Some(best) if best.time == self.time => return Ok(None),
-            best => best.map(|best| best.number),
-        };
-        let mut notes = shelf.list(WALL_TIMES).await?;
-        notes.retain(|name| wall_time_in(name).is_some_and(|time| time <= self.time));
-        let noted = notes.iter().filter_map(|name| number_in(name));
-        let last = noted.filter(|number| Some(*number) > best && numbers.binary_search(number).is_ok()).max();
-        stamp(shelf, last).await
-    }
-
-    /// The further points that an operator may mean, because a clock was wrong. No point was made after `now`.
+    /// The further points that an operator may mean, because a clock was wrong. The point after the best one was made by `now`.
     pub(super) fn rivals(&self, now: u64) -> BTreeSet<Stamp> {
         let mut rivals = BTreeSet::new();
         let Some(best) = self.best().filter(|best| best.time != self.time) else { return rivals };

@@ -9,9 +9,7 @@ use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime;
 use tokio::sync::Mutex;
 
-use super::layout::{
-    ENTRIES, PLANS, POINTS, Plan, Point, RECORDS, WALL_TIMES, numbered, unique, wall_time_note,
-};
+use super::layout::{ENTRIES, PLANS, POINTS, Plan, Point, RECORDS, WALL_TIMES, WallTime, numbered, unique};
 use super::pieces::Packer;
 use super::shelf::Shelf;
 use super::track::{Copied, NewState, Uploader};
@@ -244,17 +242,18 @@ impl<'a> Writer<'a> {
         let ends: Vec<_> = self.copied.values().map(|copied| copied.end).collect();
         let number = self.number + 1;
         let pause = cut.pause;
+        let shown = clock::system_time(cut.wall_time.unwrap_or(time));
         // A search relies on the order of the times within a plan.
         if self.plan.as_ref() != Some(&plan) || time < self.point.time {
             self.point.plan = unique(number);
             self.added_bytes += self.shelf.create(PLANS, &self.point.plan, &plan).await?;
             self.plan = Some(plan);
         } else if ends == self.point.ends && time - self.point.time < clock::nanos(IDLE_INTERVAL) {
-            (self.report)(Event::Unchanged { time: clock::system_time(time), pause });
+            (self.report)(Event::Unchanged { time: shown, pause });
             return Ok(());
         }
         if let Some(wall_time) = cut.wall_time {
-            self.shelf.create(WALL_TIMES, &wall_time_note(number, wall_time), &()).await?;
+            self.shelf.create(WALL_TIMES, &WallTime::name(number, wall_time, time), &()).await?;
         }
         self.point.time = time;
         self.point.ends = ends;
@@ -267,7 +266,7 @@ impl<'a> Writer<'a> {
         self.confirm(number).await?;
         self.number = number;
         let bytes = std::mem::take(&mut self.added_bytes) + point_bytes;
-        (self.report)(Event::Point { number, time: clock::system_time(time), pause, bytes });
+        (self.report)(Event::Point { number, time: shown, pause, bytes });
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use lovebird_core::ports::transport::backups;
 
 pub(crate) struct Cut {
     answer: backups::Cut,
-    /// The time by which operators know it, in whole milliseconds. Unlike its log time, it follows each jump of the wall clocks.
+    /// The later one of its log time and of the wall clocks' time, in whole milliseconds.
     pub(crate) time: u64,
     /// Its time by the wall clocks, if log time is ahead of them.
     pub(crate) wall_time: Option<u64>,

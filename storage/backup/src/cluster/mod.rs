@@ -129,7 +129,7 @@ impl Cluster {
             return Err(Error::Unavailable("the cluster is still forming".to_owned()));
         }
         let time = rounded_up(self.latest_time(address, cut.log_time).await);
-        let wall_time = self.earlier_wall_time(address, time).await;
+        let wall_time = self.earlier_wall_time(address, time).await.map(rounded_up);
         // This question follows the cut, so its answer has each skip on which the cut's ends are built.
         let holders: BTreeSet<_> = cut.groups.values().flat_map(|group| &group.holders).copied().collect();
         let asking = calls::risky_skips(&*node, 0, Vec::from_iter(holders));
