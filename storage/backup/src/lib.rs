@@ -24,7 +24,9 @@ mod archive;
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use archive::{Checked, Event, RestorePoint, Settings, Timeline, Until, find, follow, timelines};
+pub use archive::{
+    Checked, Event, RestorePoint, Settings, Timeline, Until, find, follow, newest_time, timelines,
+};
 pub use clock::rfc3339;
 pub use cluster::Cluster;
 pub use folder::Folder;

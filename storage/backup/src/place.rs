@@ -20,6 +20,13 @@ pub trait Place: fmt::Display + Send + Sync {
     /// A folder that does not exist is empty.
     async fn list(&self, folder: &str) -> io::Result<Vec<String>>;
 
+    /// The names of a folder's objects that sort after `name`, in any order. A server can skip the others without reading them.
+    async fn list_after(&self, folder: &str, name: &str) -> io::Result<Vec<String>> {
+        let mut names = self.list(folder).await?;
+        names.retain(|other| other.as_str() > name);
+        Ok(names)
+    }
+
     /// Removes an object, durably. Succeeds if it is gone already.
     async fn delete(&self, name: &str) -> io::Result<()>;
 }

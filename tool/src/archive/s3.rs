@@ -6,6 +6,7 @@ use std::{env, fmt, io, iter};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::TryStreamExt;
 use lovebird_backup::Place;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
 use object_store::path::Path;
@@ -132,6 +133,13 @@ impl Place for Bucket {
         let found = self.store.list_with_delimiter(Some(&self.path(folder)?)).await.map_err(explain)?;
         let paths = found.objects.iter().map(|object| &object.location).chain(&found.common_prefixes);
         Ok(paths.filter_map(Path::filename).map(str::to_owned).collect())
+    }
+
+    async fn list_after(&self, folder: &str, name: &str) -> io::Result<Vec<String>> {
+        let offset = self.path(&format!("{folder}/{name}"))?;
+        let listing = self.store.list_with_offset(Some(&self.path(folder)?), &offset);
+        let objects: Vec<_> = listing.try_collect().await.map_err(explain)?;
+        Ok(objects.iter().filter_map(|object| object.location.filename()).map(str::to_owned).collect())
     }
 
     async fn delete(&self, name: &str) -> io::Result<()> {

@@ -42,4 +42,4 @@ mod check;
 pub use check::Checked;
 pub use fetch::RestorePoint;
 pub use follow::{Event, Settings, follow};
-pub use timeline::{Timeline, Until, find, timelines};
+pub use timeline::{Timeline, Until, find, newest_time, timelines};

@@ -107,10 +107,39 @@ impl Shelf {
         Ok(names)
     }
 
+    /// The names in a folder that begin with the number `first` or with a higher one, sorted.
+    pub(super) async fn list_from(&self, folder: &str, first: u64) -> io::Result<Vec<String>> {
+        let path = self.path(folder, "");
+        let before = first.checked_sub(1).map(numbered);
+        let listing = insist(|| match &before {
+            Some(before) => self.place.list_after(&path, before),
+            None => self.place.list(&path),
+        });
+        let mut names = listing.await.map_err(|error| cannot("list", self.shown(&path), &error))?;
+        names.retain(|name| number_in(name) >= Some(first));
+        names.sort();
+        Ok(names)
+    }
+
     /// The numbers of the points or pieces in a folder, sorted.
     pub(super) async fn numbers(&self, folder: &str) -> io::Result<Vec<u64>> {
+        self.numbers_from(folder, 0).await
+    }
+
+    pub(super) async fn numbers_from(&self, folder: &str, first: u64) -> io::Result<Vec<u64>> {
         let number = |name: &String| number_in(name).filter(|number| numbered(*number) == *name);
-        Ok(self.list(folder).await?.iter().filter_map(number).collect())
+        Ok(self.list_from(folder, first).await?.iter().filter_map(number).collect())
+    }
+
+    /// Each base begins a plan, so this lists only the points since the last base, unless those are lost.
+    pub(super) async fn last_point(&self) -> io::Result<Option<u64>> {
+        let last_plan = self.list(PLANS).await?.iter().filter_map(|name| number_in(name)).max();
+        // A writer may have been killed between that plan and its first point.
+        let first = last_plan.unwrap_or(0).saturating_sub(1);
+        match self.numbers_from(POINTS, first).await?.pop() {
+            None if first > 0 => Ok(self.numbers(POINTS).await?.pop()),
+            last => Ok(last),
+        }
     }
 
     /// Deletes the objects of a folder for whose number and name `is_needless` is true.

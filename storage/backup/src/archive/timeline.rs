@@ -29,17 +29,32 @@ pub enum Until {
     Index(u64),
 }
 
-/// The timelines in a place, which may also be the folder of a single one. Empty if the place is no archive.
-pub async fn timelines(place: Arc<dyn Place>) -> Result<Vec<Timeline>, Error> {
+async fn shelves(place: Arc<dyn Place>) -> io::Result<Vec<Shelf>> {
     let mut names = Shelf { place: place.clone(), name: String::new() }.list("").await?;
     if names.iter().any(|name| name == POINTS) {
         names = vec![String::new()];
     } else {
         names.retain(|name| is_timeline(name));
     }
+    Ok(names.into_iter().map(|name| Shelf { place: place.clone(), name }).collect())
+}
+
+/// The time of the newest point of any cluster, even if a restore would refuse to choose between them. Lists no old points.
+pub async fn newest_time(place: Arc<dyn Place>) -> Result<Option<SystemTime>, Error> {
+    let mut newest = None;
+    for shelf in shelves(place).await? {
+        let Some(number) = shelf.last_point().await? else { continue };
+        let wall_times = WallTimes::from_names(&shelf.list_from(WALL_TIMES, number).await?);
+        let last = RestorePoint::read(&shelf, &wall_times, number).await;
+        newest = newest.max(last.ok().map(|point| point.time()));
+    }
+    Ok(newest)
+}
+
+/// The timelines in a place, which may also be the folder of a single one. Empty if the place is no archive.
+pub async fn timelines(place: Arc<dyn Place>) -> Result<Vec<Timeline>, Error> {
     let mut timelines = Vec::new();
-    for name in names {
-        let shelf = Shelf { place: place.clone(), name };
+    for shelf in shelves(place).await? {
         let numbers = shelf.numbers(POINTS).await?;
         if !numbers.is_empty() {
             let wall_times = WallTimes::from_names(&shelf.list(WALL_TIMES).await?);

@@ -1,4 +1,4 @@
-//! Finds missing objects in a timeline, and deletes what is too old. Both list the whole timeline, so the points go on meanwhile.
+//! Finds missing objects in a timeline, and deletes what is too old. Both can list the whole timeline, so the points go on meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -29,18 +29,32 @@ pub(super) struct Stock {
 
 impl Upkeep {
     pub(super) async fn take_stock(&self) -> io::Result<Stock> {
-        let parts = self.shelf.list(SNAPSHOTS).await?;
+        self.take_stock_from(Track::first_piece).await
+    }
+
+    /// Leaves out the retained records from before the last base, so that the work does not grow with the timeline's age.
+    pub(super) async fn take_recent_stock(&self) -> io::Result<Stock> {
+        self.take_stock_from(|track| track.spans.last().map_or(0, |span| span.piece)).await
+    }
+
+    async fn take_stock_from(&self, first_piece: fn(&Track) -> u64) -> io::Result<Stock> {
+        let first_part =
+            self.tracks.values().flat_map(Track::parts).filter_map(|part| number_in(&part)).min();
+        let parts = self.shelf.list_from(SNAPSHOTS, first_part.unwrap_or(self.number)).await?;
         let mut pieces = BTreeMap::new();
         for folder in self.shelf.list("").await? {
             if folder == ENTRIES || folder.starts_with(RECORDS) {
-                let numbers = self.shelf.numbers(&folder).await?;
+                let next = self.point.pieces.get(&folder).copied().unwrap_or(0);
+                let tracks = self.tracks.values().filter(|track| track.stream == folder);
+                let first = tracks.map(first_piece).fold(next, u64::min);
+                let numbers = self.shelf.numbers_from(&folder, first).await?;
                 pieces.insert(folder, numbers);
             }
         }
         let is_whole = |track: &Track| {
             let present = pieces.get(&track.stream).map_or(&[][..], Vec::as_slice);
             let count_below = |limit: u64| present.partition_point(|number| *number < limit) as u64;
-            let first = track.first_piece();
+            let first = first_piece(track);
             let end = self.point.pieces.get(&track.stream).copied().unwrap_or(0).max(first);
             count_below(end) - count_below(first) == end - first
                 && track.parts().all(|part| parts.binary_search(&part).is_ok())

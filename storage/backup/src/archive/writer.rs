@@ -51,7 +51,7 @@ impl<'a> Writer<'a> {
         let nearby = shelf.last_point_near(known).await?;
         let number = match nearby {
             Some(number) => number,
-            None => shelf.numbers(POINTS).await?.pop().unwrap_or(0),
+            None => shelf.last_point().await?.unwrap_or(0),
         };
         let mut writer = Writer {
             shelf,
@@ -68,7 +68,7 @@ impl<'a> Writer<'a> {
             writer.load().await?;
         }
         if nearby.is_none() || writer.plan.is_none() {
-            let stock = writer.upkeep().take_stock().await?;
+            let stock = writer.upkeep().take_recent_stock().await?;
             writer.correct(stock);
         }
         Ok(writer)

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc;
 use std::time::Duration;
 
 use lovebird::Options;
+use lovebird::topics::{Retention, Topic};
 use lovebird_backup::{Event, Until, find};
 use lovebird_tests::in_memory::{Cluster, LONG, List, quick};
 use tokio::time::sleep;
@@ -72,6 +75,41 @@ async fn the_next_point_after_a_failure_waits_for_no_listing() {
         archive.follow(&cluster, story).await;
         archive.check().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_point_after_a_start_waits_for_no_listing_of_old_objects() {
+    const OLD_POINTS: u32 = 24;
+    let cluster = Cluster::new(1, |_| List::default()).with_topic::<u64>("news", 1, Retention::forever());
+    let cluster = cluster.started().await;
+    let news = cluster.groups::<Topic<u64>>("news").await.group(0).with_timeout(LONG);
+    let mut archive = Remote::new();
+    archive.settings.base_every = EVERY * OLD_POINTS;
+    let ageing = async {
+        while archive.bases() < 2 {
+            cluster.client().propose(0).await.unwrap();
+            news.propose(0).await.unwrap();
+            sleep(EVERY).await;
+        }
+        archive.point().await;
+    };
+    archive.follow(&cluster, ageing).await;
+
+    let listed = archive.listed();
+    listed.store(0, Ordering::SeqCst);
+    let (sender, before_points) = mpsc::channel();
+    archive.set_faults(move |verb, name| {
+        if verb == "create" && name.contains("/points/") {
+            sender.send(listed.load(Ordering::SeqCst)).unwrap();
+        }
+        Fate::Served
+    });
+    cluster.client().propose(0).await.unwrap();
+    archive.catch_up(&cluster).await;
+    let names = before_points.try_recv().unwrap();
+    assert!(names < OLD_POINTS as usize, "{names} names were listed");
+    assert_eq!(archive.bases(), 2);
+    archive.check().await;
 }
 
 /// The next point reaches the place only after this many intervals.

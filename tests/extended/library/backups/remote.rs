@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, io};
@@ -33,9 +34,14 @@ type Faults = Box<dyn FnMut(&str, &str) -> Fate + Send>;
 struct Server {
     folder: Folder,
     faults: Mutex<Faults>,
+    listed: Arc<AtomicUsize>,
 }
 
 impl Server {
+    fn count(&self, names: &[String]) {
+        self.listed.fetch_add(names.len(), Ordering::SeqCst);
+    }
+
     async fn serve<T>(
         &self,
         verb: &str,
@@ -72,7 +78,13 @@ impl Place for Server {
     }
 
     async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
-        self.serve("list", folder, self.folder.list(folder)).await
+        self.serve("list", folder, self.folder.list(folder)).await.inspect(|names| self.count(names))
+    }
+
+    async fn list_after(&self, folder: &str, name: &str) -> io::Result<Vec<String>> {
+        self.serve("list", folder, self.folder.list_after(folder, name))
+            .await
+            .inspect(|names| self.count(names))
     }
 
     async fn delete(&self, name: &str) -> io::Result<()> {
@@ -102,7 +114,11 @@ pub fn nodes_of<S: Service>(cluster: &Cluster<S>) -> lovebird_backup::Cluster {
 
 impl Remote {
     pub fn new() -> Remote {
-        let server = Server { folder: empty_folder().1, faults: Mutex::new(Box::new(|_, _| Fate::Served)) };
+        let server = Server {
+            folder: empty_folder().1,
+            faults: Mutex::new(Box::new(|_, _| Fate::Served)),
+            listed: Arc::default(),
+        };
         let settings = Settings { every: EVERY, ..Settings::default() };
         Remote { server: Arc::new(server), settings, events: RefCell::default() }
     }
@@ -110,6 +126,11 @@ impl Remote {
     /// The place without its faults.
     pub fn place(&self) -> Arc<dyn Place> {
         Arc::new(self.server.folder.clone())
+    }
+
+    /// Counts the names in the answers to all listings.
+    pub fn listed(&self) -> Arc<AtomicUsize> {
+        self.server.listed.clone()
     }
 
     pub fn set_faults(&self, faults: impl FnMut(&str, &str) -> Fate + Send + 'static) {

@@ -7,10 +7,9 @@ mod journal;
 mod metrics;
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use lovebird_backup::{Error, Event, Place, Settings};
+use lovebird_backup::{Error, Event, Settings};
 use lovebird_core::ports::runtime;
 use tokio::sync::{mpsc, watch};
 
@@ -49,7 +48,7 @@ pub(super) async fn run(
     let metrics = watch::Sender::new(Metrics::new(started));
     if let Some(address) = options.metrics {
         // A tool that restarts again and again must not make an old archive look fresh.
-        if let Some(time) = newest_time(place.clone()).await {
+        if let Ok(Some(time)) = lovebird_backup::newest_time(place.clone()).await {
             metrics.send_replace(Metrics::new(time));
         }
         metrics::serve(address, metrics.subscribe()).await?;
@@ -64,16 +63,6 @@ pub(super) async fn run(
         ended = observe(cluster, events, journal, metrics) => ended,
         never = lovebird_backup::follow(&source, place, &folder, settings(every, options), send) => match never {},
     }
-}
-
-/// The time of the newest point of any cluster, even if a restore would refuse to choose between them.
-async fn newest_time(place: Arc<dyn Place>) -> Option<SystemTime> {
-    let mut newest = None;
-    for timeline in lovebird_backup::timelines(place).await.ok()? {
-        let last = timeline.point(*timeline.numbers().last()?).await;
-        newest = newest.max(last.ok().map(|point| point.time()));
-    }
-    newest
 }
 
 fn settings(every: Option<Duration>, options: &Follow) -> Settings {
