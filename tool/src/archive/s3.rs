@@ -8,12 +8,15 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use lovebird_backup::Place;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::path::Path;
 use object_store::{ClientConfigKey, Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 
 /// If this variable is `true`, the tool may ask the cloud's metadata service for credentials.
 const USE_METADATA: &str = "LOVEBIRD_S3_USE_METADATA";
+
+/// If this variable is `false`, the tool adds no checksum header by itself.
+const SEND_CHECKSUM: &str = "LOVEBIRD_S3_SEND_CHECKSUM";
 
 /// These retries bridge a hiccup of a few seconds. The operator must hear of a longer outage.
 const RETRIES: usize = 8;
@@ -29,7 +32,7 @@ pub(super) struct Bucket {
 impl Bucket {
     /// Checks the settings, and sends no request.
     pub(super) fn open(name: &str, prefix: &str) -> io::Result<Bucket> {
-        let builder = AmazonS3Builder::from_env();
+        let builder = with_checksum(AmazonS3Builder::from_env());
         check_credentials(&builder)?;
         check_endpoint(&builder)?;
         // An error means that a provider is installed already.
@@ -46,6 +49,13 @@ impl Bucket {
     fn path(&self, name: &str) -> io::Result<Path> {
         Path::parse(format!("{}/{name}", self.prefix)).map_err(io::Error::other)
     }
+}
+
+/// A bucket with Object Lock refuses an object without a checksum. The signature needs this hash anyway.
+fn with_checksum(builder: AmazonS3Builder) -> AmazonS3Builder {
+    let is_chosen = builder.get_config_value(&Key::Checksum).is_some();
+    let is_declined = env::var(SEND_CHECKSUM).is_ok_and(|value| value == "false");
+    if is_chosen || is_declined { builder } else { builder.with_checksum_algorithm(Checksum::SHA256) }
 }
 
 /// Without keys or a web identity, `object_store` would ask the metadata service.

@@ -211,3 +211,20 @@ fn a_reset_a_timeout_a_conflict_or_a_false_error_costs_one_request() {
     assert_eq!(writes.keys().filter(|path| path.contains("/snapshots/")).count(), 6, "{writes:#?}");
     assert_eq!(server.restore(&mut cluster, ""), 5);
 }
+
+#[test]
+#[ignore = "needs an S3 server; `.ci/run s3` runs it"]
+fn each_object_has_the_checksum_that_object_lock_requires() {
+    let mut cluster = Cluster::start_shared(1, &[]);
+    let (server, _process) = Server::create(&cluster);
+    let proxy = Proxy::start(server.address.clone());
+    let settings = format!("AWS_ENDPOINT_URL=http://{} AWS_TIMEOUT=5s", proxy.address);
+    let without = format!("{settings} LOVEBIRD_S3_SEND_CHECKSUM=false");
+    assert_refused(server.tool(&without, &export(&cluster, PLACE)), "400 Bad Request");
+
+    cluster.propose(1, "x+=7");
+    let tool = server.spawn(&server.tool_line(&settings, &export(&cluster, PLACE)), "tool.log");
+    catch_up(&tool);
+    stop(tool);
+    assert_eq!(server.restore(&mut cluster, ""), 7);
+}

@@ -1,4 +1,6 @@
 //! A proxy on loopback in front of an S3 server, which disturbs the first write of each object.
+//!
+//! It also refuses a write without a checksum, as Amazon does in a bucket with Object Lock.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -51,6 +53,10 @@ impl Proxy {
 /// Serves one request, after which the connection ends.
 fn serve(mut client: &TcpStream, server: &str, writes: &Writes) -> io::Result<()> {
     let (head, body) = read_request(client)?;
+    let empty = |status| format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
+    if head.starts_with("PUT ") && !head.contains("\r\nx-amz-checksum-") {
+        return client.write_all(empty("400 Bad Request").as_bytes());
+    }
     let hiccup = head.strip_prefix("PUT ").and_then(|rest| {
         let mut writes = writes.lock().unwrap();
         let next = HICCUPS[writes.len() % HICCUPS.len()];
@@ -64,7 +70,6 @@ fn serve(mut client: &TcpStream, server: &str, writes: &Writes) -> io::Result<()
         server.write_all(&[head.as_bytes(), b"connection: close\r\n\r\n", &body].concat())?;
         server.read_to_end(&mut reply)?;
     }
-    let empty = |status| format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
     match hiccup {
         None => client.write_all(&reply),
         Some(Hiccup::LostRequest | Hiccup::LostReply) => Ok(()),
