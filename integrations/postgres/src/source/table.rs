@@ -23,9 +23,15 @@ const TABLE: &str = "
 
 /// A deferrable key can be the same in two rows for a moment. So it does not count. In a B-tree, the strategies 4 and 5
 /// are "at least" and "after".
+///
+/// A domain is compared as its base type. The operators of enums take no domain, and an old key may break a newer constraint.
 const COLUMNS: &str = "
     SELECT attname, atttypid, attgenerated <> '' AS is_generated, array_position(conkey, attnum) AS place_in_key,
-        concat(format_type(atttypid, atttypmod), ' COLLATE ' || nullif(attcollation, 0)::regcollation) AS sql_type,
+        (WITH RECURSIVE types(type, base) AS (
+                SELECT oid, typbasetype FROM pg_type WHERE oid = atttypid
+                UNION ALL SELECT pg_type.oid, typbasetype FROM pg_type JOIN types ON pg_type.oid = base)
+            SELECT concat(format_type(type, -1), ' COLLATE ' || nullif(attcollation, 0)::regcollation)
+            FROM types WHERE base = 0) AS sql_type,
         ARRAY(
             SELECT format('OPERATOR(%s.%s)', oprnamespace::regnamespace, oprname)
             FROM pg_index JOIN pg_opclass indexed ON indexed.oid = indclass[array_position(conkey, attnum) - 1]
@@ -68,7 +74,7 @@ pub(super) struct Table {
     generated: Vec<String>,
     /// The result of [`TABLE`].
     facts: Row,
-    /// The name and the SQL type of each column of the primary key.
+    /// The name of each column of the primary key, and the SQL type as which it is compared.
     key: Vec<(String, String)>,
     /// How each of those columns sorts.
     operators: Vec<Operators>,
@@ -189,7 +195,7 @@ impl Table {
         let names: Vec<String> = self.key.iter().map(|(name, _)| escape_identifier(name)).collect();
         let order = names.join(", ");
         let condition = key.map_or("true".to_owned(), |key| {
-            key_order::is_after(&self.operators, &names, &self.literals(key))
+            key_order::is_after(&self.operators, &self.typed(names.into_iter()), &self.literals(key))
         });
         format!("SELECT {columns} FROM ONLY {} WHERE {condition} ORDER BY {order}", self.name)
     }
@@ -208,8 +214,12 @@ impl Table {
     }
 
     fn literals(&self, key: &Key) -> Vec<String> {
-        let typed = key.iter().zip(&self.key);
-        typed.map(|(value, (_, sql_type))| format!("{}::{sql_type}", escape_literal(value))).collect()
+        self.typed(key.iter().map(|value| escape_literal(value)))
+    }
+
+    /// Casts one expression for each column of the key.
+    fn typed(&self, values: impl Iterator<Item = String>) -> Vec<String> {
+        values.zip(&self.key).map(|(value, (_, sql_type))| format!("{value}::{sql_type}")).collect()
     }
 
     /// `sent` has the name and the type's OID of each value in a row.

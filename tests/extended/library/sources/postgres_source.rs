@@ -153,10 +153,13 @@ const ENGLISH_TEXT: &str = r#"text COLLATE "en-x-icu""#;
 /// Each batch comes from a new connector. Rows change and move between the first ones.
 async fn interrupt_after_each_batch(name_type: &str, truncates: bool) {
     // A batch has about 25 rows. The keys sort neither as bytes nor as texts do.
-    let fill = r"INSERT INTO counters
-        SELECT (ARRAY['a', 'B', 'c''\'])[1 + n % 3], n, 0, repeat('x', 20000) FROM generate_series(1, 150) n";
+    let fill = format!(
+        r"INSERT INTO counters
+        SELECT (ARRAY['a', 'B', 'c''\'])[1 + n % 3]::{name_type}, n, 0, repeat('x', 20000) FROM generate_series(1, 150) n"
+    );
     let create = format!(
         "CREATE SCHEMA extensions; CREATE EXTENSION citext SCHEMA extensions; CREATE DOMAIN email AS extensions.citext;
+        CREATE TYPE letter AS ENUM ('d', 'c''\\', 'a', 'B'); CREATE DOMAIN grade AS letter; CREATE DOMAIN mark AS grade;
         CREATE TABLE counters (name {name_type}, number int, count int, padding text, PRIMARY KEY (name, number))"
     );
     let mut reading = Reading::of("counters", &format!("{create}; {fill}")).await;
@@ -184,7 +187,7 @@ async fn interrupt_after_each_batch(name_type: &str, truncates: bool) {
             reading.run(&format!("INSERT INTO counters VALUES ('{name}', {}, 0)", 1000 + round)).await;
         }
     }
-    let expected = reading.sql.query("SELECT name, number, count FROM counters", &[]).await.unwrap();
+    let expected = reading.sql.query("SELECT name::text, number, count FROM counters", &[]).await.unwrap();
     assert_eq!(rows, expected.iter().map(|row| ((row.get(0), row.get(1)), row.get(2))).collect());
 }
 
@@ -206,4 +209,10 @@ async fn an_interrupted_copy_keeps_the_order_of_a_type_outside_the_search_path()
     for name_type in ["extensions.citext", "email"] {
         interrupt_after_each_batch(name_type, false).await;
     }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_interrupted_copy_continues_after_a_key_that_is_a_domain_over_an_enum() {
+    interrupt_after_each_batch("mark", false).await;
 }
