@@ -6,6 +6,7 @@ use lovebird_core::error::StartError;
 use lovebird_core::ports::log_store::LogStore;
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 use lovebird_core::ports::snapshot_store::SnapshotStore;
+use lovebird_storage::log::keep_room_for_start;
 use lovebird_storage::repair::OpenFiles;
 use lovebird_storage::{DataDirectory, ExpectedIdentity, GroupFiles, Log, SnapshotDirectory};
 
@@ -51,6 +52,7 @@ impl Host {
                 .map_err(StartError::Storage)?;
             // The log exists now. From here on, a start that finds none knows that it was lost.
             directory.count_start()?;
+            keep_room_for_start(&*disk, &path.join("log"));
             let medium = OpenFiles::new(disk.clone(), path, Some(directory.identity().clone()), log.clone());
             let groups = GroupFiles::new(log.clone(), disk, &snapshot_dir, options);
             Ok(Storage {

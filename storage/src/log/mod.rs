@@ -71,6 +71,7 @@ mod read;
 // Opens a log from its files.
 mod recovery;
 mod error;
+mod ballast;
 
 // Finds damage, and mends it: in an open log, in a refused one, and from what is left of several.
 pub(crate) mod scrub;
@@ -100,6 +101,8 @@ use store::GroupLog;
 use write::driver::Driver;
 use write::queue::SharedState;
 
+#[doc(hidden)]
+pub use ballast::keep_room_for_start;
 pub use error::{LostRange, OpenError};
 pub use write::manual_writer::{ManualWriter, NextStep};
 

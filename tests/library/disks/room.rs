@@ -200,3 +200,14 @@ async fn many_jobs_of_unknown_size_stop_at_their_mark_together() {
     let granted = jobs.iter_mut().filter_map(|job| job.spend(FLOOR / 16).ok()).count();
     assert!((8..=16).contains(&granted), "{granted} jobs got a sixteenth of the one spare floor");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_starts_on_a_disk_that_is_full_to_the_last_byte() {
+    let mut cluster = on_small_disks(nodes(1)).await;
+    cluster.client().propose(7).await.unwrap();
+    cluster.shut_down(1).await;
+    cluster.disk(1).leave_free(0);
+    cluster.restart(1).await;
+    assert_eq!(cluster.client().query((), Read::Linearizable).await.unwrap().answer, 7);
+    assert_refused(&cluster.client()).await;
+}
