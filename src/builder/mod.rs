@@ -271,8 +271,8 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
-    /// Sets the election timeout. The default is 500 ms. The timeout must be the same on all nodes. [`Options::election`](crate::Options::election) explains how to
-    /// choose it.
+    /// Sets the election timeout. The default is 500 ms. [`Options::election`](crate::Options::election) explains how to
+    /// choose and to change it.
     pub fn election_timeout(mut self, timeout: Duration) -> Self {
         self.settings.config.options.election = timeout;
         self

@@ -21,6 +21,9 @@ use crate::ports::transport::{GroupsRequest, Pulse, Replies, TransportError};
 /// Number of pulses in one election timeout.
 const PULSES_PER_ELECTION: u32 = 3;
 
+/// Longest time between two pulses. The reader judges the silence by its own election timeout, which may be much shorter.
+const INTERVAL_MAX: Duration = Duration::from_millis(350);
+
 /// Shortest time between two pulses, and between two attempts to open a stream.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 
@@ -49,7 +52,7 @@ impl Groups {
         let pulses = stream::unfold((self.clone(), None), async |(groups, seen)| {
             let changes = &groups.parts.not_running.changes;
             if let Some(seen) = seen {
-                let interval = groups.parts.options.election / PULSES_PER_ELECTION;
+                let interval = INTERVAL_MAX.min(groups.parts.options.election / PULSES_PER_ELECTION);
                 if runtime::timeout(interval, changes.after(seen)).await.is_ok() {
                     runtime::sleep(PAUSE_MIN).await;
                 }

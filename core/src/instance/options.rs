@@ -8,7 +8,7 @@ use crate::history::{Keep, ReplayLimits};
 use crate::ports::limits::Limits;
 use crate::ports::runtime;
 
-/// The settings of a node. They may differ between nodes and between starts, except for [`Options::election`].
+/// The settings of a node. They may differ between nodes and between starts.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// The node takes a snapshot after this many records. A follower takes it up to a third earlier.

@@ -257,3 +257,25 @@ async fn leaders_without_a_majority_give_way_to_the_only_node_that_reaches_one()
     tokio::time::sleep(election * 20).await;
     assert_eq!(terms(), before);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_a_long_election_timeout_does_not_seem_down_to_the_others() {
+    let openings = Arc::new(Mutex::new(0));
+    let counter = openings.clone();
+    let mut cluster = defining(3, |_| vec![counts(1, None)]);
+    cluster.options.election = Duration::from_millis(500);
+    cluster.network = faulty_network(move |envelope| {
+        *counter.lock().unwrap() += u32::from(envelope.kind == "watch");
+        None
+    });
+    let mut cluster = cluster.in_place().await;
+    cluster.shut_down(3).await;
+    cluster.options.election = Duration::from_secs(5);
+    cluster.restart(3).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+
+    // A node that misses the pulses opens their stream again.
+    let before = *openings.lock().unwrap();
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(*openings.lock().unwrap(), before);
+}
