@@ -195,6 +195,11 @@ impl Keeper {
         self.settings.retention.is_some()
     }
 
+    /// Whether the retention still keeps a record of this age, if the log has `log_bytes` from there on.
+    pub(crate) fn retains_record(&self, age: Duration, log_bytes: u64) -> bool {
+        self.settings.retention.is_some_and(|retention| !retention.is_filled_by(age, log_bytes))
+    }
+
     /// Size of the applied entries after a base. The later ones may never be committed, so they must not push older ones out.
     fn applied_bytes(&self, base: &Base) -> u64 {
         let next = self.past.replica.position().last.map_or(0, |last| last.raft_index + 1);

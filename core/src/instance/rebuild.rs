@@ -10,6 +10,39 @@ use crate::repair::lenders::Lenders;
 const STALL_MAX: Duration = Duration::from_secs(10);
 
 impl Servers {
+    /// Rebuilds the replica, unless that would cost its group retained records.
+    pub(crate) async fn repair(&self) -> Result<String, String> {
+        self.check_history_is_spare().await?;
+        self.rebuild().await
+    }
+
+    /// A rebuild sets the old snapshots aside, and a new replica can get retained records only with a snapshot from before
+    /// them. So another replica must still have one.
+    async fn check_history_is_spare(&self) -> Result<(), String> {
+        let Instance { identity, group, peers, replica, log, history, .. } = &*self.instance;
+        // A topic keeps its snapshots, and a whole log needs none.
+        if !history.keeper.retains() || replica.is_topic || log.state().purged.is_none() {
+            return Ok(());
+        }
+        let lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
+        lenders.check_majority()?;
+        let firsts = lenders.0.iter().filter_map(|lender| Some(lender.status.history.as_ref()?.first));
+        let Some(last_lost) = firsts.min().filter(|first| *first > history.status().first) else {
+            return Ok(());
+        };
+
+        // Each replica keeps a little more than it must, and the same records take a little more room in some logs.
+        let backlog = self.instance.backlog(last_lost - 1);
+        let age = Duration::from_nanos(backlog.age_ns.unwrap_or(0));
+        if history.keeper.retains_record(age, backlog.bytes + backlog.bytes / 8) {
+            return Err(format!(
+                "no other running replica can pass on the retained records up to log index {last_lost}, and a repair may delete \
+                 them: start the other nodes, or wait until these records have expired, or read them and shorten the retention"
+            ));
+        }
+        Ok(())
+    }
+
     /// Replaces the state and the snapshots, and ends a suspension. Both results are sentences.
     pub(crate) async fn rebuild(&self) -> Result<String, String> {
         let Instance { identity, group, peers, replica, log, history, changer, .. } = &*self.instance;

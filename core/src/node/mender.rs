@@ -88,7 +88,7 @@ impl Mender {
             (Some(servers), false) => {
                 // The rebuild reads the log, so that comes first.
                 self.check_log().await?;
-                servers.rebuild().await
+                servers.repair().await
             }
             (None, false) => {
                 let incarnation =
@@ -213,7 +213,7 @@ impl Mender {
                 self.replicas().into_iter().filter(|servers| servers.audit.begins_repair()).collect();
             for servers in damaged {
                 for attempt in 0..REBUILD_ATTEMPTS {
-                    let Err(reason) = servers.rebuild().await else { break };
+                    let Err(reason) = servers.repair().await else { break };
                     tracing::warn!(target: "lovebird", group = servers.instance.group, reason, "cannot repair a replica");
                     runtime::sleep(PAUSE * (1 << attempt)).await;
                 }

@@ -65,3 +65,27 @@ async fn records_that_went_before_the_retention_grew_raise_no_alarm() {
     assert_all_retain(&cluster, 199).await;
     assert!(!troubles(&cluster).await.contains("gets no records"));
 }
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn a_repair_spares_the_last_replica_that_can_pass_on_the_retained_records() {
+    let options = Options { keep_records: 1, keep_bytes: 1, catch_up_bytes: 1, ..Options::default() };
+    let cluster = Cluster::new(3, Sum::for_node).with_options(options).with_groups(NAME, 1, Sum::for_group);
+    let cluster = cluster.with_retention(NAME, Retention::time(Duration::from_secs(16))).started().await;
+    let client = cluster.groups::<Sum>(NAME).await.group(0);
+    client.propose(1).await.unwrap();
+    let transport = cluster.network.transport("operator");
+    let operator = cluster.operator().for_group(GROUP);
+    // While a log is whole, it needs no snapshot. So the first record must go.
+    for _ in 0..24 {
+        client.propose(1).await.unwrap();
+        pass(1).await;
+    }
+    for node in [1, 2] {
+        operator.repair(&transport, node).await.unwrap();
+    }
+    let refusal = operator.repair(&transport, 3).await.unwrap_err().to_string();
+    assert!(refusal.contains("retained records up to log index"), "{refusal}");
+    pass(17).await;
+    operator.repair(&transport, 3).await.unwrap();
+}
