@@ -9,8 +9,9 @@ use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 
 use super::codec::{Bincode, Codec, Data};
+use super::directory::is_on_disk;
 use super::entry::{Entry, EntryKind, Header};
-use super::identity::{ClusterId, GroupId, RaftId};
+use super::identity::{ClusterId, GroupId, Membership, RaftId};
 use super::record::{Number, RECORD_HEADER_BYTES, push_record, records_in};
 use super::versions::Versions;
 
@@ -130,18 +131,28 @@ impl Ledger {
         }
     }
 
-    /// The ledger of the replica `incarnation`, which a rescue puts together from several copies. Each comes with whether it is
-    /// certainly the latest state of its replica.
-    pub fn joined(incarnation: u64, copies: &[(Ledger, bool)]) -> Ledger {
+    /// The ledger of the replica `incarnation`, which a rescue puts together from several copies. A copy that is certainly the latest
+    /// state of its replica comes with the id of its disk. `memberships` are those in the group's log.
+    pub fn joined(
+        incarnation: u64,
+        copies: &[(Ledger, Option<RaftId>)],
+        memberships: &[&Membership],
+    ) -> Ledger {
         let mut joined = Ledger { incarnation, ..Ledger::default() };
         for (copy, _) in copies {
             joined.verdicts.extend(copy.verdicts.clone());
             joined.promises.extend(copy.promises.keys().map(|record| (*record, false)));
         }
-        // A skip needs the promise of each member. So a member without one shows that there was none.
-        for (copy, _) in copies.iter().filter(|(_, is_latest)| *is_latest) {
-            joined.promises.retain(|record, _| copy.promises.contains_key(record));
-        }
+        // A skip at a risk needs the promises of only a majority. So there was no skip if each majority has a voter without one.
+        joined.promises.retain(|record, _| {
+            let has_not_promised = |voter| {
+                copies.iter().any(|(copy, disk)| {
+                    disk.is_some_and(|disk| is_on_disk(voter, disk)) && !copy.promises.contains_key(record)
+                })
+            };
+            memberships.is_empty()
+                || memberships.iter().any(|members| members.is_majority(|voter| !has_not_promised(voter)))
+        });
         joined.promises.retain(|record, _| !joined.verdicts.contains_key(record));
         joined
     }
@@ -220,17 +231,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_joined_ledger_keeps_a_promise_unless_a_copy_settles_it() {
+    fn a_joined_ledger_keeps_a_promise_unless_the_copies_settle_it() {
         let record = RecordId { index: 7, term: 1, time: 0 };
         let promised = Ledger { promises: [(record, true)].into(), ..Ledger::default() };
         let skipped = Ledger::restored([(record, Verdict { failure: None, suspects: Vec::new() })].into(), 7);
-        let beside = |other: Ledger, is_latest| {
-            let joined = Ledger::joined(1, &[(promised.clone(), true), (other, is_latest)]);
+        let members =
+            Membership { voters: vec![(1..=3).map(RaftId::from).collect()], ..Membership::default() };
+        let latest = |node: u64, ledger: &Ledger| (ledger.clone(), Some(RaftId::from(node)));
+        let beside = |others: &[(Ledger, Option<RaftId>)]| {
+            let mut copies = others.to_vec();
+            copies.push(latest(1, &promised));
+            let joined = Ledger::joined(1, &copies, &[&members]);
             (joined.promises.contains_key(&record), joined.has_skipped(record))
         };
-        assert_eq!(beside(promised.clone(), true), (true, false));
-        assert_eq!(beside(Ledger::default(), false), (true, false));
-        assert_eq!(beside(Ledger::default(), true), (false, false));
-        assert_eq!(beside(skipped, false), (false, true));
+        let empty = Ledger::default();
+        assert_eq!(beside(&[latest(2, &promised)]), (true, false));
+        assert_eq!(beside(&[latest(2, &empty)]), (true, false));
+        assert_eq!(beside(&[latest(2, &empty), (empty.clone(), None)]), (true, false));
+        assert_eq!(beside(&[latest(2, &empty), latest(3, &empty)]), (false, false));
+        assert_eq!(beside(&[(skipped, None)]), (false, true));
     }
 }

@@ -3,3 +3,4 @@
 mod automatic;
 mod debugger;
 mod operator;
+mod rescues;

@@ -15,7 +15,7 @@ use std::{fmt, io};
 
 use lovebird_core::collections::SmallMap;
 use lovebird_core::format::directory::{DIRECTORY_GROUP, is_on_disk};
-use lovebird_core::format::identity::{ClusterId, GroupId, Identity};
+use lovebird_core::format::identity::{ClusterId, GroupId, Identity, RaftId};
 use lovebird_core::format::skip::{Ledger, Ledgers};
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 
@@ -120,7 +120,11 @@ impl Join {
         let (directory, source) = (source.named.clone(), source.path.clone());
         let ledgers = ledgers
             .into_iter()
-            .map(|(group, copies)| (group, Ledger::joined(identity.id.incarnation, &copies)))
+            .map(|(group, copies)| {
+                let memberships: Vec<_> =
+                    logs.get(&group).into_iter().flat_map(|(pool, chain)| pool.memberships(chain)).collect();
+                (group, Ledger::joined(identity.id.incarnation, &copies, &memberships))
+            })
             .collect();
         Ok(Join { ledgers, directory, source, identity, directory_index, logs, groups, locks: Vec::new() })
     }
@@ -235,16 +239,19 @@ impl Join {
     }
 }
 
-/// The readable ledgers of each group that has any, as [`Ledger::joined`] takes them.
-fn ledgers_by_group(disk: &dyn Disk, sources: &[sources::Source]) -> SmallMap<GroupId, Vec<(Ledger, bool)>> {
+/// The ledgers of one group, as [`Ledger::joined`] takes them.
+type LedgerCopies = Vec<(Ledger, Option<RaftId>)>;
+
+/// The readable ledgers of each group that has any.
+fn ledgers_by_group(disk: &dyn Disk, sources: &[sources::Source]) -> SmallMap<GroupId, LedgerCopies> {
     let read: Vec<_> = sources
         .iter()
         .filter_map(|source| Some((source, directory::skips::read(disk, &source.path).ok()?)))
         .collect();
     let copies_of = |group: &GroupId| {
         let copies = read.iter().map(|(source, ledgers)| {
-            let is_current = source.groups.get(group).is_some_and(|holding| holding.disk.is_some());
-            (ledgers.get(group).cloned().unwrap_or_default(), is_current && source.path == source.named)
+            let current = source.groups.get(group).and_then(|holding| holding.disk);
+            (ledgers.get(group).cloned().unwrap_or_default(), current.filter(|_| source.path == source.named))
         });
         (*group, copies.collect())
     };
