@@ -66,3 +66,12 @@ async fn a_survivor_that_was_absent_from_a_skip_does_not_undo_the_promise_of_ano
     cluster.restart(3).await;
     until_trouble(&operator(&cluster, &[3]), "lovebird skip 2").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_join_refuses_a_damaged_ledger_unless_another_directory_stands_in() {
+    let (disk, paths) = gather(&after_a_skip_at_risk().await, &[1, 2]);
+    disk.open("/1/skips/ledgers".as_ref()).unwrap().write_at(2, b"!?").unwrap();
+    let refusal = Join::look(&disk, &paths[..1]).unwrap_err().to_string();
+    assert!(refusal.contains("skips/ledgers cannot be read"), "{refusal}");
+    Join::look(&disk, &paths).unwrap();
+}

@@ -19,7 +19,7 @@ use lovebird_core::format::identity::{ClusterId, GroupId, Identity, RaftId};
 use lovebird_core::format::skip::{Ledger, Ledgers};
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 
-use super::error::RescueError;
+use super::error::{RescueError, unusable};
 use super::log_batch::unchecked;
 use super::{FIRST_GROUP, RescueReport, rescue};
 use crate::directory::metadata::MetadataFile;
@@ -67,11 +67,12 @@ impl Join {
     ///
     /// # Errors
     /// Fails if the directories belong to different clusters, if a later version has written one, or if too little is left of group 0.
+    /// Also fails if no directory can tell which records of a group were skipped.
     pub fn look(disk: &dyn Disk, directories: &[PathBuf]) -> Result<Join, RescueError> {
         let mut sources = sources::read_all(disk, directories)?;
         // No other copy can make up for the lost end of the only one.
         let lacks_end = matches!(&sources[..], [only] if only.has_lost_its_end(disk));
-        let ledgers = ledgers_by_group(disk, &sources);
+        let ledgers = ledgers_by_group(disk, &sources)?;
         let mut holdings: SmallMap<GroupId, Vec<Holding>> = SmallMap::new();
         for (group, holding) in sources.iter_mut().flat_map(|source| std::mem::take(&mut source.groups)) {
             holdings.entry(group).or_default().push(holding);
@@ -243,11 +244,37 @@ impl Join {
 type LedgerCopies = Vec<(Ledger, Option<RaftId>)>;
 
 /// The readable ledgers of each group that has any.
-fn ledgers_by_group(disk: &dyn Disk, sources: &[sources::Source]) -> SmallMap<GroupId, LedgerCopies> {
-    let read: Vec<_> = sources
-        .iter()
-        .filter_map(|source| Some((source, directory::skips::read(disk, &source.path).ok()?)))
-        .collect();
+fn ledgers_by_group(
+    disk: &dyn Disk,
+    sources: &[sources::Source],
+) -> Result<SmallMap<GroupId, LedgerCopies>, RescueError> {
+    let mut read = Vec::new();
+    let mut unread = Vec::new();
+    for source in sources {
+        match directory::skips::read(disk, &source.path) {
+            Ok(ledgers) => read.push((source, ledgers)),
+            Err(error) => unread.push((source, error)),
+        }
+    }
+    for (source, error) in unread {
+        if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported) {
+            return Err(unusable(&source.path, format!("cannot be used: {error}")));
+        }
+        // Without any ledger, the replica would apply the skipped records in its log. Another replica has taken part in the same
+        // skips. But a directory that was set aside may be older than they are.
+        let is_covered = |group: &GroupId| {
+            read.iter().any(|(other, _)| {
+                other.groups.contains_key(group) && (other.path == other.named || source.path != source.named)
+            })
+        };
+        if let Some(group) = source.groups.keys().find(|group| !is_covered(group)) {
+            let reason = format!(
+                "has the only list of the skipped records of group {group}, but {error}. Name more directories, or restore a \
+                 backup. If you move that file away instead, commands that were reported as skipped may take effect"
+            );
+            return Err(unusable(&source.path, reason));
+        }
+    }
     let copies_of = |group: &GroupId| {
         let copies = read.iter().map(|(source, ledgers)| {
             let current = source.groups.get(group).and_then(|holding| holding.disk);
@@ -255,7 +282,7 @@ fn ledgers_by_group(disk: &dyn Disk, sources: &[sources::Source]) -> SmallMap<Gr
         });
         (*group, copies.collect())
     };
-    read.iter().flat_map(|(_, ledgers)| ledgers.keys()).map(copies_of).collect()
+    Ok(read.iter().flat_map(|(_, ledgers)| ledgers.keys()).map(copies_of).collect())
 }
 
 fn describe(pool: &Pool, chain: &Chain, has_hole: bool) -> JoinedGroup {
