@@ -118,6 +118,12 @@ impl Ledger {
         self.verdicts.contains_key(&record)
     }
 
+    /// Whether this ledger has all verdicts and promises of another one.
+    pub fn covers(&self, other: &Ledger) -> bool {
+        other.verdicts.keys().all(|record| self.has_skipped(*record))
+            && other.promises.keys().all(|record| self.promises.contains_key(record))
+    }
+
     /// The ledger of this replica after a rescue.
     ///
     /// Its promises stay. The lost members may have completed such a skip, and told a caller that the command has no effect. So the

@@ -75,3 +75,11 @@ async fn a_join_refuses_a_damaged_ledger_unless_another_directory_stands_in() {
     assert!(refusal.contains("skips/ledgers cannot be read"), "{refusal}");
     Join::look(&disk, &paths).unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_directory_with_all_records_still_needs_a_join_if_it_has_missed_a_verdict() {
+    let (disk, paths) = gather(&after_a_skip_at_risk().await, &ALL);
+    let join = Join::look(&disk, &paths).unwrap();
+    let needs_join: Vec<bool> = paths.iter().map(|path| join.adds_skips_to(&disk, path)).collect();
+    assert_eq!(needs_join, [false, true, true]);
+}

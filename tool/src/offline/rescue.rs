@@ -155,6 +155,7 @@ fn needs_no_join(comparison: &Comparison, chosen: &Survey, join: &Join, are_soun
         comparison.groups.values().all(|group| group.standing(comparison.chosen) == Standing::Newest);
     are_sound
         && is_newest
+        && !join.adds_skips_to(&ReadOnlyDisk, &chosen.directory)
         && join.groups().iter().all(|(id, group)| !group.has_hole && own(id) == group.last_index)
 }
 

@@ -160,6 +160,13 @@ impl Join {
         &self.groups
     }
 
+    /// Whether the join knows of a skip that a [`rescue`] of the directory `path` alone would forget.
+    pub fn adds_skips_to(&self, disk: &dyn Disk, path: &Path) -> bool {
+        let Ok(mut own) = directory::skips::read(disk, path) else { return true };
+        let mut kept = self.ledgers.iter().filter(|(group, _)| self.logs.contains_key(group));
+        kept.any(|(group, joined)| !own.remove(group).unwrap_or_default().covers(joined))
+    }
+
     /// Like [`rescue`], with the joined logs. **Check [`JoinedGroup::has_hole`] first.** The old content of [`Join::directory`] stays in
     /// its folder `aside`, so the disk needs room for both. The other directories do not change.
     ///
