@@ -13,6 +13,8 @@
 //!
 //! `lovebird_storage::rescue::import_groups` makes a data directory from these files.
 
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
 mod clock;
 mod place;
 mod folder;

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use lovebird_core::format::identity::{ClusterId, GroupId};
 use lovebird_core::format::model::Model;
-use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::backups::{Cut, End, Life};
 use serde::{Deserialize, Serialize};
 
@@ -145,8 +144,8 @@ pub(super) fn numbered(number: u64) -> String {
 }
 
 /// A new name for a plan or a snapshot.
-pub(super) fn unique(next_point: u64) -> String {
-    format!("{}-{:016x}", numbered(next_point), runtime::random_u64())
+pub(super) fn unique(next_point: u64, random: u64) -> String {
+    format!("{}-{random:016x}", numbered(next_point))
 }
 
 /// The number with which a name begins. `None` for other people's files.

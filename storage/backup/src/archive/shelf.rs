@@ -224,7 +224,8 @@ impl Shelf {
         view: &FileView,
         next_point: u64,
     ) -> io::Result<Snapshot> {
-        let snapshot = Snapshot { name: unique(next_point), bytes: view.bytes, end: End::of(&view.meta) };
+        let name = unique(next_point, runtime::random_u64());
+        let snapshot = Snapshot { name, bytes: view.bytes, end: End::of(&view.meta) };
         let mut offset = 0;
         for part in snapshot.parts() {
             let bytes = file.read(offset, PART_BYTES.min(view.bytes - offset))?;

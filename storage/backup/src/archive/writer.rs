@@ -38,6 +38,8 @@ pub(super) struct Writer<'a> {
     pub(super) new_states: BTreeMap<GroupId, NewState>,
     /// Size of the pieces since the last point.
     added_bytes: u64,
+    /// A random number that tells its plans and points from those of other writers. It writes no number twice.
+    id: u64,
 }
 
 impl<'a> Writer<'a> {
@@ -63,6 +65,7 @@ impl<'a> Writer<'a> {
             copied: BTreeMap::new(),
             new_states: BTreeMap::new(),
             added_bytes: 0,
+            id: runtime::random_u64(),
         };
         if number > 0 {
             writer.load().await?;
@@ -245,7 +248,7 @@ impl<'a> Writer<'a> {
         let shown = clock::system_time(cut.wall_time.unwrap_or(time));
         // A search relies on the order of the times within a plan.
         if self.plan.as_ref() != Some(&plan) || time < self.point.time {
-            self.point.plan = unique(number);
+            self.point.plan = unique(number, self.id);
             self.added_bytes += self.shelf.create(PLANS, &self.point.plan, &plan).await?;
             self.plan = Some(plan);
         } else if ends == self.point.ends && time - self.point.time < clock::nanos(IDLE_INTERVAL) {
@@ -257,7 +260,7 @@ impl<'a> Writer<'a> {
         }
         self.point.time = time;
         self.point.ends = ends;
-        self.point.sign(runtime::random_u64());
+        self.point.sign(self.id);
         let written = self.shelf.create(POINTS, &numbered(number), &self.point).await;
         let point_bytes = written.map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => self.other_writer(),
@@ -292,3 +295,6 @@ impl<'a> Writer<'a> {
         io::Error::other(format!("another export also writes to {}: stop one of them", self.shelf))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -19,7 +19,7 @@ pub(crate) struct Cut {
 
 impl Cut {
     /// `known` has the skips at a risk, as each replica knows them.
-    pub(super) fn new(
+    pub(crate) fn new(
         mut answer: backups::Cut,
         time: u64,
         wall_time: Option<u64>,
