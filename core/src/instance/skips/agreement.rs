@@ -3,7 +3,7 @@
 use std::io;
 
 use super::REPLY_TIMEOUT;
-use super::case::{Authority, Case, Finding, Hindrance, Source, Testimonies, has_promised};
+use super::case::{Authority, Case, Finding, Hindrance, Source, Testimonies};
 use crate::format::entry::EntryKind;
 use crate::format::identity::{Membership, RaftId};
 use crate::format::link::LinkId;
@@ -88,16 +88,7 @@ impl Instance {
         // A promise keeps even a corrected build from running the record. So nobody promises unless all are able to.
         let mut finding = case.judge(&self.inquire(case, Demand::Nothing).await, authority)?;
         if let Finding::Skippable(_) = finding {
-            let demand = if authority == Authority::OperatorAtRisk {
-                Demand::AnyPromise
-            } else {
-                Demand::ProvenPromise
-            };
-            let promises = self.inquire(case, demand).await;
-            finding = case.judge(&promises, authority)?;
-            if matches!(finding, Finding::Skippable(_)) && !promises.values().all(has_promised) {
-                return Err(Hindrance::Undecided);
-            }
+            finding = case.judge_promises(&self.inquire(case, authority.demand()).await, authority)?;
         }
         let record = case.record;
         let (Finding::Skipped(verdict) | Finding::Skippable(verdict)) = finding.clone();

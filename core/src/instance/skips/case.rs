@@ -8,7 +8,7 @@ use crate::collections::SmallMap;
 use crate::format::identity::{Membership, NodeId, RaftId};
 use crate::format::skip::{RecordId, Verdict};
 use crate::planted::{self, Bug};
-use crate::ports::transport::skips::Testimony;
+use crate::ports::transport::skips::{Demand, Testimony};
 
 /// The answers of the members that have answered.
 pub(super) type Testimonies = SmallMap<RaftId, Testimony>;
@@ -45,6 +45,13 @@ pub(super) enum Authority {
     },
     Operator,
     OperatorAtRisk,
+}
+
+impl Authority {
+    /// The promise that the members must make.
+    pub(super) fn demand(self) -> Demand {
+        if self == Authority::OperatorAtRisk { Demand::AnyPromise } else { Demand::ProvenPromise }
+    }
 }
 
 /// What follows from the testimonies.
@@ -153,6 +160,18 @@ impl Case {
         Ok(Finding::Skippable(Verdict { failure, suspects }))
     }
 
+    /// Judges the answers to [`Authority::demand`]. This finding is final.
+    pub(super) fn judge_promises(
+        &self,
+        promises: &Testimonies,
+        authority: Authority,
+    ) -> Result<Finding, Hindrance> {
+        match self.judge(promises, authority)? {
+            Finding::Skippable(_) if !promises.values().all(has_promised) => Err(Hindrance::Undecided),
+            finding => Ok(finding),
+        }
+    }
+
     /// The first reason why a skip could do harm.
     fn risk(&self, testimonies: &Testimonies) -> Option<Hindrance> {
         if self.has_taken_effect {
@@ -198,7 +217,7 @@ impl Case {
     }
 }
 
-pub(super) fn has_promised(testimony: &Testimony) -> bool {
+fn has_promised(testimony: &Testimony) -> bool {
     matches!(testimony, Testimony::Open { has_promised: true, .. })
 }
 

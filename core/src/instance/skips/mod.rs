@@ -21,6 +21,9 @@
 //! no vote and no read index until it has confirmed the verdict. If it has applied the record, it first takes over the
 //! state of another member.
 //!
+//! A verdict stays for good. A member that has missed it may return at any time, and a replica without the verdict would
+//! tell it that the record was applied.
+//!
 //! | module | task |
 //! |---|---|
 //! | `case` | draws the conclusion from the testimonies, without any I/O |
@@ -34,6 +37,8 @@ mod agreement;
 mod parked;
 mod jump;
 mod newcomer;
+#[cfg(all(test, not(madsim)))]
+mod tests;
 
 use std::time::Duration;
 
