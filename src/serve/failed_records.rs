@@ -9,8 +9,8 @@ use crate::{FailedRecords, Service};
 
 #[derive(Args)]
 pub(super) struct FailedRecordFlags {
-    /// What the node does if a committed command panics or exceeds a limit. Use the same mode on all nodes. The
-    /// default is the program's own setting, or else stop.
+    /// What the node does if a committed command panics or exceeds a limit. No command is skipped while a member
+    /// has the mode stop. The default is the program's own setting, or else stop.
     #[arg(long, value_enum, value_name = "MODE")]
     failed_records: Option<Mode>,
     /// A command fails if it runs for longer than this, in milliseconds. This needs the mode park or skip.

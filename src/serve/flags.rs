@@ -110,8 +110,8 @@ pub(super) struct NodeFlags {
     /// Maximum size of the history that --history-hours keeps, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 30, requires = "history_hours")]
     history_bytes: u64,
-    /// Compare the replicas' whole states at this interval, counted in records. Use the same value on all
-    /// nodes.
+    /// Compare the replicas' whole states at this interval, counted in records. Nodes with different values
+    /// compare only at the common multiples.
     #[arg(long, value_name = "RECORDS", value_parser = clap::value_parser!(u64).range(1..))]
     audit_states_every: Option<u64>,
     /// Interval of the leader's heartbeats in milliseconds.
