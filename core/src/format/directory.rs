@@ -250,6 +250,28 @@ pub struct GroupLimits {
     pub sessions: Option<u64>,
 }
 
+/// New values for some of the [`GroupLimits`]. `None` keeps a limit, and `Some(None)` removes it.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct LimitChange {
+    pub commands_per_second: Option<Option<u64>>,
+    pub bytes_per_second: Option<Option<u64>>,
+    pub state_bytes: Option<Option<u64>>,
+    pub sessions: Option<Option<u64>>,
+}
+
+impl LimitChange {
+    /// The limits after this change.
+    pub fn applied_to(self, before: GroupLimits) -> GroupLimits {
+        GroupLimits {
+            commands_per_second: self.commands_per_second.unwrap_or(before.commands_per_second),
+            bytes_per_second: self.bytes_per_second.unwrap_or(before.bytes_per_second),
+            state_bytes: self.state_bytes.unwrap_or(before.state_bytes),
+            sessions: self.sessions.unwrap_or(before.sessions),
+        }
+    }
+}
+
 /// The nodes that should hold a group. The group's leader changes the members until they match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {

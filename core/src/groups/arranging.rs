@@ -7,10 +7,12 @@ use super::Groups;
 use super::directory::{Command, Move, NO_GROUP, no_such_name};
 use super::operating::REPLY_TIMEOUT;
 use super::planner::Planner;
-use crate::format::directory::{Arrangement, Directory, Placement, check_name, deleted_reason, is_on_disk};
+use crate::format::directory::{
+    Arrangement, Directory, LimitChange, Placement, check_name, deleted_reason, is_on_disk,
+};
 use crate::format::identity::{GroupId, RaftId, Standing};
 use crate::ports::runtime::join_all;
-use crate::ports::transport::{ArrangeReply, Status};
+use crate::ports::transport::{ArrangeReply, Status, calls};
 use crate::raft::Refusal;
 
 impl Groups {
@@ -20,6 +22,35 @@ impl Groups {
             Ok(index) => ArrangeReply::Done { index },
             Err(Refusal { reason, retry, .. }) => ArrangeReply::Refused { reason, retry },
         }
+    }
+
+    /// Changes some limits of a name, and keeps the others. A record of the directory replaces all of them. So these
+    /// changes meet on the directory's leader, which makes one at a time.
+    pub(crate) async fn change_limits(&self, name: String, change: LimitChange) -> Result<u64, Refusal> {
+        let instance = &self.replicas.directory.instance;
+        let Some((leader, node)) = instance.changer.other_leader()? else {
+            return self.write_limits(name, change).await;
+        };
+        let asking = async {
+            match calls::write_limits(&*node, instance.peers.route(leader), name.clone(), change).await {
+                Err(error) if calls::is_unknown(&error) => Ok(Ok(None)),
+                answer => answer.map(|written| written.map(Some)),
+            }
+        };
+        let written = instance.changer.ask_leader(leader, asking).await?;
+        match written {
+            Some(index) => Ok(index),
+            // The leader runs an older release.
+            None => self.write_limits(name, change).await,
+        }
+    }
+
+    /// The leader's part of [`Groups::change_limits`].
+    pub(crate) async fn write_limits(&self, name: String, change: LimitChange) -> Result<u64, Refusal> {
+        let _changing = self.changing_limits.lock().await;
+        let before = self.fresh_directory().await?.names.get(&name).map(|found| found.limits);
+        let limits = change.applied_to(before.unwrap_or_default());
+        self.try_to_arrange(Arrangement::Limit { name, limits }).await
     }
 
     /// The directory with all changes that were acknowledged before this call.

@@ -155,6 +155,8 @@ pub(crate) struct Groups {
     silent: Mutex<SmallMap<RaftId, bool>>,
     /// Whether the further groups have caught up since the node's start. The node's monitor reads this.
     are_ready: Arc<AtomicBool>,
+    /// Held from reading the limits of a name until their change is committed.
+    changing_limits: tokio::sync::Mutex<()>,
     tasks: Tasks,
 }
 
@@ -199,6 +201,7 @@ impl Groups {
             declined: Mutex::default(),
             silent: Mutex::default(),
             are_ready,
+            changing_limits: tokio::sync::Mutex::default(),
             tasks: Tasks::default(),
         });
         if let Some(contradiction) = groups.reason_not_to_start().await {

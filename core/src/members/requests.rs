@@ -16,7 +16,7 @@ type Leader = (RaftId, Arc<dyn Endpoint>);
 
 impl Changer {
     /// The leader, or `None` if this node leads.
-    pub(super) fn other_leader(&self) -> Result<Option<Leader>, Refusal> {
+    pub(crate) fn other_leader(&self) -> Result<Option<Leader>, Refusal> {
         self.consensus.wake();
         let membership = self.consensus.membership();
         let leader = self.consensus.leadership().leader.filter(|id| membership.members.contains_key(id));
@@ -24,7 +24,7 @@ impl Changer {
         Ok((leader != self.peers.local()).then(|| (leader, self.peers.endpoint_of(leader, &membership))))
     }
 
-    pub(super) async fn ask_leader<T>(
+    pub(crate) async fn ask_leader<T>(
         &self,
         leader: RaftId,
         call: impl Future<Output = TransportResult<Result<T, (String, bool)>>>,

@@ -11,7 +11,7 @@ use super::handler::Handler;
 use super::mender::Mender;
 use super::permissions::Origin;
 use crate::format::codec::{Bincode, Codec, Data};
-use crate::format::directory::DIRECTORY_GROUP;
+use crate::format::directory::{DIRECTORY_GROUP, LimitChange};
 use crate::format::drain::{Drain, Order, Stage};
 use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
@@ -272,6 +272,27 @@ impl Handler {
             .allow_deletion()
             .await
             .map_err(|refusal| TransportError::Refused(refusal.reason))
+    }
+
+    async fn change_limits(
+        &self,
+        _: GroupId,
+        name: String,
+        change: LimitChange,
+    ) -> TransportResult<Result<u64, (String, bool)>> {
+        self.running()?;
+        let groups = self.groups.upgrade().ok_or_else(unknown_call)?;
+        Ok(groups.change_limits(name, change).await.map_err(|refusal| (refusal.reason, refusal.retry)))
+    }
+
+    async fn write_limits(
+        &self,
+        _: Route,
+        name: String,
+        change: LimitChange,
+    ) -> TransportResult<Result<u64, (String, bool)>> {
+        let groups = self.groups.upgrade().ok_or_else(unknown_call)?;
+        Ok(groups.write_limits(name, change).await.map_err(|refusal| (refusal.reason, refusal.retry)))
     }
 
     async fn kafka_port(&self, _: Route) -> TransportResult<Option<(String, u16, bool)>> {

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lovebird::{Arrangement, GroupLimits, Key, ProposeError, Read};
+use lovebird_core::format::directory::LimitChange;
 use lovebird_core::node::groups::GroupDefinition;
+use lovebird_tests::in_memory::operator;
 use tokio::time::Instant;
 
 use super::service::{Counts, Get, count};
@@ -139,4 +141,21 @@ async fn names_of_keys_count_against_the_limits() {
         join_all(keys.iter().map(|key| client.propose_as(key, count("a")))).await.iter().all(Result::is_err)
     );
     assert!(log_bytes().await < before + 20_000, "the names have entered the log");
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_of_different_limits_through_different_nodes_at_once_are_all_kept() {
+    let cluster = &limited(1, GroupLimits { sessions: Some(9), ..GroupLimits::default() }).await;
+    let changes = [
+        (1, LimitChange { commands_per_second: Some(Some(1)), ..LimitChange::default() }),
+        (2, LimitChange { bytes_per_second: Some(Some(2)), ..LimitChange::default() }),
+        (3, LimitChange { sessions: Some(None), ..LimitChange::default() }),
+    ];
+    let changing = changes.map(|(id, change)| async move {
+        operator(cluster, &[id]).change_limits(NAME, change).await.unwrap()
+    });
+    join_all(changing).await;
+    let expected =
+        GroupLimits { commands_per_second: Some(1), bytes_per_second: Some(2), ..GroupLimits::default() };
+    assert_eq!(cluster.operator().directory().await.unwrap().unwrap().names[NAME].limits, expected);
 }

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use clap::Subcommand;
-use lovebird::GroupLimits;
+use lovebird_core::format::directory::LimitChange;
 
 /// Option for commands that act on one group.
 #[derive(Debug, clap::Args)]
@@ -102,13 +102,12 @@ pub(crate) struct LimitOptions {
 
 impl LimitOptions {
     /// Replaces the limits that the user has given, and keeps the others.
-    pub(crate) fn applied_to(&self, before: GroupLimits) -> GroupLimits {
-        let choose = |given: Option<Limit>, before| given.map_or(before, |limit| limit.0);
-        GroupLimits {
-            commands_per_second: choose(self.commands_per_second, before.commands_per_second),
-            bytes_per_second: choose(self.bytes_per_second, before.bytes_per_second),
-            state_bytes: choose(self.state_bytes, before.state_bytes),
-            sessions: choose(self.sessions, before.sessions),
+    pub(crate) fn change(&self) -> LimitChange {
+        LimitChange {
+            commands_per_second: self.commands_per_second.map(|limit| limit.0),
+            bytes_per_second: self.bytes_per_second.map(|limit| limit.0),
+            state_bytes: self.state_bytes.map(|limit| limit.0),
+            sessions: self.sessions.map(|limit| limit.0),
         }
     }
 }

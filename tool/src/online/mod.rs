@@ -285,9 +285,7 @@ async fn change_groups(
         GroupsCommand::Delete { name, destroy_data } => {
             groups::delete(cluster, &name, destroy_data, output).await
         }
-        GroupsCommand::Limit { name, limits } => {
-            groups::limit(cluster, &name, |before| limits.applied_to(before), output).await
-        }
+        GroupsCommand::Limit { name, limits } => groups::limit(cluster, &name, limits.change(), output).await,
         GroupsCommand::Revive { labels, lost } => repair::revive(cluster, &labels, &lost, output).await,
         GroupsCommand::Recreate(recreation) => groups::recreate(cluster, recreation, output).await,
     }

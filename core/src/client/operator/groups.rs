@@ -1,7 +1,7 @@
 //! An operator's calls for the many groups of a cluster.
 
 use super::{DenialCount, Operator, OperatorError};
-use crate::format::directory::{Arrangement, Directory, check_name};
+use crate::format::directory::{Arrangement, Directory, LimitChange, check_name};
 use crate::ports::transport::{ArrangeReply, GroupsReport, GroupsRequest, TransportError, calls};
 
 impl Operator {
@@ -42,6 +42,24 @@ impl Operator {
     pub async fn delete_groups(&self, name: &str) -> Result<(), OperatorError> {
         check_name(name, 1, None).map_err(OperatorError::Refused)?;
         self.insist(|node| calls::delete_groups(node, 0, name.to_owned())).await
+    }
+
+    /// Changes some limits of a name, and keeps the others. The results are those of [`Operator::arrange`].
+    #[doc(hidden)]
+    pub async fn change_limits(&self, name: &str, change: LimitChange) -> Result<u64, OperatorError> {
+        let changing = self.insist(|node| async move {
+            match calls::change_limits(node, 0, name.to_owned(), change).await {
+                Err(error) if calls::is_unknown(&error) => Ok(Ok(None)),
+                answer => answer.map(|changed| changed.map(Some)),
+            }
+        });
+        if let Some(index) = changing.await? {
+            return Ok(index);
+        }
+        // A node of an older release can only replace all limits. It refuses an unknown name.
+        let before = self.directory().await?.and_then(|directory| Some(directory.names.get(name)?.limits));
+        let limits = change.applied_to(before.unwrap_or_default());
+        self.arrange(Arrangement::Limit { name: name.to_owned(), limits }).await
     }
 
     /// Changes the directory. Returns its [index](Directory::index) after the change. The groups follow in the background.

@@ -35,6 +35,7 @@ use super::refusal::Code;
 use super::skips::{FailedRecord, Inquiry, Testimony};
 use super::{Endpoint, Probe, Route, TransportError, TransportResult};
 use crate::format::codec::{Bincode, Codec, Data};
+use crate::format::directory::LimitChange;
 use crate::format::drain::{Drain, Order};
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
@@ -271,6 +272,13 @@ macro_rules! table_of_calls {
                 /// Asks the directory's leader to put the version for deletions into force.
                 allow_deletion(route: Route) -> Reply<()>,
                     Replicate, ONCE, "allow deletion";
+                /// Changes some limits of a name, and returns the directory's index. The error is a sentence, and
+                /// whether a later call may succeed.
+                change_limits(first: GroupId, name: String, change: LimitChange) -> Reply<Result<u64, (String, bool)>>,
+                    ChangeMembers, ONCE, "change limits";
+                /// The same request, on its way from a member to the directory's leader.
+                write_limits(route: Route, name: String, change: LimitChange) -> Reply<Result<u64, (String, bool)>>,
+                    Replicate, ONCE, "write limits";
             }
         }
     };
@@ -413,6 +421,11 @@ impl Method {
 /// The refusal of a named call that this node, or the transport to it, does not know.
 pub fn unknown_call() -> TransportError {
     TransportError::Refused(Code::UnknownCall.mark("the node or its transport lacks this call: upgrade them"))
+}
+
+/// Whether this error is an [`unknown_call`].
+pub(crate) fn is_unknown(error: &TransportError) -> bool {
+    matches!(error, TransportError::Refused(reason) if Code::of(reason) == Code::UnknownCall)
 }
 
 /// Encodes the arguments or the reply of a named call.

@@ -2,11 +2,12 @@
 
 use lovebird::directory::Name;
 use lovebird::{Arrangement, GroupId, GroupLimits, NodeId, OperatorError};
+use lovebird_core::format::directory::LimitChange;
 use serde_json::{Value, json};
 
 use super::list::{limits_text, name_json};
 use super::map::{GroupMap, GroupState};
-use super::wait::arrange_and_wait;
+use super::wait::{arrange_and_wait, wait_after};
 use crate::args::{NewName, Recreation};
 use crate::failure::Failure;
 use crate::online::Cluster;
@@ -15,7 +16,7 @@ use crate::render;
 
 pub(crate) async fn create(cluster: &Cluster, new: NewName, output: &mut Output) -> Result<Answer, Failure> {
     let NewName { name, machine, count, replicas, limits } = new;
-    let limits = limits.applied_to(GroupLimits::default());
+    let limits = limits.change().applied_to(GroupLimits::default());
     let arrangement = Arrangement::Create { name: name.clone(), machine, count, replicas, limits };
     let pending = |map: &GroupMap| starting(map, map.directory.names.get(&name)?.groups());
     let map = arrange_and_wait(cluster, &arrangement.to_string(), [arrangement], output, pending).await?;
@@ -33,19 +34,17 @@ pub(crate) async fn create(cluster: &Cluster, new: NewName, output: &mut Output)
     Ok(done(cluster, &name, text, json))
 }
 
-/// `change` returns the new limits for the present ones.
 pub(crate) async fn limit(
     cluster: &Cluster,
     name: &str,
-    change: impl Fn(GroupLimits) -> GroupLimits,
+    change: LimitChange,
     output: &mut Output,
 ) -> Result<Answer, Failure> {
     let task = format!("change the limits of {name}");
-    let map = GroupMap::require(cluster, &task).await?;
-    // The cluster refuses an unknown name, and lists the known ones.
-    let limits = change(map.directory.names.get(name).map(|name| name.limits).unwrap_or_default());
-    let arrangement = Arrangement::Limit { name: name.to_owned(), limits };
-    let map = arrange_and_wait(cluster, &task, [arrangement], output, |_| None).await?;
+    GroupMap::require(cluster, &task).await?;
+    let changed = cluster.operator.change_limits(name, change).await;
+    let index = changed.map_err(|error| cluster.failure(task.as_str(), error, "groups"))?;
+    let map = wait_after(cluster, &task, index, output, |_| None).await?;
     let found = remaining(cluster, &map, name)?;
     let text = format!("The limits of {name} are now: {}.", limits_text(found.limits));
     Ok(done(cluster, name, text, json!({ "done": "limit", "name": name_json(&map, name, found) })))

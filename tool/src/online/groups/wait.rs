@@ -22,6 +22,18 @@ pub(super) async fn arrange_and_wait(
     for arrangement in arrangements {
         index = cluster.operator.arrange(arrangement).await.map_err(failure)?;
     }
+    wait_after(cluster, task, index, output, pending).await
+}
+
+/// The wait of [`arrange_and_wait`], for a change that has given the directory this index.
+pub(super) async fn wait_after(
+    cluster: &Cluster,
+    task: &str,
+    mut index: u64,
+    output: &mut Output,
+    pending: impl Fn(&GroupMap) -> Option<Answer>,
+) -> Result<GroupMap, Failure> {
+    let failure = |error| cluster.failure(task, error, "groups");
     let (mut addresses, mut deadline) = (cluster.nodes.clone(), Instant::now() + cluster.timeout);
     let mut seen = Vec::new();
     loop {
