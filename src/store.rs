@@ -1,7 +1,7 @@
 //! The databases behind a [`DiskStateMachine`](crate::DiskStateMachine). The crates `lovebird-sqlite` and `lovebird-redb` each have one.
 
 #[doc(hidden)]
-pub use lovebird_core::service::allowance::Allowance;
+pub use lovebird_core::service::allowance::{Allowance, DiskUse};
 pub use lovebird_core::service::on_disk::{CallEnd, Error, NoSnapshot, Result, Store};
 
 #[cfg(not(madsim))]

@@ -2,6 +2,7 @@
 //!
 //! A job that needs much room reserves it first, so two jobs never count on the same bytes. Commands and other
 //! programs reserve nothing. So a job also looks at the disk while it writes, and fails before the disk is full.
+//! A large command on a store does the same, and books what its commit will take.
 //!
 //! All marks are multiples of the *floor*, which is 2 % of the disk, and at most 64 MiB:
 //!
@@ -19,6 +20,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::runtime::lock;
@@ -30,6 +32,9 @@ const FLOORS_PER_DISK: u64 = 50;
 
 /// A job looks at the disk this many times while it writes as much as one floor.
 const LOOKS_PER_FLOOR: u64 = 16;
+
+/// The same for a command. It looks more often, because it does not book what it writes between two looks.
+const COMMAND_LOOKS_PER_FLOOR: u64 = 64;
 
 /// The disk of a data directory. All methods may wait for it.
 #[doc(hidden)]
@@ -65,6 +70,11 @@ pub struct Measurement {
 impl Measurement {
     pub(crate) fn floor(self) -> u64 {
         FLOOR_BYTES_MAX.min(self.size / FLOORS_PER_DISK)
+    }
+
+    /// The room that a command must leave, if it begins now; see [`Room::command_bytes`].
+    fn command_mark(self) -> u64 {
+        self.floor().min(self.free / 2)
     }
 }
 
@@ -103,6 +113,8 @@ struct Ledger {
     volume: Option<Arc<dyn Volume>>,
     /// The bytes that jobs have reserved, and not written yet.
     reserved: Mutex<u64>,
+    /// The bytes that the open transactions of all stores will take at their commits.
+    owed: AtomicU64,
     latest: Mutex<Option<Measurement>>,
     reusable: Mutex<BTreeMap<GroupId, u64>>,
 }
@@ -112,6 +124,7 @@ impl Room {
         Room(Arc::new(Ledger {
             volume,
             reserved: Mutex::default(),
+            owed: AtomicU64::new(0),
             latest: Mutex::default(),
             reusable: Mutex::default(),
         }))
@@ -158,7 +171,20 @@ impl Room {
     /// It leaves the floor, or half of what is left, because a store knows its needs only roughly.
     #[doc(hidden)]
     pub fn command_bytes(&self) -> u64 {
-        self.measure().map_or(u64::MAX, |disk| disk.free - disk.floor().min(disk.free / 2))
+        self.measure().map_or(u64::MAX, |disk| disk.free - disk.command_mark())
+    }
+
+    /// Begins to watch a transaction of a store. `None` if the disk does not tell its free space.
+    pub(crate) fn for_transaction(&self) -> Option<TransactionRoom> {
+        let disk = self.measure()?;
+        Some(TransactionRoom {
+            room: self.clone(),
+            mark: disk.command_mark(),
+            step: disk.floor() / COMMAND_LOOKS_PER_FLOOR,
+            since_look: 0,
+            owed: 0,
+            spare: disk.free - disk.command_mark(),
+        })
     }
 
     /// Notes how many bytes are unused within the files of a group's store. Never waits.
@@ -176,7 +202,7 @@ impl Room {
     }
 
     pub(crate) fn reserved_bytes(&self) -> u64 {
-        *lock(&self.0.reserved)
+        *lock(&self.0.reserved) + self.0.owed.load(Ordering::SeqCst)
     }
 
     pub(crate) fn measure(&self) -> Option<Measurement> {
@@ -194,6 +220,48 @@ impl Room {
 impl std::fmt::Debug for Room {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Room").field("reserved_bytes", &self.reserved_bytes()).finish_non_exhaustive()
+    }
+}
+
+/// The room of one open transaction. Drop it after the commit or the rollback.
+///
+/// The stores of all groups write at the same time, and none knows its needs in advance. So each looks at the disk as it
+/// grows. A small transaction never looks, and so it does not fail because of a large one in another group.
+#[derive(Debug)]
+pub(crate) struct TransactionRoom {
+    room: Room,
+    mark: u64,
+    /// The transaction looks at the disk after this many bytes.
+    step: u64,
+    since_look: u64,
+    /// Its part of [`Ledger::owed`].
+    owed: u64,
+    /// The room above the mark at the last look.
+    pub(crate) spare: u64,
+}
+
+impl TransactionRoom {
+    /// Books room that the disk still shows as free, but that the commit will take.
+    pub(crate) fn owe(&mut self, bytes: u64) {
+        self.owed += bytes;
+        self.room.0.owed.fetch_add(bytes, Ordering::SeqCst);
+    }
+
+    /// Counts bytes that are written or owed, and looks at the disk if that is due.
+    pub(crate) fn grow(&mut self, bytes: u64) {
+        self.since_look += bytes;
+        if self.since_look > self.step {
+            self.since_look = 0;
+            // Another store may commit right after the measurement. Its bytes must still count.
+            let untouchable = self.mark + self.room.0.owed.load(Ordering::SeqCst);
+            self.spare = self.room.measure().map_or(u64::MAX, |disk| disk.free.saturating_sub(untouchable));
+        }
+    }
+}
+
+impl Drop for TransactionRoom {
+    fn drop(&mut self) {
+        self.room.0.owed.fetch_sub(self.owed, Ordering::SeqCst);
     }
 }
 

@@ -255,8 +255,9 @@ impl Step {
             gate.settle(interpreter.numbering.last_index);
         }
         let has_store = machine.store().is_some();
-        if let Some(store) = machine.store().filter(|_| gate.settings.is_some()) {
-            gate.allowance.set_disk_bytes(store.setting().room.command_bytes());
+        let limited = machine.store().filter(|_| gate.settings.is_some());
+        let disk_share = limited.map(|store| gate.allowance.share_disk(&store.setting().room));
+        if disk_share.is_some() {
             context = context.with_allowance(gate.allowance.clone());
         }
         let mut tap = applying.tap.writer(interpreter.index + 1);

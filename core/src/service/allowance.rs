@@ -4,7 +4,21 @@
 //! reply, even if the service ignores the error. A store ends such a call with [`Allowance::exceeded`].
 
 use std::io;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use crate::ports::room::{Room, TransactionRoom};
+use crate::ports::runtime::lock;
+
+/// When the bytes of a call disappear from the free space of the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DiskUse {
+    /// The store writes them now.
+    Now,
+    /// The store allocates them when it commits.
+    AtCommit,
+}
 
 /// The limits of a call. A store reads them while the call runs, and another thread may interrupt it.
 #[derive(Debug)]
@@ -12,6 +26,7 @@ pub struct Allowance {
     is_interrupted: AtomicBool,
     memory_bytes: AtomicU64,
     disk_bytes: AtomicU64,
+    room: Mutex<Option<TransactionRoom>>,
 }
 
 /// No limits.
@@ -21,6 +36,7 @@ impl Default for Allowance {
             is_interrupted: AtomicBool::new(false),
             memory_bytes: AtomicU64::new(u64::MAX),
             disk_bytes: AtomicU64::new(u64::MAX),
+            room: Mutex::default(),
         }
     }
 }
@@ -65,6 +81,36 @@ impl Allowance {
     /// Sets [`Allowance::disk_bytes`].
     pub fn set_disk_bytes(&self, bytes: u64) {
         self.disk_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Reports room that the call takes. The stores of other groups write to the same disk, so the room may end before
+    /// [`Allowance::disk_bytes`]. Returns about how much is left for all of them. At 0, the call must end.
+    pub fn take_disk(&self, bytes: u64, when: DiskUse) -> u64 {
+        let Some(room) = &mut *lock(&self.room) else { return u64::MAX };
+        if when == DiskUse::AtCommit {
+            room.owe(bytes);
+        }
+        room.grow(bytes);
+        // A call that takes nothing may go on, even on a full disk.
+        room.spare.max(u64::from(bytes == 0))
+    }
+
+    /// Limits the calls of one transaction to the node's room. Drop the result when that transaction has ended.
+    pub(crate) fn share_disk(&self, room: &Room) -> DiskShare<'_> {
+        let room = room.for_transaction();
+        self.set_disk_bytes(room.as_ref().map_or(u64::MAX, |room| room.spare));
+        *lock(&self.room) = room;
+        DiskShare(self)
+    }
+}
+
+/// See [`Allowance::share_disk`].
+#[must_use]
+pub(crate) struct DiskShare<'a>(&'a Allowance);
+
+impl Drop for DiskShare<'_> {
+    fn drop(&mut self) {
+        *lock(&self.0.room) = None;
     }
 }
 

@@ -4,9 +4,10 @@
 //! next opens a table, or when it returns. Memory needs no check, because redb has only its cache.
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use lovebird_core::service::allowance::Allowance;
+use lovebird_core::service::allowance::{Allowance, DiskUse};
 use lovebird_core::service::context::Context;
 
 /// The limits of the current call. The default has none.
@@ -15,6 +16,8 @@ pub(crate) struct Limits {
     allowance: Option<Arc<Allowance>>,
     /// How far the database file was written when the call began.
     first_bytes: u64,
+    /// How far it was written at the last check.
+    checked_bytes: AtomicU64,
     /// The service may ignore the error, and the allowance may change.
     excess: OnceLock<String>,
 }
@@ -24,6 +27,7 @@ impl Limits {
         Limits {
             allowance: context.allowance().cloned(),
             first_bytes: written_bytes,
+            checked_bytes: AtomicU64::new(written_bytes),
             excess: OnceLock::new(),
         }
     }
@@ -31,10 +35,16 @@ impl Limits {
     /// Fails if the call must end. `written_bytes` is how far the database file is written now.
     pub(crate) fn check(&self, written_bytes: u64) -> io::Result<()> {
         let Some(allowance) = &self.allowance else { return Ok(()) };
-        if written_bytes.saturating_sub(self.first_bytes) > allowance.disk_bytes() {
+        let new_bytes =
+            written_bytes.saturating_sub(self.checked_bytes.swap(written_bytes, Ordering::Relaxed));
+        let shared_bytes = allowance.take_disk(new_bytes, DiskUse::Now);
+        if shared_bytes == 0 || written_bytes.saturating_sub(self.first_bytes) > allowance.disk_bytes() {
             let mib = allowance.disk_bytes() >> 20;
-            self.excess
-                .get_or_init(|| format!("the call needs too much room on the disk: the limit is {mib} MiB"));
+            self.excess.get_or_init(|| {
+                format!(
+                    "the call needs too much room on the disk: the limit is {mib} MiB, less what others take meanwhile"
+                )
+            });
         } else if allowance.is_interrupted() {
             self.excess.get_or_init(|| "the call has taken too long, and was interrupted".to_owned());
         }

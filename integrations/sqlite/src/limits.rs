@@ -13,7 +13,7 @@ use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use lovebird_core::service::allowance::Allowance;
+use lovebird_core::service::allowance::{Allowance, DiskUse};
 
 use crate::lock;
 
@@ -43,6 +43,8 @@ struct Usage {
     allowance: Arc<Allowance>,
     first_evictions: u64,
     disk_bytes: u64,
+    /// The room that is left for all stores of the node together.
+    shared_bytes: u64,
     excess: Option<Excess>,
 }
 
@@ -63,7 +65,7 @@ impl Usage {
                 self.allowance.memory_bytes() >> 20
             ),
             Excess::Disk => format!(
-                "the SQL needs too much room on the disk: the limit is {} MiB",
+                "the SQL needs too much room on the disk: the limit is {} MiB, less what others take meanwhile",
                 self.allowance.disk_bytes() >> 20
             ),
             Excess::Wal => {
@@ -81,8 +83,13 @@ impl Limits {
     /// Begins a call. With `None`, nothing is limited.
     pub(crate) fn begin(&self, allowance: Option<Arc<Allowance>>) {
         let first_evictions = self.evictions.count();
-        *lock(&self.call) =
-            allowance.map(|allowance| Usage { allowance, first_evictions, disk_bytes: 0, excess: None });
+        *lock(&self.call) = allowance.map(|allowance| Usage {
+            allowance,
+            first_evictions,
+            disk_bytes: 0,
+            shared_bytes: u64::MAX,
+            excess: None,
+        });
     }
 
     /// Fails if the call must end, because of an earlier excess, of the one that `measure` finds, or of its time.
@@ -106,18 +113,20 @@ impl Limits {
     }
 
     /// Counts room that the call is about to take, or has given back.
-    pub(crate) fn use_disk(&self, bytes: i64) -> io::Result<()> {
+    pub(crate) fn use_disk(&self, bytes: i64, when: DiskUse) -> io::Result<()> {
         self.judge(|usage| {
             usage.disk_bytes = usage.disk_bytes.saturating_add_signed(bytes);
-            (usage.disk_bytes > usage.allowance.disk_bytes()).then_some(Excess::Disk)
+            usage.shared_bytes = usage.allowance.take_disk(bytes.max(0).cast_unsigned(), when);
+            (usage.disk_bytes > usage.allowance.disk_bytes() || usage.shared_bytes == 0)
+                .then_some(Excess::Disk)
         })
     }
 
     /// The room that the call may still take.
     pub(crate) fn disk_bytes_left(&self) -> u64 {
-        lock(&self.call)
-            .as_ref()
-            .map_or(u64::MAX, |usage| usage.allowance.disk_bytes().saturating_sub(usage.disk_bytes))
+        lock(&self.call).as_ref().map_or(u64::MAX, |usage| {
+            usage.allowance.disk_bytes().saturating_sub(usage.disk_bytes).min(usage.shared_bytes)
+        })
     }
 
     /// Runs the work for one statement.

@@ -19,7 +19,7 @@ use crate::service::panics::contain;
 impl LiveStore {
     /// Does all that the switch to `versions` would do. Only the replica's thread may call this, between two jobs.
     pub(crate) fn try_migration(&self, versions: Versions, allowance: &Arc<Allowance>) -> Result<(), String> {
-        allowance.set_disk_bytes(self.setting().room.command_bytes());
+        let _disk_share = allowance.share_disk(&self.setting().room);
         as_text(|| {
             let opened = self.opened()?;
             let origin = self.setting().origin;

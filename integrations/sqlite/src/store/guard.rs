@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use lovebird_core::service::allowance::DiskUse;
 use lovebird_sqlite_vfs::{Observer, Role};
 use lovebird_storage::sqlite_wal::{INCOMPLETE, STATE_OFFSET};
 use rusqlite::{Connection, OpenFlags};
@@ -113,11 +114,11 @@ impl Guard {
             Some((_, 0)) if bytes.len() == FRAME_HEADER => {
                 let page = page_of(bytes);
                 let new_pages = page.saturating_sub(self.pages.fetch_max(page, Ordering::Relaxed));
-                self.limits.use_disk(new_pages.cast_signed() * PAGE as i64)
+                self.limits.use_disk(new_pages.cast_signed() * PAGE as i64, DiskUse::AtCommit)
             }
             Some((frame, _)) => {
                 let new_frames = (frame + 1).saturating_sub(checksums.frame_count());
-                self.limits.use_disk((new_frames * FRAME) as i64)?;
+                self.limits.use_disk((new_frames * FRAME) as i64, DiskUse::Now)?;
                 checksums.record_frame(frame, None);
                 Ok(())
             }
@@ -132,7 +133,7 @@ impl Observer for Guard {
     }
 
     fn resize_temporary(&self, bytes: i64) -> io::Result<()> {
-        let result = self.limits.use_disk(bytes);
+        let result = self.limits.use_disk(bytes, DiskUse::Now);
         if bytes > 0 { result } else { Ok(()) }
     }
 

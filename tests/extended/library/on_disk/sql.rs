@@ -1,14 +1,18 @@
 //! Services that run their callers' SQL: the version of the rules, and reads that must not harm the node.
 
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use lovebird::store::Result;
-use lovebird::{Client, Context, DiskStateMachine, OnDisk, Options, Read};
+use lovebird::{Client, Context, DiskStateMachine, FailedRecords, OnDisk, Options, Read};
 use lovebird_sqlite::{SqliteStore, Transaction, View};
+use lovebird_storage::{Disk, RealDisk};
 use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{Cluster, LONG, steady, until};
+use lovebird_tests::own_process;
+use lovebird_tests::services::fragile::assert_skipped;
 
 #[derive(Clone, Default)]
 pub struct Sql {
@@ -114,4 +118,47 @@ async fn large_replies_leave_the_store_although_their_commands_are_small() {
         copy.query_row("SELECT sum(length(note)) FROM lovebird_notes", [], |row| row.get(0)).unwrap();
     assert!(kept < 2_000_000, "{kept} bytes");
     cluster.kill_all().await;
+}
+
+#[test]
+#[ignore = "slow"]
+fn endless_commands_in_several_shards_at_once_leave_the_floor() {
+    const SHARDS: u32 = 4;
+    const DISK_BYTES: u64 = 128 << 20;
+    const ENDLESS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) \
+                           INSERT INTO other SELECT zeroblob(100000) FROM n";
+    own_process::with_own_mounts(|| {
+        let disk = tempfile::tempdir().unwrap();
+        let options = ["-t", "tmpfs", "-o", &format!("size={DISK_BYTES}"), "tmpfs"];
+        assert!(Command::new("mount").args(options).arg(disk.path()).status().unwrap().success());
+        let mut least_free = u64::MAX;
+        tokio::runtime::Runtime::new().unwrap().block_on(async {
+            let mut cluster = Cluster::new(1, |_| OnDisk::new(Sql::default()))
+                .with_options(steady())
+                .on_machine(tempfile::tempdir_in(&disk).unwrap(), free_address, |_, builder| {
+                    builder
+                        .groups("shards", SHARDS, |_| OnDisk::new(Sql::default()))
+                        .failed_records(FailedRecords::skip().time_limit(LONG))
+                })
+                .started()
+                .await;
+            let groups = cluster.node(1).groups::<Service>("shards").await.unwrap();
+            let shards: Vec<_> = (0..SHARDS).map(|number| groups.group(number).with_timeout(LONG)).collect();
+            for shard in &shards {
+                assert_eq!(run(shard, "SELECT 'ready'").await, "ready");
+            }
+            let commands = shards.iter().map(|shard| shard.propose(ENDLESS.to_owned()));
+            let mut commands = std::pin::pin!(futures_util::future::join_all(commands));
+            let outcomes = loop {
+                least_free = least_free.min(RealDisk.free_bytes(disk.path()).unwrap());
+                if let Ok(outcomes) = tokio::time::timeout(Duration::from_millis(1), &mut commands).await {
+                    break outcomes;
+                }
+            };
+            outcomes.into_iter().for_each(|outcome| assert_skipped(&outcome.unwrap_err()));
+            cluster.shut_down(1).await;
+        });
+        assert!(Command::new("umount").arg("--lazy").arg(disk.path()).status().unwrap().success());
+        assert!(least_free > DISK_BYTES / 100, "only {least_free} bytes were free");
+    });
 }
