@@ -126,8 +126,7 @@ impl<S: Service> NodeBuilder<S> {
     ///
     /// Name the other nodes with [`NodeBuilder::member`] or [`NodeBuilder::join`]. Even without this node, a majority of the voters must be
     /// available. For example, if the cluster has three voters, the other two must run. The cluster gives up any data that was only on the
-    /// lost disk. So use this method only if the disk is lost for good. While a group would lose acknowledged records with that disk, the
-    /// node waits until an operator asks for the change.
+    /// lost disk. So use this method only if the disk is lost for good.
     pub fn replace(mut self) -> Self {
         self.settings.config.replaces = true;
         self

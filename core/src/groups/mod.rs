@@ -61,8 +61,6 @@ mod operating;
 mod arranging;
 mod deletion;
 mod revival;
-#[doc(hidden)]
-pub mod former_disk;
 mod survey;
 mod budgets;
 mod readiness;

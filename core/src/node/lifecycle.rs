@@ -30,7 +30,6 @@ use crate::audit::Auditor;
 use crate::client::{ClientOptions, NameClients};
 use crate::error::{GroupsError, StartError, Stopped};
 use crate::format::identity::{Identity, NodeId};
-use crate::groups::former_disk::wait_until_spare;
 use crate::groups::{self, Groups, Hosting, OpenStores, SharedParts};
 use crate::history::bookmarks::Bookmarks;
 use crate::history::{NodeHistory, ReplayPool};
@@ -116,14 +115,12 @@ impl UntypedNode {
                 stop.clone(),
             )));
             if formation.replaces() {
-                let first = self.first.clone();
-                let has_groups = self.groups.is_some();
-                self.life.tasks.add(runtime::spawn(async move {
-                    if has_groups {
-                        wait_until_spare(&first).await;
-                    }
-                    replace_lost_disk(first.consensus.clone(), first.peers.clone(), first.group).await;
-                }));
+                let group = self.first.group;
+                self.life.tasks.add(runtime::spawn(replace_lost_disk(
+                    consensus.clone(),
+                    peers.clone(),
+                    group,
+                )));
             }
             if let Some(groups) = &self.groups {
                 groups.start();

@@ -1,13 +1,15 @@
 //! Checks that the cluster can do without the former disk of a node. Once that disk is replaced, it can never return.
+//!
+//! A majority of a group's voters has each acknowledged record. So any half of the voters has all of them. If exactly half
+//! remain, the group has no majority, but the cluster revives it without a loss after the replacement.
 
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use lovebird_core::format::directory::DIRECTORY_GROUP;
-use lovebird_core::format::identity::NodeId;
-use lovebird_core::groups::former_disk::{groups_in_need, survives};
+use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::transport::{GroupsReport, GroupsRequest, Transport};
+use lovebird_core::ports::transport::{GroupsReport, GroupsRequest, ReplicaActivity, Role, Transport};
 
 use super::entrance::PATIENCE_MAX;
 use super::survey::{Answer, silence_max};
@@ -57,8 +59,31 @@ fn check_groups(reports: &[GroupsReport], own: NodeId) -> Result<(), String> {
     if !survives(reports, DIRECTORY_GROUP, &voting.map(|(id, _)| *id).collect(), false) {
         return Err("the directory of the groups has no majority without it".to_owned());
     }
-    match groups_in_need(reports, directory, own).first() {
-        Some(group) => Err(format!("the group {} has no majority without it", directory.label(*group))),
-        None => Ok(()),
+    for (group, placement) in &directory.placements {
+        let is_held = placement.replicas().any(|replica| replica.node == own);
+        if is_held && !survives(reports, *group, &placement.voting_nodes(), placement.is_settled) {
+            return Err(format!("the group {} has no majority without it", directory.label(*group)));
+        }
     }
+    Ok(())
+}
+
+/// Whether the replicas that run have all acknowledged records. Unless the group `is_settled`, its true voters may still
+/// differ from `voters`, so it must also have a leader.
+fn survives(reports: &[GroupsReport], group: GroupId, voters: &BTreeSet<NodeId>, is_settled: bool) -> bool {
+    let mut running = BTreeSet::new();
+    let mut has_leader = false;
+    for report in reports {
+        let Ok(place) = report.replicas.binary_search_by_key(&group, |replica| replica.group) else {
+            continue;
+        };
+        let replica = &report.replicas[place];
+        // Another empty node has a replica of the directory, too, but has never heard from a leader.
+        let counts = replica.role != Role::Learner || replica.leader.is_some();
+        if counts && !matches!(replica.activity, ReplicaActivity::Stopped(_)) {
+            running.insert(report.node);
+            has_leader |= replica.leader == Some(report.node);
+        }
+    }
+    2 * running.intersection(voters).count() >= voters.len() && (is_settled || has_leader)
 }

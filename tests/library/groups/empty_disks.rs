@@ -1,9 +1,8 @@
-//! Nodes start on empty disks, although their groups may need the former ones.
+//! Nodes that join automatically start on empty disks, although their groups may need the former ones.
 
 use std::time::Duration;
 
-use lovebird::{Change, Health, NodeId};
-use lovebird_core::node::formation::IfEmpty;
+use lovebird::{Health, NodeId};
 use lovebird_tests::in_memory::operator;
 use lovebird_tests::services::fragile::until_trouble;
 
@@ -29,28 +28,6 @@ async fn start_empty(cluster: &mut Cluster, ids: &[NodeId]) {
         cluster.restart(*id).await;
     }
     tokio::time::sleep(Duration::from_secs(10)).await;
-}
-
-/// An operator confirms that the former disk of a node is lost for good.
-pub(super) async fn confirm_loss(cluster: &Cluster, node: NodeId) {
-    let change = Change::Replace { old: node, node, address: cluster.address(node) };
-    // The reply waits for the groups, which cannot move without a majority.
-    let _ = tokio::time::timeout(Duration::from_secs(3), cluster.operator().change(change, None, drop)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_forgotten_order_to_replace_gives_up_no_disk_that_a_group_needs() {
-    let (mut cluster, lost) = after_loss(3, 1, 1).await;
-    cluster.joins_automatically = false;
-    let disk = cluster.disk(lost[0]).copy();
-    cluster.lose_disk(lost[0]);
-    cluster.start_again(lost[0], IfEmpty::Replace).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    until_trouble(&operator(&cluster, &lost), "does not replace its former disk").await;
-    cluster.kill(lost[0]).await;
-    cluster.put_disk(lost[0], disk);
-    cluster.restart(lost[0]).await;
-    write_to_all(&cluster.counts().await, 2).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -164,7 +164,6 @@ async fn a_cluster_that_has_lost_its_directory_does_not_start_its_names_again() 
     // The operator does not wait until a node is ready. So node 1 is left with the only copy of the directory.
     for id in [3, 2] {
         replace_disk(&mut cluster, id).await;
-        super::empty_disks::confirm_loss(&cluster, id).await;
         while !votes_in_group_0(&cluster, id) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }

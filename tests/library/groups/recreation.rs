@@ -19,7 +19,6 @@ async fn a_monotonic_handle_continues_in_the_new_log() {
     cluster.kill(holder).await;
     cluster.lose_disk(holder);
     cluster.start_again(holder, IfEmpty::Replace).await.unwrap();
-    super::empty_disks::confirm_loss(&cluster, holder).await;
     tokio::time::sleep(cluster.options.election * 20).await;
     cluster.operator().arrange(Arrangement::Recreate { group: FIRST }).await.unwrap();
     cluster.until_in_place().await;

@@ -8,7 +8,6 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::network::{Fault, Firewall, faulty_network};
 use lovebird_tests::services::fragile::{troubles, until_trouble};
 
-use super::empty_disks::confirm_loss;
 use super::support::{FIRST, Groups, counts, defining, with_counts, write_to_all};
 
 #[tokio::test(start_paused = true)]
@@ -63,7 +62,6 @@ async fn the_directory_continues_from_its_last_replica() {
     firewall.close();
     for id in [3, 2] {
         super::readiness::replace_disk(&mut cluster, id).await;
-        confirm_loss(&cluster, id).await;
         cluster.until("the new disk votes", || super::readiness::votes_in_group_0(&cluster, id)).await;
     }
     firewall.open();
@@ -127,7 +125,6 @@ async fn nodes_name_a_lost_majority_until_it_is_revived_and_do_not_call_it_lag()
     }
     for id in &holders[1..] {
         cluster.start_again(*id, IfEmpty::Replace).await.unwrap();
-        confirm_loss(&cluster, *id).await;
     }
     let operator = cluster.operator();
     until_trouble(&operator, &format!("`lovebird groups revive {}`", cluster.directory().label(FIRST))).await;

@@ -200,7 +200,7 @@ class Outages(unittest.TestCase):
         self.note_health()
         voters = cluster.tool("groups", "variables/0")["groups"][0]["voters"]
         self.lose_disks(*voters[1:], flags=["--replace"])
-        self.wait_for_line(voters[1], "lovebird groups revive")
+        self.wait_for_line(voters[0], "lovebird groups revive")
         self.assert_fires("LovebirdGroupWithoutLeader")
 
     def test_a_shard_has_no_running_replica(self):

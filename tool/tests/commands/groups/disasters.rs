@@ -224,15 +224,6 @@ fn a_revival_keeps_the_nodes_that_run_on_new_disks() {
     }
     for id in [2, 3] {
         nodes.runtime.block_on(nodes.cluster.start_again(id, IfEmpty::Replace)).unwrap();
-        // The group needs this disk, so an operator must confirm its loss. The command times out, because it waits for the group.
-        until("the new disk votes", || {
-            eprintln!(
-                "{}",
-                nodes.tool(&format!("replace {id} {id}={} --patience 2", nodes.cluster.address(id))).err
-            );
-            let status = nodes.cluster.node(id).status();
-            (status.role != lovebird::Role::Learner && !status.is_joint()).then_some(())
-        });
     }
     until("the list names the way out", || {
         nodes.tool("groups").out.contains("Most voters of orders/0").then_some(())
