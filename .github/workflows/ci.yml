@@ -36,6 +36,16 @@ jobs:
       - if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
         run: .ci/run full
 
+  # Fresh seeds of the mixed world, on all cores. A failure prints the command that repeats it.
+  search:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    container: rust:1.95
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo sim-sweep world --seconds 3600 --keep-going
+
   # The tests need Linux, so this job only builds, and starts two programs.
   macos:
     runs-on: macos-latest

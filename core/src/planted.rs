@@ -266,6 +266,24 @@ bugs! {
     TrustWholeLease = "trust-whole-lease",
     /// A follower that has waived a lease keeps none for the rest of the term, even if the leader returns.
     WaiveForGood = "waive-for-good",
+    /// A node does not tell a backup of a skip at a risk. So an archive keeps the command that the skip has undone.
+    HideRiskySkip = "hide-risky-skip",
+    /// The hold of a failing archive neither yields nor ends, and fills the disks.
+    HoldForEver = "hold-for-ever",
+    /// An archiver deletes the unfinished base of another one.
+    DeleteForeignBase = "delete-foreign-base",
+    /// No restore point has an earlier time than the one before it, even after a clock has jumped back.
+    KeepJumpedTime = "keep-jumped-time",
+    /// A restore takes a new, empty cluster for the successor of one with the same name.
+    TrustClusterName = "trust-cluster-name",
+    /// Each small snapshot may use the last free bytes of a disk.
+    ExemptSmallSnapshots = "exempt-small-snapshots",
+    /// A leader relies on its own election timeout for its lease, although a follower may have a shorter one. Breaks 9.
+    TrustOwnTimeout = "trust-own-timeout",
+    /// A node on an empty mount point gives up its former disk, although a shard needs it.
+    ReplaceNeededDisk = "replace-needed-disk",
+    /// A client sends a command before the version that it needs, to a leader whose build cannot tell. Breaks 6.
+    SendBeforeVersion = "send-before-version",
 }
 
 #[cfg(not(feature = "planted"))]

@@ -87,8 +87,8 @@
 //! *Reads*: each answer comes with a log index, and matches the state at this log index. The log index must not be too low. The lower limit
 //! depends on the kind of read:
 //!
-//! - for a linearizable read: the highest log index that any client had seen before the read began. If no clock drifts, a read by lease has
-//!   the same limit;
+//! - for a linearizable read: the highest log index that any client had seen before the read began. If no clock drifts by more than 5 %,
+//!   a read by lease has the same limit;
 //! - for a read that names a log index: this log index;
 //! - for a read through a monotonic handle: the highest log index that this handle has seen or has got from another handle.
 //!
@@ -141,8 +141,18 @@
 //!
 //! With the option `--marks`, nodes crash and links are cut exactly at `sometimes!` marks (`plan::MarkFault`).
 //!
-//! The module `disasters` has runs of another kind, with repairs, rescues, restores, slow worlds, states on disk and jobs. It lists its own
-//! rules and gaps.
+//! # The mixed world
+//!
+//! A plan may have a *script* of features and incidents, which `docs/mixed-world.md` describes. It runs on the same cluster, beside the
+//! timed faults, and reports to the same checker.
+//!
+//! | module | content |
+//! |---|---|
+//! | `script` | draws a whole run from one seed, and counts the pairs that have met |
+//! | `faults` | the incidents, a file each |
+//! | `operator` | follows the advice of the nodes, and runs backups, archivers and rescues |
+//! | `workload/diary`, `workload/jobs` | the library's own workloads |
+//! | `check/lives`, `check/archive`, `check/skips`, `check/repairs` | the invariants across forks of the history |
 //!
 //! # Determinism
 //!
@@ -195,6 +205,8 @@
 //!
 //! # What is missing
 //!
+//! These limits hold for plans without a script.
+//!
 //! - **Members** never change in a plan that damages disks. If a plan destroys the data of a node, this node does not serve again in this
 //!   run. No node changes its address, and there are always at least three voters. A plan that changes members loses one disk at a time.
 //! - **A node with a damaged disk** does not lose power before it has opened its log. When the node opens the log, it writes and syncs a
@@ -244,7 +256,11 @@ pub mod run;
 #[cfg(madsim)]
 mod shipped;
 #[cfg(madsim)]
-mod disasters;
+mod script;
+#[cfg(madsim)]
+mod faults;
+#[cfg(madsim)]
+mod operator;
 #[cfg(madsim)]
 pub mod command;
 

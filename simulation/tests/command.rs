@@ -63,41 +63,6 @@ fn groups_move_and_sleep_and_are_written_forward() {
     }
 }
 
-/// Runs some seeds twice. Both runs must have the same events, and count something of each of the `kinds`.
-fn assert_repeats(command: &str, seeds: &str, kinds: &[&str]) {
-    let [first, second] = [(); 2].map(|()| {
-        let output = sim(&[command, "--seeds", seeds, "--from", "1", "--jobs", "1", "--events"]);
-        let text = printed(&output);
-        assert!(output.status.success(), "{text}");
-        text.lines().filter(|line| !line.ends_with("of one core")).map(str::to_owned).collect::<Vec<_>>()
-    });
-    assert_eq!(first.iter().zip(&second).find(|(first, second)| first != second), None);
-    for counted in kinds {
-        assert!(first.iter().any(|line| line.ends_with(counted)), "no {counted}");
-    }
-}
-
-#[test]
-fn runs_with_stores_repeat_exactly_and_import_images() {
-    let kinds =
-        ["imported images", "ahead of its checkpoint", "commands that roll back", "repeated keys", "outputs"];
-    assert_repeats("stores", "6", &kinds);
-}
-
-#[test]
-fn run_with_a_job_repeats_exactly() {
-    assert_repeats(
-        "jobs",
-        "1",
-        &["windows", "late clicks", "reads of the job", "steps of the table", "a source's topic"],
-    );
-}
-
-#[test]
-fn run_with_an_archive_repeats_exactly() {
-    assert_repeats("archives", "1", &["points", "bases", "restores"]);
-}
-
 #[test]
 fn invalid_argument_is_reported() {
     let output = sim(&["replay", "1", "--scenario", "nothing"]);

@@ -17,3 +17,4 @@ mod shipped;
 mod reports;
 mod till;
 mod table;
+mod world;

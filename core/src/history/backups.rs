@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::collections::SmallMap;
 use crate::format::identity::GroupId;
+use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant, Signal, lock};
 use crate::ports::transport::backups::{BackupHold, HOLD_TIME};
 
@@ -62,7 +63,7 @@ impl Backups {
     }
 
     pub(super) fn are_yielding(&self) -> bool {
-        self.are_yielding.load(Ordering::Relaxed)
+        self.are_yielding.load(Ordering::Relaxed) && !planted::is(Bug::HoldForEver)
     }
 
     /// Begins the delay of a cut. A repeated call does not prolong it.

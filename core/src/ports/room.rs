@@ -26,6 +26,7 @@ use std::sync::{Arc, Mutex};
 use super::runtime::lock;
 use super::store_folders::{Scratch, StoreFolders};
 use crate::format::identity::GroupId;
+use crate::planted::{self, Bug};
 
 const FLOOR_BYTES_MAX: u64 = 64 << 20;
 const FLOORS_PER_DISK: u64 = 50;
@@ -95,6 +96,7 @@ impl Purpose {
         let is_small = job_bytes <= floor / 4;
         match self {
             Purpose::Copy => 4 * floor,
+            _ if is_small && planted::is(Bug::ExemptSmallSnapshots) => 0,
             Purpose::Upkeep if is_small => floor - floor / 4,
             Purpose::Checkpoint if is_small => floor / 4,
             Purpose::Upkeep | Purpose::Checkpoint => floor,

@@ -84,7 +84,8 @@ impl ConsensusConfig {
 
     fn read_lease(&self) -> Duration {
         let leases = if self.has_fast_failover { SHORT_LEASES_PER_ELECTION } else { 1 };
-        LEASE_MAX.min(self.election / leases)
+        let lease = self.election / leases;
+        if planted::is(Bug::TrustOwnTimeout) { lease } else { LEASE_MAX.min(lease) }
     }
 
     fn to_raft(self, cluster: String) -> Result<Config, StartError> {

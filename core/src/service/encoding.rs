@@ -21,6 +21,7 @@ use super::text::describe_decoded;
 use crate::format::codec::probe::unfit_part;
 use crate::format::codec::{Bincode, Codec, CodecError, Data, Encoding, UnfitState, cbor, unfit};
 use crate::format::reply::Reply;
+use crate::planted::{self, Bug};
 
 /// Encodes and decodes the values of the service `S`.
 #[derive(Debug)]
@@ -95,7 +96,7 @@ impl<S: Service> Values<S> {
     /// The version that a proposal needs, if its bytes may not state it, and otherwise 1. The sender must see that version in force.
     #[inline]
     pub fn unstated_version(proposal: &S::Proposal) -> u32 {
-        if !Self::HAS_UNSTATED_VERSIONS {
+        if !Self::HAS_UNSTATED_VERSIONS || planted::is(Bug::SendBeforeVersion) {
             return 1;
         }
         // Under this build's newest version, the leader knows all that this build knows. So it can judge a panic, or a need beyond.

@@ -23,6 +23,11 @@ mod groups;
 mod history;
 mod feeds;
 mod shipped;
+mod notes;
+pub(crate) mod lives;
+pub(crate) mod skips;
+pub(crate) mod repairs;
+pub(crate) mod archive;
 #[cfg(test)]
 mod tests;
 

@@ -19,6 +19,13 @@ pub(super) struct KnownVersions {
     hold: Option<u32>,
 }
 
+impl KnownVersions {
+    /// Keeps only what the requests allow, because they may still reach the next cluster.
+    pub(super) fn forget_cluster(&mut self) {
+        *self = KnownVersions { allowed: self.allowed, ..KnownVersions::default() };
+    }
+}
+
 impl State {
     /// Records that a version is in force on a node.
     pub(super) fn on_version(&mut self, node: u64, version: u32) {

@@ -66,7 +66,7 @@ struct Shared<S: Subject> {
     numbers: AtomicU64,
     keys: AtomicU64,
     keys_may_expire: bool,
-    /// Whether all clocks run at the right rate. If a clock drifts, reads by lease have no guarantee.
+    /// Whether all clocks run at nearly the right rate. Otherwise, reads by lease have no guarantee.
     clocks_are_right: bool,
 }
 
@@ -166,7 +166,7 @@ impl<S: Subject> Shared<S> {
             numbers: AtomicU64::new(0),
             keys: AtomicU64::new(1),
             keys_may_expire: plan.has_clock_jump(),
-            clocks_are_right: !plan.has_drift(),
+            clocks_are_right: plan.keeps_leases(),
         })
     }
 

@@ -43,7 +43,7 @@ impl Cluster {
             Fault::BadNetwork { .. } => self.bad_network(fault),
             Fault::Drift { node, ppm } => self.with_clock(*node, |clocks, id| clocks.set_drift(id, *ppm)),
             Fault::ClockJump { node, ahead_ms } => {
-                self.with_clock(*node, |clocks, id| clocks.set_wall_error(id, ahead_ms * 1_000_000));
+                self.with_clock(*node, |_, id| self.env.world.clocks.set_error(id, *ahead_ms));
             }
             Fault::SlowDisk { node, sync_ms } => {
                 self.with_state(*node, |state| state.syncs.set(latency(*sync_ms)));
@@ -172,7 +172,7 @@ impl Cluster {
         }
     }
 
-    fn pause(&self, node: u64, for_ms: u64) {
+    pub(crate) fn pause(&self, node: u64, for_ms: u64) {
         let id = self.machines[&node].simulated;
         if Handle::current().is_exit(id) {
             return;
@@ -251,7 +251,7 @@ impl Cluster {
         self.stop_operators();
         for node in self.ids() {
             self.with_clock(node, |clocks, id| clocks.set_drift(id, 0));
-            self.with_clock(node, |clocks, id| clocks.set_wall_error(id, 0));
+            self.with_clock(node, |_, id| self.env.world.clocks.set_error(id, 0));
             Handle::current().resume(self.machines[&node].simulated);
             let state = &self.machines[&node];
             state.syncs.set(Latency::default());

@@ -107,8 +107,11 @@ impl Cluster {
                 if let Some(reason) = status.activity.failure()
                     && !(reason.contains("needs an upgrade") && self.has_moved_away(status.group, id))
                 {
-                    let message = format!("the replica on node {id} stopped by itself: {reason}");
-                    self.env.checker.of_group(status.group).violation(Invariant::NoUnexpectedStop, message);
+                    let message = format!(
+                        "group {}: the replica on node {id} stopped by itself: {reason}",
+                        status.group
+                    );
+                    self.env.checker.violation(Invariant::NoUnexpectedStop, message);
                 }
             }
         }
@@ -149,7 +152,10 @@ impl Cluster {
             ..Placement::default()
         };
         self.has_members(DIRECTORY_GROUP, &own).map_err(|text| (DIRECTORY_GROUP, text))?;
-        for group in groups.ids().chain(self.env.feeds.iter().flat_map(|feeds| feeds.ids.clone())) {
+        let mut expected: BTreeSet<GroupId> = groups.ids().collect();
+        expected.extend(self.env.feeds.iter().flat_map(|feeds| feeds.ids.clone()));
+        expected.extend(directory.placements.keys().filter(|_| self.env.has_diaries));
+        for group in expected {
             let replicas = groups.replicas.filter(|_| groups.ids().contains(&group));
             let wanted = own.voters.len().min(replicas.map_or(usize::MAX, |replicas| replicas as usize));
             let Some(placement) = directory.placements.get(&group) else {

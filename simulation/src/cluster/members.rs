@@ -23,7 +23,7 @@ use crate::service::Build;
 pub(crate) const OPERATOR: u64 = 99;
 
 /// Minimum number of voters. The simulator skips each request that would leave fewer voters than this.
-const VOTERS_MIN: usize = 3;
+pub(super) const VOTERS_MIN: usize = 3;
 
 /// Timeout for setting or releasing a hold.
 const HOLD_TIMEOUT_MS: u64 = 5000;
@@ -42,7 +42,7 @@ impl Cluster {
 
     /// Returns `true` if a majority of the voters has the same membership version as this leader. In the middle of a membership change,
     /// returns `false`.
-    fn is_agreed(&self, status: &Status) -> bool {
+    pub(super) fn is_agreed(&self, status: &Status) -> bool {
         let voters = status.voters();
         let agrees = |id: &u64| self.replica(*id).is_some_and(|r| r.node.status().version == status.version);
         !status.is_joint() && 2 * voters.iter().filter(|id| agrees(id)).count() > voters.len()
@@ -136,7 +136,7 @@ impl Cluster {
         }
         let state = machine;
         let formed = state.running().as_ref().is_some_and(|r| r.log.state().committed.is_some());
-        if formed && !state.may_stop() && self.groups_survive_a_loss() {
+        if formed && !state.may_stop() && self.groups_survive_a_loss() && self.may_give_up(node) {
             self.kill(node, Crash::Process);
             state.take_new_disk(IfEmpty::Replace);
         }
@@ -225,7 +225,7 @@ impl Cluster {
                 (Change::Replace { old, node, address: address(node) }, old, Some(node))
             }
         };
-        let status = self.leader_status()?;
+        let status = self.leader_status().filter(|_| self.may_give_up(gone))?;
         let mut voters: BTreeSet<u64> = status.voters();
         if voters.remove(&gone) {
             voters.extend(added);
@@ -256,8 +256,16 @@ impl Cluster {
 impl NodeState {
     /// Gives the node an empty disk, and resets the state that belonged to the old disk. The node's process must have ended before this
     /// call.
-    fn take_new_disk(&self, if_empty: IfEmpty) {
+    pub(crate) fn take_new_disk(&self, if_empty: IfEmpty) {
         self.machine.replace_disk();
+        self.data_lost.store(false, Ordering::Relaxed);
+        crate::workload::diary::forget_bad_pages(&self.path);
+        self.forget_cluster(if_empty);
+    }
+
+    /// Resets the state that belonged to the node's place in its cluster.
+    pub(super) fn forget_cluster(&self, if_empty: IfEmpty) {
+        self.has_lost_writes.store(true, Ordering::Relaxed);
         *lock(&self.if_empty) = if_empty;
         self.term.store(0, Ordering::Relaxed);
         self.removed.store(false, Ordering::Relaxed);

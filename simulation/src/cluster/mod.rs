@@ -3,7 +3,11 @@
 mod software;
 mod node_state;
 mod node_settings;
+pub(crate) mod features;
 mod node_process;
+mod hands;
+mod budget;
+pub(crate) mod copies;
 mod faults;
 pub(crate) mod marks;
 mod members;
@@ -12,8 +16,8 @@ mod forged_vote;
 mod voter_restart;
 pub(crate) mod groups;
 
-use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use lovebird::host::AnyNode;
@@ -23,7 +27,7 @@ use lovebird_core::ports::access::{Caller, CallerRole};
 use lovebird_core::ports::log_store::LogStore;
 use lovebird_core::ports::runtime;
 use lovebird_core::service::NoService;
-use lovebird_storage::{GroupFiles, Log};
+use lovebird_storage::{Disk, GroupFiles, Log};
 use lovebird_transport::MemoryNetwork;
 use madsim::runtime::{Handle, NodeHandle};
 use tokio::sync::mpsc;
@@ -32,7 +36,7 @@ use crate::check::Checker;
 pub(crate) use crate::cluster::members::OPERATOR;
 use crate::feeds::Setup;
 use crate::lock;
-use crate::plan::{Fault, Groups, Plan, Request, Target};
+use crate::plan::{Fault, Feature, Groups, Plan, Request, Target};
 use crate::service::Build;
 use crate::trace::{EventKind, Transition};
 pub(crate) use crate::world::address;
@@ -40,7 +44,9 @@ use crate::world::network::Links;
 use crate::world::sync_latency::SyncEvent;
 use crate::world::{Crash, Machine, World};
 pub use crate::world::{network, sync_latency};
-use node_state::NodeState;
+pub(crate) use budget::Claim;
+pub(crate) use hands::DOWNTIME;
+pub(crate) use node_state::NodeState;
 pub(crate) use software::{Releases, Software};
 
 /// The nodes and the network between them. The run's main task owns the cluster.
@@ -53,6 +59,7 @@ pub(crate) struct Cluster {
     machines: BTreeMap<u64, Arc<NodeState>>,
     /// The machine of the operators, if the plan has any.
     operator: Option<NodeHandle>,
+    budget: tokio::sync::Mutex<()>,
 }
 
 /// Data that all nodes share.
@@ -73,6 +80,11 @@ struct Environment {
     zones: Vec<Vec<u64>>,
     feeds: Option<Setup>,
     checker: Checker,
+    has_script: bool,
+    has_diaries: bool,
+    features: BTreeSet<Feature>,
+    /// Whether the cluster has begun with a rescue or a restore, and not with its initial members.
+    is_forked: AtomicBool,
 }
 
 impl Environment {
@@ -92,7 +104,7 @@ pub(crate) struct Replica {
     pub(crate) log: Arc<dyn LogStore>,
     /// The log that all groups of the node share.
     shared_log: Log,
-    stores: Arc<GroupFiles>,
+    pub(crate) stores: Arc<GroupFiles>,
 }
 
 /// Ends the processes of machines that have lost power.
@@ -132,7 +144,8 @@ impl Cluster {
         let links = if plan.has_small_windows() { Links::with_small_windows() } else { Links::new() };
         let world = World::new(links);
         certify(&world.network, plan);
-        let changes = plan.has_changes();
+        let script = plan.script();
+        let changes = plan.has_changes() || script.is_some();
         let contacts = if changes { plan.all_nodes().into_iter().collect() } else { Vec::new() };
         let env = Arc::new(Environment {
             seed,
@@ -145,14 +158,19 @@ impl Cluster {
             zones: plan.zones(),
             feeds,
             checker,
+            has_script: script.is_some(),
+            has_diaries: plan.has_diaries(),
+            features: script.unwrap_or_default().features,
+            is_forked: AtomicBool::new(false),
         });
         let machines = plan
             .all_nodes()
             .into_iter()
             .map(|id| {
                 let is_initial = id <= nodes;
-                let state =
-                    Arc::new(NodeState::new(Machine::new(&env.world, id, "/data".into()), is_initial));
+                // A rescue names the directories of all machines at once.
+                let path = if env.has_diaries { format!("/data-{id}") } else { "/data".to_owned() };
+                let state = Arc::new(NodeState::new(Machine::new(&env.world, id, path.into()), is_initial));
                 if plan.has_builds() && is_initial {
                     state.deploy(Build::Older);
                 }
@@ -165,7 +183,14 @@ impl Cluster {
             .then(|| Handle::current().create_node().name(address(members::OPERATOR)).build());
         let mut client_addresses = plan.client_addresses();
         client_addresses.extend(operator.iter().map(|_| members::OPERATOR));
-        let cluster = Arc::new(Cluster { env, client_addresses, power_losses, machines, operator });
+        let cluster = Arc::new(Cluster {
+            env,
+            client_addresses,
+            power_losses,
+            machines,
+            operator,
+            budget: Default::default(),
+        });
         (1..=nodes).for_each(|id| cluster.restart(id));
         runtime::spawn(reap(Arc::downgrade(&cluster), receiver));
         cluster
@@ -180,6 +205,14 @@ impl Cluster {
     ) -> Client<NoService> {
         let options = ClientOptions { group, ..ClientOptions::default() };
         Client::over_with(&self.env.world.transport(from), nodes.into_iter().map(address), options)
+    }
+
+    pub(crate) fn checker(&self) -> &Checker {
+        &self.env.checker
+    }
+
+    pub(crate) fn has_diaries(&self) -> bool {
+        self.env.has_diaries
     }
 
     /// The network, for tasks that have no access to the cluster.
@@ -210,7 +243,7 @@ impl Cluster {
         self.machines.iter().filter_map(|(id, machine)| Some((*id, machine.running().clone()?))).collect()
     }
 
-    fn replica(&self, id: u64) -> Option<Replica> {
+    pub(crate) fn replica(&self, id: u64) -> Option<Replica> {
         self.machines.get(&id)?.running().clone()
     }
 
@@ -257,12 +290,13 @@ impl Cluster {
     }
 
     /// Stops a node immediately.
-    fn kill(&self, id: u64, crash: Crash<'_>) {
+    pub(crate) fn kill(&self, id: u64, crash: Crash<'_>) {
         let Some(machine) = self.machines.get(&id) else { return };
         if !machine.is_up() {
             return;
         }
         self.env.checker.on_lifecycle(id, machine.run(), Transition::Killed, String::new);
+        machine.has_lost_writes.fetch_or(matches!(crash, Crash::Machine(_)), Ordering::Relaxed);
         // If a disk is damaged, the machine must not lose power before the node has opened the disk. When the node opens the disk, it
         // writes and syncs a proof that the last frame is damaged. If power failed before that, the damage would look like a torn write.
         machine.crash(if machine.has_undetected_damage() { Crash::Process } else { crash });
@@ -271,7 +305,7 @@ impl Cluster {
     }
 
     /// Starts a node that does not run, or that has stopped by itself.
-    fn restart(&self, id: u64) {
+    pub(crate) fn restart(&self, id: u64) {
         let Some(machine) = self.machines.get(&id).filter(|machine| machine.exists.load(Ordering::Relaxed))
         else {
             return;
@@ -280,7 +314,12 @@ impl Cluster {
             // The node may have stopped because a sync failed. In this case, the unsynced data is lost when the process ends.
             self.kill(id, Crash::Machine(&mut || false));
         }
-        if !machine.is_up() {
+        if !machine.is_up() && machine.downtimes.load(Ordering::Relaxed) == 0 {
+            if self.env.features.contains(&Feature::SizedDisks)
+                && machine.disk.size_bytes(&machine.path).is_none()
+            {
+                machine.disk.set_size(Some(features::DISK_BYTES));
+            }
             machine.is_dismissed.store(false, Ordering::Relaxed);
             // Disk faults are planned for one run of the node, and this run has ended.
             machine.ended.store(false, Ordering::Relaxed);

@@ -47,14 +47,23 @@ async fn run_node(env: &Arc<Environment>, state: &Arc<NodeState>) -> Option<Repl
                 };
             let Some(reason) = reason else { return Some(replica) };
             env.checker.on_lifecycle(id, run, Transition::Stopped, || reason.to_string());
+            *lock(&state.message) = reason.to_string();
             let removed = matches!(reason, Stopped::Removed(_) | Stopped::Refused(_));
-            if !state.is_removed(removed) && !state.may_stop() && !state.is_outdated(&reason, env) {
+            // An empty node that joins by itself leaves it to its supervisor to try again.
+            let is_deserted = replica.log.state().last.is_none()
+                && reason.to_string().contains("began to join no longer answers");
+            if !state.is_removed(removed)
+                && !state.may_stop()
+                && !state.is_outdated(&reason, env)
+                && !is_deserted
+            {
                 let message = format!("node {id} stopped by itself in run {run}: {reason}");
                 env.checker.violation(Invariant::NoUnexpectedStop, message);
             }
         }
         Err(error) => {
             env.checker.on_lifecycle(id, run, Transition::Refused, || error.to_string());
+            *lock(&state.message) = error.to_string();
             let removed =
                 matches!(error, StartError::Removed { .. } | StartError::Stopped(Stopped::Removed(_)));
             let outdated = matches!(&error, StartError::Stopped(reason) if state.is_outdated(reason, env));
@@ -120,7 +129,8 @@ async fn start(env: &Arc<Environment>, state: &Arc<NodeState>, run: u64) -> Resu
         match state.machine.host(config, program, log, Arc::new(observer)).start().await {
             Ok(_) => return Ok(state.running().clone().expect("the node has listened")),
             // A node with an empty disk needs an answer from another node. Its supervisor keeps trying.
-            Err(StartError::NoContact { .. }) => {
+            // But after damage, the operator reads this error.
+            Err(StartError::NoContact { .. }) if !(env.has_script && state.is_damaged()) => {
                 lovebird_core::sometimes!("a node with an empty disk reaches no other node, and tries again");
             }
             Err(error) => return Err(error),

@@ -44,12 +44,15 @@ pub(super) fn config(env: &Environment, state: &NodeState, run: u64) -> Config {
     config.replaces =
         if_empty == IfEmpty::Replace && !(rng.coin_flip() && unobserved(|| has_entries(env, state, run)));
     // If the plan removes members, all initial members may be gone. A node with a new disk then needs other contacts.
-    let needs_contacts = if_empty == IfEmpty::Wait || (config.replaces && env.removes_members);
+    let needs_contacts = if_empty == IfEmpty::Wait
+        || (config.replaces && env.removes_members)
+        || env.is_forked.load(Ordering::Relaxed);
     if needs_contacts || !env.members.contains_key(&state.id) {
         config.join = env.contacts.iter().filter(|id| **id != state.id).map(|id| address(*id)).collect();
     } else {
         config.members = env.members.clone();
     }
+    super::features::apply(&mut config, env, state, run);
     config
 }
 
@@ -59,7 +62,7 @@ fn has_fast_failover(seed: u64, node: u64, run: u64) -> bool {
 }
 
 /// Whether the first group's log has entries. This opens a copy of the disk, so that it changes nothing.
-fn has_entries(env: &Environment, state: &NodeState, run: u64) -> bool {
+pub(super) fn has_entries(env: &Environment, state: &NodeState, run: u64) -> bool {
     let copy = Arc::new(state.disk.copy());
     let opened = Log::open_manual(copy, &state.path.join("log"), &log_options(env, state.id, run), || ());
     opened.is_ok_and(|(log, _writer)| log.group(0).state().last.is_some())
@@ -68,7 +71,7 @@ fn has_entries(env: &Environment, state: &NodeState, run: u64) -> bool {
 pub(super) fn log_options(env: &Environment, node: u64, run: u64) -> LogOptions {
     LogOptions {
         segment_bytes: (64 << 10) / limit_divisor(env),
-        cache_bytes: 16 << 10,
+        cache_bytes: if env.has_diaries { 1 << 10 } else { 16 << 10 },
         prepare: prepare(env.seed, node, run),
         ..LogOptions::default()
     }

@@ -14,7 +14,7 @@ use crate::plan::UnsyncedData;
 use crate::service::{self, Build};
 use crate::world::Machine;
 
-pub(super) struct NodeState {
+pub(crate) struct NodeState {
     pub(super) machine: Arc<Machine>,
     pub(super) runs: AtomicU64,
     /// Whether the node's machine exists already.
@@ -46,6 +46,12 @@ pub(super) struct NodeState {
     pub(super) build: Mutex<Build>,
     /// Whether the node has ever run the newer build.
     pub(super) was_newer: AtomicBool,
+    /// The message with which the node has last stopped by itself, or refused to start.
+    pub(super) message: Mutex<String>,
+    /// The number of incidents that keep the node from starting.
+    pub(super) downtimes: AtomicU64,
+    /// Whether the machine may ever have lost a write, even one that it had not synced.
+    pub(super) has_lost_writes: AtomicBool,
     pub(super) running: Mutex<Option<Replica>>,
 }
 
@@ -84,11 +90,15 @@ impl NodeState {
             restart_signal: Notify::new(),
             build: Mutex::default(),
             was_newer: AtomicBool::new(false),
+            message: Mutex::default(),
+            downtimes: AtomicU64::new(0),
+            has_lost_writes: AtomicBool::new(false),
             running: Mutex::default(),
         }
     }
 
-    pub(super) fn expect_disk_fault(&self) {
+    pub(crate) fn expect_disk_fault(&self) {
+        self.has_lost_writes.store(true, Ordering::Relaxed);
         self.has_disk_fault.store(true, Ordering::Relaxed);
     }
 
@@ -120,9 +130,12 @@ impl NodeState {
         may_be && !env.checker.is_held_at(env.older_version()) && matches!(reason, Stopped::Outdated(_))
     }
 
+    /// Whether a fault of the disk, and not its content, may have stopped the node.
+    pub(crate) fn has_failing_disk(&self) -> bool {
+        self.has_disk_fault.load(Ordering::Relaxed) || self.full.load(Ordering::Relaxed)
+    }
+
     pub(super) fn may_stop(&self) -> bool {
-        [&self.has_disk_fault, &self.full, &self.data_lost]
-            .iter()
-            .any(|reason| reason.load(Ordering::Relaxed))
+        self.has_failing_disk() || self.is_damaged()
     }
 }

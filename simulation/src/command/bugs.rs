@@ -10,12 +10,11 @@ use lovebird_core::planted::Bug;
 
 use super::selector::generate_plan;
 use super::shrink::{minimize, size};
-use super::subprocess::{RunOptions, Until, cores, in_parallel, run_in_subprocess, run_story_in_subprocess};
+use super::subprocess::{RunOptions, Until, cores, in_parallel, run_in_subprocess};
 use super::{Failure, PlanKind, Verdict};
 use crate::check::{Invariant, Violation};
-use crate::disasters::Kind;
 use crate::plan::Plan;
-use crate::run::{Scenario, scenario_of_seed};
+use crate::run::Scenario;
 
 /// The command may search for the same bug several times. Each search uses the seeds of the previous search plus this number.
 const SEED_STRIDE: u64 = 10_000;
@@ -56,19 +55,28 @@ const WITH_FEEDS: &[Bug] = &[
 ];
 
 /// Bugs that show only with a state on disk, in a repair, in a restore or at a failed record. Each comes with
-/// the story that searches for it, and the promise that it breaks.
-const IN_STORIES: &[(Bug, Kind, Invariant)] = &[
-    (Bug::PositionOutsideTransaction, Kind::Stores, Invariant::Once),
-    (Bug::PurgeBeyondSyncedStore, Kind::Stores, Invariant::AcknowledgedIsKept),
-    (Bug::SkipByMajority, Kind::Poison, Invariant::AcknowledgedIsKept),
-    (Bug::HalfAnImport, Kind::Stores, Invariant::AcknowledgedIsKept),
-    (Bug::CutInOneRound, Kind::Archives, Invariant::Linearizable),
-    (Bug::NewSeedForRestoredRecords, Kind::Archives, Invariant::EqualStates),
-    (Bug::ForgetLease, Kind::Failover, Invariant::Linearizable),
-    (Bug::TrustWholeLease, Kind::Failover, Invariant::Linearizable),
-    (Bug::WaiveForGood, Kind::Failover, Invariant::Linearizable),
-    (Bug::ForgetEmptied, Kind::Disasters, Invariant::Liveness),
-    (Bug::IgnoreRepairRequest, Kind::Disasters, Invariant::Liveness),
+/// the preset that searches for it.
+const IN_PRESETS: &[(Bug, &str)] = &[
+    (Bug::PositionOutsideTransaction, "world-stores"),
+    (Bug::PurgeBeyondSyncedStore, "world-stores"),
+    (Bug::SkipByMajority, "world-poison"),
+    (Bug::HalfAnImport, "world-stores"),
+    (Bug::CutInOneRound, "world-archives"),
+    (Bug::NewSeedForRestoredRecords, "world-archives"),
+    (Bug::ForgetLease, "world-failover"),
+    (Bug::TrustWholeLease, "world-failover"),
+    (Bug::WaiveForGood, "world-failover"),
+    (Bug::ForgetEmptied, "world-disasters"),
+    (Bug::IgnoreRepairRequest, "world-disasters"),
+    (Bug::HideRiskySkip, "world"),
+    (Bug::HoldForEver, "world"),
+    (Bug::DeleteForeignBase, "world"),
+    (Bug::KeepJumpedTime, "world"),
+    (Bug::TrustClusterName, "world"),
+    (Bug::ExemptSmallSnapshots, "world"),
+    (Bug::TrustOwnTimeout, "world"),
+    (Bug::ReplaceNeededDisk, "world"),
+    (Bug::SendBeforeVersion, "world"),
 ];
 
 #[derive(Args, Clone, Debug)]
@@ -108,9 +116,8 @@ pub(super) fn by_name(name: &str) -> Result<Bug, Failure> {
 /// The result of a search.
 struct Search {
     bug: Bug,
-    /// The number of seeds that were tried, the plan that found the bug, and the violation. `None` if the bug was not found. A story
-    /// has no plan.
-    found: Option<(u64, Option<Plan>, Violation)>,
+    /// The number of seeds that were tried, the plan that found the bug, and the violation. `None` if the bug was not found.
+    found: Option<(u64, Plan, Violation)>,
 }
 
 fn run_options(bug: Bug) -> RunOptions {
@@ -120,26 +127,19 @@ fn run_options(bug: Bug) -> RunOptions {
 fn search(scenarios: &[Scenario], bug: Bug, sample: u64, seeds: u64) -> Result<Search, Failure> {
     for tried in 1..=seeds {
         let seed = sample * SEED_STRIDE + tried;
-        if let Some(&(_, kind, invariant)) = IN_STORIES.iter().find(|(other, ..)| *other == bug) {
-            let Some(message) = run_story_in_subprocess(kind, seed, Some(bug.name()))?.0.broken else {
-                continue;
-            };
-            return Ok(Search {
-                bug,
-                found: Some((tried, None, Violation { invariant, message, at_nanos: 0 })),
-            });
-        }
+        let preset = IN_PRESETS.iter().find(|(other, _)| *other == bug).map(|(_, preset)| *preset);
         let kind = PlanKind {
             beyond: false,
             zones: false,
+            mixed: false,
             groups: IN_GROUPS.contains(&bug),
             feeds: WITH_FEEDS.contains(&bug),
             marks: AT_MARKS.contains(&bug),
         };
-        let plan = generate_plan(seed, scenario_of_seed(scenarios, seed), kind);
+        let plan = generate_plan(seed, super::by_name(scenarios, preset, seed)?, kind);
         let report = run_in_subprocess(&plan, &run_options(bug))?;
         if let Some(violation) = report.outcome.stats.violations.into_iter().next() {
-            return Ok(Search { bug, found: Some((tried, Some(plan), violation)) });
+            return Ok(Search { bug, found: Some((tried, plan, violation)) });
         }
     }
     Ok(Search { bug, found: None })
@@ -211,10 +211,7 @@ fn row(bug: Bug, searches: &[&Search], options: &Options) -> Result<String, Fail
     let Some((_, plan, violation)) = found else {
         return Ok(format!("| {} | 0 of {} | — | — | — | — |", bug.name(), searches.len()));
     };
-    let cut = if let Some(plan) = plan
-        && options.shrink
-        && violation.invariant != Invariant::NoPanic
-    {
+    let cut = if options.shrink && violation.invariant != Invariant::NoPanic {
         let (plan, _) =
             minimize(plan, violation, &run_options(bug), 2, Duration::from_secs(options.seconds))?;
         size(&plan)

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use crate::plan::{Fault, MarkFault, Plan};
+use crate::plan::{Fault, MarkFault, Plan, Script};
 
 /// Parts of a plan that can be removed, such as all clients. `without` removes a range of these parts.
 struct Part {
@@ -12,7 +12,12 @@ struct Part {
 }
 
 /// All kinds of parts of a plan, in the order in which they are removed. Parts that make runs slow come first.
-const PARTS: [Part; 6] = [
+const PARTS: [Part; 8] = [
+    Part {
+        count: |plan| plan.script().map_or(0, |script| script.incidents.len()),
+        without: |plan, range| with_script(plan, |script| drop(script.incidents.drain(range))),
+    },
+    Part { count: |plan| plan.script().map_or(0, |script| script.features.len()), without: without_features },
     Part {
         count: |plan| plan.clients.len(),
         without: |plan, range| Plan { clients: without(&plan.clients, range), ..plan.clone() },
@@ -32,6 +37,21 @@ const PARTS: [Part; 6] = [
 
 fn without<T: Clone>(items: &[T], range: Range<usize>) -> Vec<T> {
     [&items[..range.start], &items[range.end..]].concat()
+}
+
+fn with_script(plan: &Plan, change: impl FnOnce(&mut Script)) -> Plan {
+    let mut plan = plan.clone();
+    if let Some(mut script) = plan.script() {
+        change(&mut script);
+        plan.set_script(script);
+    }
+    plan
+}
+
+fn without_features(plan: &Plan, range: Range<usize>) -> Plan {
+    with_script(plan, |script| {
+        script.features = without(&Vec::from_iter(script.features.clone()), range).into_iter().collect()
+    })
 }
 
 fn without_faults_at_marks(plan: &Plan, range: Range<usize>) -> Plan {

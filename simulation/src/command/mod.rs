@@ -16,15 +16,17 @@ mod delta_debugging;
 #[cfg(feature = "planted")]
 mod bugs;
 mod speed;
-mod disasters;
+mod presets;
 
 pub use saved_plan::SavedPlan;
 
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
 use clap::{Parser, Subcommand};
 
 use crate::run::{Scenario, scenario_of_seed};
+use crate::script::PRESETS;
 use selector::{PlanKind, PlanSelector};
 
 /// The reason why a command failed, as a text for the user.
@@ -52,20 +54,22 @@ enum Command {
     Coverage(coverage::Options),
     /// Measure the speed of the simulator, with five nodes, faults and a steady load.
     Speed(speed::Options),
+    /// Run the mixed world, in which each seed draws features, faults and tasks of an operator. This tests the library with services of its own.
+    World(presets::Options),
     /// Damage several nodes, restore backups, and follow the advice of the nodes. This tests the library with a service of its own.
-    Disasters(disasters::Options),
+    Disasters(presets::Options),
     /// Slow down the disks, links and processors of all nodes, and check that they still serve. This uses the same service.
-    Slow(disasters::Options),
+    Slow(presets::Options),
     /// Run a state on disk through crashes, failing disks and damaged stores. This tests the library with a service and a store of its own.
-    Stores(disasters::Options),
+    Stores(presets::Options),
     /// Send commands that fail on one, two or all nodes, while nodes crash. This tests the library with a service of its own.
-    Poison(disasters::Options),
+    Poison(presets::Options),
     /// Kill leaders and reset their connections, beside lease reads. This tests the library with a service of its own.
-    Failover(disasters::Options),
+    Failover(presets::Options),
     /// Run a topic, a table and a job through faults, while operators switch its versions. This tests the library with a job of its own.
-    Jobs(disasters::Options),
+    Jobs(presets::Options),
     /// Archive a cluster through faults, and restore it to random points. This tests the library with a service of its own.
-    Archives(disasters::Options),
+    Archives(presets::Options),
     /// Plant each known bug in the library's code, and count the seeds until it is found.
     #[cfg(feature = "planted")]
     Bugs(bugs::Options),
@@ -75,11 +79,15 @@ enum Command {
     Subprocess,
 }
 
+/// Each simulator has these scenarios, but no seed selects them.
+static OWN_SCENARIOS: LazyLock<Vec<Scenario>> =
+    LazyLock::new(|| PRESETS.iter().map(Scenario::of_preset).collect());
+
 /// Returns the scenario with this name. If no name is given, the seed selects the scenario.
 fn by_name<'a>(scenarios: &'a [Scenario], name: Option<&str>, seed: u64) -> Result<&'a Scenario, Failure> {
     let Some(name) = name else { return Ok(scenario_of_seed(scenarios, seed)) };
-    scenarios.iter().find(|scenario| scenario.name() == name).ok_or_else(|| {
-        let known: Vec<&str> = scenarios.iter().map(Scenario::name).collect();
+    scenarios.iter().chain(&*OWN_SCENARIOS).find(|scenario| scenario.name() == name).ok_or_else(|| {
+        let known: Vec<&str> = scenarios.iter().chain(&*OWN_SCENARIOS).map(Scenario::name).collect();
         format!("unknown scenario {name:?}: expected one of {}", known.join(", ")).into()
     })
 }
@@ -98,13 +106,14 @@ pub fn main(scenarios: &[Scenario]) -> ExitCode {
         Command::Explain(options) => replay::explain(scenarios, &options),
         Command::Coverage(options) => coverage::coverage(scenarios, &options),
         Command::Speed(options) => speed::speed(scenarios, &options),
-        Command::Disasters(options) => disasters::run(crate::disasters::Kind::Disasters, &options),
-        Command::Slow(options) => disasters::run(crate::disasters::Kind::Slow, &options),
-        Command::Poison(options) => disasters::run(crate::disasters::Kind::Poison, &options),
-        Command::Failover(options) => disasters::run(crate::disasters::Kind::Failover, &options),
-        Command::Stores(options) => disasters::run(crate::disasters::Kind::Stores, &options),
-        Command::Archives(options) => disasters::run(crate::disasters::Kind::Archives, &options),
-        Command::Jobs(options) => disasters::run(crate::disasters::Kind::Jobs, &options),
+        Command::World(options) => presets::run("world", options),
+        Command::Disasters(options) => presets::run("world-disasters", options),
+        Command::Slow(options) => presets::run("world-slow", options),
+        Command::Poison(options) => presets::run("world-poison", options),
+        Command::Failover(options) => presets::run("world-failover", options),
+        Command::Stores(options) => presets::run("world-stores", options),
+        Command::Archives(options) => presets::run("world-archives", options),
+        Command::Jobs(options) => presets::run("world-jobs", options),
         #[cfg(feature = "planted")]
         Command::Bugs(options) => bugs::bugs(scenarios, &options),
         Command::Subprocess => subprocess::child_main(scenarios),

@@ -28,6 +28,10 @@ pub(super) struct PlanKind {
     /// more fault at a mark that few runs have reached.
     #[arg(long, conflicts_with = "beyond")]
     pub(super) marks: bool,
+    /// Adds the faults of the mixed world that fit any workload: differing timeouts, slowness, failing disks, deposed
+    /// leaders, backups, and archivers on a store that fails.
+    #[arg(long, conflicts_with = "beyond")]
+    pub(super) mixed: bool,
 }
 
 /// Selects a run.
@@ -48,7 +52,7 @@ pub(super) struct PlanSelector {
     #[arg(long, requires = "at_mark", default_value_t = 0)]
     pub(super) from_ms: u64,
     /// A file with a saved plan, which is used instead of a seed.
-    #[arg(long, conflicts_with_all = ["seed", "scenario", "beyond", "groups", "zones", "feeds", "marks"])]
+    #[arg(long, conflicts_with_all = ["seed", "scenario", "beyond", "groups", "zones", "feeds", "marks", "mixed"])]
     pub(super) plan: Option<PathBuf>,
 }
 
@@ -71,13 +75,14 @@ impl PlanSelector {
 /// Writes the arguments for a shell.
 impl fmt::Display for PlanSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let PlanKind { beyond, groups, zones, feeds, marks } = self.kind;
+        let PlanKind { beyond, groups, zones, feeds, marks, mixed } = self.kind;
         let flags = [
             (beyond, "--beyond"),
             (groups, "--groups"),
             (zones, "--zones"),
             (feeds, "--feeds"),
             (marks, "--marks"),
+            (mixed, "--mixed"),
         ];
         let mut words = Vec::from_iter(self.seed.map(|seed| seed.to_string()));
         words.extend(self.plan.iter().map(|path| format!("--plan {}", path.display())));
@@ -102,6 +107,7 @@ pub(super) fn generate_plan(seed: u64, scenario: &Scenario, kind: PlanKind) -> P
     };
     let plan = generate(seed, scenario.name());
     let plan = scenario.fit(if kind.beyond { plan.beyond() } else { plan });
+    let plan = if kind.mixed && !plan.has_diaries() { crate::script::mix_into(plan) } else { plan };
     // This comes last, because the load depends on whether the scenario has further groups.
     if kind.marks { plan.with_marks() } else { plan }
 }

@@ -107,7 +107,9 @@ pub(crate) fn size(plan: &Plan) -> String {
     format!(
         "{} nodes, {} faults, {} operations of {} clients, {} subscribers, {:.1} s",
         plan.nodes,
-        plan.steps.len() + plan.faults_at_marks().len(),
+        plan.steps.len()
+            + plan.script().map_or(0, |script| script.incidents.len())
+            + plan.faults_at_marks().len(),
         plan.operations(),
         plan.clients.len(),
         plan.subscribers.len(),
@@ -138,6 +140,13 @@ pub(super) fn shrink(scenarios: &[Scenario], options: &Options) -> Result<Verdic
         )
     })?;
     say!("{left}\nwith {}, after {runs} runs", size(&reduced));
+    if let Some(script) = reduced.script() {
+        say!("its features are {:?}", script.features);
+        script
+            .incidents
+            .iter()
+            .for_each(|it| say!("after {} ms of the plan comes the incident {:?}", it.at_ms, it.kind));
+    }
     for fault in reduced.faults_at_marks() {
         say!("after {} ms of the plan, a node {fault}", fault.from_ms);
     }

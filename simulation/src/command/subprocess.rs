@@ -1,6 +1,7 @@
 //! Executes each run in a separate process, so that earlier runs cannot influence it. If this process crashes or never ends, the run is
 //! reported as a violation.
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::process::{self, Stdio};
 use std::sync::{Mutex, mpsc};
@@ -17,10 +18,10 @@ use super::rare_marks::Visits;
 use super::{Failure, Verdict};
 use crate::check::{Invariant, Retention, Stats, Violation};
 use crate::cluster::marks::{check_faults, visits};
-use crate::disasters::{self, Journal, Kind, Summary};
 use crate::lock;
 use crate::plan::Plan;
 use crate::run::{self, Outcome, Run, Scenario};
+use crate::script::pairs::topics_of;
 
 /// Time limit for a run in real time. In an endless loop, simulated time does not advance, so only a limit in real time ends such a run.
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -42,16 +43,10 @@ pub(crate) struct RunOptions {
 /// The input of the process.
 #[derive(Serialize, Deserialize)]
 struct Job {
-    work: Work,
+    plan: Plan,
+    keep_events: bool,
+    until: Option<Until>,
     bug: Option<String>,
-}
-
-#[derive(Serialize, Deserialize)]
-enum Work {
-    /// The output is a [`Report`].
-    Plan { plan: Box<Plan>, keep_events: bool, until: Option<Until> },
-    /// The output is a [`Summary`], and the processor time of the run.
-    Story { kind: Kind, seed: u64 },
 }
 
 /// The violation that ends a run.
@@ -73,29 +68,27 @@ pub(crate) struct Report {
     pub(crate) points: Vec<(String, String, u64)>,
     /// The marks at which a fault was possible. Empty if the plan has no faults at marks.
     pub(super) visits: Visits,
+    /// The features and the faults of a run in the mixed world.
+    pub(super) topics: BTreeSet<String>,
 }
 
 /// Executes the run that the standard input describes.
 pub(super) fn child_main(scenarios: &[Scenario]) -> Result<Verdict, Failure> {
     let mut text = String::new();
     std::io::stdin().read_to_string(&mut text)?;
-    let Job { work, bug } = serde_json::from_str(&text)?;
-    let bug = bug_by_name(bug.as_deref())?;
-    let output = match work {
-        Work::Plan { plan, keep_events, until } => {
-            let scenario = super::by_name(scenarios, Some(plan.scenario_name()), plan.seed)?;
-            let until = match until {
-                None => run::Until::End,
-                Some(Until::Broken) => run::Until::Broken(None),
-                Some(Until::BrokenIs(invariant)) => run::Until::Broken(Some(invariant)),
-            };
-            let keep = if keep_events { Retention::Events } else { Retention::Stats };
-            let mut run = scenario.plan(*plan).keep(keep).until(until);
-            run.bug = bug;
-            serde_json::to_vec(&run_plan(run))?
-        }
-        Work::Story { kind, seed } => serde_json::to_vec(&(run_story(kind, seed, bug), processor_time()))?,
+    let Job { plan, keep_events, until, bug } = serde_json::from_str(&text)?;
+    // A user's scenario may have the name of a preset.
+    let scenarios = if plan.has_diaries() { &[] } else { scenarios };
+    let scenario = super::by_name(scenarios, Some(plan.scenario_name()), plan.seed)?;
+    let until = match until {
+        None => run::Until::End,
+        Some(Until::Broken) => run::Until::Broken(None),
+        Some(Until::BrokenIs(invariant)) => run::Until::Broken(Some(invariant)),
     };
+    let keep = if keep_events { Retention::Events } else { Retention::Stats };
+    let mut run = scenario.plan(plan).keep(keep).until(until);
+    run.bug = bug_by_name(bug.as_deref())?;
+    let output = serde_json::to_vec(&run_plan(run))?;
     let mut out = std::io::stdout().lock();
     out.write_all(&output)?;
     out.flush()?;
@@ -109,14 +102,13 @@ fn run_plan(run: Run) -> Report {
     let took = processor_time();
     let points = sometimes::points().into_iter();
     let points = points.map(|point| (point.file().to_owned(), point.what().to_owned(), point.reached()));
-    Report { outcome, took, points: points.collect(), visits: visits::samples() }
-}
-
-fn run_story(kind: Kind, seed: u64, bug: Option<Bug>) -> Summary {
-    let journal = Journal::default();
-    let of_run = journal.clone();
-    in_time(move || disasters::run(kind, seed, bug, of_run)).unwrap_or_else(|message| journal.fail(message));
-    journal.summary()
+    Report {
+        topics: topics_of(&plan, &outcome.stats),
+        outcome,
+        took,
+        points: points.collect(),
+        visits: visits::samples(),
+    }
 }
 
 /// Calls `run` in a new thread. Fails if it panics, or takes longer than [`TIMEOUT`].
@@ -161,35 +153,22 @@ fn failure_outcome(plan: &Plan, invariant: Invariant, message: String) -> Outcom
 /// Fails if the plan names an unknown mark, if the process cannot be started, or if its report cannot be read.
 pub(crate) fn run_in_subprocess(plan: &Plan, run_options: &RunOptions) -> Result<Report, Failure> {
     check_faults(plan)?;
+    bug_by_name(run_options.bug.as_deref())?;
     let RunOptions { keep_events, until, bug } = run_options.clone();
-    let output =
-        execute(&Job { work: Work::Plan { plan: Box::new(plan.clone()), keep_events, until }, bug })?;
+    let output = execute(&Job { plan: plan.clone(), keep_events, until, bug })?;
     if output.status.success() {
         return Ok(serde_json::from_slice(&output.stdout)?);
     }
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     let message = format!("the process ended with {}.\n{text}", output.status);
     let outcome = failure_outcome(plan, Invariant::NoPanic, message);
-    Ok(Report { outcome, took: Duration::ZERO, points: Vec::new(), visits: Visits::new() })
-}
-
-/// Like [`run_in_subprocess`], for one seed of [`disasters`]. Also returns the processor time of the run.
-pub(super) fn run_story_in_subprocess(
-    kind: Kind,
-    seed: u64,
-    bug: Option<&str>,
-) -> Result<(Summary, Duration), Failure> {
-    let output = execute(&Job { work: Work::Story { kind, seed }, bug: bug.map(str::to_owned) })?;
-    let (mut summary, took) = if output.status.success() {
-        serde_json::from_slice(&output.stdout)?
-    } else {
-        let broken = Some(format!("the process ended with {}", output.status));
-        (Summary { broken, ..Summary::default() }, Duration::ZERO)
-    };
-    if let Some(text) = &mut summary.broken {
-        text.push_str(&String::from_utf8_lossy(&output.stderr));
-    }
-    Ok((summary, took))
+    Ok(Report {
+        outcome,
+        took: Duration::ZERO,
+        points: Vec::new(),
+        visits: Visits::new(),
+        topics: BTreeSet::new(),
+    })
 }
 
 fn execute(job: &Job) -> Result<process::Output, Failure> {

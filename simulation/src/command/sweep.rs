@@ -17,6 +17,8 @@ use super::{Failure, PlanKind, PlanSelector, Verdict, by_name, program};
 use crate::check::Stats;
 use crate::cluster::marks::{check_faults, check_mark};
 use crate::run::{Outcome, Scenario, scenario_of_seed};
+use crate::script::pairs::Pairs;
+use crate::trace::EventKind;
 
 /// With `--marks`, this many seeds run before the sweep chooses marks for them. The number does not follow the
 /// number of parallel runs, because the choices must be the same on each machine.
@@ -28,6 +30,9 @@ pub(super) struct Options {
     /// Number of seeds.
     #[arg(long, default_value_t = 200)]
     pub(super) seeds: u64,
+    /// Runs new seeds for this many seconds, instead of a number of them.
+    #[arg(long, conflicts_with = "seeds")]
+    pub(super) seconds: Option<u64>,
     /// The first seed. By default, the first seed is a large random number.
     #[arg(long)]
     pub(super) from: Option<u64>,
@@ -71,11 +76,13 @@ pub(super) struct Totals {
     pub(super) points: BTreeMap<(String, String), (u64, u64)>,
     /// The number of second runs with a fault at each mark.
     pub(super) aimed: BTreeMap<String, u64>,
+    pairs: Pairs,
 }
 
 impl Totals {
     fn add(&mut self, position: u64, selector: String, report: Report) {
-        let Report { outcome, took, points, .. } = report;
+        let Report { outcome, took, points, topics, .. } = report;
+        self.pairs.add(&topics);
         self.runs += 1;
         self.simulated += outcome.simulated;
         self.cpu_time += took;
@@ -114,13 +121,17 @@ pub(super) fn sweep(scenarios: &[Scenario], options: &Options) -> Result<Totals,
     options.at_mark.as_deref().map(check_mark).transpose()?;
     let kind = PlanKind { marks: options.kind.marks || options.at_mark.is_some(), ..options.kind };
     let of_seed = |seed| {
-        let name = options.scenario.as_deref().unwrap_or(scenario_of_seed(scenarios, seed).name());
+        let name = options.scenario.as_deref().unwrap_or_else(|| scenario_of_seed(scenarios, seed).name());
         PlanSelector { seed: Some(seed), scenario: Some(name.to_owned()), kind, ..PlanSelector::default() }
     };
-    let bar = bar(kept.len() as u64 + options.seeds);
+    let bar = if options.seconds.is_some() {
+        ProgressBar::new_spinner()
+    } else {
+        bar(options.seeds.saturating_add(kept.len() as u64))
+    };
     let mut sweep = Sweep { scenarios, options, totals: Totals::default(), bar };
     let kept = kept.into_iter().map(|(path, _)| PlanSelector { plan: Some(path), ..PlanSelector::default() });
-    let seeds = from..from + options.seeds;
+    let seeds = from..if options.seconds.is_some() { u64::MAX } else { from.saturating_add(options.seeds) };
     if kind.marks {
         sweep.run_all(kept)?;
         sweep.run_twice(seeds, &of_seed)?;
@@ -197,13 +208,17 @@ impl Sweep<'_> {
     }
 
     fn has_ended(&self) -> bool {
-        !self.options.keep_going && !self.totals.broken.is_empty()
+        let is_late = self.options.seconds.is_some_and(|seconds| self.bar.elapsed().as_secs() >= seconds);
+        is_late || (!self.options.keep_going && !self.totals.broken.is_empty())
     }
 
     fn record(&mut self, position: u64, run: PlanSelector, report: Report) {
         let Sweep { options, totals, bar, .. } = self;
         let bug = options.run_options.bug.as_ref().map_or(String::new(), |bug| format!(" --bug {bug}"));
         let arguments = format!("{run}{bug}");
+        if options.run_options.keep_events {
+            bar.suspend(|| print_events(&report.outcome));
+        }
         if report.outcome.broken().is_some() {
             bar.suspend(|| say!("{}\n  To repeat it: {} replay {arguments}", report.outcome, program()));
         }
@@ -264,6 +279,23 @@ fn print(totals: &Totals, took: Duration) {
         let runs: u64 = totals.aimed.values().sum();
         say!("{runs} seeds ran a second time, with faults at {} different marks", totals.aimed.len());
     }
+    print_verdict(totals);
+}
+
+/// Prints the faults, the starts and stops of the nodes, and the notes of a run.
+fn print_events(outcome: &Outcome) {
+    say!("events of seed {}", outcome.seed);
+    let events = outcome
+        .events
+        .iter()
+        .filter(|it| matches!(it.kind, EventKind::Fault { .. } | EventKind::Lifecycle { .. }));
+    events.for_each(|event| say!("{event}"));
+}
+
+pub(super) fn print_verdict(totals: &Totals) {
+    if !totals.pairs.is_empty() {
+        say!("{}", totals.pairs);
+    }
     match totals.broken.values().next() {
         None => say!("every promise was kept"),
         Some((selector, first)) => {
@@ -284,6 +316,7 @@ fn summary(totals: &Totals, took: Duration) -> serde_json::Value {
         "broken": totals.broken.values().map(|(_, outcome)| outcome.seed).collect::<Vec<_>>(),
         "repeat": totals.broken.values().map(|(arguments, _)| arguments).collect::<Vec<_>>(),
         "aimed": totals.aimed,
+        "unmet_pairs": (!totals.pairs.is_empty()).then(|| totals.pairs.missing()),
         "tally": totals.stats,
         "marks": reached.map(|((_, what), _)| what).collect::<Vec<_>>(),
     })

@@ -20,7 +20,7 @@ const CALLERS: u64 = 3;
 
 /// The classes of faults. Their order affects the plan of every seed, so add new classes at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Class {
+pub(crate) enum Class {
     Kill,
     PowerLossOfOne,
     PowerLossOfAll,
@@ -49,7 +49,7 @@ pub(super) enum Class {
     RestartedVoters,
 }
 
-const CLASSES: [Class; 26] = [
+pub(crate) const CLASSES: [Class; 26] = [
     Class::Kill,
     Class::PowerLossOfOne,
     Class::PowerLossOfAll,
@@ -96,7 +96,7 @@ impl Plan {
     }
 
     /// Generates a plan without the classes in `omitted`. By default, the seed selects the number of nodes.
-    pub(super) fn generate(seed: u64, scenario: &str, nodes: Option<u64>, omitted: &[Class]) -> Plan {
+    pub(crate) fn generate(seed: u64, scenario: &str, nodes: Option<u64>, omitted: &[Class]) -> Plan {
         let mut rng = Rng::new(seed, 1);
         let nodes = nodes.unwrap_or(*rng.one_of(&[3, 3, 3, 5]));
         let length_ms = rng.between(15_000, 25_000);
@@ -467,6 +467,6 @@ pub(super) fn fault_duration(rng: &mut Rng) -> u64 {
     }
 }
 
-pub(super) fn unsynced(rng: &mut Rng) -> UnsyncedData {
+pub(crate) fn unsynced(rng: &mut Rng) -> UnsyncedData {
     if rng.coin_flip() { UnsyncedData::Nothing } else { UnsyncedData::Subset(rng.any()) }
 }

@@ -87,7 +87,7 @@ impl Plan {
     }
 
     /// Directs most faults of "the leader" at the leader of a further group or of the directory.
-    pub(super) fn spread_leader_faults(&mut self, groups: Groups, rng: &mut Rng) {
+    pub(crate) fn spread_leader_faults(&mut self, groups: Groups, rng: &mut Rng) {
         for step in &mut self.steps {
             if let Fault::Kill { target }
             | Fault::CrashInDisk { target, .. }
@@ -133,7 +133,7 @@ impl Plan {
     }
 
     /// An operator begins and ends rebalances, and chooses leaders.
-    pub(super) fn arrange(&mut self, groups: Groups, rng: &mut Rng) {
+    pub(crate) fn arrange(&mut self, groups: Groups, rng: &mut Rng) {
         let mut at = rng.below(4000);
         while at < self.length_ms {
             let group = FIRST_NAMED_GROUP + rng.below(groups.count.into()) as u32;

@@ -19,16 +19,22 @@ mod shipped;
 mod mark_fault;
 mod marks;
 mod load;
+mod script;
 mod scenario_field;
 
 use serde::{Deserialize, Serialize};
 
 pub use faults::{Direction, Fault, Target, UnsyncedData};
+#[cfg(madsim)]
+pub(crate) use generate::{CLASSES, Class, unsynced};
 pub use groups::{FIRST_NAMED_GROUP, Groups};
 pub use lovebird::check::Rng;
 pub use mark_fault::{Effect, MarkFault};
 pub use members::Request;
 pub use operations::{BadRequest, Client, Op, OpKind, ReadKind, Subscriber};
+pub(crate) use script::Script;
+#[cfg(madsim)]
+pub(crate) use script::{Feature, Incident};
 
 /// The faults, clients and subscribers of one run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +85,12 @@ impl Plan {
         self.steps.iter().any(|step| matches!(step.fault, Fault::Drift { .. }))
     }
 
+    /// Whether the rates of all clocks stay within the margin of a lease.
+    #[cfg(madsim)]
+    pub(crate) fn keeps_leases(&self) -> bool {
+        self.steps.iter().all(|step| !matches!(step.fault, Fault::Drift { ppm, .. } if ppm.abs() > 50_000))
+    }
+
     /// Whether any wall clock jumps. This can make log time jump, but only if all nodes stop. In this case, the nodes set log time again
     /// from their wall clocks.
     pub fn has_clock_jump(&self) -> bool {
@@ -109,6 +121,11 @@ impl Plan {
 
     /// The total number of faults, operations and subscribers in the plan. Shrinking reduces this number.
     pub fn size(&self) -> usize {
-        self.steps.len() + self.faults_at_marks().len() + self.operations() + self.subscribers.len()
+        let scripted = self.script().map_or(0, |script| script.features.len() + script.incidents.len());
+        scripted
+            + self.steps.len()
+            + self.faults_at_marks().len()
+            + self.operations()
+            + self.subscribers.len()
     }
 }

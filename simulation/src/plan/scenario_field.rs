@@ -1,13 +1,13 @@
-//! Keeps the faults at marks and the zones within a [`Plan`].
+//! Keeps the faults at marks, the zones and the script within a [`Plan`].
 //!
 //! Programs construct plans, steps and saved plans field by field, and match all faults. So none of these types can
-//! grow. A list beside the plan would get lost in a program that reads a saved plan and runs it. So both are
-//! encoded in [`Plan::scenario`], behind the name. Only this file knows that: in JSON, they are the fields `at_marks`
-//! and `zones`.
+//! grow. A list beside the plan would get lost in a program that reads a saved plan and runs it. So all three are
+//! encoded in [`Plan::scenario`], behind the name. Only this file knows that: in JSON, they are the fields `at_marks`,
+//! `zones` and `script`.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{MarkFault, Plan};
+use super::{MarkFault, Plan, Script};
 
 /// Ends the name. No command line can contain this character, so no name of a scenario does.
 const SEPARATOR: char = '\0';
@@ -19,20 +19,23 @@ struct Fields {
     at_marks: Vec<MarkFault>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     zones: Vec<Vec<u64>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    script: Option<Script>,
 }
 
 impl Fields {
     fn decode(text: &str) -> serde_json::Result<Fields> {
-        let (scenario, lists) = text.split_once(SEPARATOR).unwrap_or((text, "[[], []]"));
-        let (at_marks, zones) = serde_json::from_str(lists)?;
-        Ok(Fields { scenario: scenario.to_owned(), at_marks, zones })
+        let (scenario, lists) = text.split_once(SEPARATOR).unwrap_or((text, "[[], [], null]"));
+        let (at_marks, zones, script) = serde_json::from_str(lists)?;
+        Ok(Fields { scenario: scenario.to_owned(), at_marks, zones, script })
     }
 
     fn encode(self) -> String {
-        if self.at_marks.is_empty() && self.zones.is_empty() {
+        if self.at_marks.is_empty() && self.zones.is_empty() && self.script.is_none() {
             return self.scenario;
         }
-        let lists = serde_json::to_string(&(self.at_marks, self.zones)).expect("they are plain data");
+        let lists =
+            serde_json::to_string(&(self.at_marks, self.zones, self.script)).expect("they are plain data");
         format!("{}{SEPARATOR}{lists}", self.scenario)
     }
 }
@@ -78,6 +81,15 @@ impl Plan {
     /// Replaces the faults at marks. If several of them wait for the same mark, each visit triggers the next one.
     pub fn set_faults_at_marks(&mut self, faults: Vec<MarkFault>) {
         self.scenario = Fields { at_marks: faults, ..self.fields() }.encode();
+    }
+
+    pub(crate) fn script(&self) -> Option<Script> {
+        self.fields().script
+    }
+
+    #[cfg(madsim)]
+    pub(crate) fn set_script(&mut self, script: Script) {
+        self.scenario = Fields { script: Some(script), ..self.fields() }.encode();
     }
 
     /// Adds a fault at a mark.

@@ -2,6 +2,8 @@
 
 mod scenario;
 mod subject;
+pub(crate) mod scene;
+mod own_workloads;
 pub(crate) mod observer;
 mod liveness_probe;
 mod group_probe;
@@ -87,11 +89,20 @@ impl Run {
         let seed = plan.seed;
         let checker = match &scenario.tested {
             Tested::Wrapped(subject) => subject.new_checker(keep),
-            Tested::Shipped(_) => Checker::without_values(keep),
+            Tested::Shipped(_) | Tested::Own(_) => Checker::without_values(keep),
         };
         let simulated = match &scenario.tested {
             Tested::Wrapped(subject) => run_wrapped(plan, *subject, until, bug, &checker),
             Tested::Shipped(shipped) => shipped.run(plan, bug, &checker),
+            Tested::Own(_) => {
+                let of_run = checker.clone();
+                drive(seed, bug, Box::new(|| Box::pin(own_workloads::play(plan, of_run)))).unwrap_or_else(
+                    |panic| {
+                        checker.on_panic(panic);
+                        Duration::ZERO
+                    },
+                )
+            }
         };
         Outcome {
             scenario: scenario.name().to_owned(),
@@ -194,8 +205,19 @@ async fn simulate(plan: Plan, subject: &'static dyn AnySubject, checker: Checker
     cluster.end();
 }
 
-/// Injects each fault of a plan at its time, or at its mark. Returns at the end of the plan.
+/// Injects the faults of a plan into the cluster of a user's workload, and plays its script.
 pub(crate) async fn inject_faults(plan: &Plan, cluster: &Arc<Cluster>) {
+    if plan.script().is_none() {
+        return inject_planned_faults(plan, cluster).await;
+    }
+    let scene = scene::Scene::open(plan, cluster, None);
+    scene.play().await;
+    scene.judge(Invariant::Liveness, Box::pin(crate::check::archive::check_at_end(&scene)).await.map(drop));
+    scene.close();
+}
+
+/// Injects each fault of a plan at its time, or at its mark. Returns at the end of the plan.
+async fn inject_planned_faults(plan: &Plan, cluster: &Arc<Cluster>) {
     let (marks, recovery) = MarkInjector::start(plan, cluster);
     // The recovery is polled first, so that no step meets a node whose crash is only half done.
     select(pin!(recovery), pin!(inject_steps(plan, cluster, &marks))).await;

@@ -82,6 +82,7 @@ pub(crate) async fn observe_nodes(
                 });
             }
         }
-        runtime::sleep(POLL_INTERVAL).await;
+        // The nodes of the diaries have longer timeouts, and so fewer terms.
+        runtime::sleep(if cluster.has_diaries() { super::scene::INTERVAL } else { POLL_INTERVAL }).await;
     }
 }

@@ -9,6 +9,7 @@ use lovebird_core::service::primary_backup::PrimaryBackup;
 use crate::plan::{Plan, Rng};
 use crate::run::Run;
 use crate::run::subject::{AnySubject, erase};
+use crate::script::{self, Preset};
 use crate::service::{PrimaryBackupSubject, StateMachineSubject};
 use crate::shipped::Shipped;
 use crate::workload::{CommandOf, Workload};
@@ -26,6 +27,8 @@ pub(super) enum Tested {
     Wrapped(&'static dyn AnySubject),
     /// A whole program as it is shipped.
     Shipped(Shipped),
+    /// The library's own workloads, in the mixed world.
+    Own(&'static Preset),
 }
 
 impl Scenario {
@@ -54,6 +57,10 @@ impl Scenario {
         Scenario { name: name.to_owned(), tested: Tested::Wrapped(erase::<PrimaryBackupSubject<W>>()) }
     }
 
+    pub(crate) fn of_preset(preset: &'static Preset) -> Scenario {
+        Scenario { name: preset.name.to_owned(), tested: Tested::Own(preset) }
+    }
+
     /// The name.
     pub fn name(&self) -> &str {
         &self.name
@@ -62,6 +69,11 @@ impl Scenario {
     /// Creates a run with the plan of this seed.
     pub fn seed(&self, seed: u64) -> Run {
         self.plan(self.fit(Plan::of(seed, &self.name)))
+    }
+
+    /// Like [`Scenario::seed`], with those features and incidents of the mixed world that fit any workload.
+    pub fn mixed_seed(&self, seed: u64) -> Run {
+        self.plan(script::mix_into(self.seed(seed).plan))
     }
 
     /// Whether the workload brings its own groups and feeds, and takes none from a plan.
@@ -73,6 +85,7 @@ impl Scenario {
     pub(crate) fn fit(&self, plan: Plan) -> Plan {
         match &self.tested {
             Tested::Wrapped(_) => plan,
+            Tested::Own(preset) => script::draw(preset, plan.seed),
             Tested::Shipped(shipped) => shipped.fit(plan),
         }
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use lovebird::host::{Config, Host, Program};
-use lovebird_storage::{Disk, LogOptions, MemoryDisk};
+use lovebird_storage::{LogOptions, MemoryDisk};
 use lovebird_transport::MemoryNetwork;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::NodeId;
@@ -76,11 +76,6 @@ impl Machine {
     /// The number of processes that the machine has started.
     pub(crate) fn starts(&self) -> u64 {
         self.starts.load(Ordering::Relaxed)
-    }
-
-    /// Whether the running process has lost its disk to a power failure. It outlives the power by a moment.
-    pub(crate) fn has_lost_power(&self) -> bool {
-        lock(&self.mounted).exists(&self.path).is_err()
     }
 
     /// Starts a process with this main task.

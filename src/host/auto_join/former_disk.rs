@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::identity::{GroupId, NodeId};
+use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{GroupsReport, GroupsRequest, ReplicaActivity, Role, Transport};
 
@@ -61,7 +62,10 @@ fn check_groups(reports: &[GroupsReport], own: NodeId) -> Result<(), String> {
     }
     for (group, placement) in &directory.placements {
         let is_held = placement.replicas().any(|replica| replica.node == own);
-        if is_held && !survives(reports, *group, &placement.voting_nodes(), placement.is_settled) {
+        if is_held
+            && !planted::is(Bug::ReplaceNeededDisk)
+            && !survives(reports, *group, &placement.voting_nodes(), placement.is_settled)
+        {
             return Err(format!("the group {} has no majority without it", directory.label(*group)));
         }
     }

@@ -6,6 +6,7 @@ use super::LOOK_TIMEOUT;
 use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::format::skip::Verdicts;
 use crate::node::handler::Handler;
+use crate::planted::{self, Bug};
 use crate::ports::runtime::join_all;
 use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{Route, TransportError, TransportResult, calls};
@@ -62,7 +63,7 @@ impl Handler {
         let mut skips = Vec::new();
         for instance in further.iter().map(|servers| &servers.instance).chain([&self.instance]) {
             let mut verdicts = instance.replica.gate().verdicts();
-            verdicts.retain(|_, verdict| verdict.is_risky());
+            verdicts.retain(|_, verdict| verdict.is_risky() && !planted::is(Bug::HideRiskySkip));
             if !verdicts.is_empty() {
                 skips.push((instance.group, verdicts));
             }

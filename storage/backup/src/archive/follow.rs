@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::try_join;
 use lovebird_core::format::identity::GroupId;
+use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::backups::BackupHold;
 use tokio::sync::Notify;
@@ -150,7 +151,9 @@ struct Follower<'a> {
 impl Follower<'_> {
     /// An archive that keeps failing must not fill the disks of the nodes.
     fn hold(&self) -> Option<BackupHold> {
-        let has_hope = self.has_begun_base.get() || self.failing_for() < HOLD_WHILE_FAILING;
+        let has_hope = self.has_begun_base.get()
+            || self.failing_for() < HOLD_WHILE_FAILING
+            || planted::is(Bug::HoldForEver);
         Some(BackupHold { backup: self.backup, copied: has_hope.then(|| self.copied.borrow().clone()) })
     }
 

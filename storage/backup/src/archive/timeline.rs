@@ -4,6 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use lovebird_core::planted::{self, Bug};
+
 use super::layout::{POINTS, Point, WALL_TIMES, is_timeline};
 use super::shelf::Shelf;
 use super::times::{Search, Stamp};
@@ -103,7 +105,9 @@ pub async fn find(place: Arc<dyn Place>, until: Until) -> Result<RestorePoint, E
             rfc3339(other.time)
         )));
     }
-    if let Some(other) = candidates.iter().rfind(|other| other.timeline.key() != chosen.timeline.key()) {
+    if let Some(other) = candidates.iter().rfind(|other| other.timeline.key() != chosen.timeline.key())
+        && !planted::is(Bug::TrustClusterName)
+    {
         return Err(Error::Refused(format!(
             "the newer cluster may have begun empty, because it was not restored from the archive of the older one: name {} \
              (the older, with a point from {}) or {} (the newer, from {}) as the place",

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use lovebird_core::format::identity::GroupId;
+use lovebird_core::planted::{self, Bug};
 
 use super::layout::{ENTRIES, PLANS, POINTS, Plan, Point, RECORDS, SNAPSHOTS, Track, WALL_TIMES, number_in};
 use super::shelf::Shelf;
@@ -97,6 +98,7 @@ impl Upkeep {
         self.shelf.delete(PLANS, |number, _| number < first_plan).await?;
         // A snapshot that no plan names may be the unfinished base of another writer, whose points go on meanwhile. It is abandoned only
         // if this process has taken one of the later points: the other writer has then lost that point, and forgets its work.
+        let own_point = if planted::is(Bug::DeleteForeignBase) { self.number } else { own_point };
         let is_finished = |number, name: &str| number <= own_point || outdated.contains(name);
         self.shelf
             .delete(SNAPSHOTS, |number, name| is_finished(number, name) && !needed.parts.contains(name))

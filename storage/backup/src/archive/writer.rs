@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use lovebird_core::format::identity::GroupId;
+use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::runtime;
 use tokio::sync::Mutex;
 
@@ -181,6 +182,7 @@ impl<'a> Writer<'a> {
         if is_first {
             self.note_base(time);
         }
+        let time = if planted::is(Bug::KeepJumpedTime) { time.max(self.point.time) } else { time };
         Ok(self.write_point(cut, time).await?)
     }
 

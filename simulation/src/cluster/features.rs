@@ -1,0 +1,77 @@
+//! The settings that the features of a script give a node. They differ between the nodes, and between their starts.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use lovebird::FailedRecords;
+use lovebird::host::{AutoJoin, Config};
+use lovebird_core::node::Options;
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::sometimes::unobserved;
+
+use super::node_settings::has_entries;
+use super::{Environment, NodeState};
+use crate::lock;
+use crate::plan::{Feature, Rng};
+
+/// The floor of a disk with a size. A node keeps a fiftieth of its disk free.
+pub(crate) const FLOOR_BYTES: u64 = 256 << 10;
+pub(super) const DISK_BYTES: u64 = 50 * FLOOR_BYTES;
+
+pub(super) fn apply(config: &mut Config, env: &Environment, state: &NodeState, run: u64) {
+    let has = |feature| env.features.contains(&feature);
+    let mut of_cluster = Rng::new(env.seed, 51);
+    let mut of_node = Rng::new(env.seed, 4_000_000 * state.id);
+    let mut of_start = Rng::new(env.seed, 4_000_000 * state.id + run);
+    let mut election = None;
+    if env.has_diaries {
+        // A few dozen commands cause snapshots and purges. With a long log, a new member meets all records.
+        config.options = Options {
+            snapshot_records: *of_cluster.one_of(&[6, 12, 12, 40, 1000]),
+            keep_records: 4,
+            audit_states_every: Some(40),
+            applies_in_place: config.options.applies_in_place,
+            ..Options::default()
+        };
+        config.clock_jump_max = Duration::from_hours(if has(Feature::FollowsClocks) { 24 } else { 0 });
+        // Heartbeats are most of the work of a run.
+        election = Some(600).filter(|_| !has(Feature::DefaultTimeouts));
+    }
+    if has(Feature::MixedTimeouts) {
+        election = Some(*of_start.one_of(if env.has_diaries { &[400, 600, 2000] } else { &[200, 250, 600] }));
+    }
+    if let Some(election) = election.map(Duration::from_millis) {
+        config.options.election = election;
+        config.options.heartbeat = config.options.heartbeat.max(Duration::from_millis(150)).min(election / 4);
+    }
+    if has(Feature::DefaultTimeouts) {
+        config.has_fast_failover = is_fast_in_drill(env.seed, state.id);
+    }
+    config.repairs = has(Feature::Repair) && !of_node.once_in(6);
+    config.log_bytes = has(Feature::SmallLogs).then_some(8 << 10);
+    config.failed_records = has(Feature::Skips).then(|| {
+        if all_skip(env.seed) || of_node.once_in(3) { FailedRecords::skip() } else { FailedRecords::park() }
+    });
+    if has(Feature::AutoJoin) {
+        config.admits_nodes = true;
+        // The initial members form their cluster without it, and get it with a later restart.
+        let is_initial = *lock(&state.if_empty) == IfEmpty::Form && !state.data_lost.load(Ordering::Relaxed);
+        if !is_initial || unobserved(|| has_entries(env, state, run)) {
+            config.auto_join = Some(AutoJoin { candidates: Vec::new(), initial_nodes: env.members.len() });
+        }
+    }
+}
+
+/// Whether all nodes skip a record that fails without an operator.
+pub(crate) fn all_skip(seed: u64) -> bool {
+    !Rng::new(seed, 52).once_in(3)
+}
+
+/// Whether a node has fast failover in a drill. That holds for all nodes, for some or for none.
+pub(crate) fn is_fast_in_drill(seed: u64, node: u64) -> bool {
+    match seed % 4 {
+        0 => false,
+        1 => Rng::new(seed, 40 + node).coin_flip(),
+        _ => true,
+    }
+}

@@ -1,0 +1,49 @@
+//! More bytes pass through the logs than the disks have room for, perhaps while the archive takes nothing. The nodes
+//! must purge in time, because no backup may harm its cluster.
+
+use lovebird_core::ports::runtime;
+
+use super::{Kind, VISITOR};
+use crate::cluster::features::FLOOR_BYTES;
+use crate::lock;
+use crate::operator::Weather;
+use crate::plan::{Feature, Rng};
+use crate::run::scene::{Broken, RECOVERY_TIMEOUT, Scene, pause, until};
+use crate::workload::diary::{Action, Caller, Command};
+
+pub(crate) const KIND: Kind = Kind {
+    name: "flood",
+    weight: 3,
+    fits: |plan| plan.has(Feature::SizedDisks),
+    play: |scene, rng| Box::pin(play(scene, rng)),
+};
+
+const COMMAND_BYTES: u64 = FLOOR_BYTES / 16;
+
+async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
+    let cluster = &scene.cluster;
+    let group = *rng.one_of(&scene.diaries().groups());
+    scene.begin(&KIND, &[], format_args!("in group {group}"));
+    if let Some(archive) = scene.archive.as_ref().filter(|_| rng.coin_flip()) {
+        *lock(&archive.weather) = Weather::Full;
+    }
+    cluster.ids().into_iter().for_each(|node| cluster.machine(node).disk.leave_free(5 * FLOOR_BYTES));
+    let caller = Caller::new(scene, VISITOR);
+    for _ in 0..3 * FLOOR_BYTES / COMMAND_BYTES {
+        until(async || {
+            // A feed that has stopped after a fork keeps its hold.
+            if scene.diaries().lives().has_lost_records() {
+                return Ok(());
+            }
+            let command =
+                Command { text: "x".repeat(COMMAND_BYTES as usize), ..caller.command(Action::Nothing) };
+            let sent = runtime::timeout(RECOVERY_TIMEOUT, caller.send(group, &command, None)).await;
+            sent.map_err(|_| "a command has no result")???;
+            Ok(())
+        })
+        .await?;
+        pause(&mut rng, 150).await;
+    }
+    cluster.ids().into_iter().for_each(|node| cluster.machine(node).disk.leave_free(u64::MAX));
+    Ok(())
+}

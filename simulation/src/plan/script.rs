@@ -1,0 +1,61 @@
+//! The part of a plan that the closed types [`Plan`](super::Plan) and [`Fault`](super::Fault) cannot hold.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+/// The features and the incidents of a run in the mixed world. A plan with a script also has an operator, who follows
+/// the advice of the nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Script {
+    pub(crate) features: BTreeSet<Feature>,
+    pub(crate) incidents: Vec<Incident>,
+}
+
+/// A fault or a task of the operator that takes several steps.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Incident {
+    pub(crate) at_ms: u64,
+    /// The name of a kind in the module `faults`.
+    pub(crate) kind: String,
+    /// Decides the details, such as the nodes and the durations.
+    #[serde(default)]
+    pub(crate) seed: u64,
+}
+
+/// Something that a run has or lacks. The plan's seed decides its details.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Feature {
+    /// The diaries are in stores.
+    OnDisk,
+    /// The diaries run in the primary-backup model.
+    Primary,
+    Timers,
+    /// Some commands have idempotency keys.
+    Keys,
+    /// A link leads from the shards back to them.
+    Link,
+    /// An exactly-once feed delivers the diaries to a sink that fails.
+    Sink,
+    /// A job, its topic and its table, and a source.
+    Jobs,
+    /// The nodes survive records that fail. Some skip them, and others wait for an operator.
+    Skips,
+    /// Most nodes repair themselves.
+    Repair,
+    AutoJoin,
+    /// The disks have a size, so the nodes keep their ledgers of room.
+    SizedDisks,
+    /// Each start of a node has another election timeout.
+    MixedTimeouts,
+    /// Log time follows a jump of the wall clocks by up to a day.
+    FollowsClocks,
+    /// The shards have a small budget for their logs.
+    SmallLogs,
+    Archiver,
+    SecondArchiver,
+    /// The nodes keep production's timeouts, against which a drill measures.
+    DefaultTimeouts,
+}

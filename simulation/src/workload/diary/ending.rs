@@ -1,0 +1,100 @@
+//! What a run demands after its faults: each group serves, and all replicas, timers and feeds come to rest.
+
+use std::time::Duration;
+
+use lovebird::{GroupId, Read};
+use lovebird_core::ports::runtime;
+
+use super::{Action, Caller, Row, Summary, client_of, read};
+use crate::check::Invariant;
+use crate::faults::store_damage::folders;
+use crate::plan::{FIRST_NAMED_GROUP, Feature};
+use crate::run::scene::{Broken, Scene, until};
+
+/// The address of the probe on the network.
+const PROBE: u64 = 100;
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Waits until the cluster is whole, and each diary has taken a new command.
+pub(crate) async fn check_serving(scene: &Scene) -> Result<(), Broken> {
+    until(async || {
+        scene.whole_members()?;
+        let caller = Caller::new(scene, PROBE);
+        for group in scene.diaries().groups() {
+            let sent =
+                runtime::timeout(TIMEOUT, caller.send(group, &caller.command(Action::Nothing), None)).await;
+            sent.map_err(|_| format!("group {group} does not serve"))???;
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Waits until all timers and events have had their effects, and each replica has all rows. The clients must have ended.
+pub(crate) async fn check_at_rest(scene: &Scene) -> Result<(), Broken> {
+    let diaries = scene.diaries();
+    until(async || {
+        if let Some(effect) = diaries.lives().present().missing_effect() {
+            return Err(format!("the row of {effect:?} is missing").into());
+        }
+        let members = scene.whole_members()?;
+        for group in diaries.groups() {
+            let summary = agreed_summary(scene, group, &members).await?;
+            diaries.judge(Invariant::AcknowledgedIsKept, group, |lives| {
+                lives.present().skips.check(group, &summary.poisons)
+            });
+            check_sink(scene, group, &summary)?;
+        }
+        Ok(())
+    })
+    .await
+}
+
+async fn agreed_summary(scene: &Scene, group: GroupId, members: &[u64]) -> Result<Summary, Broken> {
+    let leader = scene.cluster.leader_of(group).ok_or("no node leads")?;
+    let mut summaries = Vec::new();
+    for &node in members {
+        let is_holder = leader.members.iter().any(|member| member.id == node);
+        let stores = folders(scene.cluster.machine(node), group);
+        if stores.len() != usize::from(is_holder && scene.plan.has(Feature::OnDisk)) {
+            return Err(format!(
+                "group {group} is on {:?}, but node {node} has the stores {stores:?}",
+                leader.voters()
+            )
+            .into());
+        }
+        if is_holder {
+            let client = client_of(scene, PROBE, group, &[node]).with_timeout(TIMEOUT);
+            let summary = read(scene, &client, group, Read::Linearizable).await;
+            summaries
+                .push(summary.map_err(|error| format!("node {node} does not read group {group}: {error}"))?);
+        }
+    }
+    let digest = scene.diaries().lives().present().digest(group);
+    match &summaries[..] {
+        [first, others @ ..]
+            if (first.digest, first.version) == (digest, 2) && others.iter().all(|it| it == first) =>
+        {
+            Ok(first.clone())
+        }
+        _ => Err(format!(
+            "group {group} should have the digest {digest} under version 2, but has {summaries:?}"
+        )
+        .into()),
+    }
+}
+
+/// A feed may stop after a fork that has lost records.
+fn check_sink(scene: &Scene, group: GroupId, summary: &Summary) -> Result<(), Broken> {
+    let diaries = scene.diaries();
+    let number = if diaries.groups() == [0] { Some(0) } else { group.checked_sub(FIRST_NAMED_GROUP) };
+    let Some(number) =
+        number.filter(|_| scene.plan.has(Feature::Sink) && !diaries.lives().has_lost_records())
+    else {
+        return Ok(());
+    };
+    match diaries.sink.read(number, |rows| rows.last().copied()) {
+        last if last.as_ref().map_or(0, Row::digest) == summary.digest => Ok(()),
+        last => Err(format!("the sink ends with {last:?}, but group {group} has {summary:?}").into()),
+    }
+}

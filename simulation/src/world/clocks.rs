@@ -1,0 +1,43 @@
+//! Sets wall clocks wrong, and remembers when that was.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::time::SystemTime;
+
+use lovebird_core::ports::runtime::Clocks;
+use madsim::task::NodeId;
+use madsim::time::TimeHandle;
+
+use crate::lock;
+
+/// The time that a right clock shows.
+pub(crate) fn true_time() -> SystemTime {
+    TimeHandle::current().now_time()
+}
+
+#[derive(Default)]
+pub(crate) struct WallClocks(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    wrong: BTreeSet<NodeId>,
+    last_corrected: Option<SystemTime>,
+}
+
+impl WallClocks {
+    pub(crate) fn set_error(&self, machine: NodeId, ahead_ms: i64) {
+        Clocks::current().set_wall_error(machine, ahead_ms * 1_000_000);
+        let mut state = lock(&self.0);
+        if ahead_ms != 0 {
+            state.wrong.insert(machine);
+        } else if state.wrong.remove(&machine) {
+            state.last_corrected = Some(true_time());
+        }
+    }
+
+    /// The last true time at which any clock was wrong.
+    pub(crate) fn last_wrong(&self) -> Option<SystemTime> {
+        let state = lock(&self.0);
+        if state.wrong.is_empty() { state.last_corrected } else { Some(true_time()) }
+    }
+}

@@ -1,0 +1,109 @@
+//! The mixed world, through the command line.
+#![cfg(madsim)]
+
+use std::path::Path;
+
+use lovebird_simulation::plan::Plan;
+use serde_json::{Value, json};
+
+use crate::command::{printed, sim};
+
+/// Saves a plan with three nodes and no timed faults. The incidents are three seconds apart.
+fn save(folder: &Path, features: &[&str], incidents: &[&str]) -> String {
+    let mut plan = Plan { nodes: 3, length_ms: 6000, steps: Vec::new(), ..Plan::of(1, "world") };
+    plan.clients.truncate(2);
+    plan.clients.iter_mut().for_each(|client| client.callers.clear());
+    let mut plan = json!(plan);
+    let incidents: Vec<Value> =
+        (1..).zip(incidents).map(|(n, kind)| json!({ "at_ms": n * 3000, "kind": kind })).collect();
+    plan["script"] = json!({ "features": features, "incidents": incidents });
+    let path = folder.join("plan.json");
+    std::fs::write(&path, json!({ "story": "", "invariant": "liveness", "plan": plan }).to_string()).unwrap();
+    path.to_str().unwrap().to_owned()
+}
+
+fn assert_prints(arguments: &[&str], code: i32, parts: &[&str]) {
+    let output = sim(arguments);
+    let text = printed(&output).split_whitespace().collect::<Vec<_>>().join(" ");
+    assert_eq!(output.status.code(), Some(code), "{text}");
+    for part in parts {
+        assert!(text.contains(part), "no {part:?} in {text}");
+    }
+}
+
+#[test]
+fn stores_skips_archivers_and_a_restore_meet_and_repeat_exactly() {
+    let folder = tempfile::tempdir().unwrap();
+    let features = ["OnDisk", "Keys", "Timers", "Skips", "Archiver", "SecondArchiver"];
+    let plan = save(folder.path(), &features, &["damaged store", "poison", "restore"]);
+    let parts = [
+        "damaged store",
+        "poison",
+        "\"restore\"",
+        "bases",
+        "repeated keys",
+        "outputs",
+        "a second process gave the same",
+    ];
+    assert_prints(&["replay", "--plan", &plan], 0, &parts);
+}
+
+#[test]
+fn run_with_a_job_repeats_exactly() {
+    let parts = ["reads of the job", "a source's topic", "a second process gave the same"];
+    assert_prints(&["replay", "1", "--scenario", "world-jobs"], 0, &parts);
+}
+
+#[cfg(feature = "planted")]
+#[test]
+fn failure_across_a_fork_is_shrunk_to_its_feature_and_its_incident_and_drawn() {
+    let folder = tempfile::tempdir().unwrap();
+    let plan = save(folder.path(), &["Keys", "Archiver"], &["lost cluster", "backup"]);
+    let kept = folder.path().to_str().unwrap();
+    let shrink = [
+        "shrink",
+        "--plan",
+        &plan,
+        "--bug",
+        "trust-cluster-name",
+        "--tries",
+        "1",
+        "--keep-in",
+        kept,
+        "--name",
+        "plan",
+    ];
+    assert_prints(
+        &shrink,
+        1,
+        &["unrelated cluster", "its features are {Archiver}", "1 faults", "lost cluster"],
+    );
+
+    let page = format!("{kept}/page.html");
+    assert_prints(
+        &["explain", "--plan", &plan, "--bug", "trust-cluster-name", "--out", &page],
+        1,
+        &["unrelated cluster"],
+    );
+    assert!(Path::new(&page).exists());
+    assert_prints(&["replay", "--plan", &plan], 0, &["lost cluster"]);
+}
+
+#[test]
+fn script_that_cannot_happen_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    for (feature, incident, message) in [
+        ("Skips", "poisson", "unknown incident \"poisson\": expected one of"),
+        ("Keys", "poison", "the incident \"poison\" does not fit"),
+        ("Link", "backup", "the feature Link needs shards"),
+        ("Disk", "backup", "unknown variant `Disk`"),
+    ] {
+        assert_prints(&["replay", "--plan", &save(folder.path(), &[feature], &[incident])], 2, &[message]);
+    }
+}
+
+#[test]
+fn sweep_for_a_time_ends_and_counts_its_pairs() {
+    let parts = ["events of seed 1", "pairs of features and faults have met", "every promise was kept"];
+    assert_prints(&["world", "--seconds", "1", "--from", "1", "--jobs", "1", "--events"], 0, &parts);
+}
