@@ -131,7 +131,9 @@ fn plan(DirectoryState { survey, groups }: &DirectoryState, cluster: ClusterId) 
     for (group, GroupState { survey, .. }) in groups {
         let address = if *group == FIRST_GROUP { address } else { "" };
         let membership = single_node::membership(survey.replica, address);
-        if survey.membership_at != survey.last || survey.membership != membership {
+        // A join writes no vote. Without one, the node would lead in a term below that of its own log.
+        let has_vote = survey.vote.map(|vote| vote.term) >= survey.last.map(|last| last.term);
+        if survey.membership_at != survey.last || survey.membership != membership || !has_vote {
             entries.insert(*group, next(*group, survey, &membership, fork).map_err(refused)?);
         }
     }
