@@ -81,6 +81,11 @@ pub(crate) fn swap(disk: &dyn Disk, data: &Path) -> io::Result<()> {
     finish(disk, data)
 }
 
+/// Whether a rescue has taken place, although its moves are not finished.
+pub(crate) fn has_pending_swap(disk: &dyn Disk, data: &Path) -> bool {
+    disk.exists(&data.join(NEW)).unwrap_or(false)
+}
+
 /// Finishes the moves that a crash has interrupted.
 pub(crate) fn resume(disk: &dyn Disk, data: &Path) -> Result<(), StartError> {
     // If `data` is no directory, the caller's next step says so.

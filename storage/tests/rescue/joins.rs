@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use lovebird_core::format::entry::Entry;
+use lovebird_core::format::identity::ClusterId;
 use lovebird_storage::rescue::Join;
 use lovebird_storage::{Disk, MemoryDisk};
 use proptest::prelude::*;
@@ -99,14 +100,29 @@ fn a_join_survives_a_loss_of_power_at_any_call() {
         let result = Join::lock(&*mounted, &paths()).and_then(|join| join.rescue(mounted, NEW));
         memory.crash();
         let disk: Arc<dyn Disk> = Arc::new(memory);
+        let repeated = Join::look(&*disk, &paths());
         match identity(&disk, &paths()[0], 1).unwrap().cluster {
-            NEW => assert_holds(&disk, &paths()[0], &history(8)),
+            NEW => {
+                let error = repeated.unwrap_err().to_string();
+                assert!(error.contains("/1 has been rescued already"), "{error}");
+                assert_holds(&disk, &paths()[0], &history(8));
+            }
             _ if result.is_ok() => panic!("a finished join is not durable"),
             _ => assert_joins_to(&disk, &history(8)),
         }
         if result.is_ok() {
             return assert!(nth > 20);
         }
+    }
+}
+
+#[test]
+fn a_join_that_is_repeated_on_its_result_keeps_the_term() {
+    let (_, disk) = directories([(); 3].map(|()| history(8)));
+    for cluster in [NEW, ClusterId(NEW.0 + 1)] {
+        Join::lock(&*disk, &paths()[..1]).unwrap().rescue(disk.clone(), cluster).unwrap();
+        let state = log(&disk, &paths()[0]).state();
+        assert_eq!(state.vote.map(|vote| vote.term), state.last.map(|last| last.term));
     }
 }
 

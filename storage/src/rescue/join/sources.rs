@@ -19,6 +19,8 @@ use crate::rescue::error::{RescueError, unusable};
 use crate::snapshot::{damage, stored_groups};
 use crate::stores;
 
+const RESCUED: &str = "has been rescued already: start its node, and the other nodes on empty directories";
+
 /// One directory.
 pub(super) struct Source {
     /// The directory that the operator has named, and this one. They differ if this one was set aside.
@@ -34,6 +36,9 @@ pub(super) struct Source {
 pub(super) fn read_all(disk: &dyn Disk, directories: &[PathBuf]) -> Result<Vec<Source>, RescueError> {
     let (mut sources, mut former) = (Vec::new(), Vec::new());
     for named in directories {
+        if aside::has_pending_swap(disk, named) {
+            return Err(unusable(named, RESCUED));
+        }
         let asides = aside::directories(disk, named).map_err(RescueError::Disk)?;
         match has_data(disk, named).map_err(RescueError::Disk)? {
             true => sources.push(read(disk, named, named)?),
@@ -46,6 +51,9 @@ pub(super) fn read_all(disk: &dyn Disk, directories: &[PathBuf]) -> Result<Vec<S
             false => {}
         }
         former.extend(asides.iter().rev().filter_map(|path| read(disk, named, path).ok()));
+    }
+    if let Some(rescued) = only_rescued(&sources, &former) {
+        return Err(unusable(&rescued.named, RESCUED));
     }
     let cluster = sources.iter().chain(&former).find_map(Source::cluster);
     // The others are from before an earlier rescue, or may be.
@@ -69,6 +77,19 @@ pub(super) fn read_all(disk: &dyn Disk, directories: &[PathBuf]) -> Result<Vec<S
         groups.values_mut().for_each(|holding| holding.disk = current.map(|(identity, _)| identity.id));
     }
     Ok(sources)
+}
+
+/// The directory that has left the cluster of all the others through a rescue.
+fn only_rescued<'a>(sources: &'a [Source], former: &[Source]) -> Option<&'a Source> {
+    sources.iter().find(|source| {
+        let mut others =
+            sources.iter().filter(|other| other.named != source.named).filter_map(Source::cluster).peekable();
+        let has_left = |cluster| {
+            source.cluster().is_some_and(|own| own != cluster)
+                && former.iter().any(|old| old.named == source.named && old.cluster() == Some(cluster))
+        };
+        others.peek().is_some() && others.all(has_left)
+    })
 }
 
 fn read(disk: &dyn Disk, named: &Path, path: &Path) -> Result<Source, RescueError> {
