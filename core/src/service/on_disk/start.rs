@@ -12,6 +12,7 @@ use super::untyped::{AnyView, Failure};
 use crate::format::fence::FenceState;
 use crate::format::output::take_output;
 use crate::format::versions::Versions;
+use crate::ports::medium::ADVICE;
 use crate::ports::runtime::lock;
 use crate::ports::store_folders::Doubt;
 
@@ -28,7 +29,19 @@ impl LiveStore {
         let newest = snapshots.latest()?;
         let checkpoint = newest
             .as_ref()
-            .map(|file| self.read_checkpoint(&mut open_state(&**file, &mut io::sink())?))
+            .map(|file| {
+                let read = open_state(&**file, &mut io::sink())
+                    .and_then(|mut state| self.read_checkpoint(&mut state));
+                // A file that matches its checksums needs another build, not a repair.
+                read.map_err(|error| {
+                    match file.open().and_then(|mut all| io::copy(&mut all, &mut io::sink())) {
+                        Err(damage) if damage.kind() == io::ErrorKind::InvalidData => {
+                            io::Error::new(damage.kind(), format!("{damage}. {ADVICE}"))
+                        }
+                        _ => error,
+                    }
+                })
+            })
             .transpose()?;
         let covered = newest.map(|file| file.meta().numbering).unwrap_or_default();
         let folder = self.change(|| folders.tidy().and_then(|()| folders.current()))?;
