@@ -123,12 +123,13 @@ impl Cluster {
 
     async fn cut_at(&self, address: &str, hold: Option<BackupHold>, is_exact: bool) -> Result<Cut, Error> {
         let node = self.node(address);
+        let asked = Instant::now();
         let cut = self.call(address, CUT_TIMEOUT, calls::cut(&*node, 0, hold, is_exact)).await?;
         // The key is part of a backup's name.
         if cut.key == 0 && cut.obstacle.is_none() {
             return Err(Error::Unavailable("the cluster is still forming".to_owned()));
         }
-        let time = rounded_up(self.latest_time(address, cut.log_time).await);
+        let time = rounded_up(self.latest_time(address, cut.log_time, asked).await);
         let wall_time = self.earlier_wall_time(address, time).await.map(rounded_up);
         // This question follows the cut, so its answer has each skip on which the cut's ends are built.
         let holders: BTreeSet<_> = cut.groups.values().flat_map(|group| &group.holders).copied().collect();
@@ -147,7 +148,7 @@ impl Cluster {
     }
 
     /// Operators take their times from a wall clock or from the log. So a cut gets the later one, and has no later command by either.
-    async fn latest_time(&self, address: &str, log_time: u64) -> u64 {
+    async fn latest_time(&self, address: &str, log_time: u64, asked: Instant) -> u64 {
         let now = runtime::unix_time();
         if now.saturating_sub(log_time) <= nanos(FRESH_FOR) {
             return now.max(log_time);
@@ -156,6 +157,8 @@ impl Cluster {
         let status = self.call(address, TIMEOUT_MIN, self.node(address).status(0)).await;
         let clock = status.ok().and_then(|status| status.clock);
         let age = clock.and_then(|clock| clock.log_time_ns).map_or(0, |now| now.saturating_sub(log_time));
+        // A node that has just started knows only the time of its last record. But no cut is older than its request.
+        let age = age.min(nanos(asked.until(Instant::now())));
         let mut wall = if clock.is_some() { runtime::unix_time().saturating_sub(age) } else { now };
         // If it is far ahead, the node's clock must confirm that.
         if wall.saturating_sub(log_time) > nanos(CLOCKS_APART_MAX) {
