@@ -14,7 +14,8 @@ use crate::workload::diary::{Action, Caller, Command};
 pub(crate) const KIND: Kind = Kind {
     name: "flood",
     weight: 3,
-    fits: |plan| plan.has(Feature::SizedDisks),
+    // The job's model needs the outcome of each write, which a full disk can leave unknown.
+    fits: |plan| plan.has(Feature::SizedDisks) && !plan.has(Feature::Jobs),
     play: |scene, rng| Box::pin(play(scene, rng)),
 };
 

@@ -87,14 +87,17 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     let number = diaries.lives().next_number();
     let episode = Episode { scene, group, number };
     let leader = until(async || Ok(scene.cluster.leader_of(group).ok_or("no node leads")?)).await?;
+    // Such a command passes everywhere, and fails only after a restart, as with a new build.
+    let is_latent = rng.once_in(4);
     let passes_on = match rng.below(5) {
+        _ if is_latent => scene.cluster.ids(),
         0 => vec![leader.id],
         count => some_of(&Vec::from_iter(leader.voters()), count.saturating_sub(2), &mut rng),
     };
-    let aborts = rng.once_in(5).then(|| Arc::downgrade(&scene.cluster));
+    let aborts = (!is_latent && rng.once_in(5)).then(|| Arc::downgrade(&scene.cluster));
     let poison = Poison {
         passes_on: passes_on.clone(),
-        passes_once: aborts.is_none() && rng.once_in(3),
+        passes_once: is_latent || (aborts.is_none() && rng.once_in(3)),
         aborts,
         has_passed: false,
         index: None,
@@ -107,7 +110,11 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     let has_key = scene.plan.has(Feature::Keys);
     let send = async { episode.send(has_key).await.map(|()| has_result.set(true)) };
     let operate = async {
-        episode.strike(&passes_on, &mut rng).await;
+        if is_latent {
+            episode.undo_after_restart(&mut rng).await
+        } else {
+            episode.strike(&passes_on, &mut rng).await
+        }
         episode.resolve(&has_result, leader.versions.library >= SURVIVAL_VERSION).await
     };
     try_join(send, operate).await?;
@@ -187,6 +194,16 @@ impl Episode<'_> {
             }
             _ => {}
         }
+    }
+
+    /// Clients and archivers may have the record by now. The operator skips it all the same.
+    async fn undo_after_restart(&self, rng: &mut Rng) {
+        let cluster = &self.scene.cluster;
+        pause(rng, 1500).await;
+        cluster.inject(&Fault::PowerLoss { nodes: cluster.ids(), unsynced: unsynced(rng) });
+        cluster.inject(&Fault::RestartAll);
+        runtime::sleep(PATIENCE).await;
+        self.skip(true).await;
     }
 
     /// Acts as the operator until all replicas are past the record.

@@ -21,7 +21,8 @@ use crate::workload::diary::{Caller, client_of, read};
 pub(crate) const KIND: Kind = Kind {
     name: "tight disks",
     weight: 3,
-    fits: |plan| plan.has(Feature::SizedDisks),
+    // The job's model needs the outcome of each write, which a full disk can leave unknown.
+    fits: |plan| plan.has(Feature::SizedDisks) && !plan.has(Feature::Jobs),
     play: |scene, rng| Box::pin(play(scene, rng)),
 };
 

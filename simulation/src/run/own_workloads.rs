@@ -69,7 +69,7 @@ async fn run_phases(scene: &Rc<Scene>) -> Result<(), Broken> {
 
     // The archive must catch up, and its last point must give back the cluster as it is now.
     let Some(last) = archive::check_at_end(scene).await? else { return Ok(()) };
-    if scene.plan.may_fork() && rng.coin_flip() {
+    if scene.plan.may_fork() {
         let claim = scene.cluster.claim().await;
         restore::from_point(scene, &last, &mut rng).await?;
         drop(claim);

@@ -9,6 +9,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::backups::{BackupHold, HOLD_TIME, Obstacle};
 use lovebird_core::ports::transport::refusal::{self, Code};
@@ -131,6 +132,7 @@ impl Cluster {
         }
         let time = rounded_up(self.latest_time(address, cut.log_time, asked).await);
         let wall_time = self.earlier_wall_time(address, time).await.map(rounded_up);
+        let wall_time = wall_time.filter(|_| !planted::is(Bug::KeepJumpedTime));
         // This question follows the cut, so its answer has each skip on which the cut's ends are built.
         let holders: BTreeSet<_> = cut.groups.values().flat_map(|group| &group.holders).copied().collect();
         let asking = calls::risky_skips(&*node, 0, Vec::from_iter(holders));
