@@ -39,11 +39,12 @@ const PATIENCE: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug)]
 struct Poison {
     passes_on: Vec<NodeId>,
-    /// Whether those nodes can apply it only once, so that it fails there after a restart.
+    /// Whether those nodes can apply it only until their next restart.
     passes_once: bool,
     /// With this, it ends the process instead of panicking.
     aborts: Option<Weak<Cluster>>,
-    has_passed: bool,
+    /// The nodes that have applied it, each with the number of that run.
+    passed: BTreeMap<NodeId, u64>,
     index: Option<u64>,
 }
 
@@ -53,13 +54,14 @@ pub(crate) struct Poisons(Mutex<BTreeMap<u64, Poison>>);
 
 impl Poisons {
     /// A replica applies a poisoned command.
-    pub(crate) fn meet(&self, node: NodeId, number: u64, index: u64) {
+    pub(crate) fn meet(&self, node: NodeId, run: u64, number: u64, index: u64) {
         let mut poisons = lock(&self.0);
         let Some(poison) = poisons.get_mut(&number) else { return };
         poison.index = Some(index);
-        if poison.passes_on.contains(&node) {
-            poison.has_passed = true;
-            return poison.passes_on.retain(|other| *other != node || !poison.passes_once);
+        if poison.passes_on.contains(&node)
+            && (*poison.passed.entry(node).or_insert(run) == run || !poison.passes_once)
+        {
+            return;
         }
         poison.aborts.iter().filter_map(Weak::upgrade).for_each(|cluster| cluster.abort_process(node));
         drop(poisons);
@@ -99,7 +101,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         passes_on: passes_on.clone(),
         passes_once: is_latent || (aborts.is_none() && rng.once_in(3)),
         aborts,
-        has_passed: false,
+        passed: BTreeMap::new(),
         index: None,
     };
     scene.begin(&KIND, &[], format_args!("command {number} of group {group}: {poison:?}"));
@@ -162,7 +164,8 @@ impl Episode<'_> {
     /// Aims a fault at the record, or at one of the messages of the agreement.
     async fn strike(&self, winners: &[NodeId], rng: &mut Rng) {
         let cluster = &self.scene.cluster;
-        let is_met = |poison: Poison| poison.has_passed || (winners.is_empty() && poison.index.is_some());
+        let is_met =
+            |poison: Poison| !poison.passed.is_empty() || (winners.is_empty() && poison.index.is_some());
         for _ in (0..500).take_while(|_| !self.poison().is_none_or(is_met)) {
             runtime::sleep(Duration::from_millis(1)).await;
         }
@@ -226,7 +229,7 @@ impl Episode<'_> {
                     && !cluster.has_lost_writes()
                     && !plan.has(Feature::Primary)
                     && !plan.has_changes();
-                if poison.has_passed && (poison.passes_once || !has_proofs) {
+                if !poison.passed.is_empty() && (poison.passes_once || !has_proofs) {
                     self.scene
                         .checker
                         .record("corrected builds", format_args!("for command {}", self.number));

@@ -162,7 +162,10 @@ impl Diary {
         context.emit(&row);
         if let Cause::Poison(number) = row.cause {
             pages.poisons.push(number);
-            return self.witness.iter().for_each(|witness| witness.poisons.meet(node, number, row.index));
+            return self
+                .witness
+                .iter()
+                .for_each(|witness| witness.poisons.meet(node, run, number, row.index));
         }
         pages.digests.push(row.digest());
         if let Some(witness) = self.witness.as_ref().filter(|_| row.action != Action::Undo) {
