@@ -19,7 +19,8 @@ use crate::rescue::error::{RescueError, unusable};
 use crate::snapshot::{damage, stored_groups};
 use crate::stores;
 
-const RESCUED: &str = "has been rescued already: start its node, and the other nodes on empty directories";
+const RESCUED: &str = "has been rescued already. If you are repeating that rescue, it is done: go on with its next step. Keep \
+    the other directories, and leave this one out if their nodes have served since";
 
 /// One directory.
 pub(super) struct Source {
