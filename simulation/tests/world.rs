@@ -107,3 +107,10 @@ fn sweep_for_a_time_ends_and_counts_its_pairs() {
     let parts = ["events of seed 1", "pairs of features and faults have met", "every promise was kept"];
     assert_prints(&["world", "--seconds", "1", "--from", "1", "--jobs", "1", "--events"], 0, &parts);
 }
+
+#[test]
+fn tight_disks_take_commands_exactly_if_a_majority_has_room() {
+    let folder = tempfile::tempdir().unwrap();
+    let plan = save(folder.path(), &["SizedDisks"], &["tight disks"]);
+    assert_prints(&["replay", "--plan", &plan], 0, &["exact checks of tight disks"]);
+}

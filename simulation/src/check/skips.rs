@@ -53,6 +53,13 @@ impl Skips {
         Ok(())
     }
 
+    /// Forgets the commands that a group may lose with its majority. The survivors may have missed a skip at a risk.
+    pub(super) fn forget_after(&mut self, group: GroupId, last: u64) {
+        self.0.retain(|_, fate| {
+            fate.group != group || (!fate.is_risked && fate.index.is_some_and(|index| index <= last))
+        });
+    }
+
     /// What holds at a restore point, which is not older than `time`. A skip at a risk holds only from its own time on.
     pub(super) fn at(&self, ends: &Ends, time: Option<SystemTime>) -> Skips {
         let mut kept = self.clone();

@@ -31,7 +31,7 @@ pub(super) struct Options {
     #[arg(long, default_value_t = 200)]
     pub(super) seeds: u64,
     /// Runs new seeds for this many seconds, instead of a number of them.
-    #[arg(long, conflicts_with = "seeds")]
+    #[arg(long, conflicts_with = "seeds", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) seconds: Option<u64>,
     /// The first seed. By default, the first seed is a large random number.
     #[arg(long)]

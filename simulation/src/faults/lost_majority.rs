@@ -4,6 +4,7 @@ use lovebird::{GroupId, NodeId};
 use lovebird_core::ports::runtime;
 
 use super::{Kind, some_of};
+use crate::check::archive::checked_points;
 use crate::cluster::{Cluster, DOWNTIME};
 use crate::operator::rescue;
 use crate::plan::{Fault, Rng};
@@ -45,6 +46,10 @@ pub(super) async fn lose(scene: &Scene, lost: &[NodeId], groups: &[GroupId], rng
     lost.iter().for_each(|node| cluster.keep_down(*node));
     cluster.inject(&Fault::HealPartitions);
     runtime::sleep(DOWNTIME).await;
+    // From here on, the checker cannot judge the earlier points of this life.
+    if let Some(archive) = &scene.archive {
+        checked_points(scene, archive).await;
+    }
     for &group in groups {
         let applied = cluster.statuses_of(group).iter().map(|status| status.applied).max();
         scene.diaries().lives().may_lose(group, applied.unwrap_or(0));

@@ -12,7 +12,7 @@ use lovebird_storage::rescue::{Import, import_groups, survey};
 use super::Kind;
 use crate::check::archive::{Point, checked_points};
 use crate::cluster::address;
-use crate::operator::{Backup, empty_folder, grow_from};
+use crate::operator::{Backup, empty_folder, ends_of, grow_from};
 use crate::plan::{Feature, Plan, Rng};
 use crate::run::scene::{Broken, Scene, pause};
 use crate::world::CLUSTER;
@@ -35,6 +35,9 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         // A log index has a meaning only within one timeline.
         let index = rng.between(chosen.ends[&0], last.ends[&0] + 1);
         let point = find(archive.durable(last.point.timeline()), Until::Index(index)).await?;
+        if ends_of(point.groups()).get(&0) != Some(&index) {
+            return Err(format!("the search for log index {index} finds {:?}", point.groups()).into());
+        }
         scene.checker.tally("restores to an index");
         return from_point(scene, &Point { point, life: last.life, ends: [(0, index)].into() }, &mut rng)
             .await;

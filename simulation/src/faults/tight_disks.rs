@@ -16,7 +16,7 @@ use crate::cluster::copies::is_snapshot;
 use crate::cluster::features::FLOOR_BYTES;
 use crate::plan::{Feature, Rng};
 use crate::run::scene::{Broken, INTERVAL, Scene};
-use crate::workload::diary::{Caller, client_of, read};
+use crate::workload::diary::{Caller, Cause, client_of, read};
 
 pub(crate) const KIND: Kind = Kind {
     name: "tight disks",
@@ -75,7 +75,18 @@ async fn check_service(scene: &Scene, members: &[NodeId]) -> Result<(), Broken> 
             scene.cluster.machine(**node).disk.free_bytes(Path::new("/")) >= Some(3 * FLOOR_BYTES)
         };
         let with_room = voters.iter().filter(has_room).count();
-        let is_taken = runtime::timeout(PHASE / 2, caller.insist(group)).await.is_ok();
+        let rows = || {
+            scene
+                .diaries()
+                .lives()
+                .present()
+                .rows(group)
+                .filter(|row| matches!(row.cause, Cause::Client(_)))
+                .count()
+        };
+        let before = rows();
+        let is_taken = runtime::timeout(PHASE / 2, caller.insist(group)).await.is_ok() || rows() > before;
+        scene.checker.tally("exact checks of tight disks");
         if is_taken != (2 * with_room > voters.len()) {
             return Err(format!("{with_room} of the voters {voters:?} of group {group} have room. A command is taken: {is_taken}").into());
         }

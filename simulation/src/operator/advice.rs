@@ -109,16 +109,26 @@ impl Operator<'_> {
     async fn read_alarms(&mut self, node: NodeId) -> Result<(), Broken> {
         let command = format!("`lovebird repair {node} --group ");
         for alarm in troubles(self.scene, node) {
+            // The node's log then names the damaged file.
+            if alarm.contains("cannot be read; the log of this node says why") && self.has_lasted(&alarm) {
+                self.alarms.remove(&alarm);
+                return self.follow(node, REPAIR);
+            }
             let Some((label, _)) = alarm.split_once(&command).and_then(|(_, rest)| rest.split_once('`'))
             else {
                 continue;
             };
-            let since = *self.alarms.entry(alarm.clone()).or_insert_with(Instant::now);
-            if !self.scene.plan.has(Feature::Repair) || Instant::now() >= since + AUTOMATIC_PATIENCE {
+
+            if !self.scene.plan.has(Feature::Repair) || self.has_lasted(&alarm) {
                 return self.repair_replica(node, label).await;
             }
         }
         Ok(())
+    }
+
+    fn has_lasted(&mut self, alarm: &str) -> bool {
+        Instant::now()
+            >= *self.alarms.entry(alarm.to_owned()).or_insert_with(Instant::now) + AUTOMATIC_PATIENCE
     }
 
     async fn repair_replica(&mut self, node: NodeId, label: &str) -> Result<(), Broken> {

@@ -179,7 +179,7 @@ pub(crate) fn check(plan: &Plan) -> Result<(), String> {
     for Incident { kind, .. } in &script.incidents {
         if !(Kind::named(kind)?.fits)(plan) {
             return Err(format!(
-                "the incident {kind:?} does not fit the workload, the features or the nodes of this plan"
+                "the incident {kind:?} does not fit the workload, the features or the nodes of this plan: see docs/mixed-world.md"
             ));
         }
     }

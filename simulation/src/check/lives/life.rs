@@ -86,7 +86,7 @@ impl Life {
         diary.certain = Some(diary.certain.map_or(kept, |certain| certain.min(kept)));
         diary.seen_index = 0;
         self.is_uneven = true;
-        self.skips = Skips::default();
+        self.skips.forget_after(group, after);
         self.abandoned.clear();
     }
 

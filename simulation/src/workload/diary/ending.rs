@@ -1,5 +1,6 @@
 //! What a run demands after its faults: each group serves, and all replicas, timers and feeds come to rest.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lovebird::{GroupId, Read};
@@ -53,6 +54,7 @@ pub(crate) async fn check_at_rest(scene: &Scene) -> Result<(), Broken> {
 async fn agreed_summary(scene: &Scene, group: GroupId, members: &[u64]) -> Result<Summary, Broken> {
     let leader = scene.cluster.leader_of(group).ok_or("no node leads")?;
     let mut summaries = Vec::new();
+    let mut contents = BTreeSet::new();
     for &node in members {
         let is_holder = leader.members.iter().any(|member| member.id == node);
         let stores = folders(scene.cluster.machine(node), group);
@@ -69,6 +71,12 @@ async fn agreed_summary(scene: &Scene, group: GroupId, members: &[u64]) -> Resul
             summaries
                 .push(summary.map_err(|error| format!("node {node} does not read group {group}: {error}"))?);
         }
+        if !stores.is_empty() {
+            contents.insert(scene.cluster.node(node)?.describe_store(group).await?);
+        }
+    }
+    if contents.len() > 1 {
+        return Err(format!("the stores of group {group} differ").into());
     }
     let digest = scene.diaries().lives().present().digest(group);
     match &summaries[..] {
