@@ -267,3 +267,20 @@ async fn a_store_of_another_kind_is_left_alone_and_a_deleted_one_gets_no_checkpo
     assert_eq!(sales(&cluster.node(1).client()).await, Vec::from_iter(0..10));
     cluster.kill_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_checkpoint_comes_with_advice() {
+    let mut cluster = started(1).await;
+    sell(&cluster.node(1).client(), 0..10).await;
+    purge(&cluster, 10).await;
+    cluster.kill(1).await;
+    let path = files(cluster.data_dir(1).join("snapshots/group-0")).into_iter().max().unwrap();
+    let intact = fs::read(&path).unwrap();
+    for at in (intact.len() / 4..intact.len()).step_by(40) {
+        let mut bytes = intact.clone();
+        bytes[at] ^= 1;
+        fs::write(&path, bytes).unwrap();
+        let refusal = cluster.start_again(1, IfEmpty::Form).await.unwrap_err().to_string();
+        assert!(refusal.contains("`lovebird repair --data"), "byte {at}: {refusal}");
+    }
+}
