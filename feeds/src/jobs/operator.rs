@@ -125,8 +125,16 @@ fn decode<T: Data>(message: &[u8]) -> Result<T, String> {
         .map_err(|error| format!("the node and its caller run releases whose jobs differ: {error}"))
 }
 
-pub(crate) async fn answer(host: Host) -> Bytes {
-    encode(&status::list(&host).await)
+pub(crate) async fn answer(host: Host) -> Result<Bytes, String> {
+    // A node that waits to be added would call each version waiting. The error makes the operator try another one.
+    let is_outside = host
+        .place
+        .node()
+        .is_some_and(|node| node.directory().is_none_or(|it| it.names.is_empty()) && node.leader().is_none());
+    if is_outside && !host.declared.is_empty() {
+        return Err("this node knows neither the leader nor the groups of its cluster".to_owned());
+    }
+    Ok(encode(&status::list(&host).await))
 }
 
 /// An error makes the operator try another node.

@@ -385,7 +385,7 @@ impl Extension for Runner {
 
     async fn ask(&self, question: Bytes) -> Result<Bytes, String> {
         if question == job_operator::PREFIX {
-            return Ok(job_operator::answer(self.host()?).await);
+            return job_operator::answer(self.host()?).await;
         }
         operators::answer(&*self.place()?, &self.board, &self.plan, &question).await
     }
