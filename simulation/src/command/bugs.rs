@@ -34,6 +34,12 @@ const RARE: &[Bug] = &[
     Bug::WaitForever,
     Bug::ForgetLostEnd,
     Bug::ForgetHalfWay,
+    Bug::HideRiskySkip,
+    Bug::HoldForEver,
+    Bug::DeleteForeignBase,
+    Bug::KeepJumpedTime,
+    Bug::TrustOwnTimeout,
+    Bug::ReplaceNeededDisk,
 ];
 
 /// Bugs that show only in a cluster with many groups.
