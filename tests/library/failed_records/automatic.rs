@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lovebird::feeds::{FIRST, InMemory, commands, events};
-use lovebird::{Change, Event, FailedRecords, OnceKey, Read, Standing};
+use lovebird::{Change, Event, FailedRecords, OnceKey, Options, Read, Standing};
 use lovebird_tests::in_memory::{ALL, Cluster, Gate, HookedSum, ServiceCall, restart_all};
+use lovebird_tests::network::{Fault, faulty_network};
 use tokio::time::Instant;
 
 use lovebird_tests::services::fragile::*;
@@ -173,4 +174,32 @@ async fn a_record_that_returns_after_its_skip_is_undone() {
     });
     assert_skipped(&outcome.unwrap_err());
     assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_replica_that_can_ask_nobody_takes_the_leaders_snapshot() {
+    // Node 4 waits as a newcomer, or before a record that fails on it.
+    for lost in ["verdicts", "testify"] {
+        let mut cluster = three(&Weak::new(&[4]), FailedRecords::skip());
+        cluster.options = Options { snapshot_records: 10, keep_records: 0, ..cluster.options };
+        cluster.network = faulty_network(move |message| (message.kind == lost).then_some(Fault::Loss));
+        let mut cluster = cluster.started().await;
+        let client = cluster.client_at("client", &ALL);
+        client.propose(POISON).await.unwrap();
+        cluster.join(4).await;
+        let add = Change::Add { node: 4, address: cluster.address(4), standing: Standing::Learner };
+        let _ =
+            tokio::time::timeout(Duration::from_secs(5), cluster.operator().change(add, None, |_| ())).await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let status = cluster.node(4).status();
+        assert_eq!((status.last, status.applied), (1, 0));
+        cluster.isolate(4);
+        for _ in 0..40 {
+            client.propose(1).await.unwrap();
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        cluster.rejoin(4);
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        assert_eq!(cluster.node(4).status().applied, 41, "without {lost}");
+    }
 }

@@ -12,11 +12,10 @@ use crate::repair::lenders::Lenders;
 
 /// Gives the replica a snapshot that covers its record.
 pub(super) async fn jump(instance: &Instance, provenance: &Provenance, case: &Case) -> io::Result<()> {
-    let Instance { identity, group, peers, replica, log, history, stop, .. } = instance;
+    let Instance { identity, group, peers, replica, log, history, .. } = instance;
     let snapshots = history.past.snapshots.clone();
     let _no_snapshots = replica.rebuilding.write().await;
-    // The leader may have sent a snapshot, which consensus cannot install while the replica waits.
-    let has_own = || snapshots.list().last().is_some_and(|newest| newest.index >= case.record.index);
+    let has_own = || has_snapshot_with(instance, case.record.index);
     if !has_own() {
         let mut lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
         lenders.0.retain(|lender| {
@@ -35,11 +34,7 @@ pub(super) async fn jump(instance: &Instance, provenance: &Provenance, case: &Ca
             borrowed.keep(snapshots.clone(), true).await?;
         }
     }
-    let file = runtime::blocking(move || snapshots.latest()).await?.ok_or(io::ErrorKind::NotFound)?;
-    let index = file.meta().numbering.last_index;
-    // After a failure, the state is neither the old nor the new one.
-    replica.jump_to(file).await.inspect_err(|error| stop.set(Stopped::Storage(error.to_string())))?;
-    history.forget_replays();
+    let index = restore_newest(instance).await?;
     crate::sometimes!("a parked replica takes over a later state");
     let text = format!(
         "took over the state at log index {index}, because this replica cannot get past record {}",
@@ -47,4 +42,34 @@ pub(super) async fn jump(instance: &Instance, provenance: &Provenance, case: &Ca
     );
     replica.telemetry().repaired(&text);
     Ok(())
+}
+
+/// Takes a snapshot that the leader has sent, if it covers the record before which the replica waits.
+///
+/// Consensus installs it only after that record, and takes no entries until then. So the replica would never learn of
+/// the present members, and those that it knows may all be gone.
+pub(super) async fn take_received_snapshot(instance: &Instance, index: u64) {
+    if !has_snapshot_with(instance, index) {
+        return;
+    }
+    let _no_snapshots = instance.replica.rebuilding.write().await;
+    if let Err(error) = restore_newest(instance).await {
+        crate::throttled!(warn, %error, index, "a waiting replica cannot take the leader's snapshot yet");
+    }
+}
+
+fn has_snapshot_with(instance: &Instance, index: u64) -> bool {
+    instance.history.past.snapshots.list().last().is_some_and(|newest| newest.index >= index)
+}
+
+/// Returns the log index at which the snapshot ends.
+async fn restore_newest(instance: &Instance) -> io::Result<u64> {
+    let Instance { replica, history, stop, .. } = instance;
+    let snapshots = history.past.snapshots.clone();
+    let file = runtime::blocking(move || snapshots.latest()).await?.ok_or(io::ErrorKind::NotFound)?;
+    let index = file.meta().numbering.last_index;
+    // After a failure, the state is neither the old nor the new one.
+    replica.jump_to(file).await.inspect_err(|error| stop.set(Stopped::Storage(error.to_string())))?;
+    history.forget_replays();
+    Ok(index)
 }

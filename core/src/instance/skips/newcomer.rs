@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::REPLY_TIMEOUT;
+use super::jump::take_received_snapshot;
 use crate::format::entry::EntryKind;
 use crate::format::identity::{Membership, RaftId};
 use crate::format::skip::Verdicts;
@@ -27,8 +28,10 @@ pub(super) async fn ask(instance: &Instance, stall: Stall) {
         // After an error, the replica still waits, and asks again.
         drop(instance.at_gate(move |gate, _| gate.clear(index, verdicts, library)).await);
     }
-    let _ =
-        runtime::timeout(ASK_PAUSE, gate.changes.until(|| (gate.stall() != Some(stall)).then_some(()))).await;
+    let moves_on = gate.changes.until(|| (gate.stall() != Some(stall)).then_some(()));
+    if runtime::timeout(ASK_PAUSE, moves_on).await.is_err() {
+        take_received_snapshot(instance, stall.index).await;
+    }
 }
 
 async fn clearance(instance: &Instance, wanted: u64) -> Option<(u64, Verdicts)> {

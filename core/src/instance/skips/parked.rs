@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::RETRY_PAUSE;
 use super::case::{Authority, Hindrance};
-use super::jump::jump;
+use super::jump::{jump, take_received_snapshot};
 use crate::format::skip::FailureKind;
 use crate::instance::Instance;
 use crate::monitoring::{Telemetry, metrics};
@@ -111,9 +111,13 @@ pub(super) async fn attend(instance: &Instance, provenance: &Provenance, index: 
                     let released = instance.at_gate(move |gate, _| gate.release(case.record)).await;
                     has_run_again = released.is_ok() && obstacle != Obstacle::Overdue;
                 }
-                (Err(hindrance), _) => {
+                (Err(hindrance), obstacle) => {
                     let command = format!("lovebird skip {index}{}", replica.telemetry().group_option());
                     notice.show(stall, &format!("It is not skipped (`{command}`): {hindrance}"));
+                    // A running record cannot be left, and one that an earlier run has applied shows a faulty build.
+                    if obstacle != Obstacle::Overdue && !gate.has_passed(index) {
+                        take_received_snapshot(instance, index).await;
+                    }
                 }
             }
         }
