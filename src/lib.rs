@@ -103,8 +103,6 @@ mod connect;
 #[cfg(not(madsim))]
 pub mod history;
 #[cfg(not(madsim))]
-pub mod reshape;
-#[cfg(not(madsim))]
 pub mod security;
 #[cfg(all(feature = "serve", not(madsim)))]
 pub mod serve;
@@ -117,6 +115,7 @@ pub mod check;
 pub mod feeds;
 pub mod jobs;
 pub mod limits;
+pub mod reshape;
 pub mod sources;
 pub mod store;
 pub mod tables;

@@ -1,5 +1,10 @@
 //! Turns a builder into a reshape.
 
+use std::sync::Arc;
+
+use lovebird_storage::RealDisk;
+use lovebird_transport::{GrpcTransport, Security};
+
 use super::NodeBuilder;
 use super::settings::Settings;
 use crate::reshape::Reshape;
@@ -17,6 +22,11 @@ impl<S> NodeBuilder<S> {
             program.groups = definitions;
             program
         });
-        Reshape::new(config, program)
+        Reshape::new(
+            config,
+            program,
+            Arc::new(RealDisk),
+            Arc::new(GrpcTransport::with_security(Security::Plaintext)),
+        )
     }
 }

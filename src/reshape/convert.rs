@@ -15,10 +15,10 @@ use lovebird_core::reshape::{self, StateKind};
 use lovebird_feeds::reshape::Move;
 use lovebird_storage::rescue::tail;
 use lovebird_storage::snapshot::inspect::open_snapshot;
-use lovebird_storage::{Disk, RealDisk, SnapshotDirectory, SnapshotOptions};
+use lovebird_storage::{SnapshotDirectory, SnapshotOptions};
 use tokio::sync::oneshot;
 
-use super::files::{Snapshots, Workspace, cannot};
+use super::files::{Paths, Snapshots, Workspace, cannot};
 use super::plan::{Child, Plan};
 use crate::GroupId;
 
@@ -85,8 +85,8 @@ impl Conversion {
         let others = on_worker(move || this.write_others(&folder, offsets)).await?;
 
         let mut new = Snapshots::clone(&self.old);
-        new.0.retain(|group, _| self.plan.children.iter().all(|child| child.parent != *group));
-        new.0.extend(children.0.into_iter().chain(others.0));
+        new.paths.retain(|group, _| self.plan.children.iter().all(|child| child.parent != *group));
+        new.paths.extend(children.into_iter().chain(others));
         Ok(new)
     }
 
@@ -95,7 +95,7 @@ impl Conversion {
         folder: &Path,
         children: Vec<Child>,
         progress: &(dyn Fn(&str) + Sync),
-    ) -> Result<Snapshots, String> {
+    ) -> Result<Paths, String> {
         // A state in memory may fill the machine by itself.
         let is_on_disk = |child: &Child| {
             self.old
@@ -111,17 +111,17 @@ impl Conversion {
             on_worker(move || this.write_child(&folder, &child).map(|path| (child, path)))
         };
         let mut writing = stream::iter(children).map(write).buffer_unordered(at_once);
-        let mut written = Snapshots::default();
+        let mut written = Paths::new();
         while let Some((child, path)) = writing.next().await.transpose()? {
-            written.0.insert(child.group, path);
-            progress(&format!("Converted group {}: {} of {count}.", child.label, written.0.len()));
+            written.insert(child.group, path);
+            progress(&format!("Converted group {}: {} of {count}.", child.label, written.len()));
         }
         Ok(written)
     }
 
     fn write_child(&self, folder: &Path, child: &Child) -> Result<PathBuf, String> {
         let scratch = folder.join(format!("store-{}", child.group));
-        RealDisk.create_dir(&scratch).map_err(cannot("create", &scratch))?;
+        self.workspace.disk.create_dir(&scratch).map_err(cannot("create", &scratch))?;
         let parent = self.old.open(child.parent)?;
         let written = self.write(folder, child.group, |store| {
             reshape::write_child(&parent, (child.group, child.share), (child.make)(), &scratch, store)
@@ -132,20 +132,20 @@ impl Conversion {
     }
 
     /// Writes the groups that know of the reshaped ones: the directory, the feeds, the jobs and Kafka's offsets.
-    fn write_others(&self, folder: &Path, offsets: Option<Vec<u8>>) -> Result<Snapshots, String> {
+    fn write_others(&self, folder: &Path, offsets: Option<Vec<u8>>) -> Result<Paths, String> {
         let Plan { feeds, new, moves, .. } = &*self.plan;
-        let mut written = Snapshots::default();
+        let mut written = Paths::new();
         let mut rewrite = |group: GroupId, change: Rewrite<'_>| {
             let (old, label) = (self.old.open(group)?, self.plan.old.label(group));
             let failed = |error| format!("cannot convert group {label}: {error}");
             let path =
                 self.write(folder, group, |store| reshape::rewrite(&old, store, change).map_err(failed))?;
-            written.0.insert(group, path);
+            written.insert(group, path);
             Ok::<(), String>(())
         };
         for (name, group) in self.jobs() {
             let scratch = folder.join(format!("store-{group}"));
-            RealDisk.create_dir(&scratch).map_err(cannot("create", &scratch))?;
+            self.workspace.disk.create_dir(&scratch).map_err(cannot("create", &scratch))?;
             let rewritten = rewrite(group, &|_, old, out| feeds.rewrite_job(name, &scratch, old, out));
             rewritten.and(self.workspace.remove(&scratch))?;
         }
@@ -160,13 +160,16 @@ impl Conversion {
         }
         if moves.iter().any(Move::changes_lanes) {
             // A directory that has deleted a name must keep the version that allows this.
-            let like =
-                self.old.open(if self.old.0.contains_key(&DIRECTORY_GROUP) { DIRECTORY_GROUP } else { 0 })?;
+            let like = self.old.open(if self.old.paths.contains_key(&DIRECTORY_GROUP) {
+                DIRECTORY_GROUP
+            } else {
+                0
+            })?;
             let write = |store: &dyn SnapshotStore| {
                 reshape::write_directory(new, like.meta(), store)
                     .map_err(|error| format!("cannot write the directory: {error}"))
             };
-            written.0.insert(DIRECTORY_GROUP, self.write(folder, DIRECTORY_GROUP, write)?);
+            written.insert(DIRECTORY_GROUP, self.write(folder, DIRECTORY_GROUP, write)?);
         }
         Ok(written)
     }
@@ -178,14 +181,15 @@ impl Conversion {
         group: GroupId,
         fill: impl FnOnce(&dyn SnapshotStore) -> Result<(), String>,
     ) -> Result<PathBuf, String> {
-        let store = SnapshotDirectory::open(Arc::new(RealDisk), folder, group, SnapshotOptions::default());
+        let store =
+            SnapshotDirectory::open(self.workspace.disk.clone(), folder, group, SnapshotOptions::default());
         fill(&*store.map_err(cannot("write into", folder))?)?;
         let folder = folder.join(format!("group-{group}"));
         let finish = || {
-            let name = RealDisk.list(&folder)?.pop().ok_or(io::ErrorKind::NotFound)?;
+            let name = self.workspace.disk.list(&folder)?.pop().ok_or(io::ErrorKind::NotFound)?;
             let path = folder.join(name);
-            let end = End::of(open_snapshot(&RealDisk, &path)?.meta());
-            tail::write_empty(&RealDisk, &path, end, self.cut_time).map(|()| path)
+            let end = End::of(open_snapshot(&*self.workspace.disk, &path)?.meta());
+            tail::write_empty(&*self.workspace.disk, &path, end, self.cut_time).map(|()| path)
         };
         finish().map_err(cannot("write into", &folder))
     }

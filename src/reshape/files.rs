@@ -10,7 +10,7 @@ use lovebird_core::ports::snapshot_store::SnapshotFile;
 use lovebird_core::reshape::{open_state, read_directory};
 use lovebird_storage::disk::DiskLock;
 use lovebird_storage::snapshot::inspect::open_snapshot;
-use lovebird_storage::{DataDirectory, Disk, ReadOnlyDisk, RealDisk};
+use lovebird_storage::{DataDirectory, Disk, ReadOnlyDisk};
 
 use crate::{Directory, GroupId};
 
@@ -21,50 +21,52 @@ pub(super) fn cannot(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Strin
 }
 
 /// Checks that the data directory can be written, and that it will outlast the temporary folder.
-pub(super) fn check_writable(data: &Path) -> Result<(), String> {
+pub(super) fn check_writable(disk: &dyn Disk, data: &Path) -> Result<(), String> {
     let data = std::path::absolute(data).map_err(cannot("use", data))?;
     if data.iter().any(|name| name == FOLDER) {
         return Err(format!("the folder {FOLDER} is temporary: choose a data directory outside of it"));
     }
-    let is_data = |folder: &&Path| DataDirectory::read_identity(&RealDisk, folder).is_ok();
+    let is_data = |folder: &&Path| DataDirectory::read_identity(disk, folder).is_ok();
     if let Some(outer) = data.ancestors().skip(1).find(is_data) {
         return Err(format!("{} is a data directory: choose a folder outside of it", outer.display()));
     }
-    let existing = data.ancestors().find(|folder| folder.is_dir()).unwrap_or(&data);
+    let existing = data.ancestors().find(|folder| disk.exists(folder).unwrap_or(false)).unwrap_or(&data);
     let probe = existing.join(format!(".{FOLDER}-probe"));
-    RealDisk
-        .create_dir(&probe)
-        .and_then(|()| RealDisk.remove_dir(&probe))
-        .map_err(cannot("write into", existing))
+    disk.create_dir(&probe).and_then(|()| disk.remove_dir(&probe)).map_err(cannot("write into", existing))
 }
 
 /// Snapshots by their groups: those of a whole backup, or the first one of each name.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Snapshots(pub(super) BTreeMap<GroupId, PathBuf>);
+#[derive(Clone)]
+pub(super) struct Snapshots {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) paths: Paths,
+}
+
+pub(super) type Paths = BTreeMap<GroupId, PathBuf>;
 
 impl Snapshots {
     /// The files of a backup that is a folder, or a single file.
     pub(super) fn of_backup(backup: &Path) -> Result<Snapshots, String> {
+        let disk = Arc::new(ReadOnlyDisk);
         if !backup.is_dir() {
-            return Ok(Snapshots([(0, backup.to_owned())].into()));
+            return Ok(Snapshots { disk, paths: [(0, backup.to_owned())].into() });
         }
         let group = |name: &str| name.strip_prefix("group-")?.strip_suffix(".snapshot")?.parse().ok();
-        let names = ReadOnlyDisk.list(backup).map_err(cannot("read", backup))?;
-        let files =
-            Snapshots(names.iter().filter_map(|name| Some((group(name)?, backup.join(name)))).collect());
-        if !files.0.contains_key(&0) {
+        let names = disk.list(backup).map_err(cannot("read", backup))?;
+        let paths: Paths = names.iter().filter_map(|name| Some((group(name)?, backup.join(name)))).collect();
+        if !paths.contains_key(&0) {
             return Err(format!("{} is no backup: name one in it", backup.display()));
         }
-        Ok(files)
+        Ok(Snapshots { disk, paths })
     }
 
     pub(super) fn open(&self, group: GroupId) -> Result<impl SnapshotFile + use<>, String> {
-        let path = self.0.get(&group).ok_or_else(|| {
+        let path = self.paths.get(&group).ok_or_else(|| {
             format!(
                 "there is no snapshot of group {group}: if the group is lost, recreate it or delete its name"
             )
         })?;
-        let file = open_snapshot(&ReadOnlyDisk, path).map_err(cannot("read", path))?;
+        let file = open_snapshot(&*self.disk, path).map_err(cannot("read", path))?;
         match file.meta().group {
             found if found == group => Ok(file),
             found => {
@@ -75,7 +77,7 @@ impl Snapshots {
 
     /// The directory. That of a cluster with one group is empty.
     pub(super) fn directory(&self) -> Result<Directory, String> {
-        match self.0.get(&DIRECTORY_GROUP) {
+        match self.paths.get(&DIRECTORY_GROUP) {
             Some(path) => read_directory(&self.open(DIRECTORY_GROUP)?).map_err(cannot("read", path)),
             None => Ok(Directory::default()),
         }
@@ -84,39 +86,40 @@ impl Snapshots {
     /// Opens the state of a group, and returns it with its service's version.
     pub(super) fn state(&self, group: GroupId) -> Result<(u32, Box<dyn Read + Send>), String> {
         let file = self.open(group)?;
-        Ok((file.meta().service_version(), open_state(&file).map_err(cannot("read", &self.0[&group]))?))
+        Ok((file.meta().service_version(), open_state(&file).map_err(cannot("read", &self.paths[&group]))?))
     }
 }
 
 /// The temporary folder. Dropping it deletes the folder.
 pub(super) struct Workspace {
+    pub(super) disk: Arc<dyn Disk>,
     path: PathBuf,
     _lock: DiskLock,
 }
 
 impl Workspace {
     /// Takes the folder within `parent`. It may hold the files of a reshape that was killed.
-    pub(super) fn create(parent: &Path) -> Result<Arc<Workspace>, String> {
+    pub(super) fn create(disk: Arc<dyn Disk>, parent: &Path) -> Result<Arc<Workspace>, String> {
         let path = parent.join(FOLDER);
         let advice = |reason: String| format!("{reason}; choose another folder for temporary files");
-        RealDisk.create_dir(&path).map_err(cannot("create", &path)).map_err(advice)?;
-        let lock = RealDisk.lock(&path.join("lock")).map_err(|error| {
+        disk.create_dir(&path).map_err(cannot("create", &path)).map_err(advice)?;
+        let lock = disk.lock(&path.join("lock")).map_err(|error| {
             format!("cannot lock {}: {error}; wait for the other reshape that uses it", path.display())
         })?;
-        Ok(Arc::new(Workspace { path, _lock: lock }))
+        Ok(Arc::new(Workspace { disk, path, _lock: lock }))
     }
 
     /// An empty folder with this name.
     pub(super) fn fresh(&self, name: &str) -> Result<PathBuf, String> {
         let path = self.path.join(name);
         self.remove(&path)?;
-        RealDisk.create_dir(&path).map_err(cannot("create", &path))?;
+        self.disk.create_dir(&path).map_err(cannot("create", &path))?;
         Ok(path)
     }
 
     pub(super) fn remove(&self, path: &Path) -> Result<(), String> {
-        let exists = RealDisk.exists(path).map_err(cannot("read", path))?;
-        if exists { RealDisk.remove_dir(path).map_err(cannot("delete", path)) } else { Ok(()) }
+        let exists = self.disk.exists(path).map_err(cannot("read", path))?;
+        if exists { self.disk.remove_dir(path).map_err(cannot("delete", path)) } else { Ok(()) }
     }
 }
 

@@ -10,7 +10,7 @@ use super::plan::Plan;
 
 /// The topics of the new program.
 #[derive(Default)]
-pub(super) struct Topics(#[cfg(feature = "serve")] Option<lovebird_kafka::Port>);
+pub(super) struct Topics(#[cfg(all(feature = "serve", not(madsim)))] Option<lovebird_kafka::Port>);
 
 /// What becomes of the offsets.
 #[derive(Default)]
@@ -38,13 +38,16 @@ impl Offsets {
 }
 
 impl Topics {
-    #[cfg(feature = "serve")]
+    #[cfg(all(feature = "serve", not(madsim)))]
     pub(super) fn of(port: lovebird_kafka::Port) -> Topics {
         Topics(Some(port))
     }
 
     /// `files` must have the group of the offsets, if the cluster has it. The error is a sentence.
-    #[cfg_attr(not(feature = "serve"), expect(unused_variables, reason = "only a port needs them"))]
+    #[cfg_attr(
+        not(all(feature = "serve", not(madsim))),
+        expect(unused_variables, reason = "only a port needs them")
+    )]
     pub(super) async fn carry(
         &self,
         old: &OldCluster,
@@ -52,7 +55,7 @@ impl Topics {
         files: &Snapshots,
     ) -> Result<Offsets, String> {
         let Some(group) = plan.group_of(KAFKA_NAME) else { return Ok(Offsets::default()) };
-        #[cfg(feature = "serve")]
+        #[cfg(all(feature = "serve", not(madsim)))]
         if let Some(port) = &self.0 {
             return carry(port, old, plan, files.state(group)?).await;
         }
@@ -61,7 +64,7 @@ impl Topics {
     }
 }
 
-#[cfg(feature = "serve")]
+#[cfg(all(feature = "serve", not(madsim)))]
 async fn carry(
     port: &lovebird_kafka::Port,
     old: &OldCluster,

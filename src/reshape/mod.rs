@@ -43,7 +43,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Tls;
+use lovebird_core::ports::transport::Transport;
+use lovebird_storage::Disk;
+
 use crate::host::{Config, Program};
 pub use report::{Error, Report};
 
@@ -60,7 +62,8 @@ pub struct Reshape {
     /// Why the first state machine cannot move into groups.
     first_must_stay: Option<&'static str>,
     skips_kafka_messages: bool,
-    tls: Option<Tls>,
+    disk: Arc<dyn Disk>,
+    transport: Arc<dyn Transport>,
     patience: Duration,
     scratch: Option<PathBuf>,
     kafka: kafka::Topics,
@@ -68,7 +71,14 @@ pub struct Reshape {
 }
 
 impl Reshape {
-    pub(crate) fn new(config: Config, program: Result<Program, String>) -> Reshape {
+    /// The simulator calls this with its own disk and network.
+    #[doc(hidden)]
+    pub fn new(
+        config: Config,
+        program: Result<Program, String>,
+        disk: Arc<dyn Disk>,
+        transport: Arc<dyn Transport>,
+    ) -> Reshape {
         Reshape {
             config,
             program,
@@ -76,7 +86,8 @@ impl Reshape {
             keys_group: None,
             first_must_stay: None,
             skips_kafka_messages: false,
-            tls: None,
+            disk,
+            transport,
             patience: Duration::from_secs(60),
             scratch: None,
             kafka: kafka::Topics::default(),
@@ -90,12 +101,12 @@ impl Reshape {
         Reshape { first_into: Some(name.into()), ..self }
     }
 
-    #[cfg(feature = "serve")]
+    #[cfg(all(feature = "serve", not(madsim)))]
     pub(crate) fn with_keys_group(self, keys_group: Option<String>) -> Reshape {
         Reshape { keys_group, ..self }
     }
 
-    #[cfg(feature = "serve")]
+    #[cfg(all(feature = "serve", not(madsim)))]
     pub(crate) fn unless(self, first_must_stay: Option<&'static str>) -> Reshape {
         Reshape { first_must_stay, ..self }
     }
@@ -107,14 +118,16 @@ impl Reshape {
     }
 
     /// Names the topics of the new program, so that the committed offsets of Kafka's clients move with their groups.
-    #[cfg(feature = "serve")]
+    #[cfg(all(feature = "serve", not(madsim)))]
     pub fn kafka(self, port: lovebird_kafka::Port) -> Reshape {
         Reshape { kafka: kafka::Topics::of(port), ..self }
     }
 
     /// Connects with this certificate, which must be an operator's.
-    pub fn tls(self, tls: Tls) -> Reshape {
-        Reshape { tls: Some(tls), ..self }
+    #[cfg(not(madsim))]
+    pub fn tls(self, tls: crate::Tls) -> Reshape {
+        use lovebird_transport::{GrpcTransport, Security};
+        Reshape { transport: Arc::new(GrpcTransport::with_security(Security::Tls(tls))), ..self }
     }
 
     /// Sets how long a step waits without progress, for example for a node or a feed. The default is 60 s.

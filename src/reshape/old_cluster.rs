@@ -13,11 +13,10 @@ use lovebird_core::format::drain::{Drain, Order, Stage};
 use lovebird_core::format::versions::DRAIN_VERSION;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::{Transport, TransportError};
-use lovebird_storage::RealDisk;
-use lovebird_transport::{GrpcTransport, Security};
+use lovebird_storage::Disk;
 
 use super::files::Snapshots;
-use crate::{Client, ClientOptions, Directory, GroupId, NoService, Operator, Status, Tls};
+use crate::{Client, ClientOptions, Directory, GroupId, NoService, Operator, Status};
 
 /// So many groups are asked at the same time.
 const GROUPS_AT_ONCE: usize = 32;
@@ -37,6 +36,8 @@ pub(super) struct OldCluster {
     addresses: Vec<String>,
     operator: Operator,
     backups: Cluster,
+    /// The disk that takes the copies.
+    disk: Arc<dyn Disk>,
     /// The last order that the first group has taken, as far as this process knows.
     order: Order,
     sender: u64,
@@ -49,14 +50,13 @@ impl OldCluster {
     pub(super) async fn connect(
         name: &str,
         mut addresses: Vec<String>,
-        tls: Option<Tls>,
+        transport: Arc<dyn Transport>,
+        disk: Arc<dyn Disk>,
         patience: Duration,
     ) -> Result<OldCluster, String> {
         if addresses.is_empty() {
             return Err("a reshape needs the address of at least one node".to_owned());
         }
-        let transport =
-            Arc::new(GrpcTransport::with_security(tls.map_or(Security::Plaintext, Security::Tls)));
         let status = first_status(&Operator::over(&*transport, addresses.clone()), patience).await?;
         if !name.is_empty() && status.cluster.name != name {
             return Err(format!(
@@ -84,6 +84,7 @@ impl OldCluster {
             addresses,
             operator,
             backups,
+            disk,
             order,
             sender: runtime::random_u64(),
             was_never_drained: drain.order.cluster != cluster,
@@ -164,7 +165,10 @@ impl OldCluster {
     }
 
     /// A client that can read the log of a group.
-    #[cfg_attr(not(feature = "serve"), expect(dead_code, reason = "only Kafka's offsets need it"))]
+    #[cfg_attr(
+        not(all(feature = "serve", not(madsim))),
+        expect(dead_code, reason = "only Kafka's offsets need it")
+    )]
     pub(super) fn client(&self, group: GroupId) -> Client<NoService> {
         Client::over_with(
             &*self.transport,
@@ -180,9 +184,9 @@ impl OldCluster {
         is_wanted: impl Fn(GroupId, &str) -> bool,
     ) -> Result<Snapshots, String> {
         let copied =
-            lovebird_backup::copy_states(&self.backups, &Folder::new(Arc::new(RealDisk), folder), is_wanted)
+            lovebird_backup::copy_states(&self.backups, &Folder::new(self.disk.clone(), folder), is_wanted)
                 .await;
-        copied.map(Snapshots).map_err(|error| error.to_string())
+        copied.map(|paths| Snapshots { disk: self.disk.clone(), paths }).map_err(|error| error.to_string())
     }
 
     pub(super) async fn back_up(
@@ -191,7 +195,7 @@ impl OldCluster {
         progress: impl FnMut(usize, usize),
     ) -> Result<Backup, String> {
         let backup =
-            lovebird_backup::back_up(&self.backups, &Folder::new(Arc::new(RealDisk), folder), progress).await;
+            lovebird_backup::back_up(&self.backups, &Folder::new(self.disk.clone(), folder), progress).await;
         backup.map_err(|error| format!("the backup has failed: {error}"))
     }
 }

@@ -226,7 +226,7 @@ impl Draft<'_> {
         if kinds.0 != kinds.1 {
             return Ok(Some(kinds));
         }
-        for group in groups.filter(|group| self.files.0.contains_key(group)) {
+        for group in groups.filter(|group| self.files.paths.contains_key(group)) {
             reshape::check_fits(&self.files.open(group)?, &service)?;
         }
         Ok(None)

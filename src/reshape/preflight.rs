@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::ports::runtime;
-use lovebird_storage::RealDisk;
 use lovebird_storage::rescue::{Import, check_import};
 
 use super::convert::Conversion;
@@ -17,9 +16,9 @@ impl Run {
     pub(super) async fn check(&self) -> Result<(Arc<Plan>, Import), String> {
         self.show("Step 1 of 5: checking this program against the cluster, which keeps serving.");
         let import = self.import()?;
-        check_import(&RealDisk, &self.settings.config.data_dir, &import)
+        check_import(&*self.settings.disk, &self.settings.config.data_dir, &import)
             .map_err(|error| error.to_string())?;
-        check_writable(&self.settings.config.data_dir)?;
+        check_writable(&*self.settings.disk, &self.settings.config.data_dir)?;
         let folder = self.workspace.fresh("old")?;
         let is_first = |_, label: &str| !label.contains('/') || label.ends_with("/0");
         let sample = Arc::new(self.old.copy(folder.clone(), is_first).await?);

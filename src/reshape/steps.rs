@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use lovebird_core::format::drain::Stage;
 use lovebird_core::ports::runtime::Instant;
 use lovebird_storage::rescue::{Import, import_groups, verify_groups};
-use lovebird_storage::{ReadOnlyDisk, RealDisk};
+use lovebird_storage::{DataDirectory, ReadOnlyDisk};
 
 use super::convert::{Conversion, on_worker};
 use super::draining::check_at_rest;
@@ -43,11 +43,21 @@ impl Reshape {
     fn workspace(&self) -> Result<Arc<Workspace>, String> {
         let data = path::absolute(&self.config.data_dir).ok();
         let around_data = data.as_deref().and_then(Path::parent);
-        Workspace::create(self.scratch.as_deref().or(around_data).unwrap_or(Path::new(".")))
+        Workspace::create(
+            self.disk.clone(),
+            self.scratch.as_deref().or(around_data).unwrap_or(Path::new(".")),
+        )
     }
 
     async fn connect(&self, addresses: Vec<String>) -> Result<OldCluster, String> {
-        OldCluster::connect(&self.config.cluster, addresses, self.tls.clone(), self.patience).await
+        OldCluster::connect(
+            &self.config.cluster,
+            addresses,
+            self.transport.clone(),
+            self.disk.clone(),
+            self.patience,
+        )
+        .await
     }
 }
 
@@ -122,9 +132,8 @@ impl Run {
         self.show("Step 3 of 5: taking a backup, and converting it.");
         let progress = |done: usize, count: usize| self.show(&format!("Copied {done} of {count} groups."));
         let backup = self.old.back_up(self.workspace.fresh("old")?, progress).await?;
-        let files = Arc::new(Snapshots(
-            backup.groups.iter().map(|group| (group.id, group.snapshot.clone())).collect(),
-        ));
+        let paths = backup.groups.iter().map(|group| (group.id, group.snapshot.clone())).collect();
+        let files = Arc::new(Snapshots { disk: self.workspace.disk.clone(), paths });
         let cut_time = backup.time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64;
         let conversion = Conversion {
             plan: make_plan(&self.wish, &files).await?,
@@ -159,10 +168,10 @@ impl Run {
     async fn write_data_directory(&self, files: Snapshots, import: Import) -> Result<(), String> {
         let data = self.settings.config.data_dir.clone();
         self.show(&format!("Step 5 of 5: writing {}.", data.display()));
-        let (files, workspace): (Vec<PathBuf>, _) = (files.0.into_values().collect(), self.workspace.clone());
+        let (files, workspace): (Vec<PathBuf>, _) =
+            (files.paths.into_values().collect(), self.workspace.clone());
         on_worker(move || {
-            let _in_use = workspace;
-            import_groups(&ReadOnlyDisk, &files, Arc::new(RealDisk), &data, &import)
+            import_groups(&*workspace.disk, &files, workspace.disk.clone(), &data, &import)
                 .map(drop)
                 .map_err(|error| error.to_string())
         })
@@ -171,7 +180,7 @@ impl Run {
         // After somebody has gone back, the old cluster takes commands, so this data is out of date.
         if self.old.is_overtaken().await {
             let data = &self.settings.config.data_dir;
-            crate::remove_data(data).map_err(cannot("delete", data))?;
+            DataDirectory::remove(&*self.settings.disk, data).map_err(cannot("delete", data))?;
             return Err(OVERTAKEN.to_owned());
         }
         Ok(())
@@ -212,7 +221,8 @@ pub(super) fn rehearse(settings: Reshape, backup: PathBuf) -> BoxFuture<'static,
         let plan = make_plan(&settings.wish()?, &files).await?;
         let conversion =
             Conversion { plan: plan.clone(), old: files, workspace: settings.workspace()?, cut_time: 0 };
-        let new: Vec<PathBuf> = conversion.run(None, &*settings.progress).await?.0.into_values().collect();
+        let new: Vec<PathBuf> =
+            conversion.run(None, &*settings.progress).await?.paths.into_values().collect();
         let duration = began.until(Instant::now());
         on_worker(move || verify_groups(&ReadOnlyDisk, &new).map_err(|error| error.to_string())).await?;
         Ok(Report { changes: plan.changes.clone(), warnings: plan.warnings.clone(), duration, node: None })
