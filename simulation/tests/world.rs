@@ -114,3 +114,11 @@ fn tight_disks_take_commands_exactly_if_a_majority_has_room() {
     let plan = save(folder.path(), &["SizedDisks"], &["tight disks"]);
     assert_prints(&["replay", "--plan", &plan], 0, &["exact checks of tight disks"]);
 }
+
+#[test]
+fn cluster_recovers_from_a_reshape_and_from_the_incident_after_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let plan = save(folder.path(), &["OneByOne", "Keys", "Timers"], &["reshape", "lost disk"]);
+    let parts = ["finished reshapes", "lost disk", "\"recoveries\": 2", "a second process gave the same"];
+    assert_prints(&["replay", "--plan", &plan], 0, &parts);
+}

@@ -114,7 +114,7 @@ impl Versions {
 
     /// The newest versions that this build can follow, even if it would not switch to them.
     pub(crate) fn followed(service: u32) -> Self {
-        Versions { library: DRAIN_VERSION, service }
+        Versions { library: DRAIN_VERSION.min(planted::library_version_max()), service }
     }
 
     /// The newest versions that two nodes have in common. One node supports `self`, and the other node supports `others`.

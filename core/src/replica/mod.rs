@@ -338,8 +338,8 @@ impl Replica {
 
     /// The versions to which this replica switches its group if it leads.
     pub(crate) fn wanted_versions(&self) -> Versions {
-        let library = self.need.version();
-        self.supported().latest(Versions { library, service: 0 })
+        let wanted = self.supported().latest(Versions { library: self.need.version(), service: 0 });
+        wanted.common(Versions::followed(wanted.service))
     }
 
     /// The cursor of a link into this group.

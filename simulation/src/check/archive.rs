@@ -101,7 +101,13 @@ async fn check(scene: &Scene, archive: &Archive, points: &mut Vec<Point>) -> Res
     // Several points may have one time, and a search finds the last of them.
     let time = points[scene.plan.seed as usize % points.len()].point.time();
     let wanted = points.iter().rfind(|it| it.point.time() == time).unwrap_or(last);
-    check_search(scene, points, wanted, find(place, Until::Time(time)).await)
+    check_search(scene, points, wanted, find(place, Until::Time(time)).await)?;
+    // Within one timeline, a search has no reason to refuse.
+    let found = find(archive.durable(wanted.point.timeline()), Until::Time(time)).await?;
+    match found.number() == wanted.point.number() {
+        true => Ok(()),
+        false => Err(format!("the search for {} finds {}", describe(&wanted.point), describe(&found)).into()),
+    }
 }
 
 fn has_right_clocks(scene: &Scene) -> bool {
@@ -122,7 +128,10 @@ fn check_point(scene: &Scene, archive: &Archive, Point { point, life, ends }: &P
     {
         return Err(format!("it was made at {}, when all clocks were right", rfc3339(made_at)).into());
     }
-    life.check_instant(ends, has_right_clocks(scene).then(|| point.time() + ROUNDING))
+    // One right clock is enough for that, and the archiver has a clock of its own.
+    let clocks = &scene.cluster.world().clocks;
+    let knows_time = !archive.archivers.iter().any(|archiver| clocks.has_been_late(archiver.simulated));
+    life.check_instant(ends, knows_time.then(|| point.time() + ROUNDING))
 }
 
 fn check_search(
@@ -133,8 +142,10 @@ fn check_search(
 ) -> Result<(), Broken> {
     let origin = |point: &Point| scene.diaries.as_ref().map(|diaries| diaries.lives().get(point.life).origin);
     let has_stranger = points.iter().any(|it| it.life < wanted.life && origin(it) != origin(wanted));
+    // After a wrong clock, two timelines may seem to have run side by side.
+    let may_overlap = !has_right_clocks(scene) && points.iter().any(|it| it.life != wanted.life);
     let found = match found {
-        Err(Error::Refused(_)) if has_stranger || !has_right_clocks(scene) => return Ok(()),
+        Err(Error::Refused(_)) if has_stranger || may_overlap => return Ok(()),
         Err(error) => format!("fails: {error}"),
         Ok(_) if has_stranger && has_right_clocks(scene) => {
             "does not mention an earlier, unrelated cluster".to_owned()

@@ -166,7 +166,10 @@ impl Cluster {
                 || placement.voters.len() != wanted
                 || !placement.voters.iter().all(may_vote)
             {
-                return Err((group, format!("the placement is not final.\n{placement:?}")));
+                let progress =
+                    |it: &Status| format!("\nnode {} has applied {} of {}", it.id, it.applied, it.last);
+                let progress: String = self.statuses_of(group).iter().map(progress).collect();
+                return Err((group, format!("the placement is not final.\n{placement:?}{progress}")));
             }
             self.has_members(group, placement).map_err(|text| (group, text))?;
         }

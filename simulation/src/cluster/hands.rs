@@ -138,6 +138,10 @@ impl NodeState {
         self.has_lost_writes.store(true, Ordering::Relaxed);
     }
 
+    pub(crate) fn forget_damage(&self) {
+        self.data_lost.store(false, Ordering::Relaxed);
+    }
+
     pub(crate) fn is_damaged(&self) -> bool {
         self.data_lost.load(Ordering::Relaxed)
     }

@@ -1,12 +1,14 @@
 //! More bytes pass through the logs than the disks have room for, perhaps while the archive takes nothing. The nodes
 //! must purge in time, because no backup may harm its cluster.
 
-use lovebird_core::ports::runtime;
+use std::time::Duration;
+
+use lovebird_core::ports::runtime::{self, Instant};
 
 use super::{Kind, VISITOR};
 use crate::cluster::features::FLOOR_BYTES;
 use crate::lock;
-use crate::operator::Weather;
+use crate::operator::{Weather, describe_nodes};
 use crate::plan::{Feature, Rng};
 use crate::run::scene::{Broken, RECOVERY_TIMEOUT, Scene, pause, until};
 use crate::workload::diary::{Action, Caller, Command};
@@ -20,6 +22,7 @@ pub(crate) const KIND: Kind = Kind {
 };
 
 const COMMAND_BYTES: u64 = FLOOR_BYTES / 16;
+const PATIENCE: Duration = Duration::from_secs(20);
 
 async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     let cluster = &scene.cluster;
@@ -29,22 +32,30 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         *lock(&archive.weather) = Weather::Full;
     }
     cluster.ids().into_iter().for_each(|node| cluster.machine(node).disk.leave_free(5 * FLOOR_BYTES));
+    let free_all =
+        || cluster.ids().into_iter().for_each(|node| cluster.machine(node).disk.leave_free(u64::MAX));
     let caller = Caller::new(scene, VISITOR);
     for _ in 0..3 * FLOOR_BYTES / COMMAND_BYTES {
+        let began = Instant::now();
         until(async || {
-            // A feed that has stopped after a fork keeps its hold.
-            if scene.diaries().lives().has_lost_records() {
-                return Ok(());
-            }
             let command =
                 Command { text: "x".repeat(COMMAND_BYTES as usize), ..caller.command(Action::Nothing) };
             let sent = runtime::timeout(RECOVERY_TIMEOUT, caller.send(group, &command, None)).await;
+            // Unlike a backup, a feed keeps its log. A link cannot deliver into full disks, so the advice is to free some space.
+            if began.until(Instant::now()) > PATIENCE && describe_nodes(scene).lines().any(blames_feed) {
+                scene.checker.tally("disks that a feed has filled");
+                free_all();
+            }
             sent.map_err(|_| "a command has no result")???;
             Ok(())
         })
         .await?;
         pause(&mut rng, 150).await;
     }
-    cluster.ids().into_iter().for_each(|node| cluster.machine(node).disk.leave_free(u64::MAX));
+    free_all();
     Ok(())
+}
+
+fn blames_feed(trouble: &str) -> bool {
+    trouble.split_once("the log that is held by").is_some_and(|(_, holders)| holders.contains("the feed"))
 }

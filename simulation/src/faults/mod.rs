@@ -27,6 +27,7 @@ pub(crate) mod lost_cluster;
 pub(crate) mod backup;
 pub(crate) mod archive_trouble;
 pub(crate) mod restore;
+pub(crate) mod reshape;
 pub(crate) mod failover_drill;
 pub(crate) mod slow_drill;
 
@@ -64,6 +65,7 @@ pub(crate) const KINDS: &[Kind] = &[
     backup::KIND,
     archive_trouble::KIND,
     restore::KIND,
+    reshape::KIND,
 ];
 
 /// These assert times, so only their own presets draw them.

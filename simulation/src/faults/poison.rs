@@ -4,7 +4,7 @@
 //! A record takes no time here, so none exceeds a limit.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -50,12 +50,16 @@ struct Poison {
 
 /// The poisoned commands, by their numbers. Removing one stands for a corrected build.
 #[derive(Default)]
-pub(crate) struct Poisons(Mutex<BTreeMap<u64, Poison>>);
+pub(crate) struct Poisons {
+    active: Mutex<BTreeMap<u64, Poison>>,
+    /// The node and the log index of each failure.
+    failures: Mutex<BTreeSet<(NodeId, u64)>>,
+}
 
 impl Poisons {
     /// A replica applies a poisoned command.
     pub(crate) fn meet(&self, node: NodeId, run: u64, number: u64, index: u64) {
-        let mut poisons = lock(&self.0);
+        let mut poisons = lock(&self.active);
         let Some(poison) = poisons.get_mut(&number) else { return };
         poison.index = Some(index);
         if poison.passes_on.contains(&node)
@@ -65,15 +69,20 @@ impl Poisons {
         }
         poison.aborts.iter().filter_map(Weak::upgrade).for_each(|cluster| cluster.abort_process(node));
         drop(poisons);
+        lock(&self.failures).insert((node, index));
         panic_silently("a poisoned command")
     }
 
+    pub(crate) fn has_failed(&self, node: NodeId, index: u64) -> bool {
+        lock(&self.failures).contains(&(node, index))
+    }
+
     pub(crate) fn is_any_active(&self) -> bool {
-        !lock(&self.0).is_empty()
+        !lock(&self.active).is_empty()
     }
 
     pub(crate) fn fix_all(&self) {
-        lock(&self.0).clear();
+        lock(&self.active).clear();
     }
 }
 
@@ -105,7 +114,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         index: None,
     };
     scene.begin(&KIND, &[], format_args!("command {number} of group {group}: {poison:?}"));
-    lock(&diaries.poisons.0).insert(number, poison);
+    lock(&diaries.poisons.active).insert(number, poison);
     diaries.lives().present_mut().skips.on_send(group, number);
 
     let has_result = Cell::new(false);
@@ -121,13 +130,13 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     };
     try_join(send, operate).await?;
     // A replica that could apply a skipped record must skip it, too.
-    lock(&diaries.poisons.0).remove(&number);
+    lock(&diaries.poisons.active).remove(&number);
     Ok(())
 }
 
 impl Episode<'_> {
     fn poison(&self) -> Option<Poison> {
-        lock(&self.scene.diaries().poisons.0).get(&self.number).cloned()
+        lock(&self.scene.diaries().poisons.active).get(&self.number).cloned()
     }
 
     fn update(&self, change: impl FnOnce(&mut Fate)) {
@@ -233,7 +242,7 @@ impl Episode<'_> {
                     self.scene
                         .checker
                         .record("corrected builds", format_args!("for command {}", self.number));
-                    lock(&self.scene.diaries().poisons.0).remove(&self.number);
+                    lock(&self.scene.diaries().poisons.active).remove(&self.number);
                     cluster.ids().into_iter().for_each(|node| {
                         cluster.inject(&Fault::RestartInProcess { target: Target::Node(node) })
                     });

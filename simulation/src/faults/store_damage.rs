@@ -4,14 +4,16 @@ use std::io;
 use std::path::PathBuf;
 
 use lovebird::GroupId;
+use lovebird_core::ports::runtime;
 use lovebird_storage::Disk;
 
 use super::Kind;
 use super::straggler::start_shakily;
+use crate::check::repairs;
 use crate::cluster::{Cluster, NodeState};
 use crate::plan::{Feature, Rng};
 use crate::run::scene::{Broken, Scene, pause};
-use crate::workload::diary::damage_page;
+use crate::workload::diary::{check_recovery, damage_page};
 use crate::world::Crash;
 
 pub(crate) const KIND: Kind = Kind {
@@ -30,8 +32,16 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     let group = *rng.one_of(&scene.diaries().groups());
     let Some(older) = image(machine, group) else { return Ok(()) };
     pause(&mut rng, 1500).await;
+    let had_damage = machine.is_damaged();
     inflict(scene, machine, group, older, &mut rng)?;
     start_shakily(scene, machine.id, &mut rng).await;
+    // A store that answers again is whole, so its node loses the right to stop and to repair itself.
+    if scene.is_calm() && !had_damage {
+        scene.cluster.heal();
+        check_recovery(scene).await?;
+        runtime::sleep(repairs::WATCH_INTERVAL * 2).await;
+        machine.forget_damage();
+    }
     Ok(())
 }
 

@@ -54,7 +54,7 @@ async fn watch_floor(scene: &Scene, machine: &NodeState) -> Result<(), Broken> {
     let files = || files_in(&machine.disk, &machine.path.join("snapshots"));
     let before = files();
     let starts = machine.starts();
-    let mut applies = !scene.plan.has(Feature::OnDisk) && before.iter().all(|file| is_snapshot(file));
+    let mut applies = !scene.diaries().is_on_disk() && before.iter().all(|file| is_snapshot(file));
     for _ in 0..PHASE.div_duration_f32(INTERVAL) as u32 {
         runtime::sleep(INTERVAL).await;
         applies &= machine.starts() == starts

@@ -39,7 +39,7 @@ pub(crate) async fn follow_advice(scene: &Scene) -> Result<(), Broken> {
         for node in cluster.ids() {
             operator.look_at(node).await?;
         }
-        if !scene.is_healed.get() {
+        if !scene.is_attended() {
             continue;
         }
         cluster.start_missing_members();
@@ -71,7 +71,7 @@ impl Operator<'_> {
                 None => self.read_alarms(node).await,
             };
         }
-        if self.scene.is_healed.get() {
+        if self.scene.is_attended() {
             let has_stopped_group = |node: lovebird::host::AnyNode| {
                 node.groups_report().replicas.iter().any(|it| it.activity.failure().is_some())
             };
@@ -90,7 +90,7 @@ impl Operator<'_> {
         let machine = cluster.machine(node);
         cluster.kill(node, Crash::Process);
         if message.contains(RESCUE) {
-            *self.rescue_advice.entry(node).or_default() += u32::from(self.scene.is_healed.get());
+            *self.rescue_advice.entry(node).or_default() += u32::from(self.scene.is_attended());
         } else if message.contains(REPAIR) {
             checker.record("repair commands", machine.path.display());
             repair::request(&machine.disk, &machine.path)?;

@@ -64,7 +64,7 @@ pub(crate) fn rescue(scene: &Scene, nodes: &[NodeId], rng: &mut Rng) -> Result<(
     if machines().any(|machine| machine.is_damaged()) {
         founder.expect_damage();
     }
-    scene.diaries().lives().rescue();
+    scene.diaries().lives().go_on().is_rescued = true;
     grow_from(scene, Some(founder.id));
     Ok(())
 }

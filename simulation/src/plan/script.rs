@@ -56,6 +56,10 @@ pub(crate) enum Feature {
     SmallLogs,
     Archiver,
     SecondArchiver,
+    /// The older build of the service also has an older version of the library's rules.
+    OlderLibrary,
+    /// The incidents follow each other, and the cluster must recover from each.
+    OneByOne,
     /// The nodes keep production's timeouts, against which a drill measures.
     DefaultTimeouts,
 }

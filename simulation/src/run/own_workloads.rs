@@ -24,6 +24,11 @@ pub(super) async fn play(plan: Plan, checker: Checker) {
         .iter()
         .flat_map(|groups| DIRECTORY_GROUP..groups.ids().end)
         .for_each(|id| checker.add_group(id));
+    #[cfg(feature = "planted")]
+    if plan.has(crate::plan::Feature::OlderLibrary) {
+        // Each of these lacks another feature: keys, skips or drains.
+        crate::service::faults::set_older_library(*Rng::new(plan.seed, 55).one_of(&[3, 5, 5, 6]));
+    }
     let diaries = Diaries::new(&plan, &checker);
     let cluster = Cluster::start(&plan, Software::Shipped(diaries.releases()), checker.clone(), None);
     if checker.keeps_events() {

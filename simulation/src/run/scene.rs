@@ -18,8 +18,8 @@ use crate::check::{Checker, Invariant};
 use crate::cluster::{Claim, Cluster, OPERATOR, address};
 use crate::faults::Kind;
 use crate::operator::{self, Archive, Backup};
-use crate::plan::{Plan, Rng};
-use crate::workload::diary::Diaries;
+use crate::plan::{Feature, Incident, Plan, Rng};
+use crate::workload::diary::{Diaries, check_recovery};
 
 /// A broken invariant, as a text for the user.
 pub(crate) type Broken = Box<dyn std::error::Error + Send + Sync>;
@@ -46,8 +46,9 @@ pub(crate) struct Scene {
     pub(crate) backups: RefCell<Vec<Rc<Backup>>>,
     /// The nodes that the operator has yet to make voters.
     pub(crate) newcomers: RefCell<BTreeSet<u64>>,
-    /// Whether the timed faults have ended. From then on, the operator starts each node that is down.
+    /// Whether the timed faults have ended.
     pub(crate) is_healed: Cell<bool>,
+    is_one_by_one: bool,
     tasks: RefCell<Vec<JoinHandle<()>>>,
 }
 
@@ -69,27 +70,35 @@ impl Scene {
             backups: RefCell::default(),
             newcomers: RefCell::default(),
             is_healed: Cell::new(false),
+            is_one_by_one: plan.has(Feature::OneByOne),
             tasks: RefCell::default(),
         });
         scene.accompany(Invariant::Liveness, |scene| Box::pin(operator::follow_advice(scene)));
         scene.accompany(Invariant::Members, |scene| Box::pin(operator::add_newcomers(scene)));
         scene.accompany(Invariant::NoUnexpectedStop, |scene| Box::pin(crate::check::repairs::watch(scene)));
+        if plan.has(Feature::Link) {
+            scene.accompany(Invariant::Liveness, |scene| Box::pin(operator::reset_lost_link(scene)));
+        }
         scene
     }
 
     /// Plays the timed faults and the incidents, all at the same time, and heals them.
     pub(crate) async fn play(self: &Rc<Self>) {
+        let planned = self.plan.script().unwrap_or_default().incidents;
         let mut incidents = Vec::new();
-        for incident in self.plan.script().unwrap_or_default().incidents {
-            incidents.push(self.spawn(Invariant::Liveness, move |scene| {
-                Box::pin(async move {
-                    runtime::sleep(Duration::from_millis(incident.at_ms)).await;
-                    let played = (Kind::named(&incident.kind)?.play)(scene, Rng::new(incident.seed, 0)).await;
-                    played.map_err(|broken| format!("in the incident {:?}: {broken}", incident.kind).into())
-                })
-            }));
+        if self.is_one_by_one {
+            self.judge(Invariant::Liveness, self.play_one_by_one(&planned).await);
+        } else {
+            for incident in planned {
+                incidents.push(self.spawn(Invariant::Liveness, move |scene| {
+                    Box::pin(async move {
+                        runtime::sleep(Duration::from_millis(incident.at_ms)).await;
+                        scene.play_incident(&incident).await
+                    })
+                }));
+            }
+            inject_planned_faults(&self.plan, &self.cluster).await;
         }
-        inject_planned_faults(&self.plan, &self.cluster).await;
         if !self.is_calm() {
             self.cluster.heal();
         }
@@ -97,6 +106,26 @@ impl Scene {
         self.is_healed.set(true);
         join_all(incidents).await;
         self.cluster.heal();
+    }
+
+    async fn play_incident(&self, incident: &Incident) -> Result<(), Broken> {
+        let played = (Kind::named(&incident.kind)?.play)(self, Rng::new(incident.seed, 0)).await;
+        played.map_err(|broken| format!("in the incident {:?}: {broken}", incident.kind).into())
+    }
+
+    /// Demands a recovery after each incident, so that no later restart or restore can hide a replica that is stuck.
+    async fn play_one_by_one(&self, incidents: &[Incident]) -> Result<(), Broken> {
+        let mut last_ms = 0;
+        for incident in incidents {
+            runtime::sleep(Duration::from_millis(incident.at_ms.saturating_sub(last_ms))).await;
+            last_ms = incident.at_ms;
+            self.play_incident(incident).await?;
+            self.cluster.heal();
+            check_recovery(self)
+                .await
+                .map_err(|lack| format!("after the incident {:?}, {lack}", incident.kind))?;
+        }
+        Ok(())
     }
 
     /// Ends all tasks of the scene.
@@ -133,10 +162,17 @@ impl Scene {
         self.checker.violation(invariant, format!("{broken}{troubles}"));
     }
 
+    /// Whether no timed fault can come any more. The operator then starts each node that is down.
+    pub(crate) fn is_attended(&self) -> bool {
+        self.is_healed.get() || self.is_one_by_one
+    }
+
     /// Whether a single incident has the run to itself. It can then say exactly what must happen.
     pub(crate) fn is_calm(&self) -> bool {
         let incidents = self.plan.script().map_or(0, |script| script.incidents.len());
-        incidents == 1 && self.plan.steps.is_empty() && self.plan.faults_at_marks().is_empty()
+        (incidents == 1 || self.is_one_by_one)
+            && self.plan.steps.is_empty()
+            && self.plan.faults_at_marks().is_empty()
     }
 
     /// Waits until `allowed` names the nodes that may lose data. Returns `None` if that takes too long.

@@ -11,7 +11,7 @@ use crate::faults::{KINDS, Kind};
 use crate::plan::{CLASSES, Class, Fault, Feature, Groups, Incident, Plan, Rng, Script};
 
 /// One run in so many has each feature. A job makes a run ten times as dear.
-const FEATURES: [(Feature, u64); 16] = [
+const FEATURES: [(Feature, u64); 17] = [
     (Feature::OnDisk, 3),
     (Feature::Primary, 5),
     (Feature::Timers, 2),
@@ -28,6 +28,7 @@ const FEATURES: [(Feature, u64); 16] = [
     (Feature::SmallLogs, 5),
     (Feature::Archiver, 3),
     (Feature::SecondArchiver, 6),
+    (Feature::OlderLibrary, 2),
 ];
 
 /// The features that do not need the library's own workloads.
@@ -49,10 +50,14 @@ pub(crate) fn draw(preset: &Preset, seed: u64) -> Plan {
     let drawn = script.features.clone();
     script.features.retain(|feature| match feature {
         Feature::Primary => !drawn.contains(&Feature::OnDisk),
+        Feature::OlderLibrary => plan.has_builds(),
         Feature::Link | Feature::SmallLogs => plan.groups.is_some(),
         _ => true,
     });
     script.features.extend(drawn.contains(&Feature::SecondArchiver).then_some(Feature::Archiver));
+    if plan.steps.is_empty() && !preset.is_drill && !rng.once_in(3) {
+        script.features.insert(Feature::OneByOne);
+    }
     // Feeds need a directory.
     if drawn.contains(&Feature::Sink) || drawn.contains(&Feature::Jobs) {
         plan.groups.get_or_insert(Groups { count: 0, replicas: None, rebalances: false });
@@ -85,7 +90,7 @@ pub(crate) fn mix_into(mut plan: Plan) -> Plan {
 fn draw_cluster(preset: &Preset, seed: u64, rng: &mut Rng) -> Plan {
     let nodes = if preset.is_drill { 3 } else { *rng.one_of(&[3, 3, 3, 3, 4, 5, 5]) };
     // An incident that destroys data waits for a whole cluster, which a storm of other faults would never allow.
-    let is_calm = preset.is_drill || rng.once_in(6);
+    let is_calm = preset.is_drill || rng.once_in(if preset.incidents.is_empty() { 6 } else { 2 });
     let is_omitted = |class: &Class| {
         let is_maintenance = matches!(class, Class::Members | Class::Builds);
         is_calm || OMITTED.contains(class) || !(is_maintenance || rng.once_in(3))
@@ -169,6 +174,7 @@ pub(crate) fn check(plan: &Plan) -> Result<(), String> {
     for feature in &script.features {
         let lacks = match feature {
             _ if !plan.has_diaries() && !FOR_ANY_WORKLOAD.contains(feature) => "the scenario `world`",
+            Feature::OneByOne if !plan.steps.is_empty() => "a plan without steps",
             Feature::Primary if plan.has(Feature::OnDisk) => "a state in memory",
             Feature::Link if plan.groups.is_none_or(|groups| groups.count == 0) => "shards",
             Feature::Sink | Feature::Jobs if plan.groups.is_none() => "the field `groups`",

@@ -21,6 +21,8 @@ pub(crate) struct WallClocks(Mutex<State>);
 #[derive(Default)]
 struct State {
     wrong: BTreeSet<NodeId>,
+    /// The machines whose clocks have ever been behind.
+    late: BTreeSet<NodeId>,
     last_corrected: Option<SystemTime>,
 }
 
@@ -28,11 +30,16 @@ impl WallClocks {
     pub(crate) fn set_error(&self, machine: NodeId, ahead_ms: i64) {
         Clocks::current().set_wall_error(machine, ahead_ms * 1_000_000);
         let mut state = lock(&self.0);
+        state.late.extend((ahead_ms < 0).then_some(machine));
         if ahead_ms != 0 {
             state.wrong.insert(machine);
         } else if state.wrong.remove(&machine) {
             state.last_corrected = Some(true_time());
         }
+    }
+
+    pub(crate) fn has_been_late(&self, machine: NodeId) -> bool {
+        lock(&self.0).late.contains(&machine)
     }
 
     /// The last true time at which any clock was wrong.

@@ -35,11 +35,17 @@ pub(crate) struct Life {
     pub(super) groups: BTreeMap<GroupId, Diary>,
     /// The random numbers of the rows that restores have left out, each with its group.
     pub(super) abandoned: BTreeSet<(GroupId, u64)>,
-    /// The nodes on which this life and its ancestors were restored.
+    /// The nodes on which this life and its ancestors were restored or reshaped.
     founders: BTreeSet<NodeId>,
     pub(crate) skips: Skips,
     /// Whether groups have lost records one by one. They have no common instant then, and a link may stop.
     pub(crate) is_uneven: bool,
+    /// Whether this life or an ancestor has begun with a rescue.
+    pub(crate) is_rescued: bool,
+    /// Whether a reshape has moved the diaries to disk.
+    pub(crate) is_reshaped: bool,
+    /// The events that the link need not deliver, because an operator has reset it.
+    given_up: BTreeSet<Cause>,
     /// The number of the ancestor that began empty.
     pub(crate) origin: usize,
 }
@@ -90,9 +96,19 @@ impl Life {
         self.abandoned.clear();
     }
 
+    pub(crate) fn give_up_events(&mut self, group: GroupId) {
+        let events: Vec<Cause> = self
+            .rows(group)
+            .filter_map(Row::effect)
+            .filter(|effect| matches!(effect, Cause::Link(_)))
+            .collect();
+        self.given_up.extend(events);
+    }
+
     /// A timer that has not rung, or an event that the link has not delivered.
     pub(crate) fn missing_effect(&self) -> Option<Cause> {
-        let done: BTreeSet<Cause> = self.known().map(|(_, known)| known.row.cause).collect();
+        let done: BTreeSet<Cause> =
+            self.known().map(|(_, known)| known.row.cause).chain(self.given_up.iter().copied()).collect();
         let mut owed = self.known().filter_map(|(_, known)| known.row.effect());
         owed.find(|effect| !done.contains(effect) && (!self.is_uneven || matches!(effect, Cause::Timer(_))))
     }
@@ -145,10 +161,14 @@ impl Life {
                 restored.abandoned.insert((group, known.row.random));
             }
         }
-        // The seed of a cluster's random numbers follows from its name and its first members.
-        if !restored.founders.insert(founder) {
-            restored.abandoned.clear();
-        }
+        restored.on_import(founder);
         restored
+    }
+
+    /// The seed of a cluster's random numbers follows from its name and its first members.
+    pub(crate) fn on_import(&mut self, founder: NodeId) {
+        if !self.founders.insert(founder) {
+            self.abandoned.clear();
+        }
     }
 }

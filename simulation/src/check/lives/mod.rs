@@ -80,10 +80,11 @@ impl Lives {
         self.has_lost_records
     }
 
-    /// Begins the life of a rescued cluster, with all rows of the present one.
-    pub(crate) fn rescue(&mut self) {
+    /// Begins the life of a rescued or a reshaped cluster, with all rows of the present one.
+    pub(crate) fn go_on(&mut self) -> &mut Life {
         self.forks += 1;
         self.all.push(self.present().clone());
+        self.present_mut()
     }
 
     /// Begins the life of a restored or an empty cluster.

@@ -31,6 +31,27 @@ pub(crate) async fn check_serving(scene: &Scene) -> Result<(), Broken> {
     .await
 }
 
+/// Like [`check_serving`], and each replica must then answer with all acknowledged rows. The clients may go on.
+pub(crate) async fn check_recovery(scene: &Scene) -> Result<(), Broken> {
+    check_serving(scene).await?;
+    until(async || {
+        for group in scene.diaries().groups() {
+            for member in scene.cluster.leader_of(group).ok_or("no node leads")?.members {
+                summary_on(scene, group, member.id).await?;
+            }
+        }
+        scene.checker.tally("recoveries");
+        Ok(())
+    })
+    .await
+}
+
+async fn summary_on(scene: &Scene, group: GroupId, node: u64) -> Result<Summary, Broken> {
+    let client = client_of(scene, PROBE, group, &[node]).with_timeout(TIMEOUT);
+    let summary = read(scene, &client, group, Read::Linearizable).await;
+    summary.map_err(|error| format!("node {node} does not read group {group}: {error}").into())
+}
+
 /// Waits until all timers and events have had their effects, and each replica has all rows. The clients must have ended.
 pub(crate) async fn check_at_rest(scene: &Scene) -> Result<(), Broken> {
     let diaries = scene.diaries();
@@ -58,7 +79,7 @@ async fn agreed_summary(scene: &Scene, group: GroupId, members: &[u64]) -> Resul
     for &node in members {
         let is_holder = leader.members.iter().any(|member| member.id == node);
         let stores = folders(scene.cluster.machine(node), group);
-        if stores.len() != usize::from(is_holder && scene.plan.has(Feature::OnDisk)) {
+        if stores.len() != usize::from(is_holder && scene.diaries().is_on_disk()) {
             return Err(format!(
                 "group {group} is on {:?}, but node {node} has the stores {stores:?}",
                 leader.voters()
@@ -66,10 +87,7 @@ async fn agreed_summary(scene: &Scene, group: GroupId, members: &[u64]) -> Resul
             .into());
         }
         if is_holder {
-            let client = client_of(scene, PROBE, group, &[node]).with_timeout(TIMEOUT);
-            let summary = read(scene, &client, group, Read::Linearizable).await;
-            summaries
-                .push(summary.map_err(|error| format!("node {node} does not read group {group}: {error}"))?);
+            summaries.push(summary_on(scene, group, node).await?);
         }
         if !stores.is_empty() {
             contents.insert(scene.cluster.node(node)?.describe_store(group).await?);

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use lovebird_core::format::identity::GroupId;
 
 pub(crate) use clients::{Caller, start_clients};
-pub(crate) use ending::{check_at_rest, check_serving};
+pub(crate) use ending::{check_at_rest, check_recovery, check_serving};
 pub(crate) use readers::{client_of, read};
 pub(crate) use service::{Action, Cause, Command, InMemory, Row, Summary};
 pub(crate) use store::{damage_page, forget_bad_pages};
@@ -32,6 +32,8 @@ use crate::run::scene::Broken;
 
 /// The name of the shards. A cluster numbers its groups in the order of their names, and these must come first.
 pub(crate) const NAME: &str = "books";
+/// The name of the link between them.
+pub(crate) const LINK: &str = "forward";
 
 /// What the replicas, the clients and the checks of the diaries share.
 pub(crate) struct Diaries {
@@ -66,6 +68,10 @@ impl Diaries {
 
     pub(crate) fn lives(&self) -> MutexGuard<'_, Lives> {
         lock(&self.lives)
+    }
+
+    pub(crate) fn is_on_disk(&self) -> bool {
+        self.plan.has(Feature::OnDisk) || self.lives().present().is_reshaped
     }
 
     /// The groups that hold a diary.

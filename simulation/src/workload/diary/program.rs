@@ -26,7 +26,7 @@ impl Releases for Builds {
         let diaries = &self.0;
         let first = Diary { witness: Some(diaries.clone()), node, run, group: 0 };
         let newest = if build == Build::Older { 1 } else { 2 };
-        if diaries.plan.has(Feature::OnDisk) {
+        if diaries.is_on_disk() {
             diaries.program(first, newest, OnDisk::new)
         } else if diaries.plan.has(Feature::Primary) {
             diaries.program(first, newest, |diary| Primary(InMemory { diary, pages: Pages::default() }))
@@ -43,6 +43,11 @@ impl Releases for Builds {
 impl Diaries {
     pub(crate) fn releases(self: &Arc<Self>) -> Arc<dyn Releases> {
         Arc::new(Builds(self.clone()))
+    }
+
+    /// The program into which a reshape moves the diaries.
+    pub(crate) fn program_on_disk(&self) -> Program {
+        self.program(Diary { witness: None, node: 0, run: 0, group: 0 }, 2, OnDisk::new)
     }
 
     fn program<S: Service<Proposal = Command>>(
@@ -66,7 +71,9 @@ impl Diaries {
             program.groups.push(definition);
         }
         if self.plan.has(Feature::Link) {
-            program.feeds.add(events::<S, Row>(NAME).link::<S, _>("forward", NAME, forward).batch_records(3));
+            program
+                .feeds
+                .add(events::<S, Row>(NAME).link::<S, _>(super::LINK, NAME, forward).batch_records(3));
         }
         if self.plan.has(Feature::Sink) {
             let rows = events::<S, Row>(if shards.is_some() { NAME } else { FIRST });

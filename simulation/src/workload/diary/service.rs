@@ -284,6 +284,16 @@ impl DiskStateMachine for Diary {
         Ok(())
     }
 
+    fn import_snapshot(
+        &self,
+        transaction: &mut Transaction,
+        snapshot: lovebird::MemorySnapshot<'_>,
+    ) -> Result<()> {
+        let pages = &mut transaction.content.tables;
+        *pages = Pages { migrations: pages.migrations.clone(), ..snapshot.read()? };
+        Ok(())
+    }
+
     fn apply(&self, transaction: &mut Transaction, context: &Context, command: Command) -> Result<Row> {
         let pages = &mut transaction.content.tables;
         let is_migrated = pages.migrations.iter().copied().eq(1..=context.version());
