@@ -128,9 +128,11 @@ fn check_point(scene: &Scene, archive: &Archive, Point { point, life, ends }: &P
     {
         return Err(format!("it was made at {}, when all clocks were right", rfc3339(made_at)).into());
     }
-    // One right clock is enough for that, and the archiver has a clock of its own.
+    // The archiver has a clock of its own. It doubts that only if both log time and a node's clock are far behind it.
     let clocks = &scene.cluster.world().clocks;
-    let knows_time = !archive.archivers.iter().any(|archiver| clocks.has_been_late(archiver.simulated));
+    let is_outvoted = clocks.has_any_been_late() && life.has_late_log_time(DRIFT_MAX);
+    let knows_time =
+        !is_outvoted && !archive.archivers.iter().any(|archiver| clocks.has_been_late(archiver.simulated));
     life.check_instant(ends, knows_time.then(|| point.time() + ROUNDING))
 }
 

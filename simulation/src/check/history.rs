@@ -83,9 +83,11 @@ impl Checker {
     }
 
     /// Records what the audit of a node has found. Replicas that really differ have broken another invariant before.
-    pub(crate) fn on_divergence(&self, found: &Divergence) {
+    pub(crate) fn on_divergence(&self, group: u32, found: &Divergence) {
         let mut state = self.state();
-        if !state.is_broken(None) {
+        if !state.is_broken(None)
+            && state.risked.range((group, found.first)..=(group, found.last)).next().is_none()
+        {
             state.report(
                 Invariant::NoFalseAlarm,
                 vec![found.node],

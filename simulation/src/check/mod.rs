@@ -159,6 +159,8 @@ impl Stats {
 }
 
 struct State {
+    /// The group and the log index of each skip at a risk.
+    risked: BTreeSet<(u32, u64)>,
     stats: Stats,
     /// Start of the run, measured in true time. The clocks of nodes may drift, so they cannot measure this time.
     start: Option<Duration>,
@@ -304,6 +306,7 @@ impl Checker {
     /// Creates a checker. `keep` selects whether the checker stores all events.
     pub(crate) fn new(formatters: Formatters, initial_digest: u64, keep: Retention) -> Self {
         let state = State {
+            risked: BTreeSet::new(),
             stats: Stats::default(),
             start: None,
             trace: DefaultHasher::new(),

@@ -24,6 +24,11 @@ impl Checker {
         });
     }
 
+    /// An operator accepts that some replica may have applied this record. The replicas may then really differ there.
+    pub(crate) fn on_risked_skip(&self, group: u32, index: u64) {
+        self.state().risked.insert((group, index));
+    }
+
     /// Records a rescue or a restore. The new cluster may use the terms and the indexes of the old one again.
     pub(crate) fn on_new_cluster(&self) {
         for checker in self.further().iter().chain([self]) {

@@ -273,6 +273,9 @@ impl Episode<'_> {
         let Some(index) = self.poison().and_then(|poison| poison.index) else { return };
         let operator = self.scene.operator().for_group(self.group).with_timeout(PATIENCE);
         self.update(|fate| fate.is_risked |= accepts_risk);
+        if accepts_risk {
+            self.scene.checker.on_risked_skip(self.group, index);
+        }
         let skipped =
             if accepts_risk { operator.skip_accepting_risk(index).await } else { operator.skip(index).await };
         match skipped {

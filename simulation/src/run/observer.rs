@@ -49,7 +49,7 @@ fn check_status(checker: &Checker, status: &Status) {
 /// Reads the status of all nodes at intervals, and reports it to the checker.
 pub(super) async fn observe(cluster: Arc<Cluster>, checker: Checker) {
     observe_nodes(cluster, checker, |checker, replica| {
-        replica.node.divergences().iter().for_each(|(_, found)| checker.on_divergence(found));
+        replica.node.divergences().iter().for_each(|(group, found)| checker.on_divergence(*group, found));
     })
     .await;
 }

@@ -42,6 +42,10 @@ impl WallClocks {
         lock(&self.0).late.contains(&machine)
     }
 
+    pub(crate) fn has_any_been_late(&self) -> bool {
+        !lock(&self.0).late.is_empty()
+    }
+
     /// The last true time at which any clock was wrong.
     pub(crate) fn last_wrong(&self) -> Option<SystemTime> {
         let state = lock(&self.0);

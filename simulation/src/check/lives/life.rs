@@ -125,6 +125,11 @@ impl Life {
                 == Some(true)
     }
 
+    /// Whether log time was far behind true time at any row.
+    pub(crate) fn has_late_log_time(&self, tolerance: Duration) -> bool {
+        self.known().any(|(_, known)| known.row.time + tolerance < known.caused_at)
+    }
+
     /// The row of a point whose cause came last.
     fn newest(&self, ends: &Ends) -> Option<(GroupId, &Known)> {
         self.known()
