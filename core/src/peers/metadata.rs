@@ -1,6 +1,7 @@
 //! The [`Metadata`] of a running node. Reads come from memory, and changes are durable.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::format::identity::RaftId;
@@ -18,12 +19,20 @@ pub(crate) struct NodeMetadata {
     pub(crate) book: Arc<Book>,
     /// Whether the node may still change its metadata. Locked during each change.
     is_open: Mutex<bool>,
+    /// Whether a save has failed since the last check of the file. The file may then be intact, and newer than the memory.
+    has_failed_save: AtomicBool,
 }
 
 impl NodeMetadata {
     /// Creates empty metadata. Call [`NodeMetadata::load`] next.
     pub(crate) fn new(store: Arc<dyn MetadataStore>) -> Self {
-        NodeMetadata { store, current: Mutex::default(), book: Arc::default(), is_open: Mutex::new(true) }
+        NodeMetadata {
+            store,
+            current: Mutex::default(),
+            book: Arc::default(),
+            is_open: Mutex::new(true),
+            has_failed_save: AtomicBool::new(false),
+        }
     }
 
     /// Loads the metadata from the store.
@@ -66,7 +75,9 @@ impl NodeMetadata {
                 if !*is_open {
                     return Err(io::Error::other("the node has ended"));
                 }
-                this.store.save(&next)?;
+                this.store
+                    .save(&next)
+                    .inspect_err(|_| this.has_failed_save.store(true, Ordering::Relaxed))?;
                 *this.get() = next;
             }
             Ok(result)
@@ -74,15 +85,21 @@ impl NodeMetadata {
         .await
     }
 
-    /// Saves the metadata again if the store no longer has it. Returns whether that was so.
+    /// Saves the metadata again if the store no longer has it. Returns whether the cause was damage.
     pub(crate) async fn mend(self: &Arc<Self>) -> io::Result<bool> {
         let this = self.clone();
         runtime::blocking(move || {
             let (is_open, current) = (lock(&this.is_open), this.get().clone());
-            match !*is_open || this.store.load().is_ok_and(|stored| stored == current) {
-                true => this.book.mend(),
-                false => this.store.save(&current).map(|()| true),
+            if !*is_open {
+                return Ok(false);
             }
+            let stored = this.store.load().ok();
+            let differs = stored.as_ref() != Some(&current);
+            if differs {
+                this.store.save(&current)?;
+            }
+            let is_explained = this.has_failed_save.swap(false, Ordering::Relaxed) && stored.is_some();
+            Ok(this.book.mend()? || (differs && !is_explained))
         })
         .await
     }
@@ -106,5 +123,44 @@ impl NodeMetadata {
     pub(crate) fn close(&self) {
         *lock(&self.is_open) = false;
         self.book.close();
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    /// Stores everything, but fails for a cluster key of 13, as a disk does whose last sync fails.
+    #[derive(Default)]
+    struct LateFailure(Mutex<Metadata>);
+
+    impl MetadataStore for LateFailure {
+        fn load(&self) -> io::Result<Metadata> {
+            Ok(lock(&self.0).clone())
+        }
+
+        fn save(&self, metadata: &Metadata) -> io::Result<()> {
+            *lock(&self.0) = metadata.clone();
+            if metadata.cluster_key == 13 { Err(io::ErrorKind::Other.into()) } else { Ok(()) }
+        }
+
+        fn load_registrations(&self) -> io::Result<Registrations> {
+            unreachable!()
+        }
+
+        fn save_registrations(&self, _: &Registrations) -> io::Result<()> {
+            unreachable!()
+        }
+    }
+
+    #[tokio::test]
+    async fn the_file_of_a_failed_save_is_replaced_but_not_called_damaged() {
+        let store = Arc::new(LateFailure::default());
+        let metadata = Arc::new(NodeMetadata::new(store.clone()));
+        metadata.change(|metadata| metadata.cluster_key = 13).await.unwrap_err();
+        assert!(!metadata.mend().await.unwrap());
+        assert_eq!(lock(&store.0).cluster_key, 0);
+        lock(&store.0).cluster_key = 7;
+        assert!(metadata.mend().await.unwrap());
     }
 }

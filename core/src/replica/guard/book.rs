@@ -1,6 +1,7 @@
 //! The ledgers and the marks of all replicas of a node. Most methods wait for the disk.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError, RwLock};
 
 use super::marks::{Mark, Marks};
@@ -15,6 +16,8 @@ pub(crate) struct Book {
     /// The ledgers as they were saved last. Nobody holds this lock while waiting for the disk.
     ledgers: Mutex<Ledgers>,
     saving: Mutex<()>,
+    /// Whether a save has failed since the last check of the file. The file may then be intact, and newer than the memory.
+    has_failed_save: AtomicBool,
     /// Held for reading during each write.
     disk: RwLock<OnDisk>,
 }
@@ -66,21 +69,25 @@ impl Book {
         }
         let mut ledgers = lock(&self.ledgers).clone();
         ledgers.insert(group, ledger);
-        self.on_disk(|disk| disk.files.iter().try_for_each(|files| files.save(&ledgers)))?;
+        self.on_disk(|disk| disk.files.iter().try_for_each(|files| files.save(&ledgers)))
+            .inspect_err(|_| self.has_failed_save.store(true, Ordering::Relaxed))?;
         *lock(&self.ledgers) = ledgers;
         Ok(())
     }
 
-    /// Saves the ledgers again if their file is damaged or lost. Returns whether it was.
+    /// Saves the ledgers again if their file no longer has them. Returns whether the cause was damage.
     pub(crate) fn mend(&self) -> io::Result<bool> {
         let _saving = lock(&self.saving);
         let ledgers = lock(&self.ledgers).clone();
-        match &self.disk.read().unwrap_or_else(PoisonError::into_inner).files {
-            Some(files) if !files.load().is_ok_and(|stored| stored == ledgers) => {
-                files.save(&ledgers).map(|()| true)
-            }
-            _ => Ok(false),
+        let disk = self.disk.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(files) = &disk.files else { return Ok(false) };
+        let stored = files.load().ok();
+        let differs = stored.as_ref() != Some(&ledgers);
+        if differs {
+            files.save(&ledgers)?;
         }
+        let is_explained = self.has_failed_save.swap(false, Ordering::Relaxed) && stored.is_some();
+        Ok(differs && !is_explained)
     }
 
     pub(super) fn mark(&self, group: GroupId) -> Option<Mark> {
