@@ -16,70 +16,50 @@
 //! So a *pump* needs no state: it reads the cursor, follows the log, and delivers. Two pumps at once break no promise. Choosing the
 //! leader of the source group for this work only saves effort.
 //!
-//! | module | job |
+//! Each folder imports only from those above it in this table.
+//!
+//! | folder | content |
 //! |---|---|
-//! | `source`, `feed`, `sink`, `view` | what a program declares |
-//! | `pump` | the loop for one feed and one group |
-//! | `sink_failure`, `dead_letters` | why a delivery has failed, and where bad records go |
-//! | `outlets` | the kinds of delivery |
-//! | `isolation` | the thread that runs a feed's own code |
-//! | `registry` | an ordinary state machine with the names, checkpoints and operators' orders |
-//! | `beginnings` | another one, with the commands with which links begin |
-//! | `sources` | feeds in reverse, from an outside system into a log |
-//! | `reshape` | carries feeds and jobs into a reshaped cluster |
-//! | `runner` | starts and stops the pumps of one process, and tells its node what to hold |
-//! | `operators` | status and changes |
-//! | `topic`, `table`, `jobs` | ready-made state machines. `scan` is a place among the rows of a table |
-//! | `offline` | links and jobs without a cluster, for `lovebird::check` |
-//! | `backup` | the records that the backups of release 0.2.1 carry |
+//! | `contracts` | sinks, cursors and batches |
+//! | `delivery` | feeds, their registry, the pump, its outlets and the runner |
+//! | `services` | topics and tables |
+//! | `streams` | sources and jobs, which are plugins of the runner |
+//! | `operations` | a program's plan, the operators' calls, backups and reshapes |
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod backup;
-mod beginnings;
-pub mod conformance;
-mod cursor;
-mod dead_letters;
-mod feed;
-mod in_memory;
-mod isolation;
-pub mod jobs;
-#[doc(hidden)]
-pub mod offline;
-mod on_one_node;
-mod operators;
-mod outlets;
-mod place;
-mod pump;
-mod registry;
-#[doc(hidden)]
-pub mod reshape;
-#[doc(hidden)]
-pub mod runner;
-mod scan;
-#[cfg(madsim)]
-mod simulated;
-mod sink;
-mod sink_failure;
-mod source;
-pub mod sources;
-pub mod table;
-mod topic;
-mod view;
+mod contracts;
+mod delivery;
+mod services;
+mod streams;
+mod operations;
 
-pub use cursor::{Cursor, InvalidCursor, ItemId, SourceId};
-pub use dead_letters::DeadLetter;
-pub use feed::Feed;
-pub use in_memory::InMemory;
+pub use contracts::conformance;
+pub use contracts::cursor::{Cursor, InvalidCursor, ItemId, SourceId};
+pub use contracts::in_memory::InMemory;
+pub use contracts::sink::{Batch, CursorMoved, Sink, SinkError};
+pub use contracts::sink_failure::SinkFailure;
+pub use delivery::declare::{FIRST, Source, commands, events, link_replies};
+pub use delivery::feed::Feed;
+pub use delivery::registry::{Kind, Mode, Start};
+pub use delivery::status::{FeedStatus, GroupProgress};
+pub use delivery::view::{View, ViewBehind};
 #[doc(hidden)]
 pub use lovebird_core::service::Service;
-pub use operators::{FeedOperator, FeedStatus, GroupProgress};
-pub use registry::{Kind, Mode, Start};
-pub use sink::{Batch, CursorMoved, Sink, SinkError};
-pub use sink_failure::SinkFailure;
-pub use source::{FIRST, Source, commands, events, link_replies};
-pub use topic::Topic;
-pub use view::{View, ViewBehind};
+pub use operations::operators::FeedOperator;
+#[doc(hidden)]
+pub use operations::{offline, reshape};
+pub use services::dead_letter::DeadLetter;
+pub use services::table;
+pub use services::topic::Topic;
+pub use streams::{jobs, sources};
+
+/// Runs the feeds of one process. `lovebird` uses this module; programs do not.
+#[doc(hidden)]
+pub mod runner {
+    pub use crate::operations::node::Runner;
+    pub use crate::operations::plan::Plan;
+}
 
 /// Locks a mutex whose value stays valid after a panic.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

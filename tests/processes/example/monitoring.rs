@@ -47,7 +47,8 @@ fn the_metrics_are_those_of_the_table_and_of_the_grafana_dashboard() {
     served.insert("lovebird_certificate_expiry_timestamp_seconds");
     // Only a node with many groups or with feeds serves these.
     let mut defined = metric_names(include_str!("../../../core/src/monitoring/metrics.rs"));
-    defined.extend(metric_names(include_str!("../../../feeds/src/operators/metrics.rs")));
+    defined.extend(metric_names(include_str!("../../../feeds/src/delivery/metrics.rs")));
+    defined.extend(metric_names(include_str!("../../../feeds/src/streams/jobs/metrics.rs")));
     served.extend(
         defined
             .into_iter()

@@ -1,0 +1,20 @@
+//! All that concerns the feeds, sources and jobs of a program together.
+//!
+//! | module | job |
+//! |---|---|
+//! | `plan`, `validation` | collect and check what a program has declared |
+//! | `node`, `outside`, `offline` | run that within a node, in another process, or without a cluster for `lovebird::check` |
+//! | `operators` | their questions and orders |
+//! | `old_backups` | answers the tool of release 0.2.1 |
+//! | `reshape` | carries feeds and jobs into a reshaped cluster |
+
+pub(crate) mod plan;
+mod validation;
+pub(crate) mod node;
+mod outside;
+#[doc(hidden)]
+pub mod offline;
+pub(crate) mod operators;
+mod old_backups;
+#[doc(hidden)]
+pub mod reshape;

@@ -1,0 +1,103 @@
+//! What operators see of the feeds, and what they can order.
+
+mod node;
+mod deletion;
+mod orders;
+
+use lovebird_core::client::operator::{Operator, OperatorError};
+use lovebird_core::format::codec::{Bincode, Codec, Data};
+use lovebird_core::ports::runtime;
+use serde::{Deserialize, Serialize};
+
+use crate::Start;
+use crate::delivery::registry::Order;
+use crate::delivery::status::FeedStatus;
+pub(crate) use deletion::reason_to_keep;
+pub(crate) use node::{answer, publish_figures};
+pub(crate) use orders::obey;
+
+/// A new release adds a variant if it needs another answer.
+#[derive(Serialize, Deserialize)]
+enum Question {
+    Status { is_fresh: bool },
+}
+
+#[derive(Serialize, Deserialize)]
+struct Change {
+    feed: String,
+    id: u64,
+    order: Order,
+}
+
+/// Looks at the feeds of a cluster, and changes them. A change is durable when its call returns. Each pump follows it within a moment, after
+/// its present delivery.
+///
+/// All changes fail with [`OperatorError::Refused`] if the feed does not exist, or is a view.
+#[derive(Clone, Copy, Debug)]
+pub struct FeedOperator<'a>(&'a Operator);
+
+#[allow(clippy::missing_errors_doc, reason = "the type says it")]
+impl<'a> FeedOperator<'a> {
+    /// Uses this operator's nodes and timeout.
+    pub fn new(operator: &'a Operator) -> Self {
+        FeedOperator(operator)
+    }
+
+    /// All feeds of the cluster, and the views of the first node that answers.
+    pub async fn status(self) -> Result<Vec<FeedStatus>, OperatorError> {
+        self.ask(true).await
+    }
+
+    /// Like [`FeedOperator::status`], but wakes no group. The answer may lack the latest changes.
+    pub async fn glance(self) -> Result<Vec<FeedStatus>, OperatorError> {
+        self.ask(false).await
+    }
+
+    async fn ask(self, is_fresh: bool) -> Result<Vec<FeedStatus>, OperatorError> {
+        decode(&self.0.ask_extension(encode(&Question::Status { is_fresh })).await?)
+            .map_err(OperatorError::Refused)
+    }
+
+    /// Stops the deliveries. The feed still holds the log, up to its cap.
+    pub async fn pause(self, feed: &str) -> Result<(), OperatorError> {
+        self.order(feed, Order::Pause).await
+    }
+
+    /// Ends a pause. A feed that waits after a failure tries again at once.
+    pub async fn resume(self, feed: &str) -> Result<(), OperatorError> {
+        self.order(feed, Order::Resume).await
+    }
+
+    /// Gives up all items of the record at which the feed has stopped. The call is refused for any other record.
+    pub async fn skip(self, feed: &str, group: u32, record: u64) -> Result<(), OperatorError> {
+        self.order(feed, Order::Skip { group, record }).await
+    }
+
+    /// Begins a feed again, in one group or in all. **The destination then gets records a second time, or misses some.** With
+    /// [`Start::Now`], it gets every record after this call. [`Start::First`] is refused if a log no longer has its first record.
+    pub async fn reset(self, feed: &str, group: Option<u32>, start: Start) -> Result<(), OperatorError> {
+        self.order(feed, Order::Reset { group, start }).await
+    }
+
+    /// Ends a feed, and frees the log that it holds.
+    pub async fn remove(self, feed: &str) -> Result<(), OperatorError> {
+        self.order(feed, Order::Remove).await
+    }
+
+    async fn order(self, feed: &str, order: Order) -> Result<(), OperatorError> {
+        lovebird_core::format::directory::check_name(feed, 1, None).map_err(OperatorError::Refused)?;
+        let change = Change { feed: feed.to_owned(), id: runtime::random_u64().max(1), order };
+        decode::<Result<(), String>>(&self.0.change_extension(encode(&change)).await?)
+            .flatten()
+            .map_err(OperatorError::Refused)
+    }
+}
+
+pub(crate) fn encode(message: &impl Serialize) -> bytes::Bytes {
+    Bincode::encode(message).expect("these messages can be encoded").into()
+}
+
+pub(crate) fn decode<T: Data>(message: &[u8]) -> Result<T, String> {
+    Bincode::decode(message)
+        .map_err(|error| format!("the node and its caller run releases whose feeds differ: {error}"))
+}

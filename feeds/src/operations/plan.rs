@@ -1,0 +1,117 @@
+//! The feeds, sources and jobs that a program has declared, and the groups of the library that they need.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use lovebird_core::format::directory::FEEDS_NAME;
+use lovebird_core::service::state_machine::StateMachine;
+
+use crate::Feed;
+use crate::delivery::beginnings::BEGINNINGS_NAME;
+use crate::delivery::board::Board;
+use crate::delivery::on_one_node::{OnOneNode, Work};
+use crate::delivery::place::Place;
+use crate::delivery::runner::Plugin;
+use crate::streams::jobs::JobVersion;
+use crate::streams::jobs::catalog::JOBS_NAME;
+use crate::streams::jobs::plugin::Jobs;
+use crate::streams::jobs::version::Declared;
+use crate::streams::sources::plugin::Sources;
+use crate::streams::sources::{SOURCES_NAME, SourceFeed};
+
+/// What a program has declared.
+#[derive(Clone, Default)]
+pub struct Plan {
+    pub(crate) feeds: Vec<Arc<Feed>>,
+    works: Vec<Work>,
+    pub(crate) sources: Vec<SourceFeed>,
+    pub(crate) jobs: Vec<Arc<Declared>>,
+    pub(super) allows_others: bool,
+    pub(super) has_catalog: bool,
+    keeps_registry: bool,
+    keeps_beginnings: bool,
+    pub(super) has_staging: bool,
+}
+
+impl Plan {
+    /// Adds a feed.
+    pub fn add(&mut self, feed: Feed) {
+        self.feeds.push(Arc::new(feed));
+    }
+
+    /// Adds a job's version with its feeds. The node must also get its [groups](JobVersion::groups).
+    pub fn add_job<S: StateMachine>(&mut self, version: &JobVersion<S>) {
+        let (declared, feeds) = version.declare();
+        self.jobs.push(Arc::new(declared));
+        self.has_catalog = true;
+        feeds.into_iter().for_each(|feed| self.add(feed));
+    }
+
+    /// Adds a source.
+    pub fn add_source(&mut self, source: SourceFeed) {
+        self.sources.push(source);
+        self.has_staging = true;
+        // So a source has the same consequences for a cluster as any feed.
+        self.keeps_registry = true;
+    }
+
+    /// Adds a task that runs on one node.
+    pub fn add_work<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        work: impl Fn(u64) -> F + Send + Sync + 'static,
+    ) {
+        self.works.push(Arc::new(move |token| work(token).boxed()));
+    }
+
+    /// Prepares the node for the feeds and links of other processes.
+    pub fn allow_others(&mut self) {
+        self.allows_others = true;
+    }
+
+    /// Gives the node the library's groups for feeds and jobs, even without a job.
+    pub fn allow_jobs(&mut self) {
+        (self.allows_others, self.has_catalog) = (true, true);
+    }
+
+    /// Gives a node with an empty disk those of the library's groups that its cluster has.
+    ///
+    /// Only a node that `returns` from a repair gets the registry so. Any other may lack its feeds by mistake, and is refused. A missing
+    /// job shows anyway, because it has groups of its own.
+    pub fn adopt(&mut self, names: &BTreeSet<String>, returns: bool) {
+        self.has_catalog |= names.contains(JOBS_NAME);
+        self.keeps_beginnings = names.contains(BEGINNINGS_NAME);
+        self.has_staging |= names.contains(SOURCES_NAME);
+        self.keeps_registry |= returns && names.contains(FEEDS_NAME);
+    }
+
+    /// Whether the node needs the registry's group.
+    pub fn has_registry(&self) -> bool {
+        self.allows_others || self.keeps_registry || self.feeds.iter().any(|feed| feed.view.is_none())
+    }
+
+    pub(super) fn has_beginnings(&self) -> bool {
+        self.keeps_beginnings || self.feeds.iter().any(|feed| feed.is_link_with_state())
+    }
+
+    /// The feeds of a cluster hold its logs even under a build that lacks them, such as after a rollback.
+    pub(super) fn meets_registry(&self, place: &Place) -> bool {
+        self.has_registry() || place.ids(FEEDS_NAME).is_some()
+    }
+
+    /// The state of a process that begins to run this plan.
+    pub(super) fn new_board(&self) -> (Arc<Board>, Arc<Jobs>) {
+        let jobs = Arc::new(Jobs::new(self.jobs.clone()));
+        let sources = Sources { declared: self.sources.clone(), has_staging: self.has_staging };
+        let plugins: Vec<Arc<dyn Plugin>> =
+            vec![jobs.clone(), Arc::new(OnOneNode(self.works.clone())), Arc::new(sources)];
+        (Arc::new(Board::new(plugins)), jobs)
+    }
+}
+
+impl fmt::Debug for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Plan").field("feeds", &self.feeds).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,183 @@
+//! What a program declares of a source.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use lovebird_core::client::{Keyed, group_of_command};
+use lovebird_core::format::codec::Data;
+use lovebird_core::format::directory::check_name;
+use lovebird_core::service::Service;
+use lovebird_core::service::text::describe;
+
+use super::reader::{MakeReader, Output, erase};
+use super::target::Target;
+use super::{Connector, RowChange};
+use crate::services::table::key::encoded;
+use crate::services::table::{AnyTable, Step, Table, TableKey};
+use crate::{FIRST, Topic};
+
+/// Declares a source. `make` creates a connector whenever a node takes the source over, and after each error.
+///
+/// The name follows the rules for that of a [`Feed`](crate::Feed). The position belongs to the name.
+pub fn connect<C: Connector>(
+    name: impl Into<String>,
+    make: impl Fn() -> C + Send + Sync + 'static,
+) -> Incoming<C> {
+    Incoming { name: name.into(), make: Arc::new(make) }
+}
+
+/// A source that has no target yet.
+///
+/// Each command enters its group **exactly once**, in the order of the items. It counts as one
+/// [of a link](lovebird_core::service::context::Context::is_from_link), so nobody waits for its reply.
+#[must_use = "a source needs a target"]
+pub struct Incoming<C> {
+    name: String,
+    make: Arc<dyn Fn() -> C + Send + Sync>,
+}
+
+/// A source with its target. Pass it to `NodeBuilder::source` on all nodes.
+#[derive(Clone)]
+#[must_use = "a source does nothing until a node has it"]
+pub struct SourceFeed {
+    pub(crate) name: String,
+    pub(super) target: Target,
+    pub(super) make_reader: MakeReader,
+    pub(super) idle_reads: Arc<AtomicU64>,
+}
+
+impl<C: Connector> Incoming<C> {
+    /// Proposes the commands that `map` returns to the groups of `target`, each to the group of its key.
+    pub fn into_groups<G: Service<Proposal: Keyed>, I: IntoIterator<Item = G::Proposal>>(
+        self,
+        target: impl Into<String>,
+        map: impl Fn(C::Item) -> I + Send + Sync + 'static,
+    ) -> SourceFeed {
+        self.feed(Target::keyed::<G>(target.into()), move |item, output| {
+            map(item).into_iter().try_for_each(|command| push_keyed::<G>(output, &command))
+        })
+    }
+
+    /// Like [`Incoming::into_groups`], into the first state machine. Its commands need no key.
+    pub fn into_first<G: Service, I: IntoIterator<Item = G::Proposal>>(
+        self,
+        map: impl Fn(C::Item) -> I + Send + Sync + 'static,
+    ) -> SourceFeed {
+        self.feed(Target::first::<G>(), move |item, output| {
+            map(item).into_iter().try_for_each(|command| output.push::<G>(0, &command))
+        })
+    }
+
+    /// Appends the items that `map` returns to a topic.
+    pub fn into_topic<I: IntoIterator<Item: Data + Keyed>>(
+        self,
+        topic: impl Into<String>,
+        map: impl Fn(C::Item) -> I + Send + Sync + 'static,
+    ) -> SourceFeed {
+        self.into_groups::<Topic<I::Item>, I>(topic, map)
+    }
+
+    /// Creates a connector, so that a test can call it without a cluster.
+    pub fn connector(&self) -> C {
+        (self.make)()
+    }
+
+    fn feed(
+        self,
+        target: Target,
+        map: impl Fn(C::Item, &mut Output) -> Result<(), String> + Send + Sync + 'static,
+    ) -> SourceFeed {
+        let make_reader = erase(self.make, Arc::new(map));
+        SourceFeed { name: self.name, target, make_reader, idle_reads: Arc::default() }
+    }
+}
+
+impl<R, C: Connector<Item = RowChange<R>>> Incoming<C> {
+    /// Keeps a table equal to the outside one. `split` returns the key and the value of a row. No two rows may have
+    /// the same key.
+    ///
+    /// Let nothing else write to this table: **a truncate and a reset delete all its rows**.
+    pub fn into_table<T: AnyTable>(
+        self,
+        table: impl Into<String>,
+        split: impl Fn(R) -> (T::Key, T::Value) + Send + Sync + 'static,
+    ) -> SourceFeed {
+        self.feed(Target::table::<T::Key, T::Value>(table.into()), move |change, output| {
+            let mut write = |key, value| push_step::<T::Key, T::Value>(output, &Step::of_change(key, value));
+            match change {
+                RowChange::Insert(row) => {
+                    let (key, value) = split(row);
+                    write(key, Some(value))
+                }
+                RowChange::Update { before, after } => {
+                    let (old_key, _) = split(before);
+                    let (key, value) = split(after);
+                    if encoded(&old_key) != encoded(&key) {
+                        write(old_key, None)?;
+                    }
+                    write(key, Some(value))
+                }
+                RowChange::Delete(row) => write(split(row).0, None),
+                RowChange::Truncate => {
+                    output.clear_table();
+                    Ok(())
+                }
+            }
+        })
+    }
+}
+
+fn push_keyed<G: Service<Proposal: Keyed>>(output: &mut Output, command: &G::Proposal) -> Result<(), String> {
+    let group = group_of_command(command, output.groups).map_err(|error| error.to_string())?;
+    output.push::<G>(group, command)
+}
+
+fn push_step<K: TableKey, V: Data>(output: &mut Output, step: &Step<K, V>) -> Result<(), String> {
+    push_keyed::<Table<K, V>>(output, step).map_err(|reason| {
+        let key = step.first_key().map(|key| describe(&key)).unwrap_or_default();
+        format!(
+            "the table cannot take the row {key:.200}: {reason}. Deploy a program that keeps less of it, or correct the \
+             row and reset the source"
+        )
+    })
+}
+
+impl SourceFeed {
+    /// The name of the source.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// How often this value and its clones have found nothing to read, with all earlier changes delivered.
+    #[doc(hidden)]
+    pub fn idle_reads(&self) -> u64 {
+        self.idle_reads.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn target_name(&self) -> &str {
+        &self.target.name
+    }
+
+    /// Checks what needs no cluster. The error is a sentence.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        check_name(&self.name, 1, None).map_err(|error| format!("a source has an {error}"))?;
+        if self.target.name != FIRST {
+            check_name(&self.target.name, 1, None)
+                .map_err(|error| format!("the target of the source {} has an {error}", self.name))?;
+        }
+        Ok(())
+    }
+}
+
+impl<C> fmt::Debug for Incoming<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Incoming").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for SourceFeed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SourceFeed").field("name", &self.name).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,35 @@
+//! Joins the sources of one node to the runner of its feeds.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures_util::future::join;
+use lovebird_core::ports::runtime::join_all;
+
+use super::{SOURCES_NAME, SourceFeed, operators, worker};
+use crate::delivery::board::Board;
+use crate::delivery::place::Place;
+use crate::delivery::runner::Plugin;
+
+pub(crate) struct Sources {
+    pub(crate) declared: Vec<SourceFeed>,
+    /// Whether the node holds the group of the sources, even if the cluster has not created it yet.
+    pub(crate) has_staging: bool,
+}
+
+#[async_trait]
+impl Plugin for Sources {
+    async fn run(&self, place: &Arc<Place>, _: &Arc<Board>) {
+        let Some(node) = place.node() else { return };
+        let workers = join_all(
+            self.declared.iter().map(|source| worker::supervise(source.clone(), node.clone(), place.clone())),
+        );
+        // A node shows the sources of its cluster even if its own program lacks them.
+        let figures = async {
+            if self.has_staging || place.ids(SOURCES_NAME).is_some() {
+                operators::publish_figures(node, place, &self.declared).await;
+            }
+        };
+        join(workers, figures).await;
+    }
+}

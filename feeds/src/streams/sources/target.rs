@@ -1,0 +1,197 @@
+//! Sends staged batches to the groups of a source's target. Each group stores a cursor, as it does for a link.
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use lovebird_core::client::{Keyed, group_of_command};
+use lovebird_core::collections::SmallMap;
+use lovebird_core::format::codec::{Bincode, Codec, Data};
+use lovebird_core::format::link::{LinkCursor, LinkId};
+use lovebird_core::ports::runtime::try_join_all;
+use lovebird_core::ports::transport::Read;
+use lovebird_core::service::Service;
+use lovebird_core::service::encoding::Values;
+
+use super::staging::{Batch, Commands};
+use crate::delivery::outlets::Failure;
+use crate::delivery::outlets::link::{self, Adapt};
+use crate::delivery::place::{AnyClient, Groups, Place};
+use crate::services::table::{Query, Step, Table, TableKey};
+use crate::{FIRST, SourceId};
+
+/// The cursors of so many groups are read at the same time.
+const GROUPS_AT_ONCE: usize = 16;
+
+/// One batch deletes at most so many rows of a table.
+const DELETED_ROWS_MAX: u32 = 8192;
+
+type FindDeletes = fn(AnyClient) -> BoxFuture<'static, Result<Vec<Bytes>, String>>;
+
+/// The groups into which a source writes, without their types.
+#[derive(Clone)]
+pub(super) struct Target {
+    pub(super) name: String,
+    adapt: Adapt,
+    /// Finds the group of an encoded command among so many.
+    group_of: fn(&[u8], u32) -> Result<u32, String>,
+    /// Only a table has this.
+    find_deletes: Option<FindDeletes>,
+}
+
+impl Target {
+    pub(super) fn first<G: Service>() -> Target {
+        Target {
+            name: FIRST.to_owned(),
+            adapt: |group, commands| link::adapt::<G>(group, commands).boxed(),
+            group_of: |_, _| Ok(0),
+            find_deletes: None,
+        }
+    }
+
+    pub(super) fn keyed<G: Service<Proposal: Keyed>>(name: String) -> Target {
+        let group_of = |command: &[u8], count| {
+            let command: G::Proposal = Values::<G>::decode(command).map_err(|error| error.0)?;
+            group_of_command(&command, count).map_err(|error| error.to_string())
+        };
+        Target { name, group_of, ..Target::first::<G>() }
+    }
+
+    pub(super) fn table<K: TableKey, V: Data>(name: String) -> Target {
+        let find_deletes: FindDeletes = |group| first_deletes::<K>(group).boxed();
+        Target { find_deletes: Some(find_deletes), ..Target::keyed::<Table<K, V>>(name) }
+    }
+}
+
+/// The commands that delete the first rows of a group. The values stay packed, so they may have an older type.
+async fn first_deletes<K: TableKey>(group: AnyClient) -> Result<Vec<Bytes>, String> {
+    let group = group.retyped::<Table<K, ()>>();
+    let answered = group.query(Query::range(.., DELETED_ROWS_MAX), Read::Linearizable).await;
+    let keys = answered.map_err(|error| error.to_string())?.answer.keys().map_err(|error| error.0)?;
+    let delete =
+        |key| link::encode::<Table<K, ()>>(Values::<Table<K, ()>>::NEWEST, &Step::of_change(key, None));
+    keys.into_iter().map(|key| delete(key).map(Bytes::from)).collect()
+}
+
+/// One worker's connection to the target.
+pub(super) struct Writer {
+    target: Target,
+    groups: Groups,
+    link: LinkId,
+    cursors: Vec<LinkCursor>,
+}
+
+impl Writer {
+    pub(super) async fn open(place: &Place, source: &str, target: &Target) -> Result<Writer, Failure> {
+        let groups = place.groups(&target.name).await.map_err(Failure::Unreadable)?;
+        let link = LinkId::from_hash(SourceId::new(source, 0).digest(b"source"));
+        let cursor_of = |number| {
+            let client = groups.client(number);
+            async move { client?.link_cursor(link).await }
+        };
+        let reading = stream::iter(0..groups.count()).map(cursor_of).buffered(GROUPS_AT_ONCE);
+        let cursors = reading.try_collect().await.map_err(unavailable)?;
+        Ok(Writer { target: target.clone(), groups, link, cursors })
+    }
+
+    pub(super) fn groups(&self) -> u32 {
+        self.groups.count()
+    }
+
+    /// The number of the source's commands that the target has.
+    pub(super) fn total(&self) -> u64 {
+        self.cursors.iter().map(|cursor| cursor.total).sum()
+    }
+
+    /// The number of the last batch of which the target has a command.
+    pub(super) fn last_batch(&self) -> u64 {
+        self.cursors.iter().map(|cursor| cursor.index).max().unwrap_or(0)
+    }
+
+    /// The number of a batch's commands that each group has.
+    fn taken_of(&self, batch: &Batch) -> Vec<u64> {
+        self.cursors
+            .iter()
+            .map(|cursor| if cursor.index == batch.number { cursor.within } else { 0 })
+            .collect()
+    }
+
+    /// Returns the commands of the staged batch, if the target has exactly the batches before it.
+    pub(super) fn resume(&self, batch: &Batch) -> Result<Commands, Failure> {
+        let earlier = self.total() - self.taken_of(batch).iter().sum::<u64>();
+        if earlier != batch.earlier {
+            return Err(Failure::Lost(format!(
+                "its target has {earlier} of its earlier commands instead of {}, because the program names another \
+                 target, or because a shard has lost records",
+                batch.earlier
+            )));
+        }
+        if batch.count == 0 {
+            return Ok(Commands::new());
+        }
+        Bincode::decode(&batch.commands).map_err(|error| Failure::Lost(error.0))
+    }
+
+    /// For a batch from before a reshape: the commands that the target lacks, with their new groups. The cursor of an
+    /// old group is now in the group with the same number.
+    pub(super) fn reroute(&self, batch: &Batch, commands: Commands) -> Result<Commands, Failure> {
+        let route = |command: Bytes| Ok(((self.target.group_of)(&command, self.groups())?, command));
+        untaken(commands, self.taken_of(batch)).map(route).collect::<Result<_, _>>().map_err(Failure::Refused)
+    }
+
+    /// Sends each group those commands of a staged batch that it lacks.
+    pub(super) async fn deliver(&mut self, batch: u64, commands: Commands) -> Result<(), Failure> {
+        let mut by_group = SmallMap::<u32, Vec<(u64, Vec<u8>)>>::new();
+        for (group, command) in commands {
+            by_group.entry(group).or_default().push((batch, command.into()));
+        }
+        let this = &*self;
+        let sending = by_group.into_iter().map(|(group, mut commands)| async move {
+            let client = this.groups.client(group)?;
+            let version = (this.target.adapt)(&client, &mut commands).await?;
+            let cursor =
+                link::send(client, this.link, Some(this.cursors[group as usize]), &commands, version).await;
+            cursor
+                .map(|cursor| (group, cursor))
+                .map_err(|reason| format!("the target's group {group} has not taken a command: {reason}"))
+        });
+        for (group, cursor) in try_join_all(sending).await.map_err(Failure::Refused)? {
+            self.cursors[group as usize] = cursor;
+        }
+        Ok(())
+    }
+
+    /// The commands that delete the next rows of a group. There are none if it is empty, or is no table.
+    pub(super) async fn next_deletes(&self, group: u32) -> Result<Commands, Failure> {
+        let Some(find_deletes) = self.target.find_deletes else { return Ok(Commands::new()) };
+        let deletes =
+            find_deletes(self.groups.client(group).map_err(unavailable)?).await.map_err(unavailable)?;
+        Ok(deletes.into_iter().map(|command| (group, command)).collect())
+    }
+}
+
+fn unavailable(reason: String) -> Failure {
+    Failure::Unreadable(format!("cannot read the target: {reason}"))
+}
+
+/// Leaves out so many of the first commands of each group.
+fn untaken(commands: Commands, mut taken: Vec<u64>) -> impl Iterator<Item = Bytes> {
+    commands.into_iter().filter_map(move |(group, command)| match taken.get_mut(group as usize) {
+        Some(count) if *count > 0 => {
+            *count -= 1;
+            None
+        }
+        _ => Some(command),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rest_of_a_partly_delivered_batch_keeps_its_order() {
+        let commands =
+            [(0, "a"), (1, "b"), (0, "c"), (2, "d"), (1, "e")].map(|(group, text)| (group, text.into()));
+        assert_eq!(Vec::from_iter(untaken(commands.into(), vec![1, 0, 1])), ["b", "c", "e"]);
+    }
+}
