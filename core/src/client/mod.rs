@@ -267,7 +267,9 @@ impl<S: Service> Client<S> {
     pub async fn propose(&self, proposal: S::Proposal) -> Result<Committed<S::Reply>, ProposeError> {
         let _calling = self.core.calling();
         let deadline = Instant::now() + self.timeout;
+        // Find the encoding that the group takes. `turn` keeps the order of the calls that wait for it.
         let (encoding, turn) = self.turn::<S>().await;
+        // Encode the command, and queue it for the task that sends and retries.
         // The closure owns the proposal. So its memory is free again while the caller waits.
         let mut ticket = poll_fn(move |context| {
             Poll::Ready(Payload::of::<S>(encoding, &proposal).map(|payload| {

@@ -4,7 +4,8 @@
 //! | module | task |
 //! |---|---|
 //! | `lifecycle` | opens an instance, lets it take part, watches it for failures, and ends it |
-//! | `wiring` | builds the parts, and starts their tasks |
+//! | `wiring` | starts a group: builds its parts, step by step |
+//! | `serving` | starts their tasks and servers |
 //! | `rebuild` | gives a running replica the state of another one |
 //! | `skips` | agrees with the other members on a record that cannot be applied |
 //! | `healer` | borrows an image for a running replica whose store is damaged |
@@ -14,6 +15,7 @@
 mod options;
 mod lifecycle;
 mod wiring;
+mod serving;
 mod rebuild;
 mod failover;
 mod healer;

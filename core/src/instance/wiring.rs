@@ -1,13 +1,14 @@
-//! Connects the parts of an instance.
+//! Starts one group on one node. [`Foundation::start`] has the steps.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use super::supervisor::{LeaderContact, Supervisor};
+use super::serving::{start_servers, start_writes};
+use super::supervisor::LeaderContact;
 use super::{Instance, Options, Servers, Tasks, spawn_critical};
-use crate::audit::{Audit, Audited, stored_suspension};
+use crate::audit::{Audit, stored_suspension};
 use crate::error::{StartError, Stopped};
 use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, Identity, NodeId};
@@ -15,8 +16,7 @@ use crate::format::versions::{KEYS_VERSION, SURVIVAL_VERSION, Versions};
 use crate::formation::{Formation, IfEmpty, listen_time};
 use crate::history::{History, KeepSettings, LivePast, MakeService, NodeHistory, Retention, origin_of};
 use crate::members::changer::Changer;
-use crate::members::hand_over::{HandOver, ProposalPause};
-use crate::members::version_upgrade::VersionUpgrade;
+use crate::members::hand_over::HandOver;
 use crate::peers::Peers;
 use crate::peers::cluster::Cluster;
 use crate::peers::liveness::Liveness;
@@ -25,18 +25,14 @@ use crate::peers::shares::Shares;
 use crate::ports::log_store::LogStore;
 use crate::ports::queue::Queue;
 use crate::ports::room::{Room, Volume};
-use crate::ports::runtime::{self, Worker};
+use crate::ports::runtime::{self, Signal, Worker};
 use crate::ports::snapshot_store::SnapshotStore;
-use crate::ports::transport::{Confirm, Transport};
+use crate::ports::transport::Transport;
 use crate::raft::snapshots::{
     MeteredSnapshots, Provenance, SnapshotFetcher, SnapshotInstaller, SnapshotManager,
 };
 use crate::raft::{Consensus, ConsensusConfig};
-use crate::read::other_logs::OtherLogs;
-use crate::read::query_server::QueryServer;
-use crate::read::read_index::{ReadRounds, ask_for_prompt_commits};
-use crate::read::round::RoundRunner;
-use crate::read::subscription_server::Source;
+use crate::read::read_index::ReadRounds;
 use crate::repair::files::ClosedReplica;
 use crate::repair::{self, Mend, Upkeep};
 use crate::replica::digests::Digests;
@@ -44,10 +40,9 @@ use crate::replica::guard::{Gate, Reload};
 use crate::replica::stop::Stop;
 use crate::replica::{Replica, SnapshotPolicy, Surroundings};
 use crate::service::Erased;
+use crate::service::machine::Machine;
 use crate::service::on_disk::live::Setting;
 use crate::write::door::Door;
-use crate::write::planner::Planner;
-use crate::write::proposer::{Proposer, Tokens};
 
 /// The parts from which a node builds one of its groups.
 pub(crate) struct Foundation {
@@ -86,211 +81,326 @@ pub(crate) enum GroupKind {
     },
 }
 
+/// The parts of a group that consensus needs.
+struct Base {
+    replica: Arc<Replica>,
+    peers: Arc<Peers>,
+    stop: Arc<Stop>,
+    room: Room,
+    provenance: Provenance,
+    retention: Option<Retention>,
+}
+
 impl Foundation {
     /// Builds the parts, and starts their tasks. Returns when the replica has applied all records that it knows to be committed.
-    pub(super) async fn start(self, Erased(machine): Erased, tasks: &Tasks) -> Result<Servers, StartError> {
-        let Foundation {
-            identity,
-            group,
-            kind,
-            options,
-            log,
-            snapshots,
-            metadata,
-            shared_history,
-            upkeep,
-            mend,
-            make,
-        } = self;
-        let Options { heartbeat, election, wall_clock, keep, keep_records, .. } = options;
-        let is_further = matches!(kind, GroupKind::Further { .. });
+    pub(super) async fn start(
+        mut self,
+        Erased(machine): Erased,
+        tasks: &Tasks,
+    ) -> Result<Servers, StartError> {
+        // 1. Build the replica in its initial state, and the connections to its peers.
+        let base = self.build_base(machine).await?;
 
-        let (label, retention) = match &kind {
-            GroupKind::First { .. } => ("0".to_owned(), None),
-            GroupKind::Further { label, retention, .. } => (label.clone(), *retention),
+        // 2. Mend the files with copies from the peers, and open the store. Nothing else uses the files yet.
+        self.open_files(&base).await.map_err(StartError::Storage)?;
+
+        // 3. Tell the audit what earlier runs have found.
+        let diverged_at = self.recall_audit(&base).await?;
+
+        // 4. Start consensus, which restores the newest snapshot, and applies the committed entries after it.
+        let history = self.build_history(&base);
+        let consensus = self.start_consensus(&base).await?;
+        consensus.send_held_snapshots(history.clone());
+
+        // 5. Start the tasks. Nothing fails or waits from here on, so no task is left behind without an owner.
+        let command = format!("lovebird repair {} --group {}", self.identity.id.node, self.label());
+        let servers = self.start_tasks(base, history, consensus, tasks);
+        if let Some(index) = diverged_at {
+            let text = format!(
+                "this node's replica has differed from a majority at record {index}, and does not serve: run `{command}`"
+            );
+            servers.audit.suspend(index, text);
+        }
+        Ok(servers)
+    }
+
+    fn is_further(&self) -> bool {
+        matches!(self.kind, GroupKind::Further { .. })
+    }
+
+    fn is_directory(&self) -> bool {
+        self.is_further() && self.group == DIRECTORY_GROUP
+    }
+
+    fn label(&self) -> &str {
+        match &self.kind {
+            GroupKind::First { .. } => "0",
+            GroupKind::Further { label, .. } => label,
+        }
+    }
+
+    /// Starts a check of the node's files. `None` unless the node repairs itself.
+    fn scrub_signal(&self) -> Option<Arc<Signal>> {
+        self.upkeep.as_ref().filter(|upkeep| upkeep.is_automatic).map(|upkeep| upkeep.failed_reads.clone())
+    }
+
+    async fn build_base(&mut self, machine: Box<dyn Machine>) -> Result<Base, StartError> {
+        // All groups of a node share the room on its disk, but a further group stops alone.
+        let (room, stop, retention) = match &self.kind {
+            GroupKind::First { .. } => (Room::new(self.volume()), Stop::default(), None),
+            GroupKind::Further { first, label, retention, .. } => {
+                (first.room.clone(), Stop::of_group(label.clone()), *retention)
+            }
         };
+        let stop = Arc::new(stop);
         let retention = retention.or(machine.is_topic().then(Retention::forever));
 
-        let room = match (&kind, &upkeep) {
-            (GroupKind::Further { first, .. }, _) => first.room.clone(),
-            (_, Some(upkeep)) => Room::new(Some(upkeep.medium.volume())),
-            (_, None) => {
-                Room::new(snapshots.store_folders().map(|folders| Arc::new(folders) as Arc<dyn Volume>))
-            }
-        };
-
-        // The replica and the peers come first, because consensus needs them.
-        let (stop, surroundings) = match &kind {
-            GroupKind::First { .. } => (Stop::default(), Surroundings::of_first_group(&identity)),
-            GroupKind::Further { first, label, worker, .. } => {
-                let (origin, telemetry) =
-                    (origin_of(identity.origin(), group), first.replica.telemetry().for_group(label.clone()));
-                (Stop::of_group(label.clone()), Surroundings { origin, worker: worker.clone(), telemetry })
-            }
-        };
-        let (stop, policy) = (Arc::new(stop), snapshot_policy(&options));
-        let digests = (options.audit != Audit::Off).then(|| Digests::new(options.audit_states_every));
-        let mut replica =
-            Replica::new(&identity, group, machine, policy, digests, stop.clone(), surroundings);
-        replica.offers_links =
-            shared_history.extension.as_ref().is_some_and(|extension| extension.uses_links());
-        if shared_history.expects_keys {
-            replica.need.raise(KEYS_VERSION);
-        }
-        // The directory and a topic run none of the user's code.
-        let is_directory = is_further && group == DIRECTORY_GROUP;
-        let failed_records = shared_history.failed_records.filter(|_| !is_directory && !replica.is_topic);
-        if failed_records.is_some() {
-            replica.need.raise(SURVIVAL_VERSION);
-        }
-        replica.guard(
-            Gate::new(metadata.book.clone(), group, identity.id, failed_records, &log.state()),
-            Reload { log: log.clone(), snapshots: snapshots.clone(), make, initial: Mutex::default() },
-        );
-        if failed_records.is_some() {
+        let replica = Arc::new(self.build_replica(machine, stop.clone()));
+        if replica.gate().settings.is_some() {
             let gate = replica.gate().clone();
             runtime::blocking(move || gate.write_first_mark()).await.map_err(StartError::Storage)?;
         }
-        let replica = Arc::new(replica);
-        let snapshots: Arc<dyn SnapshotStore> = Arc::new(MeteredSnapshots {
-            inner: snapshots,
+
+        // From here on, each snapshot asks for its room first.
+        self.snapshots = Arc::new(MeteredSnapshots {
+            inner: self.snapshots.clone(),
             room: room.clone(),
             has_store: replica.store().is_some(),
         });
-        if let Some(store) = replica.store() {
-            shared_history.migrations.add(&replica, log.state().last);
-            let no_folders = || {
-                StartError::Config(
-                    "a state on disk needs the snapshot store of `lovebird-storage`".to_owned(),
-                )
-            };
-            replica.need.raise(store.library_version());
-            let stop = stop.clone();
-            store.attach(Setting {
-                origin: replica.origin(),
-                folders: snapshots.store_folders().ok_or_else(no_folders)?,
-                log: log.clone(),
-                snapshots: snapshots.clone(),
-                room: room.clone(),
-                readers: shared_history.readers.clone(),
-                stop: Box::new(move |reason| stop.set(reason)),
-            });
-        } else if options.applies_in_place {
+        self.attach_store(&replica, &room, stop.clone())?;
+        if self.options.applies_in_place && replica.store().is_none() {
             replica.allow_in_place();
         }
-        let (peers, if_empty, door) = match kind {
-            GroupKind::First { if_empty, transport, members, contacts } => {
-                let cluster = Cluster::new(identity.cluster, replica.clone(), metadata.clone());
-                let peers =
-                    Peers::new(transport, group, &identity, cluster, metadata.clone(), members, contacts)
-                        .with_room(room.clone());
-                (
-                    peers.sending_at(replica.store().map_or(u64::MAX, |_| options.move_bytes_per_second)),
-                    if_empty,
-                    None,
-                )
-            }
-            GroupKind::Further { first, door, liveness, shares, .. } => {
-                (first.peers.for_group(group, &identity, liveness, shares), IfEmpty::Wait, door)
-            }
-        };
-        let peers = Arc::new(peers);
 
-        // Mend the files, and tell the audit where the replica's state comes from.
-        let incarnation = identity.id.incarnation;
-        let provenance =
-            Provenance { group, incarnation, replica: replica.clone(), metadata: metadata.clone() };
-        let closed = upkeep.as_deref().map(|upkeep| ClosedReplica {
-            upkeep,
-            first: peers.first(),
-            log: &log,
-            snapshots: &snapshots,
-            provenance: &provenance,
-            retains: retention.is_some(),
+        let peers = Arc::new(self.build_peers(&replica, &room));
+        let provenance = Provenance {
+            group: self.group,
+            incarnation: self.identity.id.incarnation,
+            replica: replica.clone(),
+            metadata: self.metadata.clone(),
+        };
+        Ok(Base { replica, peers, stop, room, provenance, retention })
+    }
+
+    fn volume(&self) -> Option<Arc<dyn Volume>> {
+        match &self.upkeep {
+            Some(upkeep) => Some(upkeep.medium.volume()),
+            None => Some(Arc::new(self.snapshots.store_folders()?)),
+        }
+    }
+
+    fn build_replica(&self, machine: Box<dyn Machine>, stop: Arc<Stop>) -> Replica {
+        let Foundation { identity, group, options, log, shared_history: node, .. } = self;
+        let surroundings = match &self.kind {
+            GroupKind::First { .. } => Surroundings::of_first_group(identity),
+            GroupKind::Further { first, label, worker, .. } => Surroundings {
+                origin: origin_of(identity.origin(), *group),
+                worker: worker.clone(),
+                telemetry: first.replica.telemetry().for_group(label.clone()),
+            },
+        };
+        let digests = (options.audit != Audit::Off).then(|| Digests::new(options.audit_states_every));
+        let mut replica =
+            Replica::new(identity, *group, machine, snapshot_policy(options), digests, stop, surroundings);
+
+        // The directory and a topic run none of the user's code, so no record can fail there.
+        let failed_records = node.failed_records.filter(|_| !self.is_directory() && !replica.is_topic);
+        replica.guard(
+            Gate::new(self.metadata.book.clone(), *group, identity.id, failed_records, &log.state()),
+            Reload {
+                log: log.clone(),
+                snapshots: self.snapshots.clone(),
+                make: self.make.clone(),
+                initial: Mutex::default(),
+            },
+        );
+
+        // The group switches only to those versions of the library that the program needs.
+        replica.offers_links = node.extension.as_ref().is_some_and(|extension| extension.uses_links());
+        if node.expects_keys {
+            replica.need.raise(KEYS_VERSION);
+        }
+        if failed_records.is_some() {
+            replica.need.raise(SURVIVAL_VERSION);
+        }
+        replica
+    }
+
+    /// Tells a state on disk where it lives. This does not open it yet.
+    fn attach_store(&self, replica: &Arc<Replica>, room: &Room, stop: Arc<Stop>) -> Result<(), StartError> {
+        let Some(store) = replica.store() else { return Ok(()) };
+        let folders = self.snapshots.store_folders().ok_or_else(|| {
+            StartError::Config("a state on disk needs the snapshot store of `lovebird-storage`".to_owned())
+        })?;
+        self.shared_history.migrations.add(replica, self.log.state().last);
+        replica.need.raise(store.library_version());
+        store.attach(Setting {
+            origin: replica.origin(),
+            folders,
+            log: self.log.clone(),
+            snapshots: self.snapshots.clone(),
+            room: room.clone(),
+            readers: self.shared_history.readers.clone(),
+            stop: Box::new(move |reason| stop.set(reason)),
         });
-        if let Some(closed) = closed.as_ref().filter(|_| mend != Mend::Nothing) {
-            closed.mend(mend).await.map_err(StartError::Storage)?;
+        Ok(())
+    }
+
+    fn build_peers(&self, replica: &Arc<Replica>, room: &Room) -> Peers {
+        let Foundation { identity, group, metadata, .. } = self;
+        match &self.kind {
+            GroupKind::First { transport, members, contacts, .. } => {
+                let cluster = Cluster::new(identity.cluster, replica.clone(), metadata.clone());
+                Peers::new(
+                    transport.clone(),
+                    *group,
+                    identity,
+                    cluster,
+                    metadata.clone(),
+                    members.clone(),
+                    contacts.clone(),
+                )
+                .with_room(room.clone())
+                .sending_at(replica.store().map_or(u64::MAX, |_| self.options.move_bytes_per_second))
+            }
+            GroupKind::Further { first, liveness, shares, .. } => {
+                first.peers.for_group(*group, identity, liveness.clone(), shares.clone())
+            }
         }
-        if let Some(store) = replica.store() {
-            repair::store::open(store, closed.as_ref(), replica.telemetry())
-                .await
-                .map_err(StartError::Storage)?;
-        } else if !is_directory {
-            repair::store::open_without(&*snapshots, &*log).await.map_err(StartError::Storage)?;
+    }
+
+    async fn open_files(&self, base: &Base) -> io::Result<()> {
+        let closed = self.upkeep.as_deref().map(|upkeep| ClosedReplica {
+            upkeep,
+            first: base.peers.first(),
+            log: &self.log,
+            snapshots: &self.snapshots,
+            provenance: &base.provenance,
+            retains: base.retention.is_some(),
+        });
+        if let Some(closed) = closed.as_ref().filter(|_| self.mend != Mend::Nothing) {
+            closed.mend(self.mend).await?;
         }
-        if let Some(upkeep) = &upkeep {
-            let receipt = upkeep
-                .receipts
-                .get(&group)
-                .filter(|receipt| receipt.incarnation == incarnation && mend != Mend::State);
-            replica.digests().inspect(|digests| digests.expect(receipt.copied()));
+        match base.replica.store() {
+            Some(store) => repair::store::open(store, closed.as_ref(), base.replica.telemetry()).await,
+            None if self.is_directory() => Ok(()),
+            None => repair::store::open_without(&*self.snapshots, &*self.log).await,
         }
-        let scrub =
-            upkeep.as_ref().filter(|upkeep| upkeep.is_automatic).map(|upkeep| upkeep.failed_reads.clone());
-        let suspension = stored_suspension(&metadata, group, identity.id, options.audit);
-        if let Some(index) = suspension.filter(|_| scrub.is_none() && !is_further) {
+    }
+
+    /// Returns the log index at which this replica has differed from a majority, if it has. It must not serve then.
+    async fn recall_audit(&self, base: &Base) -> Result<Option<u64>, StartError> {
+        // The replay must give the replies of the last run, unless a repair has just replaced the state.
+        if let Some(upkeep) = &self.upkeep {
+            let receipt = upkeep.receipts.get(&self.group).filter(|receipt| {
+                receipt.incarnation == self.identity.id.incarnation && self.mend != Mend::State
+            });
+            base.replica.digests().inspect(|digests| digests.expect(receipt.copied()));
+        }
+        // A node with a diverged first group starts only if it can repair that group.
+        let diverged_at = stored_suspension(&self.metadata, self.group, self.identity.id, self.options.audit);
+        if let Some(index) = diverged_at.filter(|_| self.scrub_signal().is_none() && !self.is_further()) {
             return Err(StartError::Stopped(Stopped::Diverged { index }));
         }
-        stop.suspend(suspension);
-        let loaded = snapshots.list().last().map(|newest| newest.index);
-        provenance.recall(loaded, log.state().last_index).await.map_err(StartError::Storage)?;
+        base.stop.suspend(diverged_at);
+        // A state that was copied from another replica is no independent witness.
+        let loaded = self.snapshots.list().last().map(|newest| newest.index);
+        base.provenance.recall(loaded, self.log.state().last_index).await.map_err(StartError::Storage)?;
+        Ok(diverged_at)
+    }
 
-        // Consensus restores the newest snapshot, and applies the committed entries after it.
-        let past = LivePast { log: log.clone(), snapshots: snapshots.clone(), replica: replica.clone() };
-        let (log_bytes, snapshot_records) = (options.history_log_bytes, options.snapshot_records);
-        let keep = KeepSettings {
-            group,
-            label: label.clone(),
-            keep: keep.filter(|_| retention.is_none()),
-            retention,
+    fn build_history(&self, base: &Base) -> Arc<History> {
+        let Options {
+            keep, history_log_bytes: log_bytes, keep_records, snapshot_records, wall_clock, ..
+        } = self.options;
+        let past = LivePast {
+            log: self.log.clone(),
+            snapshots: self.snapshots.clone(),
+            replica: base.replica.clone(),
+        };
+        let settings = KeepSettings {
+            group: self.group,
+            label: self.label().to_owned(),
+            keep: keep.filter(|_| base.retention.is_none()),
+            retention: base.retention,
             log_bytes,
             keep_records,
             snapshot_records,
             wall_clock,
         };
-        let history = Arc::new(History::new(shared_history, past, keep));
-        let name = identity.cluster_name.clone();
-        let has_fast_failover = history.node.has_fast_failover;
-        let config =
-            ConsensusConfig { heartbeat, election, wall_clock, may_sleep: is_further, has_fast_failover };
-        let starting = Consensus::start(
-            (name, group),
-            scrub,
-            config,
-            peers.clone(),
-            log.clone(),
-            snapshots.clone(),
-            replica.clone(),
-        );
-        let consensus = starting.await.map_err(|error| stop.get().map_or(error, StartError::Stopped))?;
+        Arc::new(History::new(self.shared_history.clone(), past, settings))
+    }
 
-        // Nothing fails or waits from here on. So no task is left behind without an owner.
-        consensus.send_held_snapshots(history.clone());
-        let (cluster, versions) = (peers.cluster().clone(), Versions::followed(replica.supported().service));
-        let listen_time = listen_time(&identity, election, options.listens_before_founding);
-        let formation =
-            Formation::new(identity.clone(), cluster, log.clone(), metadata, if_empty, versions, listen_time);
-        let formation = Arc::new(if is_further { formation.further() } else { formation });
-        let pause = Arc::new(ProposalPause::default());
+    async fn start_consensus(&self, base: &Base) -> Result<Consensus, StartError> {
+        let Options { heartbeat, election, wall_clock, .. } = self.options;
+        let config = ConsensusConfig {
+            heartbeat,
+            election,
+            wall_clock,
+            may_sleep: self.is_further(),
+            has_fast_failover: self.shared_history.has_fast_failover,
+        };
+        let starting = Consensus::start(
+            (self.identity.cluster_name.clone(), self.group),
+            self.scrub_signal(),
+            config,
+            base.peers.clone(),
+            self.log.clone(),
+            self.snapshots.clone(),
+            base.replica.clone(),
+        );
+        // If the replica has stopped at a record, it knows the reason better than consensus does.
+        starting.await.map_err(|error| base.stop.get().map_or(error, StartError::Stopped))
+    }
+
+    /// Builds the part that decides when this node may take part in the group.
+    fn build_formation(&self, base: &Base) -> Formation {
+        let if_empty = match self.kind {
+            GroupKind::First { if_empty, .. } => if_empty,
+            GroupKind::Further { .. } => IfEmpty::Wait,
+        };
+        let formation = Formation::new(
+            self.identity.clone(),
+            base.peers.cluster().clone(),
+            self.log.clone(),
+            self.metadata.clone(),
+            if_empty,
+            Versions::followed(base.replica.supported().service),
+            listen_time(&self.identity, self.options.election, self.options.listens_before_founding),
+        );
+        if self.is_further() { formation.further() } else { formation }
+    }
+
+    /// Builds the part that changes the members, the versions and the leader.
+    fn build_changer(&self, base: &Base, consensus: &Consensus) -> Changer {
+        let election = self.options.election;
         let hand_over = HandOver {
             consensus: consensus.clone(),
-            peers: peers.clone(),
-            log: log.clone(),
-            pause,
+            peers: base.peers.clone(),
+            log: self.log.clone(),
+            pause: Arc::default(),
             election,
         };
-        let changer = Arc::new(Changer {
-            model: identity.model,
+        Changer {
+            model: self.identity.model,
             consensus: consensus.clone(),
-            peers: peers.clone(),
-            log: log.clone(),
-            replica: replica.clone(),
+            peers: base.peers.clone(),
+            log: self.log.clone(),
+            replica: base.replica.clone(),
             hand_over: Arc::new(hand_over),
-            version_upgrade: Arc::new(VersionUpgrade::default()),
-            migrations: history.node.migrations.clone(),
+            version_upgrade: Arc::default(),
+            migrations: self.shared_history.migrations.clone(),
             election,
             current_change: Mutex::new(None),
-        });
+        }
+    }
+
+    fn start_tasks(self, base: Base, history: Arc<History>, consensus: Consensus, tasks: &Tasks) -> Servers {
+        // Complete the instance with the parts that need consensus.
+        let formation = Arc::new(self.build_formation(&base));
+        let changer = Arc::new(self.build_changer(&base, &consensus));
+        let Foundation { identity, group, kind, options, log, snapshots, upkeep, .. } = self;
+        let Base { replica, peers, stop, room, provenance, .. } = base;
         let fetcher = options.snapshot_fetch_timeout.filter(|_| replica.store().is_none()).map(|timeout| {
             SnapshotFetcher {
                 consensus: consensus.clone(),
@@ -304,8 +414,13 @@ impl Foundation {
             }
         });
         let receiving = SnapshotInstaller { snapshots, provenance, transfers: AtomicU64::new(0) };
-        let (snapshot_manager, snapshots) =
-            SnapshotManager::new(consensus.clone(), history.clone(), peers.clone(), keep_records, fetcher);
+        let (snapshot_manager, snapshots) = SnapshotManager::new(
+            consensus.clone(),
+            history.clone(),
+            peers.clone(),
+            options.keep_records,
+            fetcher,
+        );
         let instance = Arc::new(Instance {
             identity,
             group,
@@ -324,18 +439,20 @@ impl Foundation {
             leader_contact: Arc::new(LeaderContact::default()),
             reads: Arc::new(ReadRounds::default()),
         });
-        start_writes(&instance, door, receiving.provenance.clone(), election, tasks);
+
+        // Start the writes, the upkeep of the files, and then the reads.
+        let door = match kind {
+            GroupKind::First { .. } => None,
+            GroupKind::Further { door, .. } => door,
+        };
+        start_writes(&instance, door, receiving.provenance.clone(), options.election, tasks);
         tasks.add(spawn_critical(&instance.stop, snapshot_manager.run()));
         if let Some(store) = instance.replica.store() {
             tasks.add(spawn_critical(&instance.stop, instance.replica.clone().keep_syncing(store.clone())));
         }
         let servers = start_servers(instance, receiving, &options, tasks);
         super::healer::start(&servers, tasks);
-        if let Some(index) = suspension {
-            let command = format!("lovebird repair {} --group {label}", servers.instance.identity.id.node);
-            servers.audit.suspend(index, format!("this node's replica has differed from a majority at record {index}, and does not serve: run `{command}`"));
-        }
-        Ok(servers)
+        servers
     }
 }
 
@@ -346,85 +463,4 @@ fn snapshot_policy(options: &Options) -> SnapshotPolicy {
         keep_bytes: options.keep_bytes,
         catch_up_bytes: options.catch_up_bytes,
     }
-}
-
-/// Starts the tasks that write to the log: the elections, the proposer and the supervisor.
-fn start_writes(
-    instance: &Arc<Instance>,
-    door: Option<Arc<Door>>,
-    provenance: Provenance,
-    election: Duration,
-    tasks: &Tasks,
-) {
-    let Instance { identity, group, consensus, peers, replica, queue, changer, stop, .. } = &**instance;
-    let planner = Arc::new(Planner::new(replica.model(), stop.clone()));
-    let proposer = Proposer {
-        origin: replica.origin(),
-        group: *group,
-        consensus: consensus.clone(),
-        replica: replica.clone(),
-        planner: planner.clone(),
-        peers: peers.clone(),
-        queue: queue.clone(),
-        pause: changer.hand_over.pause.clone(),
-        backups: instance.history.node.backups.clone(),
-        tokens: Tokens::new(identity.id),
-        upgrade: changer.version_upgrade.clone(),
-        door,
-    };
-    let (formation, candidate) = (instance.formation.clone(), consensus.clone());
-    tasks.add(spawn_critical(stop, async move {
-        formation.wait_to_take_part().await;
-        candidate.enable_elections();
-    }));
-    tasks.add(spawn_critical(stop, proposer.run()));
-    tasks.add(spawn_critical(
-        stop,
-        Supervisor { instance: instance.clone(), planner, provenance, election }.run(),
-    ));
-}
-
-/// Builds the servers, and starts the tasks that find read indexes for them.
-fn start_servers(
-    instance: Arc<Instance>,
-    receiving: SnapshotInstaller,
-    options: &Options,
-    tasks: &Tasks,
-) -> Servers {
-    let Instance { identity, group, consensus, peers, replica, reads, stop, .. } = &*instance;
-    let (election, lease_reads) = (options.election, Arc::new(ReadRounds::default()));
-    let own = instance.clone();
-    let own_term = Box::new(move || {
-        let vote = own.formation.takes_part().then(|| own.log.state().vote)??;
-        // After this node has stopped, another run may vote from the same directory.
-        own.stop.get().is_none().then_some(vote.term)
-    });
-    let rounds = Arc::new(RoundRunner::new(consensus.clone(), peers.clone(), own_term, election * 3 / 4));
-    for (reads, confirm) in [(reads.clone(), Confirm::Quorum), (lease_reads.clone(), Confirm::Lease)] {
-        let (rounds, patience) = (rounds.clone(), peers.patience().clone());
-        tasks.add(spawn_critical(stop, async move {
-            reads.run(patience, election, || rounds.run(confirm)).await
-        }));
-    }
-    let prompt_commits = ask_for_prompt_commits(consensus.clone(), replica.clone(), lease_reads.clone());
-    tasks.add(spawn_critical(stop, prompt_commits));
-    let own = instance.clone();
-    let trusts_leader = Box::new(move || {
-        let Instance { consensus, peers, .. } = &*own;
-        // A voter that this node cannot hear may have become the leader.
-        let hears_all = || consensus.membership().voters.iter().flatten().all(|id| peers.seems_up(*id));
-        consensus.is_asleep() && consensus.leadership().leader.is_some() && hears_all()
-    });
-    let source = Arc::new(Source {
-        replica: replica.clone(),
-        log: instance.log.clone(),
-        snapshots: instance.snapshots.clone(),
-        history: instance.history.clone(),
-        others: OtherLogs::new(*group, consensus.clone(), peers.clone()),
-        reads: lease_reads.clone(),
-        trusts_leader,
-    });
-    let audit = Audited::new(*group, identity.id, options.build, consensus.clone(), &source, stop.clone());
-    let query_server = QueryServer::new(replica.clone(), reads.clone(), lease_reads, stop.clone());
-    Servers { instance, query_server, rounds, receiving: Arc::new(receiving), source, audit: Arc::new(audit) }
 }

@@ -32,10 +32,12 @@ impl Replica {
         });
         let mut applying_one = None;
         while !backlog.is_empty() {
+            // A snapshot must not see half an entry, so the lock outlasts a job that ends within one.
             let turn = match applying_one.take() {
                 Some(turn) => turn,
                 None => self.whole_entries.lock().await,
             };
+            // Run one job on the replica's thread. Queries can run between two jobs.
             let changes = self.gate().changes.count();
             let job = self.run(size, move |machine, applying| {
                 let applied = backlog.apply_some(applying, machine.as_mut());
@@ -44,8 +46,10 @@ impl Replica {
             let (rest, applied) = self.watched(job).await?;
             backlog = rest;
             applying_one = (backlog.end == StepEnd::Paused).then_some(turn);
+            // Wake the readers that wait for these records, and then answer the writers.
             self.publish();
             applied.into_iter().for_each(&mut tell);
+            // If the gate holds a record back, try again after its next change.
             if backlog.end == StepEnd::Stalled {
                 self.leave_start()?;
                 tokio::select! {

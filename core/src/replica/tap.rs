@@ -93,7 +93,7 @@ impl Tap {
     }
 }
 
-/// Adds consecutive outputs. Dropping it adds the last batch.
+/// Adds consecutive outputs. Subscribers see them only after [`TapWriter::flush`].
 pub(super) struct TapWriter<'a> {
     tap: &'a Tap,
     first: u64,
@@ -129,14 +129,6 @@ impl TapWriter<'_> {
         let all = recent.all.clone();
         drop(recent);
         all.inspect(|all| all.add(bytes));
-    }
-}
-
-impl Drop for TapWriter<'_> {
-    fn drop(&mut self) {
-        if !std::thread::panicking() {
-            self.flush();
-        }
     }
 }
 
@@ -188,6 +180,7 @@ mod tests {
         for index in 1..=(BYTES_MAX / BATCH_BYTES) as u64 + 1 {
             let mut writer = open.tap.writer(index).unwrap();
             (writer.next, writer.batch) = (index + 1, batch[..].into());
+            writer.flush();
         }
         open
     }

@@ -10,6 +10,7 @@
 //! The leader's proposer also writes the wakes for the service's timers.
 
 pub(crate) mod propose_server;
+mod request;
 pub(crate) mod tenant_stream;
 pub(crate) mod proposal;
 pub(crate) mod forwarder;

@@ -7,22 +7,18 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::format::codec::{Bincode, Codec};
-use crate::format::record::{Number, check_batch, records_in};
 use crate::monitoring::{InFlightCommands, Telemetry};
 use crate::ports::access::Rejection;
 use crate::ports::budget::Account;
-use crate::ports::limits::{BATCH_BYTES_MAX, ITEM_BYTES, REQUEST_BYTES, REQUEST_RECORDS_MAX, capped_timeout};
+use crate::ports::limits::{ITEM_BYTES, REQUEST_BYTES, capped_timeout};
 use crate::ports::queue::Queue;
 use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::outcome::not_committed;
-use crate::ports::transport::{
-    Outcome, ProposalKind, ProposeOpen, ProposeReply, ProposeRequest, Replies, Role,
-};
+use crate::ports::transport::{Outcome, ProposeOpen, ProposeReply, ProposeRequest, Replies, Role};
 use crate::raft::Consensus;
-use crate::session::Opening;
 use crate::write::proposal::{Proposal, Sender, UnreadReplies, reply_bytes};
+use crate::write::request;
 use crate::write::tenant_stream::TenantStream;
 
 /// Maximum number of unanswered requests in one stream. Further requests wait in the transport.
@@ -53,6 +49,7 @@ impl ProposeServer {
         let unread = UnreadReplies::on(&self.account);
         let unread_replies = unread.clone();
         let tenant = self.tenant.clone();
+        // One task takes the requests. Their outcomes come from the proposer, in any order.
         runtime::spawn(async move {
             loop {
                 tokio::select! {
@@ -105,32 +102,13 @@ impl ProposeServer {
         replies: &mpsc::UnboundedSender<ProposeReply>,
         unread: &Arc<UnreadReplies>,
     ) -> Result<(), Outcome> {
-        let malformed = |reason: String| {
+        // All later steps, and all replicas, rely on a batch that is well formed.
+        request::check(&request).map_err(|malformed| {
+            let reason = malformed.to_string();
             self.telemetry.reject(Rejection::Malformed, 1, &reason);
             Outcome::NotCommitted { reason, retry: false }
-        };
-        if request.codec != Bincode::ID {
-            return Err(malformed(format!("this node does not support codec {}", request.codec)));
-        }
-        if request.count == 0 {
-            return Err(malformed("the request has no commands".to_owned()));
-        }
-        if request.count > REQUEST_RECORDS_MAX {
-            return Err(malformed(format!(
-                "the request has {} commands; at most {REQUEST_RECORDS_MAX} are allowed",
-                request.count
-            )));
-        }
-        if request.batch.len() > BATCH_BYTES_MAX {
-            let bytes = request.batch.len();
-            return Err(malformed(format!(
-                "the request has {bytes} bytes; at most {BATCH_BYTES_MAX} are allowed"
-            )));
-        }
-        check_batch(&request.batch, request.count).map_err(|e| malformed(e.to_string()))?;
-        if request.kind == ProposalKind::Openings {
-            check_openings(&request.batch).map_err(malformed)?;
-        }
+        })?;
+        // A tenant may use only its own sessions and keys.
         if let Some(tenant) = &self.tenant {
             request.batch = lock(tenant).batch_of(&request).map_err(|denied| {
                 self.telemetry.reject(Rejection::Denied, 1, &denied.to_string());
@@ -142,11 +120,13 @@ impl ProposeServer {
             crate::sometimes!("a command is forwarded to a node that does not lead");
             return Err(not_committed("the command was forwarded to a node that is not the leader"));
         }
+        // The request counts against its caller's memory until it is answered.
         let bytes = REQUEST_BYTES + request.batch.len() + request.count as usize * ITEM_BYTES;
         let Some(held) = self.account.hold(bytes) else {
             crate::sometimes!("a caller's commands exceed its memory");
             return Err(not_committed(self.account.refuse()));
         };
+        // Hand it to the proposer. A full or closed queue answers the sender itself.
         self.consensus.wake();
         let now = Instant::now();
         let commands =
@@ -164,17 +144,4 @@ impl ProposeServer {
         }
         Ok(())
     }
-}
-
-/// Checks that every record opens a session. All replicas must be able to apply these records, so an invalid record must not enter the log.
-fn check_openings(batch: &[u8]) -> Result<(), String> {
-    for record in records_in(batch) {
-        let record = record.map_err(|e| e.to_string())?;
-        if record.number != Number::NONE {
-            return Err("a session opening must not belong to a session".to_owned());
-        }
-        let opening = Bincode::decode::<Opening>(record.payload);
-        opening.map_err(|e| format!("invalid session opening: {e}"))?.check()?;
-    }
-    Ok(())
 }

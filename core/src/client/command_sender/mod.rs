@@ -122,6 +122,9 @@ struct Message {
     opens: bool,
 }
 
+/// A node has failed, has refused a command for now, or is too slow.
+struct TryNextNode;
+
 /// A stream to one node.
 struct Stream {
     messages: RequestStream<ProposeRequest, ProposeReply, Message>,
@@ -177,10 +180,11 @@ impl CommandSender {
     }
 
     /// Sends to one node until something fails.
-    async fn serve(&mut self, endpoint: &Arc<dyn Endpoint>) -> Result<(), ()> {
+    async fn serve(&mut self, endpoint: &Arc<dyn Endpoint>) -> Result<(), TryNextNode> {
         let mut stream = self.open(endpoint).await?;
         self.denials.clear();
         self.drop_abandoned();
+        // The commands without an outcome go first, with their old numbers.
         if let (Some(session), false) = (self.session, self.in_flight.is_empty()) {
             crate::sometimes!("a client retries unanswered commands");
             self.send_again(&mut stream, session);
@@ -191,7 +195,7 @@ impl CommandSender {
     }
 
     /// Opens a stream. Meanwhile, checks the callers' deadlines.
-    async fn open(&mut self, endpoint: &Arc<dyn Endpoint>) -> Result<Stream, ()> {
+    async fn open(&mut self, endpoint: &Arc<dyn Endpoint>) -> Result<Stream, TryNextNode> {
         let nodes = self.nodes.clone();
         let mut stream = std::pin::pin!(Stream::open(&nodes, endpoint));
         loop {
@@ -205,7 +209,7 @@ impl CommandSender {
                         self.waiting.deny_all(&failure);
                         self.drop_abandoned();
                     }
-                    return Err(());
+                    return Err(TryNextNode);
                 }
                 Err(_) => self.check_deadlines(None),
             }
@@ -229,7 +233,8 @@ impl CommandSender {
         stream.again.iter().for_each(|command| self.waiting.wake_if_late(command, now));
     }
 
-    async fn exchange(&mut self, stream: &mut Stream) -> Result<(), ()> {
+    /// Sends messages and takes their replies, until the stream fails or is no longer needed.
+    async fn exchange(&mut self, stream: &mut Stream) -> Result<(), TryNextNode> {
         let (waiting, redirects) = (self.waiting.clone(), self.nodes.redirects());
         let mut pipeline = Pipeline::new(&self.busy_groups);
         loop {
@@ -238,9 +243,11 @@ impl CommandSender {
             if self.next_check <= now {
                 self.check_deadlines(Some(stream));
             }
+            // Even after a failure, wait for the messages in flight: their answers spare their callers an unknown outcome.
             if stream.messages.in_flight.is_empty() && (stream.failed || waiting.is_closed()) {
-                return if stream.failed { Err(()) } else { Ok(()) };
+                return if stream.failed { Err(TryNextNode) } else { Ok(()) };
             }
+            // New commands wait while the pipeline is full, and while the session or the version in force is not known.
             let is_asking = stream.version.is_asking();
             let free = pipeline.has_room(stream.messages.in_flight.len())
                 && !stream.failed
@@ -254,7 +261,7 @@ impl CommandSender {
                     Ok(reply) => self.take_reply(stream, reply),
                     Err(error) => {
                         tracing::debug!(%error, "a client's stream of commands broke");
-                        return Err(());
+                        return Err(TryNextNode);
                     }
                 },
                 answer = stream.version.answer(), if is_asking => self.take_version(stream, answer),
@@ -267,7 +274,7 @@ impl CommandSender {
                     if stream.messages.in_flight.values().any(|message| message.is_overdue(&waiting, self.answer_timeout())) {
                         crate::sometimes!("a node does not answer a client in time");
                         self.answer_timeout = (self.answer_timeout * 2).min(ANSWER_TIMEOUT_MAX);
-                        return Err(());
+                        return Err(TryNextNode);
                     }
                 }
                 () = runtime::sleep(IDLE_STREAM_TIMEOUT), if self.nodes.group != 0 && stream.messages.in_flight.is_empty() => return Ok(()),
@@ -282,6 +289,7 @@ impl CommandSender {
 
     /// Sends queued commands. If the first queued command needs a session and no session is open, opens a session instead.
     fn send(&mut self, stream: &mut Stream) {
+        assert!(!stream.failed, "no new command overtakes one that must be sent again");
         let Some(numbering) = self.waiting.peek(|command| command.numbering) else { return };
         if numbering == Numbering::Own && self.session.is_none() {
             return self.open_session(stream);
@@ -293,10 +301,12 @@ impl CommandSender {
         {
             self.waiting.put_back(commands.split_off(first));
         }
+        // A command that needs a later version of the service waits until that is known to be in force.
         self.hold_back_newer(stream, &mut commands);
         // `peek` saw the first queued command, but this command may have expired since then. So read the kind from the commands that `take`
         // has returned.
         let Some(kind) = commands.first().map(|command| command.kind) else { return };
+        // Number the commands, and keep each until it has an outcome.
         let time = timeout_for(&commands, self.answer_timeout());
         let mut batch = BytesMut::with_capacity(commands.iter().map(Command::bytes).sum());
         let lowest = self.in_flight.lowest();
@@ -337,24 +347,9 @@ impl CommandSender {
             self.answer_timeout = ANSWER_TIMEOUT;
         }
         if message.opens {
-            if let Outcome::NotCommitted { reason, retry: false } = &reply.outcome {
-                let reason = format!("cannot open a session: {reason}");
-                return self.refuse_waiting(&Outcome::NotCommitted { reason, retry: false });
-            }
-            match opened(reply.outcome) {
-                Some(Opened::Session(session)) => {
-                    // The client has sent no command in the new session yet. All commands of the old session have their outcome, or are
-                    // back in the queue.
-                    (self.session, self.in_flight, self.used_up) = (Some(session), InFlight::before(1), 0);
-                }
-                Some(Opened::Full) => self.refuse_waiting(&not_committed(format!(
-                    "{CLIENTS_MAX} clients have a session, and no more can open one: use one client per process, or a shorter \
-                     `session_expiry`"
-                ))),
-                Some(Opened::Gone) | None => stream.failed = true,
-            }
-            return;
+            return self.take_session(stream, reply.outcome);
         }
+        // The answer has the outcomes in the order of the commands. Each is final, or makes its command go again.
         let mut pieces = Pieces::new(reply.outcome, message.slots.iter().map(Slot::count).sum());
         let mut finished = Vec::with_capacity(message.slots.iter().map(Slot::callers).sum());
         for slot in message.slots {
@@ -373,6 +368,26 @@ impl CommandSender {
             }
         }
         self.waiting.deliver(finished);
+    }
+
+    /// Handles the answer to [`CommandSender::open_session`].
+    fn take_session(&mut self, stream: &mut Stream, outcome: Outcome) {
+        if let Outcome::NotCommitted { reason, retry: false } = &outcome {
+            let reason = format!("cannot open a session: {reason}");
+            return self.refuse_waiting(&Outcome::NotCommitted { reason, retry: false });
+        }
+        match opened(outcome) {
+                Some(Opened::Session(session)) => {
+                    // The client has sent no command in the new session yet. All commands of the old session have their outcome, or are
+                    // back in the queue.
+                    (self.session, self.in_flight, self.used_up) = (Some(session), InFlight::before(1), 0);
+                }
+                Some(Opened::Full) => self.refuse_waiting(&not_committed(format!(
+                    "{CLIENTS_MAX} clients have a session, and no more can open one: use one client per process, or a shorter \
+                     `session_expiry`"
+                ))),
+                Some(Opened::Gone) | None => stream.failed = true,
+            }
     }
 
     /// Refuses all queued commands that need a session, because the cluster opens none. These commands were never sent.

@@ -3,6 +3,7 @@
 //! | module | task |
 //! |---|---|
 //! | `settings` | what the program has asked for |
+//! | `guarded` | the seam to the loop that applies records |
 //! | `gate` | decides for each record whether the replica applies it, skips it, or waits |
 //! | `witness` | answers the other members from the gate's state, and takes their verdicts |
 //! | `marks` | notes how far each replica has shown its state, so that a later run knows |
@@ -11,6 +12,7 @@
 //! | `watchdog` | notices a record that takes too long |
 
 mod settings;
+mod guarded;
 mod gate;
 mod witness;
 mod marks;
@@ -19,8 +21,9 @@ mod undo;
 mod watchdog;
 
 pub(crate) use book::Book;
-pub(super) use gate::{Admission, Standpoint};
+pub(super) use gate::Standpoint;
 pub(crate) use gate::{Gate, Obstacle, Stall};
+pub(super) use guarded::{Guarded, Released};
 pub use settings::FailedRecords;
 pub(crate) use undo::Reload;
 pub(super) use undo::Undo;

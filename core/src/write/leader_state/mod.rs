@@ -7,6 +7,7 @@
 //! batch and the time. After the first failed entry, the proposer drops the working state. See [`crate::format::fence`] and
 //! [`crate::service::primary_backup`].
 
+mod admission;
 mod drain;
 
 use std::sync::Arc;
@@ -14,51 +15,32 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::format::codec::{Bincode, Codec, CodecError};
+use crate::format::codec::{Bincode, Codec};
 use crate::format::entry::{Entry, EntryKind};
 use crate::format::fence::{Fence, Token};
 use crate::format::identity::{ClusterId, GroupId};
 use crate::format::link::LinkId;
 use crate::format::once::Once;
-use crate::format::record::{
-    Number, PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, RecordRef, push_record, records_in,
-};
+use crate::format::record::{Number, RecordRef, push_record, records_in};
 use crate::format::versions::{KEYS_VERSION, VersionEntry};
 use crate::planted::{self, Bug};
-use crate::ports::limits::BATCH_BYTES_MAX;
 use crate::ports::runtime::Instant;
-use crate::ports::transport::outcome::not_committed;
-use crate::ports::transport::refusal::{Code, SESSIONS_FULL};
+use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{Outcome, ProposalKind};
 use crate::replica::LeaderStart;
 use crate::replica::need::Need;
 use crate::service::Model;
 use crate::service::context::Context;
-use crate::service::machine::{Validator, WorkingCopy, check_version};
+use crate::service::machine::{Validator, WorkingCopy};
 use crate::service::panics::contain;
-use crate::session::{Admission, KeyBudgets, Opening, Sessions, WhenFull};
-use crate::write::door::{Allowance, Door};
+use crate::session::{KeyBudgets, Opening, Sessions, WhenFull};
+use crate::write::door::Door;
 use crate::write::planner::ExecutionTimer;
 use crate::write::proposal::Batch;
-
-/// Limit for the total size of the outcomes in one entry, in bytes. When the outcomes in an entry have exceeded this limit, no further
-/// outcome is added to the entry. The last outcome may exceed the limit. But an outcome has at most 16 MiB, so the entry still fits into a
-/// message. Without this limit, small requests with large outcomes could make an entry too large for a message. Such an entry would be
-/// appended, but could never be replicated.
-const OUTCOME_BYTES_MAX: usize = BATCH_BYTES_MAX - PAYLOAD_BYTES_MAX - RECORD_HEADER_BYTES;
 
 /// Maximum time for which a primary executes requests for one entry. After this time, the primary proposes the entry, so that the callers
 /// get their replies. The remaining requests are refused, and their clients send them again.
 const EXECUTION_MAX: Duration = Duration::from_millis(100);
-
-const NO_KEYS_YET: &str = "the first plain or timed key of a group needs version 4 of Lovebird's rules: all its members must run a \
-                           release that has it, and answer, and no hold may be set";
-
-const KEYS_FULL: &str =
-    "the budget for plain and timed keys is full: try again later, or raise it with `lovebird keys`";
-
-const NO_LINKS_YET: &str = "links need version 3 of Lovebird's rules: every node must run a program that has a link or calls \
-                            `NodeBuilder::allow_feeds`, and no hold may be set";
 
 /// The leader's working state; see the module documentation.
 pub(crate) struct LeaderState {
@@ -173,6 +155,7 @@ impl LeaderState {
     /// Decides which records of a batch enter the log, and updates the state. `now` is the current log time. When a primary begins to
     /// execute a request, it stores the start time in `executing`.
     pub(super) fn plan(&mut self, batch: Batch, now: u64, executing: &ExecutionTimer) -> Plan {
+        // Sessions and keys expire by the time of the entry, here as on the replicas.
         self.time = if planted::is(Bug::TurnTimeBack) { now } else { self.time.max(now) };
         self.sessions.advance(self.time);
         self.sessions.once.advance(self.time);
@@ -292,16 +275,19 @@ impl LeaderState {
         Plan { batch, decisions, entry: Some(entry) }
     }
 
+    /// Decides about each command, and makes one entry of those that enter the log.
     fn commands(&mut self, batch: Batch, executing: &ExecutionTimer) -> Plan {
+        assert!(self.open_range.is_none(), "the sessions know all commands of earlier entries");
         let mut decisions = Vec::new();
         let mut outcomes = BytesMut::new();
         self.executes_until = Instant::now() + EXECUTION_MAX;
         let mut entering = 0;
-        let mut confirmed = false;
+        let mut needs_confirmation = false;
         let mut allowance = self.door.as_ref().map(Door::allowance);
         for record in records_in(&batch.batch) {
             let record = record.expect("the propose server has checked the batch");
             let number = record.number;
+            // Consecutive commands of one session enter its table together, as a range.
             if !self.open_range.is_some_and(|last| number.continues(last)) {
                 self.close_range();
             }
@@ -311,17 +297,7 @@ impl LeaderState {
                     if let Some(allowance) = &mut allowance {
                         allowance.spend(record.payload.len());
                     }
-                    if let Some(link) = LinkId::of(number) {
-                        self.sessions.links.enter(link, number);
-                    } else if let Some(key) = Once::of(number) {
-                        self.sessions.once.enter(key, self.time);
-                    } else if self.open_range.is_some()
-                        || self.sessions.takes_ranges(number.session, self.when_full())
-                    {
-                        self.open_range = Some(number);
-                    } else if number.session != 0 {
-                        self.sessions.enter(number, self.time, self.when_full());
-                    }
+                    self.remember(number);
                     entering += 1;
                     if let Some(Decision::Enter(count)) = decisions.last_mut() {
                         *count += 1;
@@ -331,15 +307,20 @@ impl LeaderState {
                 }
                 Err(decision) => decision,
             };
-            confirmed |= decision.needs_confirmation();
+            needs_confirmation |= decision.needs_confirmation();
             decisions.push(decision);
         }
         self.close_range();
+
+        // Without a new command, only a final refusal needs an entry: an empty one, which proves that this node still leads.
         if entering == 0 {
-            crate::sometimes!(confirmed, "a refusal waits for the entry that confirms it");
-            let entry = confirmed.then(|| self.entry(EntryKind::Sessions, batch.codec, Bytes::new(), 0));
+            crate::sometimes!(needs_confirmation, "a refusal waits for the entry that confirms it");
+            let entry =
+                needs_confirmation.then(|| self.entry(EntryKind::Sessions, batch.codec, Bytes::new(), 0));
             return Plan { batch, decisions, entry };
         }
+
+        // The entry has a primary's outcomes, or else the commands as they have arrived.
         let body = match &self.copy {
             Some(_) => outcomes.freeze(),
             // If all records of the batch enter the log, the entry shares the buffer of the batch.
@@ -354,6 +335,20 @@ impl LeaderState {
         Plan { batch, decisions, entry: Some(entry) }
     }
 
+    /// Notes that a command has entered the log, so that a second copy of it does not.
+    #[inline]
+    fn remember(&mut self, number: Number) {
+        if let Some(link) = LinkId::of(number) {
+            self.sessions.links.enter(link, number);
+        } else if let Some(key) = Once::of(number) {
+            self.sessions.once.enter(key, self.time);
+        } else if self.open_range.is_some() || self.sessions.takes_ranges(number.session, self.when_full()) {
+            self.open_range = Some(number);
+        } else if number.session != 0 {
+            self.sessions.enter(number, self.time, self.when_full());
+        }
+    }
+
     fn close_range(&mut self) {
         if let Some(last) = self.open_range.take() {
             self.sessions.enter(last, self.time, self.when_full());
@@ -362,159 +357,6 @@ impl LeaderState {
 
     fn when_full(&self) -> WhenFull {
         WhenFull::of(self.version_entry.versions.library)
-    }
-
-    /// Checks whether the session or the link accepts a record with this number.
-    fn admit(&self, number: Number) -> Result<(), Decision> {
-        if number.session == 0 || self.open_range.is_some_and(|last| number.continues(last)) {
-            return Ok(());
-        }
-        if let Some(link) = LinkId::of(number) {
-            let admitted = match self.version_entry.versions.allow_links() {
-                true => self.sessions.links.admit(link, number),
-                false => Err(NO_LINKS_YET),
-            };
-            return admitted.map_err(|reason| Decision::Refused(final_refusal(reason)));
-        }
-        if let Some(key) = Once::of(number) {
-            return self.admit_key(key, number);
-        }
-        Err(match self.sessions.admit(number, self.when_full()) {
-            Admission::New => return Ok(()),
-            Admission::Duplicate => Decision::Duplicate(number),
-            Admission::Settled => {
-                crate::sometimes!("a late copy of a finished command arrives");
-                Decision::Refused(Outcome::ReplyGone { index: 0 })
-            }
-            Admission::Early => {
-                crate::sometimes!("a command arrives out of order");
-                Decision::Refused(not_committed(
-                    "an earlier command of the session is still missing; try again",
-                ))
-            }
-            Admission::Full => {
-                crate::sometimes!("a command is refused since there is no memory for its reply");
-                Decision::Refused(Outcome::NotCommitted {
-                    reason: Code::SessionsFull.mark(SESSIONS_FULL),
-                    retry: false,
-                })
-            }
-            Admission::Expired => {
-                crate::sometimes!("a command comes in a session that is not known any more");
-                Decision::Refused(Outcome::Expired)
-            }
-        })
-    }
-
-    fn admit_key(&self, key: Once, number: Number) -> Result<(), Decision> {
-        if !self.version_entry.versions.allow_once_keys() {
-            if self.version_entry.hold.is_some() {
-                return Err(Decision::Refused(final_refusal(NO_KEYS_YET)));
-            }
-            self.need.urge(KEYS_VERSION);
-            return Err(Decision::Refused(not_committed(NO_KEYS_YET)));
-        }
-        if let Some(stored) = self.sessions.once.other_form(key.id) {
-            let reason = Code::KeyReused.mark("the key was used for another request: choose a new key");
-            return Err(match Once::is_bound(key.id) && Once::is_bound(stored) {
-                true => Decision::Refused(Outcome::NotCommitted { reason, retry: false }),
-                false => Decision::Duplicate(Once::as_stored(number, stored)),
-            });
-        }
-        Err(Decision::Refused(match self.sessions.admit_once(key, self.time) {
-            Admission::New => return Ok(()),
-            Admission::Duplicate => return Err(Decision::Duplicate(number)),
-            // `Outcome::Expired` is the answer of an older release, which takes the key for a session.
-            Admission::Expired | Admission::Settled => Outcome::ReplyGone { index: 0 },
-            Admission::Early => final_refusal("a key can be remembered for at most 366 days"),
-            Admission::Full => {
-                Outcome::NotCommitted { reason: Code::SessionsFull.mark(KEYS_FULL), retry: false }
-            }
-        }))
-    }
-
-    /// Checks that all replicas can decode and apply a command.
-    fn validate(&self, payload: &[u8]) -> Result<(), Decision> {
-        let needed = contain(|| (self.validator)(payload)).unwrap_or_else(|panic| {
-            crate::throttled!(error, %panic, "the service panicked while it decoded a command; the command is refused");
-            Err(CodecError("the service panicked while it decoded it; see the leader's log".to_owned()))
-        });
-        needed.and_then(|needed| check_version(needed, self.version_entry.versions.service)).map_err(
-            |error| {
-                crate::sometimes!("a command that replicas could not apply is refused");
-                Decision::Refused(final_refusal(&format!("the leader refused the command: {error}")))
-            },
-        )
-    }
-
-    /// Decides whether a record enters the log. `index` is the log index that the record gets if it enters the log. A primary also executes
-    /// the record, and appends the outcome to `outcomes`.
-    fn decide(
-        &mut self,
-        record: RecordRef<'_>,
-        index: u64,
-        outcomes: &mut BytesMut,
-        executing: &ExecutionTimer,
-        allowance: &mut Option<Allowance>,
-    ) -> Result<(), Decision> {
-        let number = record.number;
-        let admitted = self.admit(number);
-        // After a refused command, the client must send its later commands again. Check these commands now, too. Otherwise each refused
-        // command would cost a round trip of its own.
-        let is_new =
-            matches!(admitted, Ok(()) | Err(Decision::Refused(Outcome::NotCommitted { retry: true, .. })));
-        if is_new {
-            self.check_drain(number)?;
-        }
-        if let Some(allowance) = allowance.as_mut().filter(|_| is_new) {
-            allowance.check().map_err(Decision::Refused)?;
-        }
-        let is_from_link = LinkId::of(number).is_some();
-        let context = self.copy.is_some().then(|| self.context(index).with_link(is_from_link));
-        let (Some(copy), Some(context)) = (&mut self.copy, context) else {
-            if is_new {
-                self.validate(record.payload)?;
-            }
-            return admitted;
-        };
-        admitted?;
-        if outcomes.len() > OUTCOME_BYTES_MAX {
-            return Err(Decision::Refused(not_committed(
-                "the outcomes of earlier requests fill the entry; try again",
-            )));
-        }
-        if !outcomes.is_empty() && Instant::now() > self.executes_until {
-            return Err(Decision::Refused(not_committed(
-                "earlier requests took too long to execute; try again",
-            )));
-        }
-        if self.is_poisoned {
-            return Err(Decision::Refused(not_committed(
-                "the primary is copying its state again after a panic; try again",
-            )));
-        }
-        executing.begin();
-        match contain(|| copy.execute(&context, self.version_entry.versions.library, record.payload)) {
-            Ok(Ok(payload)) => {
-                push_record(outcomes, number, &payload);
-                Ok(())
-            }
-            Ok(Err(error)) => Err(Decision::Refused(final_refusal(&format!(
-                "the primary cannot execute the request: {error}"
-            )))),
-            Err(panic) if planted::is(Bug::StopAtRequest) => panic!("{panic}"),
-            Err(panic) => {
-                crate::sometimes!("a request makes the primary panic, and is refused");
-                crate::throttled!(
-                    error, index, %panic,
-                    "the service panicked on a request; the request is refused, and the primary copies its state again"
-                );
-                self.is_poisoned = true;
-                Err(Decision::Refused(final_refusal(
-                    "the service panicked on the request; see the primary's log",
-                )))
-            }
-        }
     }
 
     fn entry(&mut self, kind: EntryKind, codec: u8, body: Bytes, record_count: u32) -> Entry {

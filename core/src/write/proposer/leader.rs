@@ -7,9 +7,10 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 
+use super::outcomes::answer_callers;
 use super::room::Verdict;
 use super::wakes::WakePace;
-use super::{Proposer, TICK, finish, leads};
+use super::{Proposer, TICK, leads};
 use crate::format::versions::VersionEntry;
 use crate::members::version_upgrade::{VersionChange, VersionRequest};
 use crate::peers::pipeline::Pipeline;
@@ -81,11 +82,13 @@ impl Proposer {
 }
 
 impl Leader<'_> {
-    /// Until the time `first_version`, only a version entry may enter the log.
+    /// Turns commands, timers and changes of versions into entries, and answers for those that are applied. Until the
+    /// time `first_version`, only a version entry may enter the log.
     async fn run(&mut self, mut first_version: Option<Instant>) -> Result<Infallible, Ended> {
         let proposer = self.proposer;
         let mut pipeline = Pipeline::new(&proposer.peers.shares().busy_groups);
         loop {
+            // Find out what may enter the log now. Nothing does while this node hands its leadership over.
             let held = proposer.pause.is_paused();
             // Entries that wait for paused followers must not hold up the refusals.
             let may_propose = (pipeline.has_room(self.in_flight.len()) || !proposer.has_reserve()) && !held;
@@ -97,6 +100,7 @@ impl Leader<'_> {
             let wake = if free { self.next_wake() } else { None };
             // Timers may use the reserve, because they often delete data.
             let may_wake = free && (wake.is_none() || proposer.has_reserve());
+            // Handle one event. Results come first, because they make room in the pipeline.
             tokio::select! {
                 biased;
                 Some(finished) = self.in_flight.next(), if !self.in_flight.is_empty() => self.finish(finished)?,
@@ -144,14 +148,17 @@ impl Leader<'_> {
 
     /// Proposes the queued commands as one entry. Timers that are due come first.
     async fn propose_commands(&mut self) -> Result<(), Ended> {
+        // A group that has exceeded the rate of its name waits first.
         if let Some(pause) = self.proposer.door.as_ref().and_then(|door| door.pause()) {
             let until = Instant::now() + pause;
             self.drain().await?;
             runtime::sleep(Instant::now().until(until)).await;
         }
+        // Take all that is queued, with the commands that are just arriving.
         self.proposer.queue.gather().await;
         self.wait_for_cut().await?;
         let Some(batch) = Batch::take(&self.proposer.queue) else { return Ok(()) };
+        // The entry needs room on this disk, and on those of a majority.
         match self.proposer.room_for(batch.kind, batch.batch.len()).await {
             Verdict::Propose => {}
             Verdict::Refuse(reason) => return self.refuse(batch, &reason).await,
@@ -160,6 +167,7 @@ impl Leader<'_> {
                 return Ok(());
             }
         }
+        // The commands must find a state in which no timer is overdue.
         let now = self.now()?;
         if !planted::is(Bug::CommandsBeforeWakes) && self.wake_until(now).await.is_err() {
             batch.finish(not_committed("the node is no longer the leader"));
@@ -252,6 +260,7 @@ impl Leader<'_> {
             proposed = Some(handle);
             crate::sometimes!("a leader proposes an entry");
         }
+        // A plan without an entry waits in line, too: its duplicates need the replies of the entries before it.
         self.in_flight.push_back(Box::pin(async move {
             match proposed {
                 Some(proposed) => (plan, Some(proposed.outcome().await)),
@@ -270,8 +279,9 @@ impl Leader<'_> {
         Ok(())
     }
 
+    /// Answers the callers of the oldest plan. Fails if the working state no longer fits the log.
     fn finish(&self, (plan, outcome): Finished) -> Result<(), Ended> {
-        let is_valid = finish(plan, outcome, &self.proposer.replica);
+        let is_valid = answer_callers(plan, outcome, &self.proposer.replica);
         // A primary's copy has the effect of a record that the replicas have skipped.
         let replica = &self.proposer.replica;
         if replica.model() == Model::PrimaryBackup && replica.gate().skip_count() != self.skips {
@@ -288,7 +298,7 @@ impl Leader<'_> {
             let replica = proposer.replica.clone();
             runtime::spawn(async move {
                 while let Some((plan, outcome)) = in_flight.next().await {
-                    finish(plan, outcome, &replica);
+                    answer_callers(plan, outcome, &replica);
                 }
             });
         }

@@ -1,0 +1,65 @@
+//! The loop that applies the records of one entry. Each feature has one seam in it:
+//!
+//! | feature | seam |
+//! |---|---|
+//! | skips | [`Guarded`] |
+//! | the audit, the sessions, the subscribers | one step each in [`Outputs`] |
+//! | a store | [`Machine::wants_commit`], and the commit at the end |
+
+use super::outputs::Outputs;
+use super::{Job, Step, StepEnd};
+use crate::replica::guard::Guarded;
+use crate::replica::interpreter::Effect;
+use crate::replica::{AppliedState, or_halt};
+use crate::service::machine::Machine;
+
+impl Step {
+    /// Applies records until the entry is complete, the job's time is over, or the gate holds a record back.
+    pub(super) fn apply_records(
+        &mut self,
+        applying: &AppliedState,
+        machine: &mut dyn Machine,
+        job: &mut Job,
+    ) -> StepEnd {
+        let Step { standpoint, entry, interpreter, effect, replies, digest } = self;
+        if !matches!(effect, Effect::Commands | Effect::Wake) {
+            return StepEnd::Complete;
+        }
+        let has_replies = *effect == Effect::Commands;
+        let has_store = machine.store().is_some();
+        let before = interpreter.index;
+        let mut guarded = Guarded::new(applying, machine, entry, *interpreter, *standpoint);
+        let mut outputs = Outputs::new(applying, entry, interpreter, replies, digest.as_mut());
+        let mut end = StepEnd::Paused;
+
+        while interpreter.has_records() {
+            // Admit the record, and apply or skip it. If it must wait, it has left no trace.
+            let reply_start = outputs.reply_buffer().len();
+            let Some(record) = guarded.apply_next(interpreter, machine, outputs.reply_buffer()) else {
+                end = StepEnd::Stalled;
+                break;
+            };
+            outputs.collect(interpreter.index, record, reply_start);
+            job.steps += u32::from(has_replies);
+            if job.is_over() || (has_store && machine.wants_commit()) {
+                break;
+            }
+            // Small commands may have large outputs, which must not pile up until the end.
+            if outputs.is_full() {
+                outputs.publish(guarded.release(interpreter.index));
+            }
+        }
+        if end == StepEnd::Stalled && interpreter.index == before {
+            return end;
+        }
+
+        // Commit. A query can see a store from its commit on, so the records are released first.
+        let released = guarded.release(interpreter.index);
+        or_halt(interpreter.commit(machine));
+
+        // Publish. Whoever waits for this log index then finds the state, the replies and the events.
+        outputs.publish(released);
+        applying.reach(interpreter.index, interpreter.numbering.time);
+        if interpreter.has_records() { end } else { StepEnd::Complete }
+    }
+}

@@ -1,0 +1,207 @@
+//! Decides whether one record enters the log.
+
+use bytes::BytesMut;
+
+use super::{Decision, LeaderState, final_refusal};
+use crate::format::codec::CodecError;
+use crate::format::link::LinkId;
+use crate::format::once::Once;
+use crate::format::record::{Number, PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, RecordRef, push_record};
+use crate::format::versions::KEYS_VERSION;
+use crate::planted::{self, Bug};
+use crate::ports::limits::BATCH_BYTES_MAX;
+use crate::ports::runtime::Instant;
+use crate::ports::transport::Outcome;
+use crate::ports::transport::outcome::not_committed;
+use crate::ports::transport::refusal::{Code, SESSIONS_FULL};
+use crate::service::machine::check_version;
+use crate::service::panics::contain;
+use crate::session::Admission;
+use crate::write::door::Allowance;
+use crate::write::planner::ExecutionTimer;
+
+/// Limit for the total size of the outcomes in one entry, in bytes. When the outcomes in an entry have exceeded this limit, no further
+/// outcome is added to the entry. The last outcome may exceed the limit. But an outcome has at most 16 MiB, so the entry still fits into a
+/// message. Without this limit, small requests with large outcomes could make an entry too large for a message. Such an entry would be
+/// appended, but could never be replicated.
+const OUTCOME_BYTES_MAX: usize = BATCH_BYTES_MAX - PAYLOAD_BYTES_MAX - RECORD_HEADER_BYTES;
+
+const NO_KEYS_YET: &str = "the first plain or timed key of a group needs version 4 of Lovebird's rules: all its members must run a \
+                           release that has it, and answer, and no hold may be set";
+
+const KEYS_FULL: &str =
+    "the budget for plain and timed keys is full: try again later, or raise it with `lovebird keys`";
+
+const NO_LINKS_YET: &str = "links need version 3 of Lovebird's rules: every node must run a program that has a link or calls \
+                            `NodeBuilder::allow_feeds`, and no hold may be set";
+
+impl LeaderState {
+    /// Decides whether a record enters the log. `index` is the log index that the record gets if it enters the log. A primary also executes
+    /// the record, and appends the outcome to `outcomes`.
+    #[inline]
+    pub(super) fn decide(
+        &mut self,
+        record: RecordRef<'_>,
+        index: u64,
+        outcomes: &mut BytesMut,
+        executing: &ExecutionTimer,
+        allowance: &mut Option<Allowance>,
+    ) -> Result<(), Decision> {
+        let number = record.number;
+        // A duplicate gets its first reply, whatever would refuse a new command.
+        let admitted = self.admit(number);
+        // After a refused command, the client must send its later commands again. Check these commands now, too. Otherwise each refused
+        // command would cost a round trip of its own.
+        let is_new =
+            matches!(admitted, Ok(()) | Err(Decision::Refused(Outcome::NotCommitted { retry: true, .. })));
+        // A reshape or the limits of the name may keep new commands out.
+        if is_new {
+            self.check_drain(number)?;
+        }
+        if let Some(allowance) = allowance.as_mut().filter(|_| is_new) {
+            allowance.check().map_err(Decision::Refused)?;
+        }
+        // A primary puts the outcome of the request into the log. Otherwise all replicas must be able to decode the command.
+        if self.copy.is_some() {
+            return admitted.and_then(|()| self.execute(record, index, outcomes, executing));
+        }
+        if is_new {
+            self.validate(record.payload)?;
+        }
+        admitted
+    }
+
+    /// Executes an admitted request on the primary's working copy, and appends its outcome.
+    fn execute(
+        &mut self,
+        record: RecordRef<'_>,
+        index: u64,
+        outcomes: &mut BytesMut,
+        executing: &ExecutionTimer,
+    ) -> Result<(), Decision> {
+        let number = record.number;
+        let context = self.context(index).with_link(LinkId::of(number).is_some());
+        let copy = self.copy.as_mut().expect("a primary has a working copy");
+        // A request cannot be taken back from the copy, so all reasons to put it off come first.
+        if outcomes.len() > OUTCOME_BYTES_MAX {
+            return Err(Decision::Refused(not_committed(
+                "the outcomes of earlier requests fill the entry; try again",
+            )));
+        }
+        if !outcomes.is_empty() && Instant::now() > self.executes_until {
+            return Err(Decision::Refused(not_committed(
+                "earlier requests took too long to execute; try again",
+            )));
+        }
+        if self.is_poisoned {
+            return Err(Decision::Refused(not_committed(
+                "the primary is copying its state again after a panic; try again",
+            )));
+        }
+        executing.begin();
+        match contain(|| copy.execute(&context, self.version_entry.versions.library, record.payload)) {
+            Ok(Ok(payload)) => {
+                push_record(outcomes, number, &payload);
+                Ok(())
+            }
+            Ok(Err(error)) => Err(Decision::Refused(final_refusal(&format!(
+                "the primary cannot execute the request: {error}"
+            )))),
+            Err(panic) if planted::is(Bug::StopAtRequest) => panic!("{panic}"),
+            Err(panic) => {
+                crate::sometimes!("a request makes the primary panic, and is refused");
+                crate::throttled!(
+                    error, index, %panic,
+                    "the service panicked on a request; the request is refused, and the primary copies its state again"
+                );
+                self.is_poisoned = true;
+                Err(Decision::Refused(final_refusal(
+                    "the service panicked on the request; see the primary's log",
+                )))
+            }
+        }
+    }
+
+    /// Checks whether the session or the link accepts a record with this number.
+    pub(super) fn admit(&self, number: Number) -> Result<(), Decision> {
+        if number.session == 0 || self.open_range.is_some_and(|last| number.continues(last)) {
+            return Ok(());
+        }
+        if let Some(link) = LinkId::of(number) {
+            let admitted = match self.version_entry.versions.allow_links() {
+                true => self.sessions.links.admit(link, number),
+                false => Err(NO_LINKS_YET),
+            };
+            return admitted.map_err(|reason| Decision::Refused(final_refusal(reason)));
+        }
+        if let Some(key) = Once::of(number) {
+            return self.admit_key(key, number);
+        }
+        Err(match self.sessions.admit(number, self.when_full()) {
+            Admission::New => return Ok(()),
+            Admission::Duplicate => Decision::Duplicate(number),
+            Admission::Settled => {
+                crate::sometimes!("a late copy of a finished command arrives");
+                Decision::Refused(Outcome::ReplyGone { index: 0 })
+            }
+            Admission::Early => {
+                crate::sometimes!("a command arrives out of order");
+                Decision::Refused(not_committed(
+                    "an earlier command of the session is still missing; try again",
+                ))
+            }
+            Admission::Full => {
+                crate::sometimes!("a command is refused since there is no memory for its reply");
+                Decision::Refused(Outcome::NotCommitted {
+                    reason: Code::SessionsFull.mark(SESSIONS_FULL),
+                    retry: false,
+                })
+            }
+            Admission::Expired => {
+                crate::sometimes!("a command comes in a session that is not known any more");
+                Decision::Refused(Outcome::Expired)
+            }
+        })
+    }
+
+    fn admit_key(&self, key: Once, number: Number) -> Result<(), Decision> {
+        if !self.version_entry.versions.allow_once_keys() {
+            if self.version_entry.hold.is_some() {
+                return Err(Decision::Refused(final_refusal(NO_KEYS_YET)));
+            }
+            self.need.urge(KEYS_VERSION);
+            return Err(Decision::Refused(not_committed(NO_KEYS_YET)));
+        }
+        if let Some(stored) = self.sessions.once.other_form(key.id) {
+            let reason = Code::KeyReused.mark("the key was used for another request: choose a new key");
+            return Err(match Once::is_bound(key.id) && Once::is_bound(stored) {
+                true => Decision::Refused(Outcome::NotCommitted { reason, retry: false }),
+                false => Decision::Duplicate(Once::as_stored(number, stored)),
+            });
+        }
+        Err(Decision::Refused(match self.sessions.admit_once(key, self.time) {
+            Admission::New => return Ok(()),
+            Admission::Duplicate => return Err(Decision::Duplicate(number)),
+            // `Outcome::Expired` is the answer of an older release, which takes the key for a session.
+            Admission::Expired | Admission::Settled => Outcome::ReplyGone { index: 0 },
+            Admission::Early => final_refusal("a key can be remembered for at most 366 days"),
+            Admission::Full => {
+                Outcome::NotCommitted { reason: Code::SessionsFull.mark(KEYS_FULL), retry: false }
+            }
+        }))
+    }
+
+    /// Checks that all replicas can decode and apply a command.
+    fn validate(&self, payload: &[u8]) -> Result<(), Decision> {
+        let needed = contain(|| (self.validator)(payload)).unwrap_or_else(|panic| {
+            crate::throttled!(error, %panic, "the service panicked while it decoded a command; the command is refused");
+            Err(CodecError("the service panicked while it decoded it; see the leader's log".to_owned()))
+        });
+        needed.and_then(|needed| check_version(needed, self.version_entry.versions.service)).map_err(
+            |error| {
+                crate::sometimes!("a command that replicas could not apply is refused");
+                Decision::Refused(final_refusal(&format!("the leader refused the command: {error}")))
+            },
+        )
+    }
+}
