@@ -256,11 +256,7 @@ pub mod run;
 #[cfg(madsim)]
 mod shipped;
 #[cfg(madsim)]
-mod script;
-#[cfg(madsim)]
-mod faults;
-#[cfg(madsim)]
-mod operator;
+mod mixed;
 #[cfg(madsim)]
 pub mod command;
 

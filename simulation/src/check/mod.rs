@@ -24,10 +24,6 @@ mod history;
 mod feeds;
 mod shipped;
 mod notes;
-pub(crate) mod lives;
-pub(crate) mod skips;
-pub(crate) mod repairs;
-pub(crate) mod archive;
 #[cfg(test)]
 mod tests;
 
@@ -58,6 +54,9 @@ pub use invariant::{Invariant, Violation};
 pub use reads::ReadRequest;
 pub(crate) use replay::{final_state, replay};
 pub(crate) use subscribers::SubscriberRecord;
+
+/// A broken invariant, as a text for the user.
+pub(crate) type Broken = Box<dyn std::error::Error + Send + Sync>;
 
 use log_time::LogTime;
 

@@ -26,8 +26,7 @@ use crate::lock;
 use crate::plan::{FIRST_NAMED_GROUP, Fault, UnsyncedData};
 use crate::service::Build;
 
-/// The name of the further groups.
-pub(crate) const NAME: &str = "shards";
+pub(crate) use crate::world::SHARDS as NAME;
 
 /// Timeout for a change of the directory.
 const ARRANGE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -10,10 +10,9 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{Member, Standing, Status};
 
 use super::{Cluster, Crash, NodeState};
-use crate::check::Checker;
+use crate::check::{Broken, Checker};
 use crate::lock;
 use crate::plan::{Fault, Rng, unsynced};
-use crate::run::scene::Broken;
 use crate::service::Build;
 use crate::world::World;
 

@@ -259,7 +259,7 @@ impl NodeState {
     pub(crate) fn take_new_disk(&self, if_empty: IfEmpty) {
         self.machine.replace_disk();
         self.data_lost.store(false, Ordering::Relaxed);
-        crate::workload::diary::forget_bad_pages(&self.path);
+        crate::world::bad_pages::forget_bad_pages(&self.path);
         self.forget_cluster(if_empty);
     }
 

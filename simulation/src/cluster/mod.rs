@@ -9,6 +9,8 @@ mod hands;
 mod budget;
 pub(crate) mod copies;
 mod faults;
+pub(crate) mod steps;
+pub(crate) mod observer;
 pub(crate) mod marks;
 mod members;
 mod older_copy;

@@ -25,8 +25,8 @@ use std::sync::LazyLock;
 
 use clap::{Parser, Subcommand};
 
+use crate::mixed::script::PRESETS;
 use crate::run::{Scenario, scenario_of_seed};
-use crate::script::PRESETS;
 use selector::{PlanKind, PlanSelector};
 
 /// The reason why a command failed, as a text for the user.
@@ -145,4 +145,10 @@ impl Verdict {
     fn of(passed: bool) -> Verdict {
         if passed { Verdict::Pass } else { Verdict::Fail }
     }
+}
+
+/// Refuses a plan whose incidents or faults could never happen.
+fn check_plan(plan: &crate::plan::Plan) -> Result<(), Failure> {
+    crate::mixed::script::check(plan)?;
+    Ok(crate::cluster::marks::check_faults(plan)?)
 }

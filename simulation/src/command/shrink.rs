@@ -12,7 +12,6 @@ use super::saved_plan::SavedPlan;
 use super::subprocess::{Report, RunOptions, Until, cores, in_parallel, run_in_subprocess};
 use super::{Failure, PlanSelector, Verdict, program};
 use crate::check::{Invariant, Violation};
-use crate::cluster::marks::check_faults;
 use crate::lock;
 use crate::plan::Plan;
 use crate::run::Scenario;
@@ -56,7 +55,7 @@ impl ViolationSearch {
         }
         let tries = self.tries;
         // A smaller plan may lack a node or a client that one of its faults names.
-        let valid = plans.into_iter().enumerate().filter(|(_, plan)| check_faults(plan).is_ok());
+        let valid = plans.into_iter().enumerate().filter(|(_, plan)| super::check_plan(plan).is_ok());
         let mut candidates = valid.flat_map(|(position, plan)| {
             (0..tries)
                 .map(move |salt| (position, Plan { seed: plan.seed.wrapping_add(salt), ..plan.clone() }))

@@ -17,11 +17,11 @@ use serde::{Deserialize, Serialize};
 use super::rare_marks::Visits;
 use super::{Failure, Verdict};
 use crate::check::{Invariant, Retention, Stats, Violation};
-use crate::cluster::marks::{check_faults, visits};
+use crate::cluster::marks::visits;
 use crate::lock;
+use crate::mixed::script::pairs::topics_of;
 use crate::plan::Plan;
 use crate::run::{self, Outcome, Run, Scenario};
-use crate::script::pairs::topics_of;
 
 /// Time limit for a run in real time. In an endless loop, simulated time does not advance, so only a limit in real time ends such a run.
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -152,7 +152,7 @@ fn failure_outcome(plan: &Plan, invariant: Invariant, message: String) -> Outcom
 /// # Errors
 /// Fails if the plan names an unknown mark, if the process cannot be started, or if its report cannot be read.
 pub(crate) fn run_in_subprocess(plan: &Plan, run_options: &RunOptions) -> Result<Report, Failure> {
-    check_faults(plan)?;
+    super::check_plan(plan)?;
     bug_by_name(run_options.bug.as_deref())?;
     let RunOptions { keep_events, until, bug } = run_options.clone();
     let output = execute(&Job { plan: plan.clone(), keep_events, until, bug })?;

@@ -15,9 +15,9 @@ use super::saved_plan::SavedPlan;
 use super::subprocess::{Report, RunOptions, cores, in_parallel, run_in_subprocess};
 use super::{Failure, PlanKind, PlanSelector, Verdict, by_name, program};
 use crate::check::Stats;
-use crate::cluster::marks::{check_faults, check_mark};
+use crate::cluster::marks::check_mark;
+use crate::mixed::script::pairs::Pairs;
 use crate::run::{Outcome, Scenario, scenario_of_seed};
-use crate::script::pairs::Pairs;
 use crate::trace::EventKind;
 
 /// With `--marks`, this many seeds run before the sweep chooses marks for them. The number does not follow the
@@ -116,7 +116,7 @@ pub(super) fn sweep(scenarios: &[Scenario], options: &Options) -> Result<Totals,
     by_name(scenarios, options.scenario.as_deref(), from)?;
     let kept = options.kept.as_ref().map_or(Ok(Vec::new()), |folder| SavedPlan::all(folder))?;
     for (path, saved) in &kept {
-        check_faults(&saved.plan).map_err(|error| format!("{}: {error}", path.display()))?;
+        super::check_plan(&saved.plan).map_err(|error| format!("{}: {error}", path.display()))?;
     }
     options.at_mark.as_deref().map(check_mark).transpose()?;
     let kind = PlanKind { marks: options.kind.marks || options.at_mark.is_some(), ..options.kind };

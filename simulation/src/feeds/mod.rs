@@ -16,10 +16,10 @@ use lovebird_core::service::state_machine::StateMachine;
 use lovebird_feeds::{FIRST, Feed, runner};
 
 use crate::check::{Checker, final_state};
-use crate::cluster::groups::NAME;
 use crate::plan::Plan;
 use crate::service::{self, IndexedSnapshot, Subject, decode_command, encode};
 use crate::workload::Workload;
+use crate::world::SHARDS;
 pub use outside::Outside;
 use standard::Standard;
 pub use target::LinkTarget;
@@ -125,7 +125,7 @@ impl Setup {
 pub(crate) fn declare<S: Subject>(plan: &Plan, checker: &Checker) -> Option<Declared> {
     let named = plan.groups.filter(|_| plan.has_feeds())?.ids();
     let ids = named.end..named.end + 1;
-    let (source, groups) = if named.is_empty() { (FIRST, 0..1) } else { (NAME, named) };
+    let (source, groups) = if named.is_empty() { (FIRST, 0..1) } else { (SHARDS, named) };
     let sources = groups.map(|group| checker.of_group(group)).collect();
     let told = checker.clone();
     let outside = Outside::new(plan.seed, move |kind| told.on_fault(kind, Vec::new(), String::new));

@@ -2,40 +2,34 @@
 
 mod scenario;
 mod subject;
-pub(crate) mod scene;
-mod own_workloads;
-pub(crate) mod observer;
 mod liveness_probe;
 mod group_probe;
 mod feed_probe;
 mod outcome;
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select;
 use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::planted::Bug;
-use lovebird_core::ports::runtime::{self, Instant};
+use lovebird_core::ports::runtime::{self};
 
 use crate::check::{Checker, Invariant, Retention};
 use crate::cluster::Cluster;
-use crate::cluster::marks::MarkInjector;
+use crate::cluster::observer::{POLL_INTERVAL, observe, observe_links};
+use crate::cluster::steps::PLAN_DELAY;
+use crate::mixed::{inject_faults, own_workloads};
 use crate::plan::{Fault, Groups, Plan, UnsyncedData};
 use crate::world::drive;
 use feed_probe::FeedProbe;
 use group_probe::GroupProbe;
 use liveness_probe::Probe;
-use observer::{observe, observe_links};
 use scenario::Tested;
 use subject::AnySubject;
 
 pub use outcome::Outcome;
 pub use scenario::{Scenario, scenario_of_seed};
-
-/// Interval at which the nodes' statuses are read.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A run of one scenario with one plan. [`Run::run`] executes it.
 #[derive(Clone)]
@@ -136,10 +130,6 @@ fn run_wrapped(
     simulated
 }
 
-/// A plan begins this long after the nodes have started. The founder listens for a former cluster until then, so the first faults meet a
-/// cluster that is just forming.
-const PLAN_DELAY: Duration = Duration::from_millis(750);
-
 async fn simulate(plan: Plan, subject: &'static dyn AnySubject, checker: Checker) {
     checker.start();
     plan.groups
@@ -205,54 +195,11 @@ async fn simulate(plan: Plan, subject: &'static dyn AnySubject, checker: Checker
     cluster.end();
 }
 
-/// Injects the faults of a plan into the cluster of a user's workload, and plays its script.
-pub(crate) async fn inject_faults(plan: &Plan, cluster: &Arc<Cluster>) {
-    if plan.script().is_none() {
-        return inject_planned_faults(plan, cluster).await;
-    }
-    let scene = scene::Scene::open(plan, cluster, None);
-    scene.play().await;
-    scene.judge(Invariant::Liveness, Box::pin(crate::check::archive::check_at_end(&scene)).await.map(drop));
-    scene.close();
-}
-
-/// Injects each fault of a plan at its time, or at its mark. Returns at the end of the plan.
-async fn inject_planned_faults(plan: &Plan, cluster: &Arc<Cluster>) {
-    let (marks, recovery) = MarkInjector::start(plan, cluster);
-    // The recovery is polled first, so that no step meets a node whose crash is only half done.
-    select(pin!(recovery), pin!(inject_steps(plan, cluster, &marks))).await;
-}
-
-async fn inject_steps(plan: &Plan, cluster: &Cluster, marks: &MarkInjector) {
-    let start = Instant::now();
-    let length = Duration::from_millis(plan.length_ms);
-    for step in &plan.steps {
-        sleep_until(start, Duration::from_millis(step.at_ms).min(length)).await;
-        cluster.inject(&step.fault);
-        match step.fault {
-            Fault::OlderCopy { node } => marks.suspend_during(cluster.restore_older_copy(node)).await,
-            Fault::RestartedVoters { times } => marks.suspend_during(cluster.restart_voters(times)).await,
-            Fault::FounderFails { group, after_ms, loses_disk } => {
-                cluster.fail_founder(group, Duration::from_millis(after_ms), loses_disk).await
-            }
-            _ => {}
-        }
-    }
-    sleep_until(start, length).await;
-}
-
 /// Waits for a violation that ends the run.
 async fn wait_for_violation(checker: Checker, until: Until) {
     match until {
         Until::End => std::future::pending().await,
         Until::Broken(invariant) => checker.wait_for_violation(invariant).await,
-    }
-}
-
-async fn sleep_until(start: Instant, at: Duration) {
-    let left = Instant::now().until(start + at);
-    if !left.is_zero() {
-        runtime::sleep(left).await;
     }
 }
 

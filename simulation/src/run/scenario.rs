@@ -6,10 +6,10 @@ use std::sync::Arc;
 use lovebird_core::service::Service;
 use lovebird_core::service::primary_backup::PrimaryBackup;
 
+use crate::mixed::script::{self, Preset};
 use crate::plan::{Plan, Rng};
 use crate::run::Run;
 use crate::run::subject::{AnySubject, erase};
-use crate::script::{self, Preset};
 use crate::service::{PrimaryBackupSubject, StateMachineSubject};
 use crate::shipped::Shipped;
 use crate::workload::{CommandOf, Workload};

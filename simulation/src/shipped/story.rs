@@ -15,10 +15,10 @@ use super::probe::{Probe, TIMEOUT};
 use super::programs::{Programs, lanes};
 use super::recording::Recording;
 use crate::check::Invariant;
+use crate::cluster::observer::{observe_links, observe_nodes};
 use crate::cluster::{Cluster, Software};
+use crate::mixed::inject_faults;
 use crate::plan::{Fault, OpKind, Plan, ReadKind, UnsyncedData};
-use crate::run::inject_faults;
-use crate::run::observer::{observe_links, observe_nodes};
 
 /// If the logs still grow after this time, the service probably has timers that repeat.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(4);

@@ -7,8 +7,6 @@ mod arithmetic;
 mod bank;
 mod leases;
 mod register;
-pub(crate) mod diary;
-pub(crate) mod jobs;
 
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};

@@ -12,6 +12,7 @@
 
 mod driver;
 mod machine;
+pub(crate) mod bad_pages;
 mod clocks;
 mod platform;
 pub mod network;
@@ -53,3 +54,6 @@ impl World {
         self.network.transport(&address(from))
     }
 }
+
+/// The name of the further groups of a user's workload.
+pub(crate) const SHARDS: &str = "shards";

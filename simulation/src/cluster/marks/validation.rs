@@ -11,13 +11,11 @@ use crate::plan::Plan;
 pub(crate) enum InvalidFault {
     UnknownMark { mark: String, closest: &'static str },
     UnknownAddress { mark: String, address: u64 },
-    Script(String),
 }
 
 impl fmt::Display for InvalidFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            InvalidFault::Script(reason) => f.write_str(reason),
             InvalidFault::UnknownMark { mark, closest } => write!(
                 f,
                 "unknown mark {mark:?}: no `sometimes!` in this program has this text. The closest is {closest:?}. \
@@ -34,7 +32,6 @@ impl std::error::Error for InvalidFault {}
 
 /// Checks that the marks, nodes and clients of a plan's faults exist.
 pub(crate) fn check_faults(plan: &Plan) -> Result<(), InvalidFault> {
-    crate::script::check(plan).map_err(InvalidFault::Script)?;
     let nodes = plan.all_nodes();
     let clients = plan.client_addresses();
     for fault in plan.faults_at_marks() {

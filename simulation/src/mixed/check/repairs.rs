@@ -1,0 +1,49 @@
+//! Nothing is repaired unless it was damaged, because a repair would hide a bug.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use lovebird_core::ports::runtime;
+use lovebird_core::sometimes;
+
+use crate::mixed::scene::{Broken, INTERVAL, Scene};
+
+/// Unlike a node's report, this mark outlasts a crash right after the repair.
+const REPLACED: &str = "a replica replaces its store at its start";
+
+pub(crate) const WATCH_INTERVAL: Duration = INTERVAL.saturating_mul(2);
+
+/// Also copies the events of the nodes into the trace.
+pub(crate) async fn watch(scene: &Scene) -> Result<(), Broken> {
+    let Scene { cluster, checker, .. } = scene;
+    let mark =
+        sometimes::points().into_iter().find(|point| point.what() == REPLACED).ok_or("a mark is missing")?;
+    let mut replaced = mark.reached();
+    let mut seen = BTreeSet::new();
+    loop {
+        let was_intact = cluster.undamaged() == cluster.ids();
+        runtime::sleep(WATCH_INTERVAL).await;
+        let is_intact = was_intact && cluster.undamaged() == cluster.ids();
+        if std::mem::replace(&mut replaced, mark.reached()) < replaced && is_intact {
+            return Err("a node cannot use its store, although nothing was damaged".into());
+        }
+        for (id, replica) in cluster.replicas() {
+            let Ok(report) = replica.node.endpoint().report(0).await else { continue };
+            for event in report.events.iter().filter(|event| seen.insert((id, event.id))) {
+                checker.note(format_args!("node {id} reports: {}", event.text));
+                if event.text.contains("repaired: ") {
+                    checker.tally("repairs");
+                    let record = event
+                        .text
+                        .split_once("cannot get past record ")
+                        .and_then(|(_, index)| index.parse().ok());
+                    let is_poisoned =
+                        record.is_some_and(|index| scene.diaries().poisons.has_failed(id, index));
+                    if !cluster.machine(id).is_damaged() && !is_poisoned {
+                        return Err(format!("node {id} had no damage, but reports: {}", event.text).into());
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The library's own workload. Each group keeps a *diary*: each command and each timer adds a row, with its log time,
+//! a random number and the digest of all earlier rows. So a single row shows any loss, repeat or change of order.
+//!
+//! The diaries run in memory or on disk and in both models, with timers, keys, a link, a feed and two versions. Each
+//! replica shows each row that it writes to [`Lives`], also while it replays a restored log.
+
+mod service;
+mod store;
+mod program;
+mod clients;
+mod readers;
+mod ending;
+
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use lovebird_core::format::identity::GroupId;
+
+pub(crate) use clients::{Caller, start_clients};
+pub(crate) use ending::{check_at_rest, check_recovery, check_serving};
+pub(crate) use readers::{client_of, read};
+pub(crate) use service::{Action, Cause, Command, InMemory, Row, Summary};
+
+use super::jobs;
+use crate::check::{Checker, Invariant};
+use crate::feeds::Outside;
+use crate::lock;
+use crate::mixed::check::lives::Lives;
+use crate::mixed::faults::poison::Poisons;
+use crate::mixed::scene::Broken;
+use crate::plan::{Feature, Plan, Rng};
+
+/// The name of the shards. A cluster numbers its groups in the order of their names, and these must come first.
+pub(crate) const NAME: &str = "books";
+/// The name of the link between them.
+pub(crate) const LINK: &str = "forward";
+
+/// What the replicas, the clients and the checks of the diaries share.
+pub(crate) struct Diaries {
+    plan: Plan,
+    checker: Checker,
+    lives: Arc<Mutex<Lives>>,
+    /// For each source group, the rows that the feed has delivered.
+    sink: lovebird_feeds::InMemory<Vec<Row>, Row>,
+    pub(crate) poisons: Poisons,
+    pub(crate) outside: Outside,
+    pub(crate) jobs: Option<jobs::Setup>,
+}
+
+impl Diaries {
+    pub(crate) fn new(plan: &Plan, checker: &Checker) -> Arc<Diaries> {
+        checker.note(format_args!("{} nodes, {:?}, {:?}", plan.nodes, plan.groups, plan.script()));
+        let of_sinks = checker.clone();
+        let outside = Outside::new(plan.seed, move |kind| of_sinks.record("faults of sinks", kind));
+        let lives = Arc::new(Mutex::new(Lives::new()));
+        Arc::new(Diaries {
+            plan: plan.clone(),
+            checker: checker.clone(),
+            sink: program::sink(lives.clone(), checker.clone()),
+            lives,
+            poisons: Poisons::default(),
+            jobs: plan
+                .has(Feature::Jobs)
+                .then(|| jobs::Setup::draw(&mut Rng::new(plan.seed, 54), outside.clone(), checker)),
+            outside,
+        })
+    }
+
+    pub(crate) fn lives(&self) -> MutexGuard<'_, Lives> {
+        lock(&self.lives)
+    }
+
+    pub(crate) fn is_on_disk(&self) -> bool {
+        self.plan.has(Feature::OnDisk) || self.lives().present().is_reshaped
+    }
+
+    /// The groups that hold a diary.
+    pub(crate) fn groups(&self) -> Vec<GroupId> {
+        [0].into_iter().chain(self.plan.groups.iter().flat_map(|groups| groups.ids())).collect()
+    }
+
+    /// Reports a violation if `check` fails.
+    pub(crate) fn judge(
+        &self,
+        invariant: Invariant,
+        group: GroupId,
+        check: impl FnOnce(&mut Lives) -> Result<(), Broken>,
+    ) {
+        if let Err(wrong) = check(&mut self.lives()) {
+            self.checker.violation(invariant, format!("group {group}: {wrong}"));
+        }
+    }
+}

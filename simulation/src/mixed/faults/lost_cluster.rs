@@ -1,0 +1,24 @@
+//! All disks are lost, and the nodes form a new, empty cluster under the old name. Clients and archivers keep running.
+
+use super::Kind;
+use crate::mixed::check::lives::Life;
+use crate::mixed::operator::grow_from;
+use crate::mixed::scene::{Broken, Scene};
+use crate::plan::Rng;
+
+pub(crate) const KIND: Kind = Kind {
+    name: "lost cluster",
+    weight: 1,
+    fits: |plan| plan.may_fork() && plan.has_archive(),
+    play: |scene, rng| Box::pin(play(scene, rng)),
+};
+
+async fn play(scene: &Scene, _: Rng) -> Result<(), Broken> {
+    let _claim = scene.cluster.claim().await;
+    scene.begin(&KIND, &scene.cluster.ids(), "an empty cluster follows");
+    scene.cluster.close().await;
+    let life = Life::empty(scene.diaries().lives().number() + 1);
+    scene.diaries().lives().begin(life);
+    grow_from(scene, None);
+    Ok(())
+}

@@ -1,0 +1,286 @@
+//! A command fails on some or all nodes, after it has changed the state. The group must go on: by itself, after a skip,
+//! or with a corrected build. An operator must accept a risk only if some node has lost its proof.
+//!
+//! A record takes no time here, so none exceeds a limit.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use futures_util::future::try_join;
+use lovebird::{GroupId, NodeId, OnceKey, ProposeError};
+use lovebird_core::format::versions::SURVIVAL_VERSION;
+use lovebird_core::ports::runtime;
+use lovebird_core::ports::runtime::Instant;
+
+use super::{Kind, VISITOR, some_of};
+use crate::cluster::Cluster;
+use crate::cluster::features::all_skip;
+use crate::lock;
+use crate::mixed::check::skips::Fate;
+use crate::mixed::diary::{Action, Caller, Cause, Command};
+use crate::mixed::scene::{Broken, INTERVAL, Scene, pause, until};
+use crate::plan::{Direction, Fault, Feature, Rng, Target, unsynced};
+use crate::service::panic_silently;
+use crate::world::true_time;
+
+pub(crate) const KIND: Kind = Kind {
+    name: "poison",
+    weight: 5,
+    fits: |plan| plan.has(Feature::Skips),
+    play: |scene, rng| Box::pin(play(scene, rng)),
+};
+
+/// The operator gives the cluster this long before each step.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// How one command fails.
+#[derive(Clone, Debug)]
+struct Poison {
+    passes_on: Vec<NodeId>,
+    /// Whether those nodes can apply it only until their next restart.
+    passes_once: bool,
+    /// With this, it ends the process instead of panicking.
+    aborts: Option<Weak<Cluster>>,
+    /// The nodes that have applied it, each with the number of that run.
+    passed: BTreeMap<NodeId, u64>,
+    index: Option<u64>,
+}
+
+/// The poisoned commands, by their numbers. Removing one stands for a corrected build.
+#[derive(Default)]
+pub(crate) struct Poisons {
+    active: Mutex<BTreeMap<u64, Poison>>,
+    /// The node and the log index of each failure.
+    failures: Mutex<BTreeSet<(NodeId, u64)>>,
+}
+
+impl Poisons {
+    /// A replica applies a poisoned command.
+    pub(crate) fn meet(&self, node: NodeId, run: u64, number: u64, index: u64) {
+        let mut poisons = lock(&self.active);
+        let Some(poison) = poisons.get_mut(&number) else { return };
+        poison.index = Some(index);
+        if poison.passes_on.contains(&node)
+            && (*poison.passed.entry(node).or_insert(run) == run || !poison.passes_once)
+        {
+            return;
+        }
+        poison.aborts.iter().filter_map(Weak::upgrade).for_each(|cluster| cluster.abort_process(node));
+        drop(poisons);
+        lock(&self.failures).insert((node, index));
+        panic_silently("a poisoned command")
+    }
+
+    pub(crate) fn has_failed(&self, node: NodeId, index: u64) -> bool {
+        lock(&self.failures).contains(&(node, index))
+    }
+
+    pub(crate) fn is_any_active(&self) -> bool {
+        !lock(&self.active).is_empty()
+    }
+
+    pub(crate) fn fix_all(&self) {
+        lock(&self.active).clear();
+    }
+}
+
+struct Episode<'a> {
+    scene: &'a Scene,
+    group: GroupId,
+    number: u64,
+}
+
+async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
+    let diaries = scene.diaries();
+    let group = *rng.one_of(&diaries.groups());
+    let number = diaries.lives().next_number();
+    let episode = Episode { scene, group, number };
+    let leader = until(async || Ok(scene.cluster.leader_of(group).ok_or("no node leads")?)).await?;
+    // Such a command passes everywhere, and fails only after a restart, as with a new build.
+    let is_latent = rng.once_in(4);
+    let passes_on = match rng.below(5) {
+        _ if is_latent => scene.cluster.ids(),
+        0 => vec![leader.id],
+        count => some_of(&Vec::from_iter(leader.voters()), count.saturating_sub(2), &mut rng),
+    };
+    let aborts = (!is_latent && rng.once_in(5)).then(|| Arc::downgrade(&scene.cluster));
+    let poison = Poison {
+        passes_on: passes_on.clone(),
+        passes_once: is_latent || (aborts.is_none() && rng.once_in(3)),
+        aborts,
+        passed: BTreeMap::new(),
+        index: None,
+    };
+    scene.begin(&KIND, &[], format_args!("command {number} of group {group}: {poison:?}"));
+    lock(&diaries.poisons.active).insert(number, poison);
+    diaries.lives().present_mut().skips.on_send(group, number);
+
+    let has_result = Cell::new(false);
+    let has_key = scene.plan.has(Feature::Keys);
+    let send = async { episode.send(has_key).await.map(|()| has_result.set(true)) };
+    let operate = async {
+        if is_latent {
+            episode.undo_after_restart(&mut rng).await
+        } else {
+            episode.strike(&passes_on, &mut rng).await
+        }
+        episode.resolve(&has_result, leader.versions.library >= SURVIVAL_VERSION).await
+    };
+    try_join(send, operate).await?;
+    // A replica that could apply a skipped record must skip it, too.
+    lock(&diaries.poisons.active).remove(&number);
+    Ok(())
+}
+
+impl Episode<'_> {
+    fn poison(&self) -> Option<Poison> {
+        lock(&self.scene.diaries().poisons.active).get(&self.number).cloned()
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Fate)) {
+        self.scene.diaries().lives().present_mut().skips.update(self.number, change);
+    }
+
+    fn on_skipped(&self, kind: &str) {
+        self.scene.checker.record(kind, format_args!("command {}", self.number));
+        self.update(|fate| fate.skipped_at = Some(true_time()));
+    }
+
+    async fn send(&self, has_key: bool) -> Result<(), Broken> {
+        let caller = Caller::new(self.scene, VISITOR);
+        let command =
+            Command { cause: Cause::Poison(self.number), action: Action::Nothing, text: String::new() };
+        let key = has_key.then(|| OnceKey::plain(format!("poison-{}", self.number)));
+        loop {
+            match caller.send(self.group, &command, key.as_ref()).await? {
+                Ok(_) => self.scene.checker.tally("poisoned commands that took effect"),
+                Err(ProposeError::NotCommitted { cause: lovebird::Cause::Skipped, .. }) => {
+                    self.on_skipped("skipped commands")
+                }
+                // The key may expire if log time leaps.
+                Err(_) if has_key && self.scene.cluster.world().clocks.last_wrong().is_none() => {
+                    runtime::sleep(INTERVAL).await;
+                    continue;
+                }
+                Err(_) => {}
+            }
+            return Ok(());
+        }
+    }
+
+    /// Aims a fault at the record, or at one of the messages of the agreement.
+    async fn strike(&self, winners: &[NodeId], rng: &mut Rng) {
+        let cluster = &self.scene.cluster;
+        let is_met =
+            |poison: Poison| !poison.passed.is_empty() || (winners.is_empty() && poison.index.is_some());
+        for _ in (0..500).take_while(|_| !self.poison().is_none_or(is_met)) {
+            runtime::sleep(Duration::from_millis(1)).await;
+        }
+        let victim = self.scene.any_node(rng);
+        match (rng.below(6), winners) {
+            (0..4, &[winner]) => {
+                // Clients and archivers still reach the only node that has the effect.
+                cluster.inject(&Fault::Isolate { target: Target::Node(winner), direction: Direction::Both });
+                runtime::sleep(PATIENCE).await;
+                if rng.coin_flip() {
+                    self.skip(true).await
+                } else {
+                    runtime::sleep(PATIENCE).await
+                }
+                cluster.inject(&Fault::HealPartitions);
+            }
+            (choice @ 0..4, _) => {
+                pause(rng, 120).await;
+                let nodes = if choice < 2 { vec![victim] } else { cluster.ids() };
+                if choice % 2 == 0 {
+                    nodes
+                        .into_iter()
+                        .for_each(|node| cluster.inject(&Fault::Kill { target: Target::Node(node) }));
+                } else {
+                    cluster.inject(&Fault::PowerLoss { nodes, unsynced: unsynced(rng) });
+                }
+                pause(rng, 500).await;
+                cluster.inject(&Fault::RestartAll);
+            }
+            _ => {}
+        }
+    }
+
+    /// Clients and archivers may have the record by now. The operator skips it all the same.
+    async fn undo_after_restart(&self, rng: &mut Rng) {
+        let cluster = &self.scene.cluster;
+        pause(rng, 1500).await;
+        cluster.inject(&Fault::PowerLoss { nodes: cluster.ids(), unsynced: unsynced(rng) });
+        cluster.inject(&Fault::RestartAll);
+        runtime::sleep(PATIENCE).await;
+        self.skip(true).await;
+    }
+
+    /// Acts as the operator until all replicas are past the record.
+    async fn resolve(&self, has_result: &Cell<bool>, was_protected: bool) -> Result<(), Broken> {
+        let Scene { cluster, plan, .. } = self.scene;
+        let next_step = Cell::new(Instant::now() + PATIENCE);
+        until(async || {
+            let Some(poison) = self.poison() else { return self.wait_for_replicas(has_result, None) };
+            self.update(|fate| fate.index = poison.index);
+            let waiting = self.wait_for_replicas(has_result, poison.index);
+            if poison.aborts.is_some() {
+                cluster
+                    .ids()
+                    .into_iter()
+                    .filter(|node| !cluster.machine(*node).is_up())
+                    .for_each(|node| cluster.restart(node));
+            }
+            if waiting.is_err() && Instant::now() > next_step.get() && poison.index.is_some() {
+                let has_proofs = was_protected
+                    && !cluster.has_lost_writes()
+                    && !plan.has(Feature::Primary)
+                    && !plan.has_changes();
+                if !poison.passed.is_empty() && (poison.passes_once || !has_proofs) {
+                    self.scene
+                        .checker
+                        .record("corrected builds", format_args!("for command {}", self.number));
+                    lock(&self.scene.diaries().poisons.active).remove(&self.number);
+                    cluster.ids().into_iter().for_each(|node| {
+                        cluster.inject(&Fault::RestartInProcess { target: Target::Node(node) })
+                    });
+                } else if !has_proofs || !all_skip(plan.seed) {
+                    self.skip(!has_proofs).await;
+                }
+                next_step.set(Instant::now() + PATIENCE);
+            }
+            waiting
+        })
+        .await
+    }
+
+    fn wait_for_replicas(&self, has_result: &Cell<bool>, index: Option<u64>) -> Result<(), Broken> {
+        let leader = self.scene.cluster.leader_of(self.group).ok_or("no node leads")?;
+        let statuses = self.scene.cluster.statuses_of(self.group);
+        let is_past = |node| statuses.iter().any(|status| status.id == node && Some(status.applied) >= index);
+        match has_result.get() && leader.members.iter().all(|member| is_past(member.id)) {
+            true => Ok(()),
+            false => {
+                Err(format!("group {} is stuck at command {}: {:?}", self.group, self.number, self.poison())
+                    .into())
+            }
+        }
+    }
+
+    async fn skip(&self, accepts_risk: bool) {
+        let Some(index) = self.poison().and_then(|poison| poison.index) else { return };
+        let operator = self.scene.operator().for_group(self.group).with_timeout(PATIENCE);
+        self.update(|fate| fate.is_risked |= accepts_risk);
+        if accepts_risk {
+            self.scene.checker.on_risked_skip(self.group, index);
+        }
+        let skipped =
+            if accepts_risk { operator.skip_accepting_risk(index).await } else { operator.skip(index).await };
+        match skipped {
+            Ok(()) => self.on_skipped(if accepts_risk { "skips at a risk" } else { "skips by an operator" }),
+            Err(error) => self.scene.checker.note(format_args!("record {index} is not skipped: {error}")),
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! All nodes vanish, and a new cluster begins at a backup or a restore point, of this life or of an earlier one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lovebird_backup::{Until, find};
+use lovebird_core::format::identity::ClusterId;
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::service::Model;
+use lovebird_storage::rescue::{Import, import_groups, survey};
+
+use super::Kind;
+use crate::cluster::address;
+use crate::mixed::check::archive::{Point, checked_points};
+use crate::mixed::operator::{Backup, empty_folder, ends_of, grow_from};
+use crate::mixed::scene::{Broken, Scene, pause};
+use crate::plan::{Feature, Plan, Rng};
+use crate::world::CLUSTER;
+
+pub(crate) const KIND: Kind =
+    Kind { name: "restore", weight: 2, fits: Plan::may_fork, play: |scene, rng| Box::pin(play(scene, rng)) };
+
+async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
+    let _claim = scene.cluster.claim().await;
+    // The checker does not know which rows such a life had before it lost some.
+    let is_even = |life: usize| !scene.diaries().lives().get(life).is_uneven;
+    if let Some(archive) = scene.archive.as_ref().filter(|_| !rng.once_in(5)) {
+        let mut points = checked_points(scene, archive).await;
+        points.retain(|point| is_even(point.life));
+        let Some(last) = points.last() else { return Ok(()) };
+        let chosen = if rng.once_in(3) { last } else { rng.one_of(&points) };
+        if scene.plan.groups.is_some() || chosen.life != last.life || rng.coin_flip() {
+            return from_point(scene, chosen, &mut rng).await;
+        }
+        // A log index has a meaning only within one timeline.
+        let index = rng.between(chosen.ends[&0], last.ends[&0] + 1);
+        let point = find(archive.durable(last.point.timeline()), Until::Index(index)).await?;
+        if ends_of(point.groups()).get(&0) != Some(&index) {
+            return Err(format!("the search for log index {index} finds {:?}", point.groups()).into());
+        }
+        scene.checker.tally("restores to an index");
+        return from_point(scene, &Point { point, life: last.life, ends: [(0, index)].into() }, &mut rng)
+            .await;
+    }
+    Backup::take(scene, Duration::from_secs(8)).await?;
+    pause(&mut rng, 1000).await;
+    let backups: Vec<_> =
+        scene.backups.borrow().iter().filter(|backup| is_even(backup.life)).cloned().collect();
+    if backups.is_empty() {
+        return Ok(());
+    }
+    let backup = rng.one_of(&backups);
+    import(scene, backup, &mut rng).await
+}
+
+/// The caller must have claimed the budget.
+pub(crate) async fn from_point(
+    scene: &Scene,
+    Point { point, life, ends }: &Point,
+    rng: &mut Rng,
+) -> Result<(), Broken> {
+    let (disk, folder) = empty_folder()?;
+    let files = point.fetch(&folder).await?;
+    scene.checker.record("restores of a point", format_args!("{} of {}", point.number(), point.timeline()));
+    import(scene, &Backup { disk, files, life: *life, ends: ends.clone() }, rng).await
+}
+
+async fn import(scene: &Scene, backup: &Backup, rng: &mut Rng) -> Result<(), Broken> {
+    let node = scene.any_node(rng);
+    scene.begin(&KIND, &[node], format_args!("life {} up to {:?}", backup.life, backup.ends));
+    scene.cluster.close().await;
+    let machine = scene.cluster.machine(node);
+    machine.take_new_disk(IfEmpty::Wait);
+    let model = if scene.plan.has(Feature::Primary) { Model::PrimaryBackup } else { Model::StateMachine };
+    machine.run_tool(&scene.checker, rng, |rng| {
+        // Only the last sync of the first attempt was interrupted.
+        if survey(&machine.disk, &machine.path)
+            .is_ok_and(|found| found.is_usable() && found.unfinished.is_none())
+        {
+            return Ok(());
+        }
+        let import = Import {
+            cluster: ClusterId(rng.any()),
+            cluster_name: CLUSTER.to_owned(),
+            node,
+            incarnation: rng.any(),
+            address: address(node),
+            model,
+        };
+        import_groups(&backup.disk, &backup.files, Arc::new(machine.disk.mount()), &machine.path, &import)?;
+        Ok(())
+    })?;
+    let life = scene.diaries().lives().get(backup.life).restored(&backup.ends, node);
+    scene.diaries().lives().begin(life);
+    grow_from(scene, Some(node));
+    Ok(())
+}

@@ -1,0 +1,108 @@
+//! Other programs take nearly all room on some disks. No node stops. If nothing else happens, reads go on, and commands
+//! are taken exactly if a majority has room.
+
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::future::{join_all, try_join_all};
+use lovebird::{NodeId, Read};
+use lovebird_core::ports::runtime;
+use lovebird_storage::Disk;
+
+use super::lost_file::files_in;
+use super::{Kind, VISITOR, some_of};
+use crate::cluster::NodeState;
+use crate::cluster::copies::is_snapshot;
+use crate::cluster::features::FLOOR_BYTES;
+use crate::mixed::diary::{Caller, Cause, client_of, read};
+use crate::mixed::scene::{Broken, INTERVAL, Scene};
+use crate::plan::{Feature, Rng};
+
+pub(crate) const KIND: Kind = Kind {
+    name: "tight disks",
+    weight: 3,
+    // The job's model needs the outcome of each write, which a full disk can leave unknown.
+    fits: |plan| plan.has(Feature::SizedDisks) && !plan.has(Feature::Jobs),
+    play: |scene, rng| Box::pin(play(scene, rng)),
+};
+
+/// Long enough for all nodes to hear of a shortage, and for the leaders to hand over.
+const PHASE: Duration = Duration::from_secs(8);
+
+async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
+    let cluster = &scene.cluster;
+    let Some((claim, members)) = scene.claim(|cluster| cluster.whole_members().ok()).await else {
+        return Ok(());
+    };
+    drop(claim);
+    let tight = some_of(&members, rng.between(1, members.len() as u64 + 1), &mut rng);
+    let free = rng.below(3) * FLOOR_BYTES + FLOOR_BYTES / 2;
+    scene.begin(&KIND, &tight, format_args!("{free} bytes are free"));
+    tight.iter().for_each(|node| cluster.machine(*node).disk.leave_free(free));
+    try_join_all(tight.iter().map(|node| watch_floor(scene, cluster.machine(*node)))).await?;
+    if scene.is_calm() {
+        check_service(scene, &members).await?;
+    }
+    scene.checker.note("the disks have room again");
+    tight.iter().for_each(|node| cluster.machine(*node).disk.leave_free(u64::MAX));
+    Ok(())
+}
+
+/// Lets one phase pass. The last three quarters of the floor are for votes and restarts, so no snapshot of a state in
+/// memory may take from them.
+async fn watch_floor(scene: &Scene, machine: &NodeState) -> Result<(), Broken> {
+    let files = || files_in(&machine.disk, &machine.path.join("snapshots"));
+    let before = files();
+    let starts = machine.starts();
+    let mut applies = !scene.diaries().is_on_disk() && before.iter().all(|file| is_snapshot(file));
+    for _ in 0..PHASE.div_duration_f32(INTERVAL) as u32 {
+        runtime::sleep(INTERVAL).await;
+        applies &= machine.starts() == starts
+            && machine.disk.free_bytes(&machine.path).is_some_and(|free| free < FLOOR_BYTES * 2 / 3);
+        if let Some(new) = files().iter().find(|file| applies && is_snapshot(file) && !before.contains(file))
+        {
+            return Err(format!("{} takes room that the node needs for its next start", new.display()).into());
+        }
+    }
+    Ok(())
+}
+
+async fn check_service(scene: &Scene, members: &[NodeId]) -> Result<(), Broken> {
+    let caller = Caller::new(scene, VISITOR);
+    for group in scene.diaries().groups() {
+        let voters = scene.cluster.leader_of(group).ok_or("no node leads")?.voters();
+        let has_room = |node: &&NodeId| {
+            scene.cluster.machine(**node).disk.free_bytes(Path::new("/")) >= Some(3 * FLOOR_BYTES)
+        };
+        let with_room = voters.iter().filter(has_room).count();
+        let rows = || {
+            scene
+                .diaries()
+                .lives()
+                .present()
+                .rows(group)
+                .filter(|row| matches!(row.cause, Cause::Client(_)))
+                .count()
+        };
+        let before = rows();
+        let is_taken = runtime::timeout(PHASE / 2, caller.insist(group)).await.is_ok() || rows() > before;
+        scene.checker.tally("exact checks of tight disks");
+        if is_taken != (2 * with_room > voters.len()) {
+            return Err(format!("{with_room} of the voters {voters:?} of group {group} have room. A command is taken: {is_taken}").into());
+        }
+        // A paused follower is behind, so any node may answer.
+        let ask = async |node| {
+            read(
+                scene,
+                &client_of(scene, VISITOR, group, &[node]).with_timeout(PHASE / 4),
+                group,
+                Read::Linearizable,
+            )
+            .await
+        };
+        if join_all(members.iter().copied().map(ask)).await.iter().all(Result::is_err) {
+            return Err(format!("no node serves reads of group {group} while the disks are tight").into());
+        }
+    }
+    Ok(())
+}

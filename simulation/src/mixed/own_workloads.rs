@@ -1,0 +1,86 @@
+//! The phases of a run with the library's own workloads: the diaries, and perhaps a job.
+
+use std::pin::pin;
+use std::rc::Rc;
+
+use futures_util::future::select;
+use lovebird_core::format::directory::DIRECTORY_GROUP;
+use lovebird_core::ports::runtime;
+
+use super::check::archive;
+use super::scene::{Broken, Scene};
+use crate::check::{Checker, Invariant};
+use crate::cluster::observer::{observe, observe_links};
+use crate::cluster::steps::PLAN_DELAY;
+use crate::cluster::{Cluster, Software};
+use crate::mixed::diary::{self, Diaries};
+use crate::mixed::faults::restore;
+use crate::mixed::jobs;
+use crate::plan::{Fault, Plan, Rng, UnsyncedData};
+
+/// Plays a plan up to its first violation.
+pub(crate) async fn play(plan: Plan, checker: Checker) {
+    checker.start();
+    plan.groups
+        .iter()
+        .flat_map(|groups| DIRECTORY_GROUP..groups.ids().end)
+        .for_each(|id| checker.add_group(id));
+    #[cfg(feature = "planted")]
+    if plan.has(crate::plan::Feature::OlderLibrary) {
+        // Each of these lacks another feature: keys, skips or drains.
+        crate::service::faults::set_older_library(*Rng::new(plan.seed, 55).one_of(&[3, 5, 5, 6]));
+    }
+    let diaries = Diaries::new(&plan, &checker);
+    let cluster = Cluster::start(&plan, Software::Shipped(diaries.releases()), checker.clone(), None);
+    if checker.keeps_events() {
+        observe_links(cluster.links(), &checker);
+        cluster.observe_syncs();
+    }
+    let observer = runtime::spawn(observe(cluster.clone(), checker.clone()));
+    runtime::sleep(PLAN_DELAY).await;
+    let scene = Scene::open(&plan, &cluster, Some(diaries));
+    let phases = async { scene.judge(Invariant::Liveness, run_phases(&scene).await) };
+    select(Box::pin(phases), pin!(checker.wait_for_violation(None))).await;
+    observer.abort();
+    scene.close();
+    cluster.end();
+}
+
+async fn run_phases(scene: &Rc<Scene>) -> Result<(), Broken> {
+    let mut rng = Rng::new(scene.plan.seed, 53);
+    let clients = diary::start_clients(scene);
+    let faults = async {
+        scene.play().await;
+        // The cluster must serve although its archive may still fail.
+        diary::check_serving(scene).await?;
+        clients.stop(scene).await?;
+        diary::check_at_rest(scene).await
+    };
+    // This shows what is not durable, and damage that no node has noticed yet.
+    let power_loss = async {
+        scene
+            .cluster
+            .inject(&Fault::PowerLoss { nodes: scene.cluster.ids(), unsynced: UnsyncedData::Nothing });
+        scene.cluster.heal();
+        diary::check_serving(scene).await?;
+        diary::check_at_rest(scene).await
+    };
+    match &scene.diaries().jobs {
+        Some(setup) => jobs::play(scene, setup, Box::pin(faults), Box::pin(power_loss)).await?,
+        None => {
+            faults.await?;
+            power_loss.await?;
+        }
+    }
+
+    // The archive must catch up, and its last point must give back the cluster as it is now.
+    let Some(last) = archive::check_at_end(scene).await? else { return Ok(()) };
+    if scene.plan.may_fork() {
+        let claim = scene.cluster.claim().await;
+        restore::from_point(scene, &last, &mut rng).await?;
+        drop(claim);
+        diary::check_serving(scene).await?;
+        diary::check_at_rest(scene).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,193 @@
+//! Draws a whole run of the mixed world from one seed: the nodes, the features, the timed faults and the incidents.
+//!
+//! Each run gets a random subset of all these, so that no feature hides another ("swarm testing", Groce et al. 2012).
+
+mod presets;
+pub(crate) mod pairs;
+
+pub(crate) use presets::{PRESETS, Preset};
+
+use crate::mixed::faults::{KINDS, Kind};
+use crate::plan::{CLASSES, Class, Fault, Feature, Groups, Incident, Plan, Rng, Script};
+
+/// One run in so many has each feature. A job makes a run ten times as dear.
+const FEATURES: [(Feature, u64); 17] = [
+    (Feature::OnDisk, 3),
+    (Feature::Primary, 5),
+    (Feature::Timers, 2),
+    (Feature::Keys, 2),
+    (Feature::Link, 3),
+    (Feature::Sink, 6),
+    (Feature::Jobs, 25),
+    (Feature::Skips, 2),
+    (Feature::Repair, 2),
+    (Feature::AutoJoin, 3),
+    (Feature::SizedDisks, 3),
+    (Feature::MixedTimeouts, 3),
+    (Feature::FollowsClocks, 4),
+    (Feature::SmallLogs, 5),
+    (Feature::Archiver, 3),
+    (Feature::SecondArchiver, 6),
+    (Feature::OlderLibrary, 2),
+];
+
+/// The features that do not need the library's own workloads.
+const FOR_ANY_WORKLOAD: [Feature; 3] = [Feature::MixedTimeouts, Feature::Archiver, Feature::SecondArchiver];
+
+/// Incidents take the place of these classes, or they need the wrapper around a service.
+const OMITTED: [Class; 4] = [Class::Damage, Class::OlderCopy, Class::RestartedVoters, Class::UserCode];
+
+/// The plan of a seed for the library's own workloads.
+pub(crate) fn draw(preset: &Preset, seed: u64) -> Plan {
+    let rng = &mut Rng::new(seed, 50);
+    let mut plan = draw_cluster(preset, seed, rng);
+    let mut script = Script::default();
+    if !preset.is_drill {
+        script.features.extend(FEATURES.iter().filter(|(_, rarity)| rng.once_in(*rarity)).map(|(it, _)| *it));
+    }
+    script.features.retain(|feature| *feature != Feature::Jobs || preset.incidents.is_empty());
+    script.features.extend(preset.features);
+    let drawn = script.features.clone();
+    script.features.retain(|feature| match feature {
+        Feature::Primary => !drawn.contains(&Feature::OnDisk),
+        Feature::OlderLibrary => plan.has_builds(),
+        Feature::Link | Feature::SmallLogs => plan.groups.is_some(),
+        _ => true,
+    });
+    script.features.extend(drawn.contains(&Feature::SecondArchiver).then_some(Feature::Archiver));
+    if plan.steps.is_empty() && !preset.is_drill && !rng.once_in(3) {
+        script.features.insert(Feature::OneByOne);
+    }
+    // Feeds need a directory.
+    if drawn.contains(&Feature::Sink) || drawn.contains(&Feature::Jobs) {
+        plan.groups.get_or_insert(Groups { count: 0, replicas: None, rebalances: false });
+    }
+    plan.set_script(script);
+
+    if preset.is_drill {
+        add_incidents(&mut plan, preset.incidents, 1, rng);
+    } else {
+        add_incidents(&mut plan, preset.incidents, rng.between(1, 4), rng);
+        let further = if preset.incidents.is_empty() { rng.between(1, 7) } else { rng.below(2) };
+        add_incidents(&mut plan, KINDS, further, rng);
+    }
+    plan
+}
+
+/// Adds to the plan of any workload those features and incidents that it can have.
+pub(crate) fn mix_into(mut plan: Plan) -> Plan {
+    let rng = &mut Rng::new(plan.seed, 50);
+    // The first kind stays outside the budget of copies, and the second must happen alone.
+    plan.steps
+        .retain(|it| it.fault.damaged_node().is_none() && !matches!(it.fault, Fault::RestartedVoters { .. }));
+    let features = FOR_ANY_WORKLOAD.into_iter().filter(|_| rng.coin_flip()).collect();
+    plan.set_script(Script { features, ..Script::default() });
+    add_incidents(&mut plan, KINDS, rng.between(2, 7), rng);
+    plan
+}
+
+/// The nodes, the shards, the clients and the timed faults.
+fn draw_cluster(preset: &Preset, seed: u64, rng: &mut Rng) -> Plan {
+    let nodes = if preset.is_drill { 3 } else { *rng.one_of(&[3, 3, 3, 3, 4, 5, 5]) };
+    // An incident that destroys data waits for a whole cluster, which a storm of other faults would never allow.
+    let is_calm = preset.is_drill || rng.once_in(if preset.incidents.is_empty() { 6 } else { 2 });
+    let is_omitted = |class: &Class| {
+        let is_maintenance = matches!(class, Class::Members | Class::Builds);
+        is_calm || OMITTED.contains(class) || !(is_maintenance || rng.once_in(3))
+    };
+    let omitted: Vec<Class> = CLASSES.into_iter().filter(is_omitted).collect();
+    let mut plan = Plan::generate(seed, preset.name, Some(nodes), &omitted);
+    plan.length_ms = if preset.is_drill { 1000 } else { plan.length_ms * 2 / 3 };
+    plan.steps.retain(|step| step.at_ms < plan.length_ms);
+    // These clients draw their operations while they run.
+    plan.clients.truncate(3);
+    plan.clients.iter_mut().for_each(|client| client.callers.clear());
+    plan.subscribers.truncate(usize::from(!preset.is_drill));
+
+    if rng.once_in(if nodes == 3 { 3 } else { 2 }) {
+        let replicas = *rng.one_of(&[None, Some(1), Some(2), Some(3), Some(3), Some(3), Some(3)]);
+        let replicas = replicas.filter(|_| !preset.is_drill);
+        let groups = Groups { count: rng.between(2, 4) as u32, replicas, rebalances: rng.coin_flip() };
+        plan.groups = Some(groups);
+        plan.spread_leader_faults(groups, rng);
+        if !is_calm && rng.once_in(3) {
+            plan.arrange(groups, rng);
+        }
+        if rng.once_in(4) {
+            plan.set_zones((1..=3).map(|zone| (zone..=nodes).step_by(3).collect()).collect());
+        }
+    }
+    plan.steps.sort_by_key(|step| step.at_ms);
+    plan
+}
+
+fn add_incidents(plan: &mut Plan, kinds: &[Kind], count: u64, rng: &mut Rng) {
+    let possible = kinds.iter().filter(|kind| (kind.fits)(plan));
+    let lots: Vec<&Kind> = possible.flat_map(|kind| std::iter::repeat_n(kind, kind.weight)).collect();
+    let mut script = plan.script().unwrap_or_default();
+    for _ in (0..count).take_while(|_| !lots.is_empty()) {
+        let kind = rng.one_of(&lots).name.to_owned();
+        script.incidents.push(Incident {
+            at_ms: rng.between(plan.length_ms / 8, plan.length_ms),
+            kind,
+            seed: rng.any(),
+        });
+    }
+    script.incidents.sort_by_key(|incident| incident.at_ms);
+    plan.set_script(script);
+}
+
+impl Plan {
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.script().is_some_and(|script| script.features.contains(&feature))
+    }
+
+    pub(crate) fn has_archive(&self) -> bool {
+        self.has(Feature::Archiver) || self.has(Feature::SecondArchiver)
+    }
+
+    /// Whether the nodes run the library's own workloads.
+    pub(crate) fn has_diaries(&self) -> bool {
+        self.script().is_some() && Preset::named(self.scenario_name()).is_some()
+    }
+
+    /// Whether all workloads can be checked across a fork of the history.
+    pub(crate) fn may_fork(&self) -> bool {
+        self.has_diaries() && !self.has(Feature::Jobs)
+    }
+
+    /// Whether the workloads and the groups allow a node to lose its data.
+    pub(crate) fn may_lose_data(&self) -> bool {
+        self.has_diaries() && self.groups.is_none_or(|groups| groups.survive_a_loss())
+    }
+}
+
+/// Refuses an incident that could never happen, because its run would pass and prove nothing.
+pub(crate) fn check(plan: &Plan) -> Result<(), String> {
+    let Some(script) = plan.script() else { return Ok(()) };
+    if let Some(step) = plan.steps.iter().find(|step| step.fault.damaged_node().is_some()) {
+        return Err(format!(
+            "a plan with a script cannot have the step {:?}: only its incidents damage data",
+            step.fault
+        ));
+    }
+    for feature in &script.features {
+        let lacks = match feature {
+            _ if !plan.has_diaries() && !FOR_ANY_WORKLOAD.contains(feature) => "the scenario `world`",
+            Feature::OneByOne if !plan.steps.is_empty() => "a plan without steps",
+            Feature::Primary if plan.has(Feature::OnDisk) => "a state in memory",
+            Feature::Link if plan.groups.is_none_or(|groups| groups.count == 0) => "shards",
+            Feature::Sink | Feature::Jobs if plan.groups.is_none() => "the field `groups`",
+            _ => continue,
+        };
+        return Err(format!("the feature {feature:?} needs {lacks}"));
+    }
+    for Incident { kind, .. } in &script.incidents {
+        if !(Kind::named(kind)?.fits)(plan) {
+            return Err(format!(
+                "the incident {kind:?} does not fit the workload, the features or the nodes of this plan: see docs/mixed-world.md"
+            ));
+        }
+    }
+    Ok(())
+}

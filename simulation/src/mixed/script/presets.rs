@@ -1,0 +1,62 @@
+//! The corners of the mixed world that have a command of their own.
+
+use crate::mixed::faults::{self, Kind};
+use crate::plan::Feature;
+
+/// Makes some features certain, and some incidents likely. The seed draws the rest.
+pub(crate) struct Preset {
+    /// The name of its scenario.
+    pub(crate) name: &'static str,
+    pub(super) features: &'static [Feature],
+    pub(super) incidents: &'static [Kind],
+    /// A drill asserts times, so nothing else happens in its runs.
+    pub(super) is_drill: bool,
+}
+
+const WORLD: Preset = Preset { name: "world", features: &[], incidents: &[], is_drill: false };
+
+pub(crate) const PRESETS: &[Preset] = &[
+    WORLD,
+    Preset {
+        name: "world-disasters",
+        incidents: &[
+            faults::damage::KIND,
+            faults::short_log::KIND,
+            faults::tight_disks::KIND,
+            faults::restore::KIND,
+        ],
+        ..WORLD
+    },
+    Preset {
+        name: "world-stores",
+        features: &[Feature::OnDisk, Feature::Keys, Feature::Timers],
+        incidents: &[faults::store_damage::KIND, faults::straggler::KIND, faults::failing_disk::KIND],
+        ..WORLD
+    },
+    Preset { name: "world-poison", features: &[Feature::Skips], incidents: &[faults::poison::KIND], ..WORLD },
+    Preset { name: "world-jobs", features: &[Feature::Jobs], ..WORLD },
+    Preset {
+        name: "world-archives",
+        features: &[Feature::Archiver, Feature::Keys, Feature::Timers],
+        incidents: &[faults::restore::KIND, faults::archive_trouble::KIND, faults::uneven_links::KIND],
+        ..WORLD
+    },
+    Preset {
+        name: "world-failover",
+        features: &[Feature::DefaultTimeouts],
+        incidents: &[faults::failover_drill::KIND],
+        is_drill: true,
+    },
+    Preset {
+        name: "world-slow",
+        features: &[Feature::DefaultTimeouts, Feature::FollowsClocks, Feature::SmallLogs],
+        incidents: &[faults::slow_drill::KIND],
+        is_drill: true,
+    },
+];
+
+impl Preset {
+    pub(crate) fn named(name: &str) -> Option<&'static Preset> {
+        PRESETS.iter().find(|preset| preset.name == name)
+    }
+}
