@@ -1,5 +1,5 @@
 //! The guide takes you from an empty folder to a service in production. Begin with the tutorial, [your first service](first_service).
-//! Then read the [concepts], and [which one do I need?](choosing) Each page links to the next.
+//! Then read about the [server], the [concepts], [testing], [reads], [retries] and [a state on disk](on_disk). Each page links to the next.
 //!
 //! The pages are the files in `docs/guide`, which you can also read without a build.
 //!

@@ -73,17 +73,17 @@
 //! | keep a large state in SQLite or redb | [`guide::on_disk`], [`DiskStateMachine`], [`store`] |
 //! | act at a time | [`StateMachine::next_wake`], [`guide::timers`] |
 //! | run it as a server with JSON over HTTP | the module `serve`, with the feature of that name |
-//! | start and stop a node | [`NodeBuilder`], [`Node`] |
-//! | propose commands and ask queries | [`Client`], [`connect()`], [`Read`], [`ProposeError`] |
-//! | follow the log, the replies or the events | [`guide::subscriptions`], [`Client::subscribe`], [`Client::outputs`] |
+//! | start and stop a node | [`NodeBuilder`], [`Node`], [`settings`] |
+//! | propose commands and ask queries | [`Client`], [`connect()`], [`Read`], [`ProposeError`], [`clients`] |
+//! | follow the log, the replies or the events | [`guide::subscriptions`], [`Client::subscribe`], [`Client::outputs`], [`subscriptions`] |
 //! | process streams | [`guide::topics`], [`guide::tables`], [`guide::jobs`], [`guide::kafka`] |
 //! | look at a past state; find out why replicas differ | [`guide::history`], [`Read::AsOf`], [`history`] |
-//! | split a service into many logs | [`guide::groups`], [`NodeBuilder::groups`], [`GroupClient`] |
+//! | split a service into many logs | [`guide::groups`], [`NodeBuilder::groups`], [`GroupClient`], [`shards`] |
 //! | move a service to disk, or into more groups | [`guide::growing`], [`reshape`] |
 //! | test | [`check`], [`testing`] |
-//! | change the members | [`Operator`], [`operate`], and the tool `lovebird` |
+//! | change the members | [`Operator`], [`operate`], [`operations`], and the tool `lovebird` |
 //! | keep strangers out | [`security`], [`NodeBuilder::tls`], [`connect_tls`] |
-//! | see what a node does | [`guide::monitoring`], [`Node::watch`], [`Node::health`] |
+//! | see what a node does | [`guide::monitoring`], [`Node::watch`], [`Node::health`], [`status`] |
 //! | know the limits | [`guide::limits`], [`limits`] |
 //!
 //! # The crates behind it
@@ -120,51 +120,28 @@ pub mod sources;
 pub mod store;
 pub mod tables;
 pub mod topics;
+mod api;
 
+#[doc(hidden)]
+pub use api::short_paths::*;
+pub use api::{clients, operations, services, settings, shards, status, subscriptions};
+
+// What most services need. Any other name belongs into a module.
 #[cfg(not(madsim))]
-pub use builder::{NodeBuilder, remove_data};
+pub use builder::NodeBuilder;
 #[cfg(not(madsim))]
-pub use connect::{
-    connect, connect_groups, connect_groups_tls, connect_tls, lazy_groups, lazy_groups_tls, operate,
-    operate_tls,
-};
-pub use limits::Limits;
-pub use lovebird_core::client::operator::{CatchingUp, Export, Operator, OperatorError, Piece, ZoneMap};
-pub use lovebird_core::client::subscription::{Event, Logged, Output, Outputs, Subscription};
-pub use lovebird_core::client::{
-    Answered, Attempt, Client, ClientOptions, Committed, GroupClient, KEYS_KEPT, Key, Keyed, LazyGroups,
-    OnceKey,
-};
-pub use lovebird_core::error::{
-    Cause, GroupsError, ProposeError, QueryError, StartError, Stopped, SubscribeError,
-};
+pub use connect::{connect, connect_tls, operate};
+pub use lovebird_core::client::operator::Operator;
+pub use lovebird_core::client::{Answered, Client, Committed, GroupClient, Keyed, OnceKey};
+pub use lovebird_core::error::{ProposeError, QueryError, StartError};
 pub use lovebird_core::format::codec::{Data, Encoding};
-pub use lovebird_core::format::directory::{self, Arrangement, Directory, GroupLimits, group_of};
-pub use lovebird_core::format::identity::{GroupId, NodeId};
-pub use lovebird_core::format::position::{InvalidPosition, Position};
-#[doc(inline)]
-pub use lovebird_core::format::skip::FailureKind;
-pub use lovebird_core::format::versions::Versions;
-pub use lovebird_core::history::{Keep, ReplayLimits};
-pub use lovebird_core::monitoring::{NodeState, NodeWatch};
-pub use lovebird_core::node::groups::Group;
-pub use lovebird_core::node::{Audit, FailedRecords, Node, Options};
-pub use lovebird_core::ports::room::{Metered, Reservation, Room, TemporaryFolder};
-#[doc(inline)]
-pub use lovebird_core::ports::transport::skips::FailedRecord;
-pub use lovebird_core::ports::transport::{
-    Change, ClockReading, ClusterInfo, Divergence, FollowerProgress, GroupsReport, Health, HistoryStatus,
-    Measurements, Member, MembershipVersion, NodeEvent, Read, ReplicaActivity, ReplicaStatus, Report, Role,
-    SnapshotProgress, Standing, Status, Timings, TransportError,
-};
-pub use lovebird_core::service::context::{Context, Random};
+pub use lovebird_core::format::identity::NodeId;
+pub use lovebird_core::node::{FailedRecords, Node, Options};
+pub use lovebird_core::ports::transport::Read;
+pub use lovebird_core::service::Service;
+pub use lovebird_core::service::context::Context;
 pub use lovebird_core::service::on_disk::{DiskStateMachine, OnDisk};
 pub use lovebird_core::service::primary_backup::{Primary, PrimaryBackup};
-pub use lovebird_core::service::reshaping::{MemorySnapshot, OwnedKeys};
 pub use lovebird_core::service::state_machine::{Snapshot, StateMachine};
-pub use lovebird_core::service::{Model, NoService, Service};
-pub use lovebird_core::session::{KeyBudgets, KeyUsage, NAME_BYTES_MAX};
-pub use lovebird_core::sometimes::sometimes;
-pub use lovebird_storage::Compression;
 #[cfg(not(madsim))]
-pub use security::{Action, Caller, CallerRole, Denied, Tls, TlsError};
+pub use security::Tls;

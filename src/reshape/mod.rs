@@ -47,6 +47,7 @@ use lovebird_core::ports::transport::Transport;
 use lovebird_storage::Disk;
 
 use crate::host::{Config, Program};
+pub use lovebird_core::service::reshaping::{MemorySnapshot, OwnedKeys};
 pub use report::{Error, Report};
 
 /// A reshape with its settings. [`NodeBuilder::reshape`](crate::NodeBuilder::reshape) creates it.

@@ -1,0 +1,5 @@
+//! Further settings of a node, for its [`NodeBuilder`](crate::NodeBuilder) and its [`Options`](crate::Options).
+
+pub use lovebird_core::history::{Keep, ReplayLimits};
+pub use lovebird_core::node::Audit;
+pub use lovebird_storage::Compression;
