@@ -220,7 +220,7 @@ impl RaftStateMachine<Types> for MachineAdapter {
         // After this call, openraft tells the log to purge the entries that the snapshot covers. Before this purge, the log must get the
         // snapshot's numbering: the log index, log time and fence at the end of the snapshot.
         self.log.install(meta.last_entry(), meta.numbering)?;
-        let Err(error) = self.replica.restore(snapshot.clone()).await else {
+        let Err(error) = self.replica.install(snapshot.clone()).await else {
             if self.replica.store().is_some() {
                 // The image has lost its name, so closing it frees its room. That takes time.
                 runtime::blocking(|| drop(snapshot)).await;

@@ -94,10 +94,21 @@ impl Replica {
     /// entries in that snapshot.
     pub(crate) async fn jump_to(&self, file: Arc<dyn SnapshotFile>) -> io::Result<()> {
         let _whole = self.whole_entries.lock().await;
-        if Some(file.meta().last_entry()) <= self.position().last {
+        // Once the replica goes on by itself, consensus may be installing a later snapshot.
+        if self.gate().stall().is_none() || Some(file.meta().last_entry()) <= self.position().last {
             return Ok(());
         }
         self.applying.may_be_ahead.store(true, Ordering::SeqCst);
+        self.restore(file).await
+    }
+
+    /// Restores a snapshot for consensus, unless the replica has jumped to it or beyond it. A store has no room reserved
+    /// for a second import.
+    pub(crate) async fn install(&self, file: Arc<dyn SnapshotFile>) -> io::Result<()> {
+        let may_be_ahead = self.applying.may_be_ahead.load(Ordering::SeqCst);
+        if may_be_ahead && Some(file.meta().last_entry()) <= self.position().last {
+            return Ok(());
+        }
         self.restore(file).await
     }
 }

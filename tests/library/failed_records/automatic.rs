@@ -201,5 +201,8 @@ async fn a_waiting_replica_that_can_ask_nobody_takes_the_leaders_snapshot() {
         cluster.rejoin(4);
         tokio::time::sleep(Duration::from_secs(15)).await;
         assert_eq!(cluster.node(4).status().applied, 41, "without {lost}");
+        let events = cluster.node(4).endpoint().report(0).await.unwrap().events;
+        let restores = events.iter().filter(|event| event.text.contains("restored the state from"));
+        assert_eq!(restores.count(), 1, "{events:?}");
     }
 }

@@ -53,6 +53,7 @@ pub(super) async fn take_received_snapshot(instance: &Instance, index: u64) {
         return;
     }
     let _no_snapshots = instance.replica.rebuilding.write().await;
+    crate::sometimes!("a waiting replica takes the snapshot that its leader has sent");
     if let Err(error) = restore_newest(instance).await {
         crate::throttled!(warn, %error, index, "a waiting replica cannot take the leader's snapshot yet");
     }
