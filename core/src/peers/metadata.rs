@@ -19,7 +19,7 @@ pub(crate) struct NodeMetadata {
     pub(crate) book: Arc<Book>,
     /// Whether the node may still change its metadata. Locked during each change.
     is_open: Mutex<bool>,
-    /// Whether a save has failed since the last check of the file. The file may then be intact, and newer than the memory.
+    /// Whether the last save has failed. The file may then be intact, and newer than the memory.
     has_failed_save: AtomicBool,
 }
 
@@ -75,9 +75,9 @@ impl NodeMetadata {
                 if !*is_open {
                     return Err(io::Error::other("the node has ended"));
                 }
-                this.store
-                    .save(&next)
-                    .inspect_err(|_| this.has_failed_save.store(true, Ordering::Relaxed))?;
+                let saved = this.store.save(&next);
+                this.has_failed_save.store(saved.is_err(), Ordering::Relaxed);
+                saved?;
                 *this.get() = next;
             }
             Ok(result)

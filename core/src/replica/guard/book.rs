@@ -16,7 +16,7 @@ pub(crate) struct Book {
     /// The ledgers as they were saved last. Nobody holds this lock while waiting for the disk.
     ledgers: Mutex<Ledgers>,
     saving: Mutex<()>,
-    /// Whether a save has failed since the last check of the file. The file may then be intact, and newer than the memory.
+    /// Whether the last save has failed. The file may then be intact, and newer than the memory.
     has_failed_save: AtomicBool,
     /// Held for reading during each write.
     disk: RwLock<OnDisk>,
@@ -69,8 +69,9 @@ impl Book {
         }
         let mut ledgers = lock(&self.ledgers).clone();
         ledgers.insert(group, ledger);
-        self.on_disk(|disk| disk.files.iter().try_for_each(|files| files.save(&ledgers)))
-            .inspect_err(|_| self.has_failed_save.store(true, Ordering::Relaxed))?;
+        let saved = self.on_disk(|disk| disk.files.iter().try_for_each(|files| files.save(&ledgers)));
+        self.has_failed_save.store(saved.is_err(), Ordering::Relaxed);
+        saved?;
         *lock(&self.ledgers) = ledgers;
         Ok(())
     }
