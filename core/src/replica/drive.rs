@@ -14,7 +14,8 @@ use crate::ports::snapshot_store::SnapshotFile;
 
 impl Replica {
     /// Applies entries. The first of these entries must directly follow the last applied entry. Passes each result to `tell` as soon as the
-    /// entry is applied. Queries can run before all of these entries are applied. A parked replica waits here.
+    /// entry is applied. Queries can run before all of these entries are applied. If a record cannot be applied, this waits until the
+    /// members have decided about it.
     pub(crate) async fn apply(
         &self,
         entries: Vec<CommittedEntry>,
@@ -27,17 +28,16 @@ impl Replica {
         let bytes = entries.iter().map(|committed| committed.entry.encoded_bytes() as u64).sum();
         let before = self.applied_index();
         let mut backlog = Backlog::new(entries);
-        let size = backlog.size(bytes, |records| {
-            self.digests().is_some_and(|digests| digests.has_mark(before, before + records))
-        });
-        let mut applying_one = None;
+        // A small job may run right here. One that is large, or in which the audit copies the state, needs a thread.
+        let size = backlog.size(bytes, self.digests(), before);
+        let mut held_lock = None;
         while !backlog.is_empty() {
             // A snapshot must not see half an entry, so the lock outlasts a job that ends within one.
-            let turn = match applying_one.take() {
+            let turn = match held_lock.take() {
                 Some(turn) => turn,
                 None => self.whole_entries.lock().await,
             };
-            // Run one job on the replica's thread. Queries can run between two jobs.
+            // Run one job. Queries can run between two jobs.
             let changes = self.gate().changes.count();
             let job = self.run(size, move |machine, applying| {
                 let applied = backlog.apply_some(applying, machine.as_mut());
@@ -45,13 +45,13 @@ impl Replica {
             });
             let (rest, applied) = self.watched(job).await?;
             backlog = rest;
-            applying_one = (backlog.end == StepEnd::Paused).then_some(turn);
+            held_lock = (backlog.end == StepEnd::Paused).then_some(turn);
             // Wake the readers that wait for these records, and then answer the writers.
             self.publish();
             applied.into_iter().for_each(&mut tell);
-            // If the gate holds a record back, try again after its next change.
+            // If a record must wait, try again when there is news about it, such as the verdict to skip it.
             if backlog.end == StepEnd::Stalled {
-                self.leave_start()?;
+                self.refuse_to_wait_during_start()?;
                 tokio::select! {
                     biased;
                     reason = self.stop.wait() => return Err(reason),
@@ -76,13 +76,13 @@ impl Replica {
             tokio::select! {
                 biased;
                 result = &mut job => return result,
-                () = self.gate().until_overdue() => self.leave_start()?,
+                () = self.gate().until_overdue() => self.refuse_to_wait_during_start()?,
             }
         }
     }
 
     /// Fails if consensus is still starting. A node answers no calls until then, so a replica must not wait for others.
-    fn leave_start(&self) -> Result<(), Stopped> {
+    fn refuse_to_wait_during_start(&self) -> Result<(), Stopped> {
         if !self.is_starting.swap(false, Ordering::SeqCst) {
             return Ok(());
         }

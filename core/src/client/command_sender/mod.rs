@@ -377,17 +377,17 @@ impl CommandSender {
             return self.refuse_waiting(&Outcome::NotCommitted { reason, retry: false });
         }
         match opened(outcome) {
-                Some(Opened::Session(session)) => {
-                    // The client has sent no command in the new session yet. All commands of the old session have their outcome, or are
-                    // back in the queue.
-                    (self.session, self.in_flight, self.used_up) = (Some(session), InFlight::before(1), 0);
-                }
-                Some(Opened::Full) => self.refuse_waiting(&not_committed(format!(
-                    "{CLIENTS_MAX} clients have a session, and no more can open one: use one client per process, or a shorter \
-                     `session_expiry`"
-                ))),
-                Some(Opened::Gone) | None => stream.failed = true,
+            Some(Opened::Session(session)) => {
+                // The client has sent no command in the new session yet. All commands of the old session have their outcome, or are
+                // back in the queue.
+                (self.session, self.in_flight, self.used_up) = (Some(session), InFlight::before(1), 0);
             }
+            Some(Opened::Full) => self.refuse_waiting(&not_committed(format!(
+                "{CLIENTS_MAX} clients have a session, and no more can open one: use one client per process, or a shorter \
+                 `session_expiry`"
+            ))),
+            Some(Opened::Gone) | None => stream.failed = true,
+        }
     }
 
     /// Refuses all queued commands that need a session, because the cluster opens none. These commands were never sent.

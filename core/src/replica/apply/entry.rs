@@ -32,6 +32,7 @@ pub(in crate::replica) struct Step {
 
 impl Step {
     /// Begins to apply the next entry. After that, [`Step::apply_records`] applies the records of the entry.
+    #[inline]
     pub(super) fn begin(
         applying: &AppliedState,
         machine: &mut dyn Machine,
@@ -108,6 +109,7 @@ impl Step {
     }
 
     /// Moves the position to the end of the entry.
+    #[inline]
     pub(super) fn finish(self, applying: &AppliedState, machine: &dyn Machine) -> AppliedEntry {
         let Step { entry, interpreter, effect, replies, digest, .. } = self;
         let Interpreter { numbering: after, version_entry, .. } = interpreter;

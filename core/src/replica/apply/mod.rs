@@ -22,6 +22,7 @@ use bytes::Bytes;
 
 use crate::format::entry::{Entry, EntryKind};
 use crate::ports::runtime::TimeLimit;
+use crate::replica::digests::Digests;
 use crate::replica::{AppliedState, JobSize, lock};
 use crate::service::machine::Machine;
 
@@ -82,10 +83,10 @@ impl Backlog {
 
     /// The size of the job that applies all entries, which have `bytes` bytes. A barrier is large, because it may clone the state.
     /// A wake is large, too, because any number of timers may be due. So are records that pass a mark, where the audit captures the state.
-    pub(super) fn size(&self, bytes: u64, pass_mark: impl Fn(u64) -> bool) -> JobSize {
+    pub(super) fn size(&self, bytes: u64, digests: Option<&Digests>, applied: u64) -> JobSize {
         let headers = || self.entries.iter().map(|committed| &committed.entry.header);
-        let records = headers().map(|header| u64::from(header.record_count)).sum();
-        match pass_mark(records)
+        let records: u64 = headers().map(|header| u64::from(header.record_count)).sum();
+        match digests.is_some_and(|digests| digests.has_mark(applied, applied + records))
             || headers().any(|header| matches!(header.kind, EntryKind::Barrier | EntryKind::Wake))
         {
             true => JobSize::Large,

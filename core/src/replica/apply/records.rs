@@ -14,21 +14,25 @@ use crate::replica::{AppliedState, or_halt};
 use crate::service::machine::Machine;
 
 impl Step {
-    /// Applies records until the entry is complete, the job's time is over, or the gate holds a record back.
+    /// Applies records until the entry is complete, the job's time is over, or a record must wait.
+    ///
+    /// The members can agree to skip a record that fails, but only if none of them has shown its effect. So this
+    /// replica first *releases* its records, which rules out their skip, and only then lets anybody see them.
+    #[inline]
     pub(super) fn apply_records(
         &mut self,
         applying: &AppliedState,
         machine: &mut dyn Machine,
         job: &mut Job,
     ) -> StepEnd {
-        let Step { standpoint, entry, interpreter, effect, replies, digest } = self;
+        let Step { entry, interpreter, effect, replies, digest, .. } = self;
         if !matches!(effect, Effect::Commands | Effect::Wake) {
             return StepEnd::Complete;
         }
-        let has_replies = *effect == Effect::Commands;
+        let is_command = *effect == Effect::Commands;
         let has_store = machine.store().is_some();
         let before = interpreter.index;
-        let mut guarded = Guarded::new(applying, machine, entry, *interpreter, *standpoint);
+        let mut guarded = Guarded::new(applying, machine, entry, *interpreter, self.standpoint);
         let mut outputs = Outputs::new(applying, entry, interpreter, replies, digest.as_mut());
         let mut end = StepEnd::Paused;
 
@@ -40,7 +44,8 @@ impl Step {
                 break;
             };
             outputs.collect(interpreter.index, record, reply_start);
-            job.steps += u32::from(has_replies);
+            // Pause if the job has had its share of commands or time, or if the store's transaction is large.
+            job.steps += u32::from(is_command);
             if job.is_over() || (has_store && machine.wants_commit()) {
                 break;
             }
@@ -49,6 +54,7 @@ impl Step {
                 outputs.publish(guarded.release(interpreter.index));
             }
         }
+        // If the very first record must wait, there is nothing to commit.
         if end == StepEnd::Stalled && interpreter.index == before {
             return end;
         }

@@ -48,26 +48,24 @@ impl LeaderState {
         allowance: &mut Option<Allowance>,
     ) -> Result<(), Decision> {
         let number = record.number;
-        // A duplicate gets its first reply, whatever would refuse a new command.
+        // Ask the session. A duplicate gets its first reply, and a command of an expired session gets its refusal.
         let admitted = self.admit(number);
-        // After a refused command, the client must send its later commands again. Check these commands now, too. Otherwise each refused
-        // command would cost a round trip of its own.
-        let is_new =
-            matches!(admitted, Ok(()) | Err(Decision::Refused(Outcome::NotCommitted { retry: true, .. })));
-        // A reshape or the limits of the name may keep new commands out.
-        if is_new {
-            self.check_drain(number)?;
+        // The session may only say "not yet", because an earlier command is missing. Then the checks below still run:
+        // if they refuse this command for good, its client need not send it again to learn that.
+        let must_wait = matches!(admitted, Err(Decision::Refused(Outcome::NotCommitted { retry: true, .. })));
+        if admitted.is_err() && !must_wait {
+            return admitted;
         }
-        if let Some(allowance) = allowance.as_mut().filter(|_| is_new) {
+        // A group that has stopped for a reshape takes no new command, and neither does a shard beyond its quota.
+        self.check_drain(number)?;
+        if let Some(allowance) = allowance {
             allowance.check().map_err(Decision::Refused)?;
         }
         // A primary puts the outcome of the request into the log. Otherwise all replicas must be able to decode the command.
         if self.copy.is_some() {
             return admitted.and_then(|()| self.execute(record, index, outcomes, executing));
         }
-        if is_new {
-            self.validate(record.payload)?;
-        }
+        self.validate(record.payload)?;
         admitted
     }
 

@@ -88,18 +88,23 @@ impl Leader<'_> {
         let proposer = self.proposer;
         let mut pipeline = Pipeline::new(&proposer.peers.shares().busy_groups);
         loop {
-            // Find out what may enter the log now. Nothing does while this node hands its leadership over.
-            let held = proposer.pause.is_paused();
-            // Entries that wait for paused followers must not hold up the refusals.
-            let may_propose = (pipeline.has_room(self.in_flight.len()) || !proposer.has_reserve()) && !held;
-            first_version = first_version.filter(|until| *until > Instant::now());
-            if !self.working()?.has_no_version() {
-                first_version = None;
-            }
-            let free = may_propose && first_version.is_none() && !proposer.upgrade.holds_commands();
-            let wake = if free { self.next_wake() } else { None };
-            // Timers may use the reserve, because they often delete data.
-            let may_wake = free && (wake.is_none() || proposer.has_reserve());
+            // No entry is written while this node hands its leadership over, or while too many are in flight. But with
+            // full disks, those in flight may never finish, and new commands must still be taken to get their refusal.
+            let is_handing_over = proposer.pause.is_paused();
+            let disks_are_full = || !proposer.has_reserve();
+            let takes_entries =
+                !is_handing_over && (pipeline.has_room(self.in_flight.len()) || disks_are_full());
+
+            // Commands also wait for the version entry of a new log, and while a migration is tried on the state.
+            let has_no_version = self.working()?.has_no_version();
+            first_version = first_version.filter(|until| has_no_version && *until > Instant::now());
+            let takes_commands =
+                takes_entries && first_version.is_none() && !proposer.upgrade.holds_commands();
+
+            // The service's timers wait like commands. They cannot be refused, so they also wait for room on the disks.
+            let wake = if takes_commands { self.next_wake() } else { None };
+            let takes_timers = takes_commands && (wake.is_none() || !disks_are_full());
+
             // Handle one event. Results come first, because they make room in the pipeline.
             tokio::select! {
                 biased;
@@ -109,18 +114,18 @@ impl Leader<'_> {
                         return Err(Ended);
                     }
                 }
-                request = proposer.upgrade.asked(self.term), if may_propose => {
+                request = proposer.upgrade.asked(self.term), if takes_entries => {
                     self.change_versions(request).await?;
                 }
-                () = proposer.queue.wait(), if free => self.propose_commands().await?,
-                () = proposer.wait_for_wake(self.term, wake, self.pace), if may_wake => {
+                () = proposer.queue.wait(), if takes_commands => self.propose_commands().await?,
+                () = proposer.wait_for_wake(self.term, wake, self.pace), if takes_timers => {
                     if self.next_wake().is_some() {
                         self.wait_for_cut().await?;
                         self.wake_until(self.now()?).await?;
                     }
                 }
-                () = proposer.pause.released(), if held => {}
-                () = runtime::sleep(TICK), if !may_wake => {
+                () = proposer.pause.released(), if is_handing_over => {}
+                () = runtime::sleep(TICK), if !takes_timers => {
                     proposer.queue.expire();
                 }
             }
@@ -148,14 +153,13 @@ impl Leader<'_> {
 
     /// Proposes the queued commands as one entry. Timers that are due come first.
     async fn propose_commands(&mut self) -> Result<(), Ended> {
-        // A group that has exceeded the rate of its name waits first.
-        if let Some(pause) = self.proposer.door.as_ref().and_then(|door| door.pause()) {
-            let until = Instant::now() + pause;
-            self.drain().await?;
-            runtime::sleep(Instant::now().until(until)).await;
+        // A shard waits if it has exceeded the write rate that an operator allows it.
+        if let Some(pause) = self.proposer.door.as_ref().and_then(|limits| limits.pause()) {
+            self.rest(pause).await?;
         }
-        // Take all that is queued, with the commands that are just arriving.
+        // Let the commands that are just arriving join the batch.
         self.proposer.queue.gather().await;
+        // A backup may stop all logs for a moment, to find their ends at one instant.
         self.wait_for_cut().await?;
         let Some(batch) = Batch::take(&self.proposer.queue) else { return Ok(()) };
         // The entry needs room on this disk, and on those of a majority.
@@ -174,6 +178,14 @@ impl Leader<'_> {
             return Err(Ended);
         }
         self.propose(move |working, executing| working.plan(batch, now, executing)).await
+    }
+
+    /// Proposes nothing for this time, but still answers for the entries in flight.
+    async fn rest(&mut self, pause: Duration) -> Result<(), Ended> {
+        let until = Instant::now() + pause;
+        self.drain().await?;
+        runtime::sleep(Instant::now().until(until)).await;
+        Ok(())
     }
 
     /// Refuses the new commands of a batch for good, without writing anything.

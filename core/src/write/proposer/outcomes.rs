@@ -17,7 +17,7 @@ use crate::write::leader_state::{Decision, Plan};
 
 const REPLIES_TOO_LONG: &str = "the replies are too long for one message";
 
-/// Tells the callers of a batch their outcomes. Returns `false` if the leader must start again with a new barrier.
+/// Tells the callers of a batch their outcomes. Returns `false` if its entry has failed, so that the leader's working state is void.
 pub(super) fn answer_callers(
     plan: Plan,
     result: Option<Result<AppliedEntry, ProposeFailure>>,

@@ -28,7 +28,7 @@ impl Proposer {
         self.judge(own, if may_use_reserve { Shortage::OnlyReserve } else { Shortage::None })
     }
 
-    /// Whether this node and a majority have at least their reserve left.
+    /// Whether this node and a majority have at least their reserve left. Timers may use it, because they often delete data.
     pub(super) fn has_reserve(&self) -> bool {
         matches!(self.judge(self.peers.shortages.own(), Shortage::OnlyReserve), Verdict::Propose)
     }
