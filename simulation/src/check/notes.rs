@@ -36,6 +36,7 @@ impl Checker {
             state.leaders.clear();
             state.directories.clear();
             state.done.clear();
+            state.risked.clear();
             state.versions.forget_cluster();
         }
     }

@@ -57,5 +57,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
 }
 
 fn blames_feed(trouble: &str) -> bool {
-    trouble.split_once("the log that is held by").is_some_and(|(_, holders)| holders.contains("the feed"))
+    trouble
+        .split_once("the log that is held by")
+        .is_some_and(|(_, holders)| holders.contains("the feed") && !holders.contains("backup"))
 }

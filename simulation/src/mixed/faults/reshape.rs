@@ -33,6 +33,14 @@ pub(crate) const KIND: Kind = Kind {
 const ATTEMPTS: u32 = 3;
 const PATIENCE: Duration = Duration::from_secs(8);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trouble {
+    None,
+    PowerLoss,
+    Kill,
+    Abort,
+}
+
 struct Tool<'a> {
     scene: &'a Scene,
     /// The first node of the new cluster.
@@ -52,11 +60,20 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     let founder = scene.cluster.machine(scene.any_node(&mut rng));
     scene.begin(&KIND, &[founder.id], "from memory to disk");
     let tool = Tool { scene, founder, disk: MemoryDisk::new(), may_be_stopped: Cell::new(false) };
-    for _ in 0..ATTEMPTS {
-        if tool.attempt(&mut rng).await {
+    // After a fork, a feed may be lost, and a reshape then refuses.
+    let has_forked = scene.diaries().lives().forks() > 0;
+    let is_easy =
+        scene.is_calm() && !(has_forked && (scene.plan.has(Feature::Link) || scene.plan.has(Feature::Sink)));
+    for number in 0..ATTEMPTS {
+        let trouble =
+            *rng.one_of(&[Trouble::PowerLoss, Trouble::Kill, Trouble::Abort, Trouble::None, Trouble::None]);
+        if tool.attempt(trouble, &mut rng).await {
             // If the old cluster still took commands, the new one would lack them.
             pause(&mut rng, 1500).await;
             return tool.start_new_cluster().await;
+        }
+        if is_easy && number == 0 && trouble == Trouble::None {
+            return Err("it fails, although nothing has disturbed it".into());
         }
         if rng.once_in(4) {
             break;
@@ -78,7 +95,7 @@ impl Tool<'_> {
     }
 
     /// Returns whether the reshape has finished.
-    async fn attempt(&self, rng: &mut Rng) -> bool {
+    async fn attempt(&self, trouble: Trouble, rng: &mut Rng) -> bool {
         // The trouble comes shortly after one of the steps has begun.
         let step = format!("Step {} of", rng.between(1, 6));
         let has_begun = Arc::new(Notify::new());
@@ -90,8 +107,7 @@ impl Tool<'_> {
                 begin.notify_one();
             }
         });
-        let trouble = rng.below(5);
-        if trouble == 0 {
+        if trouble == Trouble::PowerLoss {
             self.disk.crash_at(rng.between(1, 300), || false, || ());
         }
         let moment = async {
@@ -100,13 +116,13 @@ impl Tool<'_> {
         };
         let running = command.run(self.scene.addresses());
         let result = match trouble {
-            1 => tokio::select! {
+            Trouble::Kill => tokio::select! {
                 biased;
                 result = running => Some(result),
                 () = moment => None,
             },
-            2 => Some(join(running, self.abort_at(moment)).await.0),
-            _ => Some(running.await),
+            Trouble::Abort => Some(join(running, self.abort_at(moment)).await.0),
+            Trouble::None | Trouble::PowerLoss => Some(running.await),
         };
         self.disk.crash();
         match result {

@@ -174,6 +174,7 @@ pub(crate) fn check(plan: &Plan) -> Result<(), String> {
     for feature in &script.features {
         let lacks = match feature {
             _ if !plan.has_diaries() && !FOR_ANY_WORKLOAD.contains(feature) => "the scenario `world`",
+            Feature::OlderLibrary if !plan.has_builds() => "a step that deploys a build",
             Feature::OneByOne if !plan.steps.is_empty() => "a plan without steps",
             Feature::Primary if plan.has(Feature::OnDisk) => "a state in memory",
             Feature::Link if plan.groups.is_none_or(|groups| groups.count == 0) => "shards",
