@@ -91,22 +91,26 @@ impl Replica {
     }
 
     /// Restores a snapshot that covers the record before which the replica waits. The replica then passes over the
-    /// entries in that snapshot.
-    pub(crate) async fn jump_to(&self, file: Arc<dyn SnapshotFile>) -> io::Result<()> {
+    /// entries in that snapshot. Returns `false` if it no longer needs the snapshot.
+    pub(crate) async fn jump_to(&self, file: Arc<dyn SnapshotFile>) -> io::Result<bool> {
         let _whole = self.whole_entries.lock().await;
         // Once the replica goes on by itself, consensus may be installing a later snapshot.
         if self.gate().stall().is_none() || Some(file.meta().last_entry()) <= self.position().last {
-            return Ok(());
+            return Ok(false);
         }
         self.applying.may_be_ahead.store(true, Ordering::SeqCst);
-        self.restore(file).await
+        self.restore(file).await.map(|()| true)
     }
 
     /// Restores a snapshot for consensus, unless the replica has jumped to it or beyond it. A store has no room reserved
     /// for a second import.
     pub(crate) async fn install(&self, file: Arc<dyn SnapshotFile>) -> io::Result<()> {
-        let may_be_ahead = self.applying.may_be_ahead.load(Ordering::SeqCst);
-        if may_be_ahead && Some(file.meta().last_entry()) <= self.position().last {
+        if !self.applying.may_be_ahead.load(Ordering::SeqCst) {
+            return self.restore(file).await;
+        }
+        // After a stall during the start, consensus does not wait for the replica. So a jump may be under way.
+        let _whole = self.whole_entries.lock().await;
+        if Some(file.meta().last_entry()) <= self.position().last {
             return Ok(());
         }
         self.restore(file).await

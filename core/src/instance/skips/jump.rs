@@ -34,7 +34,7 @@ pub(super) async fn jump(instance: &Instance, provenance: &Provenance, case: &Ca
             borrowed.keep(snapshots.clone(), true).await?;
         }
     }
-    let index = restore_newest(instance).await?;
+    let Some(index) = restore_newest(instance).await? else { return Ok(()) };
     crate::sometimes!("a parked replica takes over a later state");
     let text = format!(
         "took over the state at log index {index}, because this replica cannot get past record {}",
@@ -63,14 +63,15 @@ fn has_snapshot_with(instance: &Instance, index: u64) -> bool {
     instance.history.past.snapshots.list().last().is_some_and(|newest| newest.index >= index)
 }
 
-/// Returns the log index at which the snapshot ends.
-async fn restore_newest(instance: &Instance) -> io::Result<u64> {
+/// Returns the log index at which the snapshot ends, or `None` if the replica has gone on without it.
+async fn restore_newest(instance: &Instance) -> io::Result<Option<u64>> {
     let Instance { replica, history, stop, .. } = instance;
     let snapshots = history.past.snapshots.clone();
     let file = runtime::blocking(move || snapshots.latest()).await?.ok_or(io::ErrorKind::NotFound)?;
     let index = file.meta().numbering.last_index;
     // After a failure, the state is neither the old nor the new one.
-    replica.jump_to(file).await.inspect_err(|error| stop.set(Stopped::Storage(error.to_string())))?;
+    let has_jumped =
+        replica.jump_to(file).await.inspect_err(|error| stop.set(Stopped::Storage(error.to_string())))?;
     history.forget_replays();
-    Ok(index)
+    Ok(has_jumped.then_some(index))
 }
