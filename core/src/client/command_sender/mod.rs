@@ -238,6 +238,7 @@ impl CommandSender {
         let (waiting, redirects) = (self.waiting.clone(), self.nodes.redirects());
         let mut pipeline = Pipeline::new(&self.busy_groups);
         loop {
+            // If the client has meanwhile been told to prefer another node, this stream ends like one that has failed.
             stream.failed |= self.nodes.redirects() != redirects;
             let now = Instant::now();
             if self.next_check <= now {
@@ -277,6 +278,7 @@ impl CommandSender {
                         return Err(TryNextNode);
                     }
                 }
+                // A client may use thousands of shards, so their idle streams close.
                 () = runtime::sleep(IDLE_STREAM_TIMEOUT), if self.nodes.group != 0 && stream.messages.in_flight.is_empty() => return Ok(()),
             }
         }

@@ -21,6 +21,7 @@ use crate::session::{KeyBudgets, Opening, SessionTable, WhenFull};
 
 /// One entry, and how far it has been applied.
 pub(in crate::replica) struct Step {
+    /// Whether this replica was a member at this entry. If not, it must ask which records were skipped.
     pub(super) standpoint: Standpoint,
     pub(super) entry: Entry,
     pub(super) interpreter: Interpreter,

@@ -32,6 +32,7 @@ impl Step {
         let is_command = *effect == Effect::Commands;
         let has_store = machine.store().is_some();
         let before = interpreter.index;
+        // The guard remembers the present place, to undo a record that fails.
         let mut guarded = Guarded::new(applying, machine, entry, *interpreter, self.standpoint);
         let mut outputs = Outputs::new(applying, entry, interpreter, replies, digest.as_mut());
         let mut end = StepEnd::Paused;
@@ -49,7 +50,8 @@ impl Step {
             if job.is_over() || (has_store && machine.wants_commit()) {
                 break;
             }
-            // Small commands may have large outputs, which must not pile up until the end.
+            // Small commands may have large outputs, which must not pile up until the end. They need not wait for
+            // the store's commit, because the log has made their records durable.
             if outputs.is_full() {
                 outputs.publish(guarded.release(interpreter.index));
             }

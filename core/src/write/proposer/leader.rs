@@ -92,8 +92,9 @@ impl Leader<'_> {
             // full disks, those in flight may never finish, and new commands must still be taken to get their refusal.
             let is_handing_over = proposer.pause.is_paused();
             let disks_are_full = || !proposer.has_reserve();
-            let takes_entries =
-                !is_handing_over && (pipeline.has_room(self.in_flight.len()) || disks_are_full());
+            // This call also tells the other groups whether this one is busy, so it happens in each turn.
+            let has_room = pipeline.has_room(self.in_flight.len());
+            let takes_entries = !is_handing_over && (has_room || disks_are_full());
 
             // Commands also wait for the version entry of a new log, and while a migration is tried on the state.
             let has_no_version = self.working()?.has_no_version();
@@ -102,6 +103,7 @@ impl Leader<'_> {
                 takes_entries && first_version.is_none() && !proposer.upgrade.holds_commands();
 
             // The service's timers wait like commands. They cannot be refused, so they also wait for room on the disks.
+            // Without a timer, the loop only watches for a new one.
             let wake = if takes_commands { self.next_wake() } else { None };
             let takes_timers = takes_commands && (wake.is_none() || !disks_are_full());
 
@@ -125,6 +127,7 @@ impl Leader<'_> {
                     }
                 }
                 () = proposer.pause.released(), if is_handing_over => {}
+                // While anything above is held up, look again soon, and answer the commands that have waited too long.
                 () = runtime::sleep(TICK), if !takes_timers => {
                     proposer.queue.expire();
                 }
