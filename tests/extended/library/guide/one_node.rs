@@ -1,6 +1,6 @@
 //! The background task of `docs/guide/feeds.md`.
 
-use lovebird::{NoService, serve::Server};
+use lovebird::{serve::Server, services::NoService};
 
 async fn poll_supplier(token: u64) {
     loop {

@@ -7,7 +7,7 @@ use lovebird::serve::axum::extract::{Path, State};
 use lovebird::serve::axum::{Router, routing::get};
 use lovebird::serve::{App, Failure, Server};
 use lovebird::topics::{Retention, Topic};
-use lovebird::{Context, NoService, StateMachine, feeds::commands};
+use lovebird::{Context, StateMachine, feeds::commands, services::NoService};
 
 /// The number of clicks on each page.
 #[derive(Default)]
