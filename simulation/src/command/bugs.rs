@@ -25,7 +25,6 @@ const AT_MARKS: &[Bug] =
 
 /// Bugs that need several rare events. `docs/planted-bugs.md` shows how many seeds were needed to find each bug.
 const RARE: &[Bug] = &[
-    Bug::CutDamagedMiddle,
     Bug::TakeTornFrame,
     Bug::KeepCutEntry,
     Bug::JoinRunningRound,
@@ -72,6 +71,7 @@ const IN_PRESETS: &[(Bug, &str)] = &[
     (Bug::ForgetLease, "world-failover"),
     (Bug::TrustWholeLease, "world-failover"),
     (Bug::WaiveForGood, "world-failover"),
+    (Bug::CutDamagedMiddle, "world-disasters"),
     (Bug::ForgetEmptied, "world-disasters"),
     (Bug::IgnoreRepairRequest, "world-disasters"),
     (Bug::HideRiskySkip, "world"),

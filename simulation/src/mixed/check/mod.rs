@@ -4,3 +4,4 @@ pub(crate) mod lives;
 pub(crate) mod skips;
 pub(crate) mod repairs;
 pub(crate) mod archive;
+pub(crate) mod damaged_logs;

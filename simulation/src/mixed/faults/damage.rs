@@ -7,8 +7,10 @@ use lovebird_storage::disk::LostSector;
 
 use super::straggler::{leave_behind, start_shakily};
 use super::{Kind, some_of};
+use crate::check::Invariant;
 use crate::cluster::copies::{Copies, is_snapshot};
 use crate::cluster::{Cluster, NodeState};
+use crate::mixed::check::damaged_logs;
 use crate::mixed::scene::{Broken, Scene};
 use crate::plan::{Plan, Rng};
 use crate::world::Crash;
@@ -105,8 +107,13 @@ fn attempt(
         None => disk.flip_bit(choice, which),
         Some(lost) => disk.lose_sector(choice, lost, which),
     };
-    let (file, offset) = damage(&machine.disk.copy())?;
+    let damaged = machine.disk.copy();
+    let (file, offset) = damage(&damaged)?;
     let rest = copies.without(&file, offset)?;
+    if matches!(target, Target::Log) {
+        let checked = damaged_logs::check(&machine.disk, &damaged, &machine.path, &scene.diaries().groups());
+        scene.judge(Invariant::AcknowledgedIsKept, checked);
+    }
     let how = sector.map_or("a flipped bit".to_owned(), |lost| format!("{lost:?}"));
     machine.expect_damage();
     scene.checker.record(target.kind(), format!("{} at byte {offset}: {how}", file.display()));
