@@ -43,7 +43,11 @@ impl Copies {
             let durable = machine.disk.copy();
             durable.crash();
             let mut own = Copies::default();
-            own.read_log(&durable, &machine.path.join("log"))?;
+            // A node in the middle of a repair has moved its log aside, and counts as no copy.
+            let log = machine.path.join("log");
+            if durable.exists(&log)? {
+                own.read_log(&durable, &log)?;
+            }
             own.read_snapshots(&durable, &machine.path.join("snapshots"));
             cluster.checker().note(format!("node {} has {}", machine.id, own.describe()));
             // A running node may purge what its snapshot covers at any moment, without reading that snapshot again.

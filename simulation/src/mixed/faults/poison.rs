@@ -54,18 +54,23 @@ pub(crate) struct Poisons {
     active: Mutex<BTreeMap<u64, Poison>>,
     /// The node and the log index of each failure.
     failures: Mutex<BTreeSet<(NodeId, u64)>>,
+    /// The node and the number of each command that has passed there.
+    passes: Mutex<BTreeSet<(NodeId, u64)>>,
+    /// The commands that an operator has tried to skip at a risk.
+    risked: Mutex<BTreeSet<u64>>,
 }
 
 impl Poisons {
     /// A replica applies a poisoned command.
     pub(crate) fn meet(&self, node: NodeId, run: u64, number: u64, index: u64) {
         let mut poisons = lock(&self.active);
-        let Some(poison) = poisons.get_mut(&number) else { return };
+        let pass = || _ = lock(&self.passes).insert((node, number));
+        let Some(poison) = poisons.get_mut(&number) else { return pass() };
         poison.index = Some(index);
         if poison.passes_on.contains(&node)
             && (*poison.passed.entry(node).or_insert(run) == run || !poison.passes_once)
         {
-            return;
+            return pass();
         }
         poison.aborts.iter().filter_map(Weak::upgrade).for_each(|cluster| cluster.abort_process(node));
         drop(poisons);
@@ -75,6 +80,11 @@ impl Poisons {
 
     pub(crate) fn has_failed(&self, node: NodeId, index: u64) -> bool {
         lock(&self.failures).contains(&(node, index))
+    }
+
+    /// Whether a node may have to give up its state, because it has applied a command that was skipped at a risk.
+    pub(crate) fn may_be_undone_on(&self, node: NodeId) -> bool {
+        lock(&self.risked).iter().any(|number| lock(&self.passes).contains(&(node, *number)))
     }
 
     pub(crate) fn is_any_active(&self) -> bool {
@@ -275,6 +285,7 @@ impl Episode<'_> {
         self.update(|fate| fate.is_risked |= accepts_risk);
         if accepts_risk {
             self.scene.checker.on_risked_skip(self.group, index);
+            lock(&self.scene.diaries().poisons.risked).insert(self.number);
         }
         let skipped =
             if accepts_risk { operator.skip_accepting_risk(index).await } else { operator.skip(index).await };
