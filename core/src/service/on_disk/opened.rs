@@ -26,7 +26,7 @@ pub(super) struct Opened {
     /// The position at which the scrub continues.
     pub(super) scrubbed: AtomicU64,
     /// How a sync has failed. A second attempt might succeed without writing the data.
-    sync_failure: Mutex<Option<io::ErrorKind>>,
+    sync_failure: Mutex<Option<(io::ErrorKind, String)>>,
     saved_bytes: AtomicUsize,
     _scratch: Option<Scratch>,
 }
@@ -68,10 +68,11 @@ impl Opened {
 
     pub(super) fn sync(&self) -> io::Result<()> {
         let mut failure = lock(&self.sync_failure);
-        if let Some(kind) = *failure {
-            return Err(io::Error::new(kind, "an earlier sync has failed"));
+        if let Some((kind, cause)) = &*failure {
+            return Err(io::Error::new(*kind, format!("an earlier sync has failed: {cause}")));
         }
-        without_panic(|| self.write_through()).inspect_err(|error| *failure = Some(error.kind()))
+        without_panic(|| self.write_through())
+            .inspect_err(|error| *failure = Some((error.kind(), error.to_string())))
     }
 
     fn write_through(&self) -> io::Result<()> {
