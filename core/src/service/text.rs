@@ -1,12 +1,15 @@
 //! Shows the users' values to people, and reads a query from a command line. The notation is [RON](https://docs.rs/ron), which looks like
 //! Rust: `Transfer(from: "ann", cents: 500)`.
 
+use std::any::type_name;
+use std::cell::Cell;
 use std::io::{self, Write};
 
 use ron::ser::PrettyConfig;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::machine::Capture;
+use super::outline::Outline;
 use super::panics::contain;
 use crate::format::codec::{Bincode, Codec, CodecError, Data};
 
@@ -18,6 +21,30 @@ pub const STATE_TEXT_BYTES_MAX: usize = 16 << 20;
 
 /// Deepest nesting that is shown. A level of the user's type may count several times.
 const NESTING_MAX: usize = 1024;
+
+thread_local! {
+    /// Tells this module's RON from any that a program writes in order to read it again.
+    static IS_SHOWING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether `S` makes a text or an outline, which nobody decodes. `is_human_readable` does not say that: it also holds
+/// for the self-describing encoding.
+#[doc(hidden)]
+pub fn is_for_report<S: Serializer>() -> bool {
+    type_name::<S::Ok>() == type_name::<Outline>()
+        || (type_name::<S::Error>() == type_name::<ron::Error>() && IS_SHOWING.get())
+}
+
+/// Sets [`IS_SHOWING`] back, also after a panic.
+struct Showing {
+    was_showing: bool,
+}
+
+impl Drop for Showing {
+    fn drop(&mut self) {
+        IS_SHOWING.set(self.was_showing);
+    }
+}
 
 /// Returns a value in one line. Cuts it after 4 KiB.
 pub fn describe(value: &impl Serialize) -> String {
@@ -55,6 +82,7 @@ pub(super) fn write_lines(value: &impl Serialize, out: &mut dyn Write) -> io::Re
 }
 
 fn write_ron(value: &impl Serialize, out: &mut dyn Write, config: PrettyConfig) -> io::Result<()> {
+    let _showing = Showing { was_showing: IS_SHOWING.replace(true) };
     ron::Options::default()
         .with_recursion_limit(NESTING_MAX)
         .to_io_writer_pretty(out, value, config)

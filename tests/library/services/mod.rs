@@ -4,6 +4,7 @@ mod large_replies;
 mod nested_state;
 mod panics;
 mod primary_backup;
+mod protobuf;
 mod skipped_variants;
 mod slow;
 mod state_with_lock;
