@@ -48,6 +48,12 @@ use crate::service::state_machine::{Snapshot, StateMachine};
 
 /// A service in one of the two models. Nodes and clients use this trait. Do not implement it yourself: every [`StateMachine`] is a service.
 /// For the primary-backup model, wrap your [`PrimaryBackup`] in [`Primary`].
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a service",
+    label = "expected a `StateMachine`, an `OnDisk<_>` or a `Primary<_>`",
+    note = "if `{Self}` is a `DiskStateMachine`, wrap it: the service is `OnDisk::new(…)`, and its type is `OnDisk<{Self}>`",
+    note = "for a state in memory, implement `StateMachine`"
+)]
 pub trait Service: Send + 'static {
     /// The type that clients propose: the command, or the request in the primary-backup model.
     type Proposal: Data;
@@ -89,11 +95,18 @@ pub trait Service: Send + 'static {
 }
 
 /// A [`Service`] whose state a test can look at. Do not implement it yourself.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a service",
+    label = "expected a `StateMachine`, an `OnDisk<_>` or a `Primary<_>`",
+    note = "if `{Self}` is a `DiskStateMachine`, wrap it: the service is `OnDisk::new(…)`, and its type is `OnDisk<{Self}>`",
+    note = "for a state in memory, implement `StateMachine`"
+)]
 pub trait HasState: Service {
     /// The state machine itself, or for a state on disk, the view that its queries get.
     type State: 'static;
 }
 
+#[diagnostic::do_not_recommend]
 impl<S: StateMachine> HasState for S {
     type State = S;
 }
@@ -116,6 +129,7 @@ pub struct OfBuild<S> {
     pub newest: u32,
 }
 
+#[diagnostic::do_not_recommend]
 impl<S: Service> Service for OfBuild<S> {
     type Proposal = S::Proposal;
     type Command = S::Command;
@@ -160,6 +174,8 @@ impl fmt::Debug for Erased {
     }
 }
 
+// Without the attribute, the compiler tells the author of a `DiskStateMachine` to implement `StateMachine`.
+#[diagnostic::do_not_recommend]
 impl<S: StateMachine> Service for S {
     type Proposal = S::Command;
     type Command = S::Command;
