@@ -36,18 +36,40 @@ pub struct Reshaping<Old: Service, New> {
     old: Box<dyn Fn() -> Old>,
     new: Box<dyn Fn() -> New>,
     count: u32,
+    /// Finds the group of a query among so many.
+    owner: fn(&Old::Query, u32) -> u32,
     commands: Vec<Old::Proposal>,
     queries: Vec<Old::Query>,
 }
 
 impl<Old, New> Reshaping<Old, New>
 where
-    Old: Service<Query: Keyed + Debug, Answer: PartialEq + Debug>,
+    Old: Service<Query: Debug, Answer: PartialEq + Debug>,
     New: Service<Query = Old::Query, Answer = Old::Answer>,
 {
     /// The old service becomes `count` groups of the new one. For more groups alone, pass the same service twice.
-    pub fn new(old: impl Fn() -> Old + 'static, new: impl Fn() -> New + 'static, count: u32) -> Self {
-        Reshaping { old: Box::new(old), new: Box::new(new), count, commands: Vec::new(), queries: Vec::new() }
+    /// For a service without keys, use [`Reshaping::without_shards`].
+    pub fn new(old: impl Fn() -> Old + 'static, new: impl Fn() -> New + 'static, count: u32) -> Self
+    where
+        Old::Query: Keyed,
+    {
+        Reshaping {
+            count,
+            owner: |query, count| group_of(query.key(), count),
+            ..Self::without_shards(old, new)
+        }
+    }
+
+    /// The old service becomes one group of the new one, for example on disk. Its queries need no key.
+    pub fn without_shards(old: impl Fn() -> Old + 'static, new: impl Fn() -> New + 'static) -> Self {
+        Reshaping {
+            old: Box::new(old),
+            new: Box::new(new),
+            count: 1,
+            owner: |_, _| 0,
+            commands: Vec::new(),
+            queries: Vec::new(),
+        }
     }
 
     /// Adds commands for the old service. They come a millisecond apart, and no timer fires between them.
@@ -56,7 +78,7 @@ where
         self
     }
 
-    /// Adds queries. Each must concern only its own key.
+    /// Adds queries. With shards, each must concern only its own key.
     pub fn queries(mut self, queries: impl IntoIterator<Item = Old::Query>) -> Self {
         self.queries.extend(queries);
         self
@@ -106,7 +128,7 @@ where
             has_data |= whole != nothing;
             for (number, group) in (0..).zip(groups) {
                 let answer = ask::<New>(group, query)?;
-                if number == group_of(query.key(), self.count) {
+                if number == (self.owner)(query, self.count) {
                     if answer != whole {
                         return Err(format!(
                             "{when}, group {number} answers {query:?} with {answer:?}, but the old group with {whole:?}. \
