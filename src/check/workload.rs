@@ -8,13 +8,13 @@ use lovebird_core::client::group_of_command;
 use lovebird_core::service::encoding::Values;
 use lovebird_feeds::offline::name_of;
 
-use super::engine::{Declared, Definition, Family, Proposal, Release, Types};
+use super::engine::{Declared, Definition, Family, LeaderTask, Look, Proposal, Release, Types};
 use super::plain::{self, Settings};
-use super::values::{encode_query, types_of, types_of_job, types_of_job_on_disk};
+use super::values::{downcast, encode_query, types_of, types_of_job, types_of_job_on_disk};
 use super::{Failure, Groups, HasState, Rng, Sender, Step, Summary};
 use crate::feeds::{FIRST, Feed};
 use crate::jobs::{DiskJob, JobStore, JobVersion};
-use crate::{DiskStateMachine, Group, Keyed, OnDisk, Service, StateMachine};
+use crate::{Context, DiskStateMachine, Group, Keyed, OnDisk, Service, StateMachine};
 
 /// Finds a proposal's group among so many. `None` if a client would refuse the proposal.
 type Route<P> = fn(&P, u32, &mut Rng) -> Option<u32>;
@@ -129,19 +129,62 @@ impl<S: HasState> Workload<S> {
         self
     }
 
-    /// Adds a function that is called after each command and each wake. It fails by a panic, such as that of `assert!`.
+    /// Adds a task that runs on the leader of each group, and whose proposals are fenced.
     ///
-    /// Each group of each run gets a clone of the function. So a `move` closure can keep a model of its own, such as
-    /// the sum of all deposits so far.
-    pub fn invariant(mut self, invariant: impl FnMut(&Step<'_, S>) + Clone + Send + Sync + 'static) -> Self {
-        self.family().invariants.push(Arc::new(move || {
-            let mut invariant = invariant.clone();
-            Box::new(move |look| invariant(&Step::new(look)))
-        }));
+    /// The task reads the newest state, and `plan` returns a command for that group, or `None` if there is nothing to do.
+    /// The task waits for the command's outcome before it plans again. Other commands and wakes may enter the log before
+    /// the planned one. If the leader changes first, the fence drops the command.
+    pub fn leader_task(
+        self,
+        plan: impl Fn(&S::State, &Context, &mut Rng) -> Option<S::Proposal> + Send + Sync + 'static,
+    ) -> Self {
+        self.with_leader_task(true, plan)
+    }
+
+    /// Like [`Workload::leader_task`], for a task that proposes through an ordinary client.
+    ///
+    /// The command of a deposed leader is then forwarded. It may enter the log long after the next leader's task has
+    /// read the state, and has acted on it.
+    pub fn unfenced_leader_task(
+        self,
+        plan: impl Fn(&S::State, &Context, &mut Rng) -> Option<S::Proposal> + Send + Sync + 'static,
+    ) -> Self {
+        self.with_leader_task(false, plan)
+    }
+
+    fn with_leader_task(
+        mut self,
+        is_fenced: bool,
+        plan: impl Fn(&S::State, &Context, &mut Rng) -> Option<S::Proposal> + Send + Sync + 'static,
+    ) -> Self {
+        self.family().leader_tasks.push(LeaderTask {
+            is_fenced,
+            plan: Arc::new(move |state, context, rng| {
+                let Some(proposal) = plan(downcast(state), context, rng) else { return Ok(None) };
+                let mut bytes = Vec::new();
+                Values::<S>::write_proposal(Values::<S>::at(context.version()), &proposal, &mut bytes)?;
+                Ok(Some(bytes))
+            }),
+        });
         self
     }
 
-    /// Adds an invariant over all groups. It is called when the links and the jobs have delivered everything.
+    /// Adds a function that is called after each command and each wake. It fails by a panic, such as that of `assert!`.
+    ///
+    /// It is also called on the replicas that have restored a snapshot: at once, and after each further record.
+    ///
+    /// Each replica of each run gets a clone of the function, which has seen each earlier record once. So a `move`
+    /// closure can keep a model of its own, such as the sum of all deposits so far. The clones must not share that model.
+    pub fn invariant(
+        mut self,
+        mut invariant: impl FnMut(&Step<'_, S>) + Clone + Send + Sync + 'static,
+    ) -> Self {
+        self.family().invariants.push(Box::new(move |look: Look<'_>| invariant(&Step::new(look))));
+        self
+    }
+
+    /// Adds an invariant over all groups. It is called when the links and the jobs have delivered everything,
+    /// and then again with the replicas that have restored a snapshot.
     pub fn when_idle(mut self, invariant: impl Fn(&Groups<'_, S>) + Send + Sync + 'static) -> Self {
         let name = self.family().name.clone();
         self.definition.idle.push(Arc::new(move |looks| invariant(&Groups::new(&name, looks))));
@@ -153,7 +196,7 @@ impl<S: HasState> Workload<S> {
     where
         S::State: fmt::Debug,
     {
-        self.family().debug = Some(|state| format!("{:#?}", super::values::downcast::<S::State>(state)));
+        self.family().debug = Some(|state| format!("{:#?}", downcast::<S::State>(state)));
         self
     }
 
@@ -176,7 +219,7 @@ impl<S: HasState> Workload<S> {
     /// Names the previous release, whose replicas then run beside those of this one until the versions switch.
     ///
     /// Its groups and feeds replace those of the same names, and it shares all others. If it has commands, they stand
-    /// for old clients and old logs. Its invariants are not used.
+    /// for old clients and old logs. Its invariants and its leader's tasks are not used.
     pub fn previous<T: Service>(mut self, release: Workload<T>) -> Self {
         self.definition.previous.extend(release.definition.current);
         self

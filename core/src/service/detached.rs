@@ -66,7 +66,8 @@ impl Place {
         }
     }
 
-    pub(super) fn context(self) -> Context {
+    /// The context that the service gets here.
+    pub fn context(self) -> Context {
         Context::new(self.origin, self.index, self.term, Duration::from_nanos(self.time_ns))
             .with_version(self.versions.service)
             .with_library_version(self.versions.library)

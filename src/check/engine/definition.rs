@@ -78,6 +78,11 @@ impl Release {
                     "the job {name} has `commands`: give them to the workload of its source"
                 ));
             }
+            if family.is_job() && !family.leader_tasks.is_empty() {
+                return Err(format!(
+                    "the job {name} has a leader's task, but takes commands only from its inputs"
+                ));
+            }
             if name != FIRST || *count > 1 {
                 check_name(name, *count, None)?;
                 groups.push(GroupDefinition::erased(
@@ -163,18 +168,36 @@ impl Definition {
 
     /// Calls the invariants over all groups. The links must have delivered all that the judges have seen.
     pub fn check_idle<'a>(&self, judges: impl IntoIterator<Item = &'a Judge>) -> Result<(), Finding> {
-        let looks: Vec<Look<'_>> = judges.into_iter().map(Judge::look).collect();
-        for invariant in &self.idle {
-            let called = catch(|| {
-                invariant(&looks);
-                Ok(())
-            });
-            called.map_err(|reason| {
-                Finding::new(Kind::Invariant, "An invariant over all groups fails while the links are idle.")
-                    .with(reason)
-                    .with_all(looks.iter().find_map(Look::note_on_version))
-            })?;
+        let judges: Vec<&Judge> = judges.into_iter().collect();
+        let looks: Vec<Look<'_>> = judges.iter().map(|judge| judge.look()).collect();
+        self.call_idle(&looks).map_err(|reason| {
+            Finding::new(Kind::Invariant, "An invariant over all groups fails while the links are idle.")
+                .with(reason)
+                .with_all(looks.iter().find_map(Look::note_on_version))
+        })?;
+
+        if judges.iter().all(|judge| judge.restored().is_none()) {
+            return Ok(());
         }
-        Ok(())
+        let looks: Vec<Look<'_>> = judges
+            .iter()
+            .map(|judge| judge.restored().unwrap_or(&judge.reference).look(judge.log()))
+            .collect();
+        self.call_idle(&looks).map_err(|reason| {
+            Finding::new(Kind::Invariant, "An invariant over all groups fails only on restored replicas.")
+                .with(reason)
+                .advise("`restore` must replace each field, or compute it again. A service on disk must keep no state outside its store.")
+        })
+    }
+
+    fn call_idle(&self, looks: &[Look<'_>]) -> Result<(), String> {
+        catch(|| {
+            self.idle.iter().for_each(|invariant| invariant(looks));
+            Ok(())
+        })
+    }
+
+    pub(in crate::check) fn has_leader_tasks(&self) -> bool {
+        self.current.families.iter().any(|family| !family.leader_tasks.is_empty())
     }
 }

@@ -39,6 +39,7 @@ impl Judge {
         self.stale = Some(std::mem::replace(&mut self.twin, twin));
         states::compare(&self.reference, &self.twin)?;
         self.compare_timers()?;
+        self.check_restored()?;
 
         if !self.family().types.is_on_disk {
             self.unwritten = Some((self.reference.capture()?, self.reference.outline()?));
@@ -54,7 +55,8 @@ impl Judge {
             Some(old) => states::compare(&self.reference, &self.upgraded(old)?)?,
             None => {}
         }
-        self.compare_timers()
+        self.compare_timers()?;
+        self.check_restored()
     }
 
     /// A node writes a snapshot while it applies further records.

@@ -15,8 +15,9 @@ use lovebird_core::service::outline::Outline;
 
 use super::diff::abridge;
 use super::folders::scratch;
+use super::invariants::Invariant;
 use super::panics::catch;
-use super::{Finding, Kind};
+use super::{Finding, Kind, LeaderTask};
 use crate::check::Rng;
 use crate::{Group, Model};
 
@@ -28,7 +29,6 @@ pub(super) type Decode = fn(&[u8]) -> Result<Outline, CodecError>;
 type NewInputs = fn(&dyn Any, &[u8]) -> Vec<Bytes>;
 type Make = Arc<dyn Fn(&Group) -> Erased + Send + Sync>;
 type Draw<T> = Arc<dyn Fn(Knowledge<'_>, &mut Rng) -> Result<T, CodecError> + Send + Sync>;
-pub(super) type Invariant = Box<dyn FnMut(Look<'_>) + Send>;
 
 /// Functions over the values of a service.
 #[derive(Clone, Copy)]
@@ -74,7 +74,9 @@ pub struct Family {
     pub commands: Option<Draw<Option<Proposal>>>,
     /// See [`Family::draw_query`].
     pub queries: Option<Draw<Vec<u8>>>,
-    pub(in crate::check) invariants: Vec<Arc<dyn Fn() -> Invariant + Send + Sync>>,
+    /// The tasks that run on the leader of each group.
+    pub leader_tasks: Vec<LeaderTask>,
+    pub(in crate::check) invariants: Vec<Box<dyn Invariant>>,
     pub(in crate::check) debug: Option<fn(&dyn Any) -> String>,
 }
 
@@ -166,6 +168,7 @@ impl Family {
             make,
             commands: None,
             queries: None,
+            leader_tasks: Vec::new(),
             invariants: Vec::new(),
             debug: None,
         }
@@ -203,9 +206,13 @@ fn draw<T>(
     knowledge: Knowledge<'_>,
     rng: &mut Rng,
 ) -> Result<Option<T>, Finding> {
-    let Some(draw) = draw else { return Ok(None) };
-    match catch(|| Ok(draw(knowledge, rng))) {
-        Ok(Ok(value)) => Ok(Some(value)),
+    draw.as_ref().map(|draw| drawn(what, || draw(knowledge, rng))).transpose()
+}
+
+/// Calls a function of the workload that makes a value and encodes it.
+pub(super) fn drawn<T>(what: &str, draw: impl FnOnce() -> Result<T, CodecError>) -> Result<T, Finding> {
+    match catch(|| Ok(draw())) {
+        Ok(Ok(value)) => Ok(value),
         Ok(Err(error)) => {
             Err(Finding::new(Kind::Encoding, format!("A {what} cannot be encoded.")).with(error.0))
         }

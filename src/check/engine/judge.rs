@@ -3,7 +3,7 @@
 //! | replica | what happens to it |
 //! |---|---|
 //! | the reference | never restores a snapshot. It is the primary, answers all queries, and meets the invariants |
-//! | the twin | restarts and catches up |
+//! | the twin | restarts and catches up. From then on, it meets the invariants, too |
 //! | the old one | runs the previous release, until it is retired |
 
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use lovebird_core::service::detached::{Captured, Content, Place, StateOutline};
 use lovebird_core::service::outline::Outline;
 
 use super::diff::show_values;
-use super::family::Invariant;
+use super::invariants::Invariants;
 use super::panics::catch;
 use super::replica::Replica;
 use super::timers::{DueWakes, different_timers};
@@ -56,7 +56,7 @@ pub struct Judge {
     pub(super) previous: Option<Arc<Family>>,
     /// A snapshot of the reference that is not written yet, and what it must give.
     pub(super) unwritten: Option<(Captured, StateOutline)>,
-    pub(super) invariants: Vec<Invariant>,
+    pub(super) invariants: Invariants,
     pub(super) history: Vec<Action>,
     pub(super) due_wakes: DueWakes,
     pub(super) next_wake: Option<u64>,
@@ -87,7 +87,7 @@ impl Judge {
             stale: None,
             previous,
             unwritten: None,
-            invariants: family.invariants.iter().map(|make| make()).collect(),
+            invariants: Invariants::new(&family.invariants),
             history: Vec::new(),
             due_wakes: DueWakes::default(),
             varying_queries: BTreeSet::new(),
@@ -139,7 +139,7 @@ impl Judge {
 
     /// What an invariant sees.
     pub fn look(&self) -> Look<'_> {
-        look_at(&self.reference, &self.log)
+        self.reference.look(&self.log)
     }
 
     /// Lets something happen, and checks its results.
@@ -148,6 +148,10 @@ impl Judge {
             && place.versions != self.place().versions
         {
             self.act(Action::Switch(place.versions))?;
+        }
+        if matches!(action, Action::Apply(..) | Action::Switch(_)) {
+            let replica = if self.twin.is_restored { &self.twin } else { &self.reference };
+            self.invariants.catch_up(replica, &self.log)?;
         }
         self.history.push(action.clone());
         match action {
@@ -202,23 +206,21 @@ impl Judge {
         }
 
         self.watch_timers(*content == Content::Wake)?;
-        self.check_invariants()
+        self.invariants.check_record(&self.reference, &self.log)
     }
 
-    fn check_invariants(&mut self) -> Result<(), Finding> {
-        let look = look_at(&self.reference, &self.log);
-        for invariant in &mut self.invariants {
-            let called = catch(|| {
-                invariant(look);
-                Ok(())
-            });
-            called.map_err(|reason| {
-                Finding::new(Kind::Invariant, format!("An invariant fails after {}.", self.reference.at()))
-                    .with(reason)
-                    .with_all(look.note_on_version())
-            })?;
-        }
-        Ok(())
+    /// The twin, once it has restored a snapshot. Before that, invariants leave it alone: they ask queries, and a query
+    /// that changes the state shows only beside a replica that has not answered it.
+    pub(super) fn restored(&self) -> Option<&Replica> {
+        self.twin.is_restored.then_some(&self.twin)
+    }
+
+    pub(super) fn check_restored(&self) -> Result<(), Finding> {
+        self.restored().map_or(Ok(()), |twin| {
+            self.invariants
+                .check_rebuilt(twin, &self.log)
+                .map_err(|finding| finding.with_all(states::show(&self.reference, twin)))
+        })
     }
 
     fn switch(&mut self, versions: Versions) -> Result<(), Finding> {
@@ -240,7 +242,9 @@ impl Judge {
     }
 
     fn replay(&self) -> Result<(), Finding> {
-        states::compare(&self.reference, &self.replayed()?)
+        let replayed = self.replayed()?;
+        states::compare(&self.reference, &replayed)?;
+        self.invariants.check_rebuilt(&replayed, &self.log)
     }
 
     /// A new replica that has applied the whole log, and has met nothing else.
@@ -263,10 +267,6 @@ impl Judge {
         }
         Ok(replica)
     }
-}
-
-fn look_at<'a>(replica: &'a Replica, log: &'a [Logged]) -> Look<'a> {
-    Look { group: &replica.group, family: &replica.family, replica: &replica.detached, log }
 }
 
 /// Applies a record that the reference has applied, and compares the outputs.

@@ -2,8 +2,9 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `definition`, `family` | a workload without its types |
-//! | `judge` | applies one group's log to several replicas, and calls the invariants |
+//! | `definition`, `family`, `leader_task` | a workload without its types |
+//! | `judge` | applies one group's log to several replicas |
+//! | `invariants` | calls the invariants, also on restored replicas |
 //! | `replica`, `folders` | calls the user's code, and words its failures; the folders of stores |
 //! | `leader`, `queries`, `disturbances`, `timers` | the judge's checks of proposals, queries, snapshots and timers |
 //! | `states`, `diff` | whether two states differ, and where |
@@ -17,8 +18,10 @@ mod disturbances;
 mod family;
 mod finding;
 mod folders;
+mod invariants;
 mod judge;
 mod leader;
+mod leader_task;
 pub mod panics;
 mod queries;
 mod replica;
@@ -34,6 +37,7 @@ pub use finding::{Finding, Kind};
 pub use folders::scratch;
 pub use judge::{Action, Judge};
 pub use leader::Build;
+pub use leader_task::LeaderTask;
 pub use states::different_rows;
 
 pub(super) fn time_of(nanos: u64) -> SystemTime {

@@ -10,13 +10,15 @@ use lovebird_core::service::outline::Outline;
 use super::family::decoded;
 use super::folders::scratch;
 use super::panics::catch;
-use super::{Family, Finding, Kind, label};
+use super::{Family, Finding, Kind, Logged, Look, label};
 use crate::{Group, Versions};
 
 pub(super) struct Replica {
     pub(super) family: Arc<Family>,
     pub(super) group: Group,
     pub(super) detached: Detached,
+    /// Whether its state goes back to a snapshot.
+    pub(super) is_restored: bool,
 }
 
 impl Replica {
@@ -28,6 +30,7 @@ impl Replica {
             family: family.clone(),
             group: group.clone(),
             detached: Detached::new(service, scratch),
+            is_restored: false,
         })
     }
 
@@ -45,6 +48,11 @@ impl Replica {
     pub(super) fn restarted_with(&self, saved: &Saved) -> Result<Replica, Finding> {
         let mut replica = Replica::new(&self.family, &self.group)?;
         replica.restore(saved).map(|()| replica)
+    }
+
+    /// What an invariant sees of this replica.
+    pub(super) fn look<'a>(&'a self, log: &'a [Logged]) -> Look<'a> {
+        Look { group: &self.group, family: &self.family, replica: &self.detached, log }
     }
 
     pub(super) fn version(&self) -> u32 {
@@ -142,6 +150,7 @@ impl Replica {
     }
 
     pub(super) fn restore(&mut self, saved: &Saved) -> Result<(), Finding> {
+        self.is_restored = true;
         catch(|| self.detached.restore(saved))
             .map_err(|reason| self.failure(Kind::Snapshot, "`restore` fails on the snapshot", reason))
     }

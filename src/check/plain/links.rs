@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use lovebird_core::service::detached::Content;
 use lovebird_feeds::offline::{self, Lane, Proposals};
 
-use super::story::Line;
+use super::story::{Line, Origin};
 use super::world::World;
 use crate::check::Rng;
 use crate::check::engine::panics::catch;
@@ -189,7 +189,7 @@ impl World<'_> {
         self.done.deliveries += 1;
 
         let first = self.judges[group].log().len();
-        self.append(group, Content::Command(command), Some(name))?;
+        self.append(group, Content::Command(command), Some(Origin::Link(name)))?;
         self.wake(group)?;
         (first..self.judges[group].log().len())
             .try_for_each(|position| self.links.note_cause(lane, (group, position)))?;

@@ -3,10 +3,11 @@
 //! | module | job |
 //! |---|---|
 //! | `script` | draws the steps of a run from its seed |
-//! | `world`, `time`, `links` | carry out the steps |
+//! | `world`, `time`, `links`, `leaders` | carry out the steps |
 //! | `shrink` | leaves out the steps that a failure does not need |
 //! | `story` | tells what has happened |
 
+mod leaders;
 mod links;
 mod script;
 mod shrink;
@@ -79,7 +80,7 @@ pub(super) fn check(definition: &Definition, settings: Settings) -> Result<Summa
     let mut has_replayed = false;
     let mut empty_runs = 0;
     while summary.commands < commands.max(1) {
-        let mut script = Script::draw(seed.wrapping_add(summary.runs));
+        let mut script = Script::draw(seed.wrapping_add(summary.runs), definition.has_leader_tasks());
         if !has_replayed && script.commands() >= REPLAYED_COMMANDS_MIN {
             script.end_with_replay();
             has_replayed = true;
@@ -141,8 +142,9 @@ impl Failure {
 
     fn of(seed: u64, Failed { world, finding, .. }: &Failed<'_>) -> Failure {
         let judge = world.judges.get(world.last_judge);
+        let finding = judge.map_or_else(|| finding.clone(), |judge| judge.explain(finding.clone()));
         Failure {
-            finding: Box::new(judge.map_or_else(|| finding.clone(), |judge| judge.explain(finding.clone()))),
+            finding: Box::new(world.leaders.advise(finding)),
             seed: Some(seed),
             commands: world.done.commands,
             story: story::tell(&world.story, &world.judges),

@@ -22,6 +22,18 @@ const PAUSES_NS: [u64; 6] = [
 const DISTURBANCES: u64 = 10;
 const SETTLEMENTS: u64 = 3;
 
+/// A forwarded command is slower than others, so that the next leader often acts first.
+const LEADER_MOVES: [Move; 8] = [
+    Move::Plan,
+    Move::Plan,
+    Move::Plan,
+    Move::Commit,
+    Move::Commit,
+    Move::Commit,
+    Move::Elect,
+    Move::Forward,
+];
+
 /// These meet an empty state, and one that has just been migrated.
 const FIRST_QUERIES: [Move; 3] = [Move::Query; 3];
 
@@ -37,6 +49,14 @@ pub(super) enum Move {
     Deliver,
     /// All links deliver until they are idle.
     Settle,
+    /// A leader's task reads the state, and plans a command.
+    Plan,
+    /// A command that a present leader has planned enters the log.
+    Commit,
+    /// All groups get a new leader.
+    Elect,
+    /// A command that a deposed leader has planned enters the log, unless it was fenced.
+    Forward,
     Disturb(Disturbance),
     /// The previous release is retired, and some groups switch to the newest version.
     SwitchSome,
@@ -50,23 +70,29 @@ pub(super) struct Script {
     pub(super) seed: u64,
     /// Whether the run begins with the previous release, or else with an earlier version.
     pub(super) begins_old: bool,
+    pub(super) has_leader_tasks: bool,
     pub(super) steps: Vec<(Move, u64)>,
 }
 
 impl Script {
-    pub(super) fn draw(seed: u64) -> Script {
+    pub(super) fn draw(seed: u64, has_leader_tasks: bool) -> Script {
         let rng = &mut Rng::new(seed, 0);
         let length = *rng.one_of(&LENGTHS);
-        Script::of_length(seed, length, rng)
+        Script::of_length(seed, length, has_leader_tasks, rng)
     }
 
     /// Another script for the same seed, of the shortest length.
     pub(super) fn short_variant(&self, number: u64) -> Script {
-        let script = Script::of_length(self.seed, LENGTHS[0], &mut Rng::new(!self.seed, number));
+        let script = Script::of_length(
+            self.seed,
+            LENGTHS[0],
+            self.has_leader_tasks,
+            &mut Rng::new(!self.seed, number),
+        );
         Script { begins_old: self.begins_old, ..script }
     }
 
-    fn of_length(seed: u64, length: u64, rng: &mut Rng) -> Script {
+    fn of_length(seed: u64, length: u64, has_leader_tasks: bool, rng: &mut Rng) -> Script {
         let pause_ns = *rng.one_of(&PAUSES_NS);
         let delivery_interval = *rng.one_of(&[2, 5, 20]);
         let first_switch = rng.below(length);
@@ -80,6 +106,10 @@ impl Script {
                 &[Disturbance::Restart, Disturbance::CatchUp]
             };
             moves.push(Move::Command);
+            // A client's command may undo the harm of a plan. So any number of these steps fit between two of them.
+            while has_leader_tasks && !rng.once_in(3) {
+                moves.push(*rng.one_of(&LEADER_MOVES));
+            }
             moves.extend(rng.once_in(4).then_some(Move::Query));
             moves.extend(rng.once_in(3).then(|| Move::Pass(1 + (rng.below(pause_ns) >> rng.below(8)))));
             moves.extend(rng.once_in(delivery_interval).then_some(Move::Deliver));
@@ -96,6 +126,7 @@ impl Script {
         Script {
             seed,
             begins_old: rng.coin_flip(),
+            has_leader_tasks,
             steps: moves.into_iter().map(|it| (it, rng.any())).collect(),
         }
     }

@@ -52,7 +52,13 @@ pub(super) fn shrink<'a>(
         search.leave_out_kinds();
         search.change_runs(|_| None);
         search.change_runs(|step| Some(if step == Move::Command { Move::Skip } else { step }));
+        if search.script.has_leader_tasks {
+            // A restore comes with a new leader, and the failure may need only that.
+            search
+                .change_runs(|step| Some(if matches!(step, Move::Disturb(_)) { Move::Elect } else { step }));
+        }
         search.join_pauses();
+        search.do_without_elections();
         if search.script == before {
             return search.failed;
         }
@@ -134,6 +140,20 @@ impl Search<'_> {
                 }
             }
             size = if size == 1 { 0 } else { size.min(self.script.steps.len()).div_ceil(2) };
+        }
+    }
+
+    /// A command that does its harm in its own term, too, must not be blamed on a missing fence.
+    fn do_without_elections(&mut self) {
+        let mut script = self.script.clone();
+        for (step, _) in &mut script.steps {
+            if *step == Move::Forward {
+                *step = Move::Commit;
+            }
+        }
+        if script != self.script {
+            script.steps.retain(|(step, _)| *step != Move::Elect);
+            self.attempt(script);
         }
     }
 

@@ -19,7 +19,15 @@ pub(super) enum Line {
     Record {
         group: usize,
         position: usize,
-        feed: Option<String>,
+        origin: Option<Origin>,
+    },
+    Plan {
+        group: usize,
+        term: u64,
+        proposal: Bytes,
+    },
+    Elect {
+        term: u64,
     },
     Query {
         group: usize,
@@ -37,6 +45,13 @@ pub(super) enum Line {
     },
     Idle,
     Replay,
+}
+
+/// Who has proposed a command, if no client has.
+pub(super) enum Origin {
+    Link(String),
+    Leader,
+    DeposedLeader { term: u64 },
 }
 
 pub(super) fn tell(story: &[Line], judges: &[Judge]) -> Vec<String> {
@@ -71,16 +86,26 @@ fn text_of(line: &Line, judges: &[Judge], is_last: bool) -> Option<String> {
             let company = if *has_previous { ", beside the previous release" } else { "" };
             format!("{} begins at version {version}{company}", name(group).trim_end_matches("/0"))
         }
-        Line::Record { group, position, feed } => {
+        Line::Record { group, position, origin } => {
             let judge = &judges[*group];
             // A job's first record only begins it.
             let is_last = is_last && *position > 0;
             let logged = judge.log().get(*position).filter(|logged| is_last || matters(judge, logged))?;
             let owner =
                 if judge.group().name.is_empty() { String::new() } else { format!(" of {}", name(group)) };
-            let origin = feed.as_ref().map(|feed| format!(", from {feed}")).unwrap_or_default();
+            let origin = match origin {
+                None => String::new(),
+                Some(Origin::Link(feed)) => format!(", from {feed}"),
+                Some(Origin::Leader) => ", from the leader's task".to_owned(),
+                Some(Origin::DeposedLeader { term }) => format!(", from the deposed leader of term {term}"),
+            };
             format!("record {}{owner}{origin}: {}", logged.place.index, record(judge, logged))
         }
+        Line::Plan { group, term, proposal } => {
+            let proposal = Types::show(judges[*group].family().types.proposal, proposal);
+            format!("in term {term}, the leader of {} plans {proposal}", name(group))
+        }
+        Line::Elect { term } => format!("another leader begins term {term}"),
         Line::Query { group, query } => {
             format!(
                 "{} answers the query {}",

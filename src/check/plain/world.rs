@@ -9,9 +9,10 @@ use lovebird_core::format::versions::SURVIVAL_VERSION;
 use lovebird_core::service::detached::{Content, Place};
 
 use super::Summary;
+use super::leaders::Leaders;
 use super::links::Links;
 use super::script::{Move, Script};
-use super::story::Line;
+use super::story::{Line, Origin};
 use super::time;
 use crate::Versions;
 use crate::check::Rng;
@@ -29,6 +30,7 @@ pub(super) struct World<'a> {
     /// The one that has acted last.
     pub(super) last_judge: usize,
     pub(super) links: Links,
+    pub(super) leaders: Leaders,
     pub(super) now_ns: u64,
     pub(super) story: Vec<Line>,
     pub(super) done: Summary,
@@ -54,6 +56,7 @@ impl<'a> World<'a> {
             judges: Vec::new(),
             last_judge: 0,
             links: Links::default(),
+            leaders: Leaders::default(),
             now_ns: time::beginning(rng),
             story: Vec::new(),
             done: Summary::default(),
@@ -106,6 +109,10 @@ impl<'a> World<'a> {
             Move::Pass(nanos) => self.pass(nanos, rng)?,
             Move::Deliver => self.deliver_some(rng)?,
             Move::Settle => self.settle()?,
+            Move::Plan => self.plan(rng)?,
+            Move::Commit => self.commit_planned(rng)?,
+            Move::Elect => self.elect(),
+            Move::Forward => self.forward_late(rng)?,
             Move::Disturb(disturbance) => self.disturb(disturbance, rng)?,
             Move::SwitchSome => self.switch(&mut || rng.coin_flip())?,
             Move::SwitchAll => self.switch(&mut || true)?,
@@ -132,16 +139,9 @@ impl<'a> World<'a> {
         (0..self.judges.len()).try_for_each(|group| self.act(group, action.clone()))
     }
 
-    /// Each restore comes with a new leader.
     fn next_place(&self, group: usize, is_from_link: bool) -> Place {
         let last = self.judges[group].place();
-        Place {
-            index: last.index + 1,
-            term: 1 + self.done.restores,
-            time_ns: self.now_ns,
-            is_from_link,
-            ..last
-        }
+        Place { index: last.index + 1, term: self.leaders.term(), time_ns: self.now_ns, is_from_link, ..last }
     }
 
     /// Returns the command for the group's next record, or `None` if its leader refuses the proposal.
@@ -156,19 +156,19 @@ impl<'a> World<'a> {
         self.judges[group].admit(place, proposal, build)
     }
 
-    /// `feed` is the name of the link that has brought the command.
+    /// A client's command and a wake have no `origin`.
     pub(super) fn append(
         &mut self,
         group: usize,
         content: Content,
-        feed: Option<String>,
+        origin: Option<Origin>,
     ) -> Result<(), Finding> {
-        let place = self.next_place(group, feed.is_some());
-        self.story.push(Line::Record { group, position: self.judges[group].log().len(), feed });
+        let place = self.next_place(group, matches!(origin, Some(Origin::Link(_))));
+        self.story.push(Line::Record { group, position: self.judges[group].log().len(), origin });
         self.act(group, Action::Apply(place, content))
     }
 
-    fn choose_family(&self, rng: &mut Rng, fits: fn(&Family) -> bool) -> Option<&'a Family> {
+    pub(super) fn choose_family(&self, rng: &mut Rng, fits: fn(&Family) -> bool) -> Option<&'a Family> {
         let families: Vec<&Family> =
             self.definition.current.families.iter().filter(|family| fits(family)).collect();
         (!families.is_empty()).then(|| *rng.one_of(&families))
@@ -238,6 +238,8 @@ impl<'a> World<'a> {
             self.done.restores += 1;
             self.story.push(Line::Disturb { group, disturbance });
             self.act(group, Action::Disturb(disturbance))?;
+            // Each restore comes with a new leader.
+            self.elect();
         }
         Ok(())
     }

@@ -3,6 +3,9 @@
 
 mod correct;
 mod groups;
+mod leader_tasks;
 mod reports;
+mod reshaping;
+mod restored;
 
 use lovebird_tests::check::{fails, passes};
