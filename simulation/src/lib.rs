@@ -262,6 +262,8 @@ pub mod command;
 
 /// The whole `main` of a simulator for one workload of the plain check. Its scenario has the name `main`. For several
 /// workloads, pass each to [`run::Scenario::of`], and use [`command::main`].
+///
+/// A command that passes more than 256 links in a row counts as an endless circle.
 #[cfg(madsim)]
 pub fn main<S: lovebird::Service>(
     workload: impl Fn() -> lovebird::check::Workload<S> + Send + Sync + 'static,

@@ -45,6 +45,9 @@
 //!
 //! Every method panics if its work takes longer than a minute, or if a node cannot start.
 //!
+//! For example, `Cluster::leader` panics if you leave a running node isolated. The clients time out after a minute, too. If your test
+//! keeps the nodes from forming a cluster, the call that starts them returns after ten seconds anyway.
+//!
 //! # Virtual time
 //!
 //! By default, a cluster uses real time and real threads. For virtual time, enable tokio's feature `test-util` in your

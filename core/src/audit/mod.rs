@@ -61,6 +61,11 @@ const ROUNDS_MAX: u32 = 12;
 pub(crate) const COMPARISONS_MAX: usize = 4 * (GROUPS_MAX as usize + 2);
 
 /// What a node does about replicas that differ.
+///
+/// A `HashMap` or `HashSet` in a reply causes false warnings. It can stop a healthy replica only if the audit cannot examine the
+/// disputed records: they have been purged, replays are off or too slow, or the state is on disk and the other nodes run an older
+/// release. Conversely, damage to a state on disk that only swaps bytes within a reply causes a warning, and the replica stops at a
+/// later difference.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Audit {
     /// The node computes no digests, and compares nothing.

@@ -43,6 +43,8 @@ const NAMES_FULL: &str =
 /// enough for about 370,000 random names of 36 bytes. If names expire after a day, you can use four new names per second. When the memory
 /// for names is full, the cluster refuses new names with an error that says so. If you need more names, let them expire sooner. Or use one
 /// name per process, and number the requests of the process. The memory is enough for about 2,000 such busy names.
+///
+/// If a name has expired before version 4 was active, the group refuses all of its numbers, even after the switch.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[doc(alias("idempotency_key", "sequence_number"))]
 pub struct Key {

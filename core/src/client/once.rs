@@ -26,6 +26,8 @@ use crate::session::scope::KeyScope;
 /// lasts a day, and an operator can raise these [budgets](crate::session::KeyBudgets). A group never forgets a key early: it
 /// refuses new keys instead.
 ///
+/// Later writes remove the expired keys, so the figures of an idle group still count them.
+///
 /// The first such key switches its group to [version 4](crate::format::versions) of the library's rules. All members must answer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[doc(alias("idempotency_key", "deduplication"))]

@@ -245,6 +245,8 @@ pub trait StateMachine: Send + 'static {
     /// Timers are a part of the state. To set, move or cancel one, change the state in `apply` or `wake`. So timers survive restarts and
     /// changes of the leader. While no timer is due, nothing is written to the log.
     ///
+    /// In a new cluster, timers begin to fire only after the leader has been in contact with each of the initial nodes.
+    ///
     /// - **Called** by every replica after each batch of commands, after each wake, and after `restore`.
     /// - **Thread**: as for [`StateMachine::apply`].
     /// - **Panic**: the node stops.

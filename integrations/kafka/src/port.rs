@@ -22,6 +22,10 @@ use crate::topic::{Messages, Topic};
 use crate::{connection, groups, listener};
 
 /// Configures the port of one node. Give all nodes the same topics. If the node has TLS or rules, give them to the port, too.
+///
+/// Consumer groups differ from Kafka's in two details. A static member (`group.instance.id`) replaces its former self at once, but its
+/// restart causes a rebalance. A list of groups has no states, and cannot be filtered by state, so describe a group to learn its
+/// state.
 #[must_use = "nothing listens before `bind`"]
 pub struct Port {
     pub(crate) topics: BTreeMap<String, Arc<Topic>>,
@@ -88,6 +92,9 @@ impl Port {
     }
 
     /// Limits the connections. The default is 256. They never get more than an eighth of the files that the process may open.
+    ///
+    /// Their buffers count towards the node's memory for clients. The node closes a connection if a transfer stalls for 30 seconds, or
+    /// after ten idle minutes. At the limit, it closes idle connections after ten seconds.
     pub fn connections(self, count: usize) -> Self {
         Port { connections: count, ..self }
     }

@@ -143,6 +143,9 @@ impl<S: Service> Subscription<S> {
     ///
     /// You can drop the future and call this again without losing a record.
     ///
+    /// A node disconnects a subscriber that reads nothing for 30 seconds. The subscription then reconnects, and continues where it
+    /// stopped.
+    ///
     /// # Errors
     /// - [`SubscribeError::Purged`]: a majority of the nodes has purged the next record, and so has each other node that answers within ten
     ///   seconds. Subscribe again, and call [`Subscription::or_state`] to begin with the state.

@@ -128,6 +128,9 @@ pub enum Read {
     Stale,
     /// The read sees the past: the state just after the record with this log index, or the initial state for 0. The node computes this
     /// state with a replay, so it needs the [history](crate::history) from there on. If the record does not exist yet, the read waits.
+    ///
+    /// After a restart, a node may no longer know the time of the last record that it has purged. If a query for that record reads
+    /// `Context::time` or `Context::term`, another node answers, or the query fails with `QueryError::NotKept`.
     AsOf(u64),
 }
 

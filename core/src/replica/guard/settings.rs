@@ -11,6 +11,9 @@ const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(30);
 /// tries again without limits, or takes over that member's state. If none has, the record can be skipped.
 ///
 /// The limits are local to a node, and may differ between nodes. They never make replicas differ.
+///
+/// Two panics still stop the replica, because no single record can be blamed. One is a panic in `next_wake` or `restore`. The other is
+/// that of an earlier command while the state is loaded again after a failure, which happens only if `apply` is not deterministic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct FailedRecords {
@@ -45,6 +48,8 @@ impl FailedRecords {
 
     /// A record fails if it runs for longer than this. The default is 30 seconds. A store interrupts the record. But nothing
     /// can interrupt Rust code, so its replica continues only when `apply` returns or the node restarts.
+    ///
+    /// With `NodeBuilder::apply_in_place`, the limit does not cover the commands that run in place.
     pub fn time_limit(self, time_limit: Duration) -> Self {
         FailedRecords { time_limit, ..self }
     }

@@ -20,7 +20,7 @@ use crate::{Source, events};
 /// 1 MiB, and then each change. So it needs none of the earlier log.
 ///
 /// If a row is deleted before the feed has reached it, the feed gets only the delete. For a link, the cluster keeps
-/// the commands of all rows in memory until they are delivered.
+/// the commands of all rows in memory until they are delivered. Those of all links together may take 1 GiB.
 pub fn changes<T: AnyTable>(name: impl Into<String>) -> Source<T, Change<T::Key, T::Value>> {
     events(name).compacted(|client, after, base| read_rows(client, after, base).boxed())
 }

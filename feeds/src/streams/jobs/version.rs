@@ -136,6 +136,8 @@ impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
     }
 
     /// Reads the commands or events of a source. `time` returns an item's event time.
+    ///
+    /// No two inputs may have the same source. To join a stream with itself, let one input return the commands for both sides.
     pub fn stream<G: Service, T: Send + 'static, I: IntoIterator<Item = S::Command>>(
         self,
         source: Source<G, T>,
@@ -155,6 +157,8 @@ impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
     }
 
     /// Reads the rows and then the changes of a table, for a [`Join`](super::Join). The streams wait for it, and it has no watermark.
+    ///
+    /// The timers of a job that reads only tables therefore never fire.
     pub fn table<G: Service, K: Send + 'static, V: Send + 'static, I: IntoIterator<Item = S::Command>>(
         self,
         changes: Source<G, Change<K, V>>,
@@ -184,6 +188,9 @@ impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
     /// Says that this version does not need the records that its sources had deleted when it began. Otherwise its
     /// status and its metrics count them as [missed](super::VersionStatus::missed_records). You can add this call
     /// to a version that already runs.
+    ///
+    /// If you recreate the group `lovebird.jobs`, a version forgets where it began. Without this call, it then counts all deleted
+    /// records as missed.
     pub fn allow_late_start(self) -> Self {
         JobVersion { allows_late_start: true, ..self }
     }

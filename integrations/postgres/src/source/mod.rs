@@ -53,6 +53,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 ///
 /// `config` is as for [`Postgres::new`](crate::Postgres::new), with one host. `table` is written as in SQL, such as
 /// `shop."Orders"`. The source creates the publication `lovebird_NAME`, and a replication slot whose name begins likewise.
+///
+/// During the first copy, the network must bring each row within a minute.
 #[doc(alias("cdc", "logical_replication", "source"))]
 pub fn rows<R: DeserializeOwned + Send + 'static>(
     name: impl Into<String>,

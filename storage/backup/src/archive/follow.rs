@@ -95,6 +95,9 @@ pub enum Event {
 
 /// Keeps the archive in `place` up to date, and never returns. You can drop the future at any time. `scratch` is a folder for this call
 /// alone, with room for four snapshots.
+///
+/// Before its first point, it lists the objects since the last base, and one name for each base. Unlike S3, a file system reads all
+/// names of a folder for that. If the place keeps refusing writes, it lists the whole archive before each attempt, to make room.
 pub async fn follow(
     cluster: &Cluster,
     place: Arc<dyn Place>,
