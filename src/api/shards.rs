@@ -7,4 +7,5 @@ pub use lovebird_core::error::GroupsError;
 pub use lovebird_core::format::directory;
 pub use lovebird_core::format::directory::{Arrangement, Directory, GroupLimits, group_of};
 pub use lovebird_core::format::identity::GroupId;
+pub use lovebird_core::node::LocalState;
 pub use lovebird_core::node::groups::Group;

@@ -1,5 +1,6 @@
 //! The builder's settings for feeds.
 
+use lovebird_core::node::Leader;
 use lovebird_core::service::Service;
 use lovebird_feeds::Feed;
 
@@ -54,12 +55,37 @@ impl<S: Service> NodeBuilder<S> {
     /// `work` gets a *fencing token*, which is larger for each turn. A node that is paused or cut off notices the end of its turn late.
     /// So **two futures can overlap**: pass the token along, and let the other system refuse a smaller token than it has seen.
     /// The restore of an unsharded cluster can lower the token, so that system must then forget the tokens that it has seen.
+    ///
+    /// A task that proposes commands should use [`NodeBuilder::on_leader`].
     #[doc(alias("singleton", "leader_election"))]
     pub fn on_one_node<F: Future<Output = ()> + Send + 'static>(
         mut self,
         work: impl Fn(u64) -> F + Send + Sync + 'static,
     ) -> Self {
         self.settings.program.feeds.add_work(work);
+        self
+    }
+
+    /// Runs the future that `work` returns while this node leads, and drops it when the node learns that its term has ended. The
+    /// [`Leader`] lets it read the state, and propose commands that cannot take effect in a later term.
+    ///
+    /// The task begins once this node has applied all records of earlier terms. A future that has ended runs again only in the next
+    /// term; after a panic, it runs again a second later. A leader that is paused or cut off may still run its task while the next
+    /// one does. Only its commands are fenced, so give [`Leader::term`] to any other system that it calls.
+    pub fn on_leader<F: Future<Output = ()> + Send + 'static>(
+        self,
+        work: impl Fn(Leader<S>) -> F + Send + Sync + 'static,
+    ) -> Self {
+        self.on_shard_leader(lovebird_feeds::FIRST, work)
+    }
+
+    /// Like [`NodeBuilder::on_leader`], with one task for each shard of `name` that this node leads. `G` is the type of their service.
+    pub fn on_shard_leader<G: Service, F: Future<Output = ()> + Send + 'static>(
+        mut self,
+        name: impl Into<String>,
+        work: impl Fn(Leader<G>) -> F + Send + Sync + 'static,
+    ) -> Self {
+        self.settings.program.feeds.add_leader_task(name.into(), move |turn| work(turn.leader()));
         self
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use lovebird_core::client::operator::Operator;
 use lovebird_core::format::identity::NodeId;
+use lovebird_core::node::Leader;
 use lovebird_core::service::Service;
 use lovebird_feeds::Feed;
 use lovebird_feeds::runner::Plan;
@@ -37,6 +38,30 @@ impl<S: Service> Cluster<S> {
         self.with_plan(move |id, plan| {
             let work = work.clone();
             plan.add_work(move |token| work(id, token));
+        })
+    }
+
+    /// Like [`NodeBuilder::on_leader`](crate::NodeBuilder::on_leader). `work` also gets the node's id.
+    #[must_use]
+    pub fn with_leader_task<F: Future<Output = ()> + Send + 'static>(
+        self,
+        work: impl Fn(NodeId, Leader<S>) -> F + Send + Sync + 'static,
+    ) -> Self {
+        self.with_shard_leader_task(lovebird_feeds::FIRST, work)
+    }
+
+    /// Like [`NodeBuilder::on_shard_leader`](crate::NodeBuilder::on_shard_leader). `work` also gets the node's id.
+    #[must_use]
+    pub fn with_shard_leader_task<G: Service, F: Future<Output = ()> + Send + 'static>(
+        self,
+        name: impl Into<String>,
+        work: impl Fn(NodeId, Leader<G>) -> F + Send + Sync + 'static,
+    ) -> Self {
+        let name = name.into();
+        let work = Arc::new(work);
+        self.with_plan(move |id, plan| {
+            let work = work.clone();
+            plan.add_leader_task(name.clone(), move |turn| work(id, turn.leader()));
         })
     }
 

@@ -6,6 +6,7 @@
 //! | continue to wait for a command after a timeout | [`Client::attempt`] |
 //! | pass on requests that may arrive twice, such as those of a web server | [`Client::propose_as`] |
 //! | read the state | [`Client::query`] |
+//! | read the state, and then follow its changes | [`Client::query_with_position`] |
 //! | read a past state | [`Client::query`] with [`Read::AsOf`](crate::ports::transport::Read::AsOf) |
 //! | follow the log | [`Client::subscribe`] |
 //! | follow the replies and events | [`Client::outputs`] |
@@ -72,6 +73,7 @@ use crate::client::subscription::reader::Reader;
 use crate::client::subscription::{Outputs, Subscription};
 use crate::error::{Cause, ProposeError};
 use crate::format::codec::{Bincode, Codec, Data};
+use crate::format::identity::GroupId;
 use crate::format::position::Position;
 use crate::format::reply::{Reply, replies};
 use crate::planted::{self, Bug};
@@ -93,7 +95,7 @@ pub(crate) use nodes::Nodes;
 pub use once::OnceKey;
 pub use options::ClientOptions;
 use outcomes::decode_reply;
-pub use outcomes::{Answered, Committed};
+pub use outcomes::{Answered, Committed, Positioned};
 use payload::Payload;
 pub(crate) use shared::Core;
 use ticket::Ticket;
@@ -234,6 +236,10 @@ impl<S: Service> Client<S> {
     /// same state, pass this index to [`crate::ports::transport::Read::AtLeast`].
     pub fn seen(&self) -> u64 {
         self.seen.as_ref().map_or(0, |seen| seen.get())
+    }
+
+    pub(crate) fn group_id(&self) -> GroupId {
+        self.core.nodes().group
     }
 
     fn observe(&self, index: u64) {

@@ -1,6 +1,7 @@
 //! The results of commands and queries.
 
 use crate::error::{Cause, ProposeError};
+use crate::format::position::Position;
 use crate::format::reply::first_reply;
 use crate::format::skip::SKIPPED_REPLY;
 use crate::service::Service;
@@ -22,6 +23,17 @@ pub struct Answered<A> {
     pub index: u64,
     /// The answer.
     pub answer: A,
+}
+
+/// An answer, and the position of the state that it shows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Positioned<A> {
+    /// The answer.
+    pub answer: A,
+    /// [`Client::outputs_after`](super::Client::outputs_after) and [`Client::subscribe_after`](super::Client::subscribe_after)
+    /// continue here, with the first record that the answer does not include.
+    pub position: Position,
 }
 
 /// Decodes the reply to one command.

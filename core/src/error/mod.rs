@@ -149,8 +149,13 @@ fn not_kept(index: u64, first: u64, elsewhere: &[(NodeId, u64)]) -> String {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SubscribeError {
     /// No reachable node holds the next record. Begin with the state instead: [`crate::client::subscription::Subscription::or_state`].
+    ///
+    /// For [outputs](crate::client::Client::outputs), a node also needs a snapshot from before the record, which `NodeBuilder::keep`
+    /// provides. To begin again, use [`Client::query_with_position`](crate::client::Client::query_with_position).
     #[error(
-        "no reachable node holds record {next} any more, the first record left is {first}: begin with the state instead"
+        "no reachable node holds record {next} any more, the first record left is {first}: begin with the state instead, \
+         or keep more history with `NodeBuilder::keep` (in a server, --history-hours). Without that, replies and events go back only to \
+         the newest snapshot, even if the log has older records"
     )]
     Purged {
         /// The log index of the next record of the subscription.
@@ -357,7 +362,7 @@ pub enum StartError {
     #[error(
         "node {peer} belongs to the cluster {theirs_name} ({theirs}), but this node belongs to {ours_name} ({ours}). Give all \
          nodes the same cluster name and the same initial members. Or, if that cluster was rescued without this node, start this \
-         node on an empty directory with --join, and add it"
+         node on an empty directory with --join (`NodeBuilder::join`), and add it"
     )]
     ForeignPeer {
         /// The peer.

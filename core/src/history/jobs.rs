@@ -13,7 +13,7 @@ use crate::ports::transport::{HistoryReply, Question, RecordText};
 use crate::replica::digests::Hasher;
 use crate::service::context::Context;
 use crate::service::events::{audited, first_bytes};
-use crate::service::machine::Capture;
+use crate::service::machine::{Capture, Machine};
 use crate::service::text::state_text;
 
 /// Runs one slice. Returns `None` if the job is not done.
@@ -61,6 +61,23 @@ fn as_of(explorer: &Explorer, query: &[u8]) -> HistoryReply {
     answered.map_or(HistoryReply::Panicked(index), HistoryReply::Answer)
 }
 
+/// Calls `look` with the state at `index`. As in [`as_of`], the state counts as not kept if `look` needs a forgotten time.
+pub(crate) fn look<T>(index: u64, look: impl FnOnce(&dyn Machine, &Context) -> T + Send + 'static) -> Job<T> {
+    let mut look = Some(look);
+    Box::new(move |explorer| {
+        if !explorer.seek(index, Visit::Look)? {
+            return Ok(None);
+        }
+        let replay = explorer.replay();
+        let has_guessed = Arc::new(AtomicBool::new(false));
+        let guess = || replay.context(&explorer.source).reporting_reads_of_time(has_guessed.clone());
+        let context = replay.context_of_record(&explorer.source).unwrap_or_else(guess);
+        let look = look.take().expect("the job ends when it has looked");
+        let seen = look(&*replay.machine, &context);
+        if has_guessed.load(Ordering::Relaxed) { Err(ReplayError::NotKept) } else { Ok(Some(seen)) }
+    })
+}
+
 /// Returns a batch with the answer. `None` if the service panics.
 fn answer(replay: &Replay, context: &Context, query: &[u8]) -> Option<Bytes> {
     let mut answers = BytesMut::new();
@@ -74,7 +91,7 @@ fn state(explorer: &Explorer, index: u64) -> Result<HistoryReply, ReplayError> {
     describe_state(index, replay.machine.capture_text(replay.context(&explorer.source).version()))
 }
 
-/// Turns the result of [`Machine::capture_text`](crate::service::machine::Machine::capture_text) into a reply.
+/// Turns the result of [`Machine::capture_text`] into a reply.
 pub(crate) fn describe_state(
     index: u64,
     captured: Result<Capture, String>,
@@ -124,14 +141,14 @@ fn digest(mut at: u64, last: u64) -> Job<HistoryReply> {
 }
 
 /// Returns a batch of outputs that begins with the record `next`, and the log index after it. The batch ends at about `bytes_max` bytes,
-/// or with the last applied record.
-pub(crate) fn outputs(mut next: u64, bytes_max: usize) -> Job<(Bytes, u64)> {
+/// with the record `last`, or with the last applied one.
+pub(crate) fn outputs(mut next: u64, last: u64, bytes_max: usize) -> Job<(Bytes, u64)> {
     let mut batch = BytesMut::new();
     Box::new(move |explorer| {
         if !explorer.seek(next - 1, Visit::PassThrough)? {
             return Ok(None);
         }
-        let last = explorer.source.past.last_index();
+        let last = last.min(explorer.source.past.last_index());
         while batch.is_empty() || (next <= last && batch.len() < bytes_max && !explorer.must_pause()) {
             match explorer.step(|output| output.push(&mut batch)) {
                 Ok(()) => next += 1,

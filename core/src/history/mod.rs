@@ -77,7 +77,7 @@ use explorer::Explorer;
 pub use keep::Keep;
 pub(crate) use keep::{KeepSettings, Keeper};
 pub use pool::ReplayLimits;
-pub(crate) use pool::{ReplayPool, Seat};
+pub(crate) use pool::{ReplayPool, Seat, WAIT_MAX};
 pub(crate) use replay::ReplayError;
 use replay::Source;
 pub use retention::Retention;

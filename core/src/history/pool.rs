@@ -19,7 +19,7 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// A job waits this long for a thread. Then its caller should ask another node. With a short wait, a burst of queries would leave a replay
 /// that is loading its snapshot, and start a new one on each node.
-const WAIT_MAX: Duration = Duration::from_secs(15);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Limits on the replays of one node, for all its groups together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -51,6 +51,8 @@ use crate::repair::Upkeep;
 use crate::replica::Replica;
 use crate::replica::guard::Obstacle;
 use crate::replica::stop::Stop;
+use crate::service::context::Context;
+use crate::service::machine::nanos_of;
 use crate::write::proposal::Proposal;
 pub(crate) use lifecycle::Lifecycle;
 pub use options::Options;
@@ -146,6 +148,14 @@ impl Instance {
             self.peers.cluster().key()
         };
         ClusterInfo { id: cluster, key, name: cluster_name, initial_members, model }
+    }
+
+    /// The position of the state that a query has seen with this context.
+    pub(crate) fn position_at(&self, context: &Context) -> Position {
+        let ClusterInfo { id, key, .. } = self.cluster_info();
+        // An entry without records may have moved the context's time on. Within an entry, that time is exact.
+        let time_ns = self.history.past.time_of(context.index()).unwrap_or_else(|| nanos_of(context.time()));
+        Position::new(log_identity(id, key, self.group), context.index(), time_ns)
     }
 
     /// Describes the log after the record `after`. Asks no other node.

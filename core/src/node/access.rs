@@ -22,7 +22,7 @@ use crate::monitoring::metrics::Metric;
 use crate::ports::extension::Backlog;
 use crate::ports::runtime::{Task, join_all};
 use crate::ports::tenants::Tenants;
-use crate::ports::transport::{Endpoint, Health, calls};
+use crate::ports::transport::{Endpoint, Health, TransportResult, calls};
 use crate::service::Service;
 use crate::service::on_disk::LocalStore;
 
@@ -242,6 +242,22 @@ impl NodeAccess {
         answers.await.into_iter().flatten().chain(url.get().map(|url| (self.id(), url.clone()))).collect()
     }
 
+    /// The handler for this node's own calls to its replica of a group.
+    pub(super) fn handler(&self, group: GroupId) -> TransportResult<Handler> {
+        let first = self.inner().handler.clone();
+        let handler = match self.further() {
+            Some(groups) => Router { first, groups }.handler(group)?,
+            None => first,
+        };
+        handler.serving()?;
+        handler.check_group(group)?;
+        Ok(handler)
+    }
+
+    pub(super) fn client_options(&self) -> ClientOptions {
+        self.inner().clients.options
+    }
+
     fn inner(&self) -> &Inner {
         (*self.inner).borrow()
     }
@@ -250,7 +266,7 @@ impl NodeAccess {
         self.inner().groups.as_ref()?.upgrade()
     }
 
-    fn instance(&self, group: GroupId) -> Option<Arc<Instance>> {
+    pub(super) fn instance(&self, group: GroupId) -> Option<Arc<Instance>> {
         let instance = match group {
             0 => self.inner().handler.instance.clone(),
             _ => self.further()?.replicas.servers_of(group).ok()?.instance.clone(),

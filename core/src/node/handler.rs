@@ -53,6 +53,8 @@ pub(super) struct Handler {
     pub(super) gateway: Arc<std::sync::OnceLock<(String, u16)>>,
     /// The URL of this node's HTTP server.
     pub(super) url: Arc<std::sync::OnceLock<String>>,
+    /// Set if the caller is a [leader's task](super::Leader).
+    pub(super) only_in_term: Option<u64>,
 }
 
 impl Handler {
@@ -73,6 +75,7 @@ impl Handler {
             groups: Weak::new(),
             gateway: Arc::default(),
             url: Arc::default(),
+            only_in_term: None,
         }
     }
 
@@ -335,6 +338,7 @@ impl Handler {
             .tenant_rules()
             .map(|rules| TenantStream::new(rules, &self.permissions.caller, open.group));
         let server = ProposeServer {
+            only_in_term: self.only_in_term,
             tenant: tenant.map(Mutex::new).map(Arc::new),
             queue,
             consensus,

@@ -24,6 +24,8 @@ mod calls;
 mod appends;
 mod history;
 mod permissions;
+mod local_state;
+mod leader;
 #[doc(hidden)]
 pub mod access;
 
@@ -33,6 +35,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 pub use crate::audit::Audit;
+use crate::client::operator::Operator;
 use crate::client::{Client, GroupClient, LazyGroups};
 use crate::error::{GroupsError, StartError, Stopped};
 use crate::format::identity::{GroupId, Identity, NodeId};
@@ -55,7 +58,11 @@ pub use crate::replica::guard::FailedRecords;
 use crate::service::{Erased, Service};
 pub use crate::{formation, groups};
 use access::{Extras, NodeAccess};
+pub use leader::Leader;
+#[doc(hidden)]
+pub use leader::Turn;
 use lifecycle::UntypedNode;
+pub use local_state::LocalState;
 
 /// The parts from which [`Node::open`] builds a node. Programs use `lovebird::NodeBuilder` instead. Tests and simulators create these parts
 /// themselves.
@@ -230,6 +237,22 @@ impl<S: Service> Node<S> {
     /// create a client from the addresses of those nodes ([`Client::over`]).
     pub fn client(&self) -> Client<S> {
         Client::of(self.inner.clients.first.clone())
+    }
+
+    /// Returns an operator that works through this node, without the network and without an operator's certificate. The node
+    /// passes changes on to the leader. No rules for callers apply, so check your own callers before you act for them.
+    ///
+    /// This node is the operator's only one. So [`Operator::statuses`] and the like have one answer, and
+    /// [`Operator::for_group`] works for the groups that this node holds.
+    pub fn operator(&self) -> Operator {
+        let address = self.inner.first.peers.own_address();
+        Operator::over(&*self.inner.clients.transport(address.clone(), self.endpoint()), [address])
+    }
+
+    /// Returns the node's connections, for [`Operator::leader`], [`Operator::repair`] and [`Operator::resume`]. With TLS, they show
+    /// the node's certificate, with which a node can repair and resume only its own replicas.
+    pub fn transport(&self) -> Arc<dyn Transport> {
+        self.inner.clients.transport(self.inner.first.peers.own_address(), self.endpoint())
     }
 
     /// Returns a client for the groups of `name`. `G` is the type of their state machine. The client uses this node's own replicas, and

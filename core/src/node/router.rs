@@ -35,7 +35,7 @@ pub(super) struct Router {
 
 impl Router {
     /// The handler of a group, for the caller of this connection. A deleted group is denied, because clients of all releases then give up.
-    fn handler(&self, group: GroupId) -> TransportResult<Handler> {
+    pub(super) fn handler(&self, group: GroupId) -> TransportResult<Handler> {
         match self.groups.local_directory().deleted_name_of(group) {
             Some(name) => Err(TransportError::Denied(deleted_reason(name))),
             None => self.hosted(group),

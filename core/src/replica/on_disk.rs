@@ -1,24 +1,20 @@
-//! What a replica does beside its thread if its state is [on disk](crate::service::on_disk): queries, syncs and images.
+//! What a replica does beside its thread if its state is [on disk](crate::service::on_disk): syncs and images.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use tokio::sync::oneshot;
 
 use super::pace::Paced;
 use super::{JobSize, Replica};
-use crate::error::Stopped;
 use crate::monitoring::metrics;
-use crate::ports::room::{Purpose, Room};
+use crate::ports::room::Purpose;
 use crate::ports::runtime::{self, Worker};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, write_sessions};
-use crate::service::allowance::Allowance;
-use crate::service::context::Context;
 use crate::service::on_disk::healing::Wanted;
-use crate::service::on_disk::live::{LiveStore, Unanswered, View};
+use crate::service::on_disk::live::{LiveStore, View};
 
 /// A store is synced this long after a commit. A restart applies again what was not synced.
 const SYNC_DELAY: Duration = Duration::from_secs(1);
@@ -26,74 +22,14 @@ const SYNC_DELAY: Duration = Duration::from_secs(1);
 /// The same during an export. Its view keeps the store from reusing pages, so far more of them wait for each sync.
 const SYNC_DELAY_IN_EXPORT: Duration = Duration::from_millis(100);
 
-/// Pause before a query tries again to open a view.
-const VIEW_PAUSE: Duration = Duration::from_millis(20);
-
 /// Under load, an image rests this many times as long as it works. That is less than a snapshot does, because a store grows while a view
 /// is open.
 const IMAGE_REST_FACTOR: u32 = 1;
-
-/// The memory that a store may allocate for one query.
-const QUERY_MEMORY_BYTES: u64 = 256 << 20;
-
-/// The temporary files of one query may take one part in this many of the spare room, because queries run side by side.
-const QUERY_DISK_SHARES: u64 = 8;
-
-/// Answers one query, like [`Machine::query`](crate::service::machine::Machine::query).
-pub(crate) type Ask<'a> = &'a mut dyn FnMut(&[u8], &mut BytesMut) -> Result<(), Unanswered>;
 
 impl Replica {
     /// `None` if the state is in memory.
     pub(crate) fn store(&self) -> Option<&Arc<LiveStore>> {
         self.store.as_ref()
-    }
-
-    /// Lets `job` ask queries of one state. It also gets the log index of that state. On disk, dropping the
-    /// future interrupts the queries.
-    pub(crate) async fn answer<T: Send + 'static>(
-        &self,
-        size: JobSize,
-        mut job: impl FnOnce(Ask<'_>, u64) -> T + Send + 'static,
-    ) -> Result<T, Stopped> {
-        let Some(store) = self.store() else {
-            return self
-                .with_state(size, |machine, context| {
-                    job(
-                        &mut |query, answers| {
-                            machine.query(context, query, answers).map_err(Unanswered::Failed)
-                        },
-                        context.index(),
-                    )
-                })
-                .await;
-        };
-        let awaited = InterruptOnDrop(Arc::default());
-        awaited.0.set_memory_bytes(QUERY_MEMORY_BYTES);
-        loop {
-            let allowance = awaited.0.clone();
-            let ((done, result), live, applied) =
-                (oneshot::channel(), store.clone(), self.applying.context());
-            store.setting().readers.worker().submit(move || {
-                let answered = match view_from(&live, applied) {
-                    Some((mut view, context)) => {
-                        allowance.set_disk_bytes(query_disk_bytes(&live.setting().room));
-                        let context = context.with_allowance(allowance);
-                        Ok(job(&mut |query, answers| view.query(&context, query, answers), context.index()))
-                    }
-                    None if live.damage().is_some() => Ok(job(&mut |_, _| Err(Unanswered::Damage), 0)),
-                    None => Err(job),
-                };
-                drop(done.send(answered));
-            });
-            let result = result.await;
-            // A query that has met damage goes to another node.
-            self.stop.get().map_or(Ok(()), Err)?;
-            match result.map_err(|_| Stopped::Shutdown)? {
-                Ok(answers) => return Ok(answers),
-                Err(unused) => job = unused,
-            }
-            runtime::sleep(VIEW_PAUSE).await;
-        }
     }
 
     /// Makes the replica's thread ask for an image in place of its damaged store, and wait for it.
@@ -204,19 +140,6 @@ impl Replica {
     }
 }
 
-/// A nearly full node has no spare room, but still serves reads. Its queries share a quarter of what is left.
-fn query_disk_bytes(room: &Room) -> u64 {
-    room.available_bytes().max(room.command_bytes() / 4) / QUERY_DISK_SHARES
-}
-
-struct InterruptOnDrop(Arc<Allowance>);
-
-impl Drop for InterruptOnDrop {
-    fn drop(&mut self) {
-        self.0.set_interrupted(true);
-    }
-}
-
 /// A group's part in the size of all stores of its node.
 struct StoreSize<'a>(&'a Replica, &'a LiveStore);
 
@@ -232,20 +155,6 @@ impl Drop for StoreSize<'_> {
     fn drop(&mut self) {
         self.set(0, 0);
     }
-}
-
-/// A view of the state that `applied` describes, or of a later one. There is none during a rebuild.
-fn view_from(store: &Arc<LiveStore>, applied: Context) -> Option<(View, Context)> {
-    let view = store
-        .view()
-        .inspect_err(|error| crate::throttled!(warn, %error, "queries wait, because the store gives no view"))
-        .ok()?;
-    let context = match (view.head.last.index, view.head.version).cmp(&(applied.index(), applied.version())) {
-        std::cmp::Ordering::Less => return None,
-        std::cmp::Ordering::Equal => applied,
-        std::cmp::Ordering::Greater => view.head.context(store.setting().origin),
-    };
-    Some((view, context))
 }
 
 fn in_memory() -> io::Error {

@@ -1,14 +1,18 @@
-//! Keeps the latest outputs of a replica, as long as a subscriber follows them. Older outputs come from a replay.
+//! Keeps the latest outputs of a replica while a subscriber follows them, and for a short time afterwards.
+//!
+//! A tap opens empty. One replay can *backfill* it with the outputs just before that moment. Older outputs need a replay of their own.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
 use super::lock;
 use crate::format::output::RawOutput;
+use crate::ports::runtime::{self, Instant};
 
 /// Size of the outputs that stay. The simulator keeps few, so that subscribers often change between the replica and a replay.
 const BYTES_MAX: usize = if cfg!(madsim) { 2 << 10 } else { 8 << 20 };
@@ -17,7 +21,16 @@ const BYTES_MAX: usize = if cfg!(madsim) { 2 << 10 } else { 8 << 20 };
 const NODE_BYTES_MAX: usize = 8 * BYTES_MAX;
 
 /// A batch is complete at this size.
-const BATCH_BYTES: usize = 32 << 10;
+pub(crate) const BATCH_BYTES: usize = 32 << 10;
+
+/// A tap stays open for this long after a subscriber has left. So one that reconnects or polls needs no replay.
+const LINGER_TIME: Duration = Duration::from_secs(30);
+
+/// The outputs of consecutive records, and their log indexes.
+pub(crate) type Batch = (RangeInclusive<u64>, Bytes);
+
+/// Whether a backfill has been tried. It is locked during the attempt.
+pub(crate) type Backfill = Arc<tokio::sync::Mutex<bool>>;
 
 /// The latest outputs.
 #[derive(Debug, Default)]
@@ -28,11 +41,14 @@ pub(crate) struct Tap {
 
 #[derive(Debug, Default)]
 struct Recent {
-    /// Batches of consecutive records, each with its log indexes.
-    batches: VecDeque<(RangeInclusive<u64>, Bytes)>,
+    /// In the order of the log. A snapshot or a backfill may leave a gap between two of them.
+    batches: VecDeque<Batch>,
     bytes: usize,
     /// The taps of the node, while this one is open.
     all: Option<Arc<Taps>>,
+    backfill: Backfill,
+    /// Set while a former subscriber keeps the tap open.
+    lingers_until: Option<Instant>,
 }
 
 impl Recent {
@@ -84,6 +100,7 @@ impl Tap {
     pub(super) fn clear(&self) {
         let mut recent = lock(&self.recent);
         (recent.batches, recent.bytes) = (VecDeque::new(), 0);
+        recent.backfill = Backfill::default();
     }
 
     /// Returns a writer for the outputs from the log index `first` on. `None` if nobody follows them.
@@ -118,8 +135,8 @@ impl TapWriter<'_> {
         if batch.is_empty() || self.tap.subscribers.load(Ordering::SeqCst) == 0 {
             return;
         }
-        // A snapshot leaves a gap.
-        if recent.batches.back().is_some_and(|(indexes, _)| indexes.end() + 1 != first) {
+        // A replica that has gone back applies records again.
+        if recent.batches.back().is_some_and(|(indexes, _)| *indexes.end() >= first) {
             (recent.batches, recent.bytes) = (VecDeque::new(), 0);
         }
         let bytes = batch.len();
@@ -149,7 +166,7 @@ impl OpenTap {
         let (mut parts, mut bytes, mut last) = (vec![first.clone()], first.len(), *indexes.end());
         for (indexes, batch) in batches {
             bytes += batch.len();
-            if bytes > bytes_max {
+            if bytes > bytes_max || *indexes.start() != last + 1 {
                 break;
             }
             parts.push(batch.clone());
@@ -157,6 +174,54 @@ impl OpenTap {
         }
         drop(recent);
         Some((parts.concat().into(), last + 1))
+    }
+
+    /// The log index of the oldest output.
+    pub(crate) fn first(&self) -> Option<u64> {
+        lock(&self.tap.recent).batches.front().map(|(indexes, _)| *indexes.start())
+    }
+
+    /// The room for older outputs. Half of the tap is left for those that the replica adds while subscribers catch up.
+    pub(crate) fn spare_bytes(&self) -> usize {
+        (BYTES_MAX / 2).saturating_sub(lock(&self.tap.recent).bytes)
+    }
+
+    pub(crate) fn backfill(&self) -> Backfill {
+        lock(&self.tap.recent).backfill.clone()
+    }
+
+    /// Adds older outputs, unless the tap was cleared since `backfill` began.
+    pub(crate) fn prepend(&self, backfill: &Backfill, batches: VecDeque<Batch>) {
+        let mut recent = lock(&self.tap.recent);
+        if !Arc::ptr_eq(backfill, &recent.backfill) {
+            return;
+        }
+        let mut added = 0;
+        for (indexes, batch) in batches.into_iter().rev() {
+            if recent.batches.front().is_none_or(|(first, _)| indexes.end() < first.start()) {
+                added += batch.len();
+                recent.batches.push_front((indexes, batch));
+            }
+        }
+        recent.bytes += added;
+        recent.trim(BYTES_MAX);
+        drop(recent);
+        self.all.add(added);
+    }
+
+    /// Keeps the tap open for [`LINGER_TIME`]. If another caller does so already, extends that one's time and returns.
+    pub(crate) async fn linger(self) {
+        let mut until = Instant::now() + LINGER_TIME;
+        if lock(&self.tap.recent).lingers_until.replace(until).is_some() {
+            return;
+        }
+        loop {
+            runtime::sleep(Instant::now().until(until)).await;
+            match lock(&self.tap.recent).lingers_until {
+                Some(later) if later > until => until = later,
+                ref mut ended => return *ended = None,
+            }
+        }
     }
 }
 

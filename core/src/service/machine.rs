@@ -374,7 +374,7 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
 }
 
 /// Nanoseconds since the Unix epoch.
-pub(super) fn nanos_of(time: SystemTime) -> u64 {
+pub(crate) fn nanos_of(time: SystemTime) -> u64 {
     u64::try_from(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos())
         .unwrap_or(u64::MAX)
 }

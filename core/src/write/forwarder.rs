@@ -113,7 +113,7 @@ impl Forwarder {
                 },
                 () = queue.wait(), if free => {
                     runtime::yield_now().await;
-                    if let Some(batch) = Batch::take(&queue) {
+                    if let Some(batch) = Batch::take(&queue, None) {
                         self.send(batch);
                     }
                 }
@@ -234,6 +234,7 @@ mod tests {
         push_record(&mut batch, Number::NONE, b"command");
         let (replies, outcomes) = mpsc::unbounded_channel();
         queue.push(Proposal {
+            only_in_term: None,
             kind: ProposalKind::Commands,
             batch: batch.freeze(),
             count: 1,

@@ -23,6 +23,8 @@ use crate::ports::transport::{Outcome, ProposalKind, ProposeReply};
 /// Size at which a batch is full, in bytes. A proposal that is larger than this size forms a batch of its own.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
+pub(crate) const TERM_ENDED: &str = "the term of this leader's task has ended";
+
 /// Records that one sender sent together.
 #[derive(Debug)]
 pub(crate) struct Proposal {
@@ -31,6 +33,8 @@ pub(crate) struct Proposal {
     pub(crate) count: u32,
     pub(crate) codec: u8,
     pub(crate) deadline: Instant,
+    /// Set for the records of a leader's task. They enter the log only while this node leads in this term.
+    pub(crate) only_in_term: Option<u64>,
     pub(crate) sender: Sender,
 }
 
@@ -176,8 +180,17 @@ pub(crate) struct Batch {
 
 impl Batch {
     /// Takes queued proposals, up to a full batch. Returns `None` if the queue is empty.
-    pub(crate) fn take(queue: &Queue<Proposal>) -> Option<Batch> {
-        let proposals = queue.take(BATCH_BYTES_MAX, usize::MAX);
+    ///
+    /// `term` is that of the entry which the batch becomes, or `None` if the batch is forwarded.
+    pub(crate) fn take(queue: &Queue<Proposal>, term: Option<u64>) -> Option<Batch> {
+        let mut proposals = queue.take(BATCH_BYTES_MAX, usize::MAX);
+
+        // This refusal is not final, because it says nothing about an earlier attempt. A later leader may still commit that.
+        let is_outdated = |it: &mut Proposal| it.only_in_term.is_some() && it.only_in_term != term;
+        for outdated in proposals.extract_if(.., is_outdated) {
+            outdated.finish(not_committed(TERM_ENDED));
+        }
+
         let first = proposals.first()?;
         let (codec, kind) = (first.codec, first.kind);
         let count = proposals.iter().map(|p| p.count).sum();
@@ -232,6 +245,7 @@ mod tests {
         push_record(&mut batch, Number::NONE, payload);
         let (replies, outcomes) = mpsc::unbounded_channel();
         let proposal = Proposal {
+            only_in_term: None,
             kind: ProposalKind::Commands,
             batch: batch.freeze(),
             count: 1,
@@ -253,9 +267,9 @@ mod tests {
         let (b, at_b) = proposal(b"bb", MINUTE);
         queue.push(a);
         queue.push(b);
-        let batch = Batch::take(&queue).unwrap();
+        let batch = Batch::take(&queue, None).unwrap();
         assert_eq!(batch.count, 2);
-        assert!(Batch::take(&queue).is_none());
+        assert!(Batch::take(&queue, None).is_none());
         let mut replies = BytesMut::new();
         push_reply(&mut replies, Ok(b"first"));
         push_reply(&mut replies, Ok(b"second"));
@@ -280,7 +294,7 @@ mod tests {
         let gone = Part { count: 1, outcome: Outcome::ReplyGone { index: 3 } };
         let new =
             Part { count: 2, outcome: Outcome::Committed { first_index: 9, replies: replies.freeze() } };
-        Batch::take(&queue).unwrap().finish(Outcome::Parts(vec![gone.clone(), new]));
+        Batch::take(&queue, None).unwrap().finish(Outcome::Parts(vec![gone.clone(), new]));
         let Some(Outcome::Parts(parts)) = outcome(at_a) else { panic!("not in parts") };
         assert_eq!(parts[0], gone);
         assert!(matches!(parts[1], Part { count: 1, outcome: Outcome::Committed { first_index: 9, .. } }));
@@ -295,8 +309,8 @@ mod tests {
         let (mut opening, _at_opening) = proposal(b"o", MINUTE);
         opening.kind = ProposalKind::Openings;
         queue.push(opening);
-        assert_eq!(Batch::take(&queue).unwrap().kind, ProposalKind::Commands);
-        assert_eq!(Batch::take(&queue).unwrap().kind, ProposalKind::Openings);
+        assert_eq!(Batch::take(&queue, None).unwrap().kind, ProposalKind::Commands);
+        assert_eq!(Batch::take(&queue, None).unwrap().kind, ProposalKind::Openings);
     }
 
     #[test]
@@ -304,7 +318,7 @@ mod tests {
         let queue = Queue::default();
         let (a, at_a) = proposal(b"a", Duration::ZERO);
         queue.push(a);
-        assert!(Batch::take(&queue).is_none());
+        assert!(Batch::take(&queue, None).is_none());
         assert!(matches!(outcome(at_a), Some(Outcome::NotCommitted { .. })));
         let (b, at_b) = proposal(b"b", Duration::ZERO);
         queue.push(b);
@@ -317,7 +331,7 @@ mod tests {
         let queue = Queue::default();
         let (a, at_a) = proposal(b"a", MINUTE);
         queue.push(a);
-        drop(Batch::take(&queue));
+        drop(Batch::take(&queue, None));
         assert!(matches!(outcome(at_a), Some(Outcome::Unknown { .. })));
     }
 

@@ -34,6 +34,8 @@ pub(crate) struct ProposeServer {
     pub(crate) telemetry: Arc<Telemetry>,
     /// Set if the caller has sessions and keys of its own.
     pub(crate) tenant: Option<Arc<Mutex<TenantStream>>>,
+    /// Set if the caller is a leader's task.
+    pub(crate) only_in_term: Option<u64>,
 }
 
 impl ProposeServer {
@@ -136,6 +138,7 @@ impl ProposeServer {
             batch: request.batch,
             count: request.count,
             codec: request.codec,
+            only_in_term: self.only_in_term,
             deadline: now + capped_timeout(request.timeout_ms),
             sender: Sender::new(request.id, replies.clone()).holding(held, unread.clone(), commands),
         });

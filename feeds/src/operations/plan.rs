@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use lovebird_core::format::directory::FEEDS_NAME;
+use lovebird_core::node::Turn;
 use lovebird_core::service::state_machine::StateMachine;
 
 use crate::Feed;
 use crate::delivery::beginnings::BEGINNINGS_NAME;
 use crate::delivery::board::Board;
-use crate::delivery::on_one_node::{OnOneNode, Work};
+use crate::delivery::on_one_node::{LeaderTask, OnOneNode};
 use crate::delivery::place::Place;
 use crate::delivery::runner::Plugin;
 use crate::streams::jobs::JobVersion;
@@ -25,7 +26,7 @@ use crate::streams::sources::{SOURCES_NAME, SourceFeed};
 #[derive(Clone, Default)]
 pub struct Plan {
     pub(crate) feeds: Vec<Arc<Feed>>,
-    works: Vec<Work>,
+    pub(super) tasks: OnOneNode,
     pub(crate) sources: Vec<SourceFeed>,
     pub(crate) jobs: Vec<Arc<Declared>>,
     pub(super) allows_others: bool,
@@ -62,7 +63,16 @@ impl Plan {
         &mut self,
         work: impl Fn(u64) -> F + Send + Sync + 'static,
     ) {
-        self.works.push(Arc::new(move |token| work(token).boxed()));
+        self.tasks.works.push(Arc::new(move |token| work(token).boxed()));
+    }
+
+    /// Adds a task that the leader of each group of `name` runs.
+    pub fn add_leader_task<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        name: String,
+        work: impl Fn(&Turn) -> F + Send + Sync + 'static,
+    ) {
+        self.tasks.leader_tasks.push(LeaderTask { name, work: Arc::new(move |turn| work(turn).boxed()) });
     }
 
     /// Prepares the node for the feeds and links of other processes.
@@ -105,7 +115,7 @@ impl Plan {
         let jobs = Arc::new(Jobs::new(self.jobs.clone()));
         let sources = Sources { declared: self.sources.clone(), has_staging: self.has_staging };
         let plugins: Vec<Arc<dyn Plugin>> =
-            vec![jobs.clone(), Arc::new(OnOneNode(self.works.clone())), Arc::new(sources)];
+            vec![jobs.clone(), Arc::new(self.tasks.clone()), Arc::new(sources)];
         (Arc::new(Board::new(plugins)), jobs)
     }
 }

@@ -40,6 +40,8 @@ pub(super) enum InvalidPlan {
         "the feed {feed} uses {groups:?}, but the node has no such groups: correct the name, or use `feeds::FIRST` for the first state machine"
     )]
     UnknownGroups { feed: String, groups: String },
+    #[error("`on_shard_leader` names {0:?}, but the node has no such groups: correct the name")]
+    TaskWithoutGroups(String),
     #[error("the feed {feed} reads group {only}, but the groups of its source are 0 to {last}")]
     NoSuchGroup { feed: String, only: u32, last: u32 },
     #[error("the feeds have no address of a node: give at least one")]
@@ -98,6 +100,9 @@ impl Plan {
         // Operators can create further names.
         let is_open = self.allows_others || definitions.iter().any(|definition| definition.count == 0);
         let is_unknown = |name: &str| !is_open && count_of(name).is_none();
+        if let Some(task) = self.tasks.leader_tasks.iter().find(|task| is_unknown(&task.name)) {
+            return Err(InvalidPlan::TaskWithoutGroups(task.name.clone()));
+        }
         for source in &self.sources {
             let name = source.name.clone();
             let target = source.target_name().to_owned();

@@ -5,6 +5,7 @@ mod delivery;
 mod failures;
 mod holds;
 mod lag;
+mod leader_tasks;
 mod one_node;
 mod orders;
 mod readers;

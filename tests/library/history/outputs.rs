@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use lovebird::{Outputs, SubscribeError};
+use lovebird::{Options, Outputs, Read, SubscribeError};
 use lovebird_tests::in_memory::{ALL, LONG, until};
 use tokio::time::Instant;
 
@@ -182,4 +182,74 @@ async fn more_subscribers_than_replays_catch_up_without_starting_over_for_each_b
     futures_util::future::join_all((0..4).map(follow)).await;
     let replayed = probes.replayed.load(Ordering::SeqCst);
     assert!(replayed <= 3 * 4 * RECORDS, "{replayed}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_hundred_subscribers_resume_with_one_replay() {
+    const RECORDS: u64 = 5000;
+    let (cluster, probes) = start(1, keeping(None)).await;
+    cluster.client().propose_all(&Vec::from_iter((1..=RECORDS).map(Command::Mix))).await.unwrap();
+    let resume = async |number: u64| {
+        let from = RECORDS - 5 * number;
+        expect(&mut cluster.client_at(&format!("reader {number}"), &[1]).outputs(from), from..=from + 10)
+            .await
+    };
+    let writer = cluster.client();
+    tokio::join!(
+        futures_util::future::join_all((0..190).map(resume)),
+        write(&writer, RECORDS + 1..=RECORDS + 100)
+    );
+    // Each of these comes when all others have left.
+    for number in 190..200 {
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        resume(number).await;
+    }
+    let replayed = probes.replayed.swap(0, Ordering::SeqCst);
+    assert!((RECORDS..=RECORDS + 100).contains(&replayed), "{replayed}");
+
+    // Without subscribers, the node keeps no outputs.
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    resume(0).await;
+    assert!(probes.replayed.load(Ordering::SeqCst) > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_continues_a_list_on_any_node() {
+    let (cluster, _) = start(3, keeping(None)).await;
+    let client = cluster.client();
+    let empty = client.query_with_position((), Read::Linearizable).await.unwrap();
+    write(&client, 1..=20).await;
+    let listed = client.query_with_position((), Read::Linearizable).await.unwrap();
+    assert_eq!(listed.answer, state_at(20));
+    assert_eq!(cluster.node(2).read(Read::Linearizable, |_, _| ()).await.unwrap().position, listed.position);
+    write(&client, 21..=30).await;
+
+    let mut from_empty = client.outputs_after(empty.position);
+    expect(&mut from_empty, 1..=20).await;
+    assert_eq!(from_empty.position(), Some(listed.position));
+    for id in ALL {
+        expect(&mut cluster.node(id).client().outputs_after(listed.position), 21..=30).await;
+    }
+
+    let (other, _) = start(3, keeping(None)).await;
+    write(&other.client(), 1..=10).await;
+    let error = other.client().outputs_after::<u64>(listed.position).next().await.unwrap_err();
+    assert!(matches!(error, SubscribeError::OtherCluster { .. }), "{error:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_from_just_before_a_snapshot_is_told_to_keep_history_and_then_works() {
+    for keep in [None, Some(EVERYTHING)] {
+        let (cluster, _) = start(1, Options { keep_records: 30, ..keeping(keep) }).await;
+        write(&cluster.client(), 1..=100).await;
+        snapshot(&cluster, &[1], 100).await;
+        let mut outputs = cluster.client().outputs(99);
+        if keep.is_some() {
+            expect(&mut outputs, 99..=100).await;
+        } else {
+            until("the node has purged its log", || (first(&cluster, 1) == 100).then_some(())).await;
+            let error = outputs.next().await.unwrap_err().to_string();
+            assert!(error.contains("`NodeBuilder::keep`") && error.contains("--history-hours"), "{error}");
+        }
+    }
 }

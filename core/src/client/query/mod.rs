@@ -3,6 +3,7 @@
 //! One task sends all queries of a client and watches their deadlines ([`sender`]). So only the query of a
 //! monotonic handle needs a timer of its own.
 
+mod positioned;
 pub(super) mod sender;
 
 use std::sync::Arc;
@@ -45,17 +46,19 @@ impl<S: Service> Client<S> {
         let deadline = Instant::now() + self.timeout;
         let encoding = self.encoding_of::<S>().await;
         let query = Values::<S>::encode(Values::<S>::fitting(encoding, &query), &query).map_err(disagree)?;
-        let (index, answer) = match self.seen.as_deref().filter(|_| !matches!(read, Read::AsOf(_))) {
-            Some(seen) => self.core.ask_monotonic(query, read, seen, deadline, self.timeout).await?,
-            None => self.core.ask(query, read, 0, deadline, self.timeout).await?,
-        };
-        // A monotonic handle follows only the present state.
-        if !matches!(read, Read::AsOf(_)) {
-            self.observe(index);
-        }
-
+        let (index, answer) = self.ask(query, read, deadline).await?;
         let answer = Values::<S>::decode_response(&answer).map_err(disagree)?;
         Ok(Answered { index, answer })
+    }
+
+    async fn ask(&self, query: Vec<u8>, read: Read, deadline: Instant) -> Result<(u64, Bytes), QueryError> {
+        // A monotonic handle follows only the present state.
+        let Some(seen) = self.seen.as_deref().filter(|_| !matches!(read, Read::AsOf(_))) else {
+            return self.core.ask(query, read, 0, deadline, self.timeout).await;
+        };
+        let (index, answer) = self.core.ask_monotonic(query, read, seen, deadline, self.timeout).await?;
+        self.observe(index);
+        Ok((index, answer))
     }
 }
 

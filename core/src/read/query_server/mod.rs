@@ -19,6 +19,7 @@
 //! Waiting queries and unread answers use memory of the client's [`Account`]. If the account has too little memory left, the node refuses
 //! new queries, and the client sends them again later.
 
+pub(crate) mod by_reference;
 mod waiting;
 
 use std::collections::BTreeSet;
@@ -45,8 +46,9 @@ use crate::ports::transport::{
 };
 use crate::read::read_index::ReadRounds;
 use crate::replica::stop::Stop;
-use crate::replica::{Ask, JobSize, Replica};
+use crate::replica::{Ask, JobSize, Readable, Replica};
 use crate::service::allowance::Allowance;
+use crate::service::context::Context;
 use crate::service::on_disk::live::Unanswered;
 use waiting::{Part, PendingParts, parts};
 
@@ -358,11 +360,12 @@ impl Message {
             let job_parts = parts.clone();
             let answering = async move {
                 let permit = self.server.jobs.clone().acquire_owned().await;
-                let job = move |ask: Ask<'_>, index| {
+                let job = move |mut state: Readable<'_>, context: &Context| {
                     let _permit = permit;
-                    answer_queries(ask, index, &job_parts, cursor)
+                    let ask: Ask<'_> = &mut |query, answers| state.query(context, query, answers);
+                    answer_queries(ask, context.index(), &job_parts, cursor)
                 };
-                self.server.replica.answer(size, job).await.map_err(|stopped| (stopped.summary(), false))
+                self.server.replica.read(size, job).await.map_err(|stopped| (stopped.summary(), false))
             };
             let Part { deadline, is_cut_short, .. } = parts[cursor.part];
             let result = match self.server.replica.store() {

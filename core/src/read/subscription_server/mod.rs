@@ -18,6 +18,7 @@
 //! account has little memory left, the node sends smaller messages, or waits. If a subscriber reads nothing for the time [`STALL_TIMEOUT`],
 //! the node ends the subscription. The subscriber can then subscribe again, and continue after its last record.
 
+mod backfill;
 mod outputs;
 mod relay;
 
@@ -135,10 +136,20 @@ pub(crate) fn serve(
     let feed = Feed { source, content, next: request.from, entry: None, is_pinned, subscriber };
     runtime::spawn(async move {
         let replies = feed.subscriber.replies.clone();
-        let served = async {
-            if let Err(End::Failed(error)) = feed.run(request.if_purged).await {
+        let served = async move {
+            let tap =
+                request.with_outputs.then(|| feed.source.history.node.taps.open(feed.source.replica.tap()));
+            let ended = match &tap {
+                Some(tap) => feed.run_outputs(tap, request.if_purged).await,
+                None => feed.run(request.if_purged).await,
+            };
+            if let Err(End::Failed(error)) = ended {
                 // An error means that the subscriber has disconnected, or that it reads nothing.
                 let _ = runtime::timeout(STALL_TIMEOUT, replies.send((Err(error), None))).await;
+            }
+            // A client may come back soon. The wait is a task of its own, so that it outlasts a suspension of the replica.
+            if let Some(tap) = tap.filter(|_| !is_pinned) {
+                runtime::spawn(tap.linger());
             }
         };
         tokio::select! {
@@ -257,9 +268,6 @@ impl Feed {
     }
 
     async fn run(mut self, if_purged: IfPurged) -> Result<(), End> {
-        if self.content == Content::Outputs {
-            return self.run_outputs(if_purged).await;
-        }
         loop {
             let first = self.first();
             if self.next < first {

@@ -25,9 +25,7 @@ const TENURE_MIN: Duration = Duration::from_millis(500);
 const BLOCKED_MAX: Duration = Duration::from_secs(1);
 
 impl Feed {
-    pub(super) async fn run_outputs(mut self, if_purged: IfPurged) -> Result<(), End> {
-        let source = self.source.clone();
-        let tap = source.history.node.taps.open(source.replica.tap());
+    pub(super) async fn run_outputs(mut self, tap: &OpenTap, if_purged: IfPurged) -> Result<(), End> {
         loop {
             self.wait_for_record().await?;
             let room = self.subscriber.reserve(MESSAGE_BYTES_MAX).await?.bytes();
@@ -37,7 +35,14 @@ impl Feed {
             } else if self.next < self.first() {
                 self.fill_gap(self.first(), if_purged).await?;
             } else {
-                match self.send_replayed(&tap, room).await? {
+                let backfill = self.source.backfill(tap, &self.subscriber.account, self.next);
+                let replayed = match self.subscriber.wait(backfill).await? {
+                    Ok(()) if tap.read(self.next, 0).is_some() => continue,
+                    Err(ReplayError::Busy) => Err(ReplayError::Busy),
+                    // The backfill may have failed at a record that this subscriber does not need.
+                    _ => self.send_replayed(tap, room).await?,
+                };
+                match replayed {
                     Ok(()) => {}
                     Err(ReplayError::NotKept | ReplayError::Interrupted) => {
                         runtime::sleep(RETRY_INTERVAL).await
@@ -64,7 +69,7 @@ impl Feed {
             self.subscriber.wait(source.history.replay_outputs(&account, self.next - 1)).await?;
         let (begun, mut tenure) = (Instant::now(), None);
         loop {
-            let replaying = async { entered?.run(jobs::outputs(self.next, room), |_| {}).await };
+            let replaying = async { entered?.run(jobs::outputs(self.next, u64::MAX, room), |_| {}).await };
             let ((batch, next), seat) = match self.subscriber.wait(replaying).await? {
                 Ok(replayed) => replayed,
                 Err(error) => return Ok(Err(error)),

@@ -1,6 +1,8 @@
 //! The store of one replica. The replica's thread writes to it, and other threads read, sync and export it. Most methods wait for the disk.
 
+use std::any::Any;
 use std::io::{self, Read, Write};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
@@ -355,16 +357,38 @@ impl View {
         query: &[u8],
         answers: &mut BytesMut,
     ) -> Result<(), Unanswered> {
-        let is_interrupted = || context.allowance().is_some_and(|allowance| allowance.is_interrupted());
-        if is_interrupted() {
-            return Err(Unanswered::Interrupted);
-        }
         #[cfg(madsim)]
         if let Some(observer) = self.live.observer.get() {
             observer.on_query(context, query);
         }
         let start = answers.len();
-        let reason = match contain(|| self.inner.query(context, query, answers)) {
+        self.guarded(context, |view| view.query(context, query, answers))
+            .inspect_err(|_| answers.truncate(start))
+    }
+
+    /// Calls `look` with the [`Store::View`](super::Store::View), under the same limits as a query.
+    pub(crate) fn look(&mut self, context: &Context, look: impl FnOnce(&dyn Any)) -> Result<(), Unanswered> {
+        self.guarded(context, |view| {
+            view.begin_query(context)?;
+            let looked = catch_unwind(AssertUnwindSafe(|| look(view.typed())));
+            // The store knows of damage even if `look` has ignored it.
+            view.end_query()?;
+            looked.unwrap_or_else(|panic| resume_unwind(panic));
+            Ok(())
+        })
+    }
+
+    /// Runs the user's code on the view, and tells its failures from those of the store.
+    fn guarded(
+        &mut self,
+        context: &Context,
+        read: impl FnOnce(&mut dyn AnyView) -> Result<(), Failure>,
+    ) -> Result<(), Unanswered> {
+        let is_interrupted = || context.allowance().is_some_and(|allowance| allowance.is_interrupted());
+        if is_interrupted() {
+            return Err(Unanswered::Interrupted);
+        }
+        let reason = match contain(|| read(&mut *self.inner)) {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(Failure::Undecodable(error))) => Unanswered::Failed(error.to_string()),
             Ok(Err(Failure::Service(text))) => Unanswered::Failed(text),
@@ -380,7 +404,6 @@ impl View {
                 Unanswered::Failed(panic)
             }
         };
-        answers.truncate(start);
         Err(reason)
     }
 

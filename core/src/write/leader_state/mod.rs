@@ -411,6 +411,7 @@ mod tests {
         }
         let queue = Queue::default();
         queue.push(Proposal {
+            only_in_term: None,
             kind: ProposalKind::Commands,
             batch: records.freeze(),
             count: numbers.len() as u32,
@@ -418,7 +419,7 @@ mod tests {
             deadline: Instant::now() + Duration::from_secs(60),
             sender: Sender::new(1, tokio::sync::mpsc::unbounded_channel().0),
         });
-        Batch::take(&queue).unwrap()
+        Batch::take(&queue, None).unwrap()
     }
 
     fn state(sessions: Sessions) -> LeaderState {

@@ -164,7 +164,7 @@ impl Leader<'_> {
         self.proposer.queue.gather().await;
         // A backup may stop all logs for a moment, to find their ends at one instant.
         self.wait_for_cut().await?;
-        let Some(batch) = Batch::take(&self.proposer.queue) else { return Ok(()) };
+        let Some(batch) = Batch::take(&self.proposer.queue, Some(self.term)) else { return Ok(()) };
         // The entry needs room on this disk, and on those of a majority.
         match self.proposer.room_for(batch.kind, batch.batch.len()).await {
             Verdict::Propose => {}

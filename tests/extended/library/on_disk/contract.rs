@@ -178,3 +178,22 @@ async fn the_audit_finds_a_wrong_row_and_a_repair_replaces_the_store() {
     restart_all(&mut cluster).await;
     assert_eq!(sales(&cluster.node(3).client()).await, Vec::from_iter(0..60));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_program_reads_a_view_and_watches_from_there() {
+    let cluster = tills(1, &Till::default()).started().await;
+    let client = cluster.client();
+    sell(&client, 0..3).await;
+    let node = cluster.node(1).clone().retyped::<lovebird::OnDisk<Till>>();
+    let ask = |read, sql: &'static str| {
+        node.read(read, |view, _| view.query_row(sql, [], |row| row.get::<_, u32>(0)).unwrap())
+    };
+
+    let error = ask(Read::Lease, "DELETE FROM sales RETURNING id").await.unwrap_err();
+    assert!(matches!(error, QueryError::Panicked { index: 3 }), "{error:?}");
+    assert!(!ask(Read::AsOf(2), "SELECT 1").await.unwrap_err().is_retryable());
+    let listed = ask(Read::Linearizable, "SELECT count(*) FROM sales").await.unwrap();
+    assert_eq!(listed.answer, 3);
+    sell(&client, 3..5).await;
+    assert_eq!(client.outputs_after::<u64>(listed.position).next().await.unwrap().events, [3]);
+}

@@ -1,0 +1,169 @@
+//! The handle of a task that runs while this node leads a group.
+//!
+//! Each term gets a client of its own, with its own session. The node marks that client's proposals with the term, and takes them from
+//! its queue only for an entry of that term. When the term ends, the client closes. So it reports its open commands by the rules of any
+//! client, and the node's other clients notice nothing.
+
+use std::any::Any;
+use std::fmt;
+
+use futures_util::future::BoxFuture;
+
+use super::LocalState;
+use super::access::NodeAccess;
+use super::clients::local_client;
+use super::handler::Handler;
+use crate::client::{Client, Committed, Core, Positioned};
+use crate::error::{Cause, ProposeError, QueryError};
+use crate::format::identity::GroupId;
+use crate::ports::runtime;
+use crate::ports::transport::{Read, Role};
+use crate::service::context::Context;
+use crate::service::{HasState, NoService, Service};
+use crate::write::proposal::TERM_ENDED;
+
+/// Lets a leader's task read the state and propose *fenced* commands. `NodeBuilder::on_leader` passes it to the task. Cheap to clone.
+///
+/// A fenced command is never forwarded, and enters the log only in the [term](Leader::term) of its task. So if it takes effect at all,
+/// the next leader's task sees it from its first read on. An ordinary client's command may instead take effect under any later leader.
+///
+/// The fence does not stop other clients: their commands may come between a read and the command that was planned from it.
+pub struct Leader<S> {
+    term: u64,
+    shard: u32,
+    state: LocalState<S>,
+    client: Client<S>,
+}
+
+impl<S> Clone for Leader<S> {
+    fn clone(&self) -> Self {
+        Leader { state: self.state.clone(), client: self.client.clone(), ..*self }
+    }
+}
+
+impl<S> fmt::Debug for Leader<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Leader").field("term", &self.term).field("shard", &self.shard).finish_non_exhaustive()
+    }
+}
+
+impl<S: Service> Leader<S> {
+    /// The term in which this node leads. A later leader of the same group has a larger one, so other systems can use it as a fencing token.
+    pub fn term(&self) -> u64 {
+        self.term
+    }
+
+    /// The number of the shard, from 0. It is 0 for a service without shards.
+    pub fn shard(&self) -> u32 {
+        self.shard
+    }
+
+    /// Like [`Node::read`](super::Node::read). Even [`Read::Stale`] sees all records of earlier terms, and each command that this task
+    /// has awaited.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        read: Read,
+        look: impl FnOnce(&S::State, &Context) -> T + Send + 'static,
+    ) -> Result<Positioned<T>, QueryError>
+    where
+        S: HasState,
+    {
+        self.state.read(read, look).await
+    }
+
+    /// Proposes a fenced command. Once it is sent, the call waits until its outcome is known or the term ends, without a timeout. So a task
+    /// never plans again while its last plan may still take effect.
+    ///
+    /// # Errors
+    /// The errors of [`Client::propose`]. After the end of the term, their cause is [`Cause::Closed`]. A command that was in flight then
+    /// is [`ProposeError::Unknown`]: the next leader may have it in its log.
+    pub async fn propose(&self, proposal: S::Proposal) -> Result<Committed<S::Reply>, ProposeError> {
+        let mut attempt = self.client.attempt(proposal)?;
+        loop {
+            match attempt.outcome().await {
+                Err(ProposeError::Unknown { cause: Cause::Temporary, .. }) => {}
+                known => return known,
+            }
+        }
+    }
+
+    /// A client whose commands are all fenced, for batches, keys or subscriptions. It has the usual timeout, and ends with the term.
+    pub fn client(&self) -> &Client<S> {
+        &self.client
+    }
+
+    /// Like [`Leader::read`], for the simulator, which does not know the type of the state.
+    #[doc(hidden)]
+    pub async fn read_any<T: Send + 'static>(
+        &self,
+        read: Read,
+        look: impl FnOnce(&dyn Any, &Context) -> T + Send + 'static,
+    ) -> Result<Positioned<T>, QueryError> {
+        self.state.read_any(read, look).await
+    }
+}
+
+/// One term of a leader's task. Dropping it closes the task's client.
+pub struct Turn {
+    node: NodeAccess,
+    group: GroupId,
+    shard: u32,
+    term: u64,
+    core: Core,
+}
+
+impl Turn {
+    /// The handle for the task.
+    pub fn leader<S: Service>(&self) -> Leader<S> {
+        let state = LocalState::of(self.node.clone(), self.group);
+        Leader { term: self.term, shard: self.shard, state, client: Client::of(self.core.clone()) }
+    }
+
+    /// The node, whose own clients have no fence.
+    pub fn node(&self) -> &NodeAccess {
+        &self.node
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.core.close(TERM_ENDED);
+    }
+}
+
+impl fmt::Debug for Turn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.leader::<NoService>().fmt(f)
+    }
+}
+
+impl NodeAccess {
+    /// The term in which this node believes to lead a group. A cluster that a reshape has replaced has no such term.
+    pub fn term_as_leader(&self, group: GroupId) -> Option<u64> {
+        let instance = self.instance(group)?;
+        let leadership = instance.consensus.leadership();
+        (leadership.role == Role::Leader && instance.replica.reason_not_to_read().is_none())
+            .then_some(leadership.term)
+    }
+
+    /// Waits until the replica has applied all that earlier tasks can have proposed. `None` if that takes too long, or if the term has ended.
+    pub fn begin_turn(&self, group: GroupId, shard: u32, term: u64) -> BoxFuture<'_, Option<Turn>> {
+        Box::pin(async move {
+            let handler = Handler { only_in_term: Some(term), ..self.handler(group).ok()? };
+            let options = self.client_options();
+            let instance = handler.instance.clone();
+
+            // A read index covers the earlier terms. But a leader that has restarted may also have entries of this term in its log.
+            let last = instance.log.state().last?;
+            instance.catch_up(options.timeout).await.ok()?;
+            runtime::timeout(options.timeout, instance.replica.wait_applied(last.raft_index)).await.ok()?;
+
+            let turn =
+                || Turn { node: self.clone(), group, shard, term, core: local_client(handler, options) };
+            (self.term_as_leader(group) == Some(term)).then(turn)
+        })
+    }
+}

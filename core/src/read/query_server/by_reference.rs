@@ -1,0 +1,103 @@
+//! Runs a function of the node's own program on the state. It waits, takes its turn and fails as a query does.
+
+use std::any::Any;
+
+use super::QueryServer;
+use crate::error::{Cause, QueryError};
+use crate::history::{History, ReplayError, jobs};
+use crate::ports::budget::Account;
+use crate::ports::runtime::Instant;
+use crate::ports::transport::{Read, refusal};
+use crate::replica::{JobSize, Readable};
+use crate::service::allowance::Allowance;
+use crate::service::context::Context;
+use crate::service::on_disk::live::Unanswered;
+
+/// Gets the user's state machine, or the view of the store.
+pub(crate) type Look = Box<dyn FnOnce(&dyn Any, &Context) + Send>;
+
+impl QueryServer {
+    /// Waits until the state is fresh enough for `read`. The caller limits the time.
+    pub(crate) async fn until_fresh(&self, read: Read, deadline: Instant) -> Result<(), QueryError> {
+        let caught_up = match read {
+            Read::Linearizable => self.catch_up(&self.reads, deadline).await,
+            Read::Lease => self.catch_up(&self.lease_reads, deadline).await,
+            Read::AtLeast(index) => {
+                self.replica.wait_reached(index).await;
+                Ok(())
+            }
+            Read::AsOf(index) => {
+                self.replica.wait_index(index).await;
+                Ok(())
+            }
+            Read::Stale => Ok(()),
+        };
+        caught_up.map_err(|reason| self.unavailable(&reason, Cause::Temporary))?;
+        self.replica
+            .reason_not_to_read()
+            .map_or(Ok(()), |reason| Err(self.unavailable(reason, Cause::Refused)))
+    }
+
+    /// Calls `look` with the present state, and returns the context that it got.
+    pub(crate) async fn look(&self, look: Look) -> Result<Context, QueryError> {
+        let permit = self.jobs.clone().acquire_owned().await;
+        let job = move |state: Readable<'_>, context: &Context| {
+            let _permit = permit;
+            run(state, context, look)
+        };
+        let looked = self.replica.read(JobSize::Small, job).await;
+        looked.map_err(|stopped| self.unavailable(stopped.summary(), Cause::Temporary))?
+    }
+
+    /// The same for the state at an applied log index, which a replay computes.
+    pub(crate) async fn look_back(
+        &self,
+        history: &History,
+        account: &Account,
+        index: u64,
+        look: Look,
+    ) -> Result<Context, QueryError> {
+        let job = jobs::look(index, move |machine, context| run(Readable::InMemory(machine), context, look));
+        let replayed = async { history.replay(account, index).await?.run(job, |_| {}).await };
+        match replayed.await {
+            Ok((looked, _)) => looked,
+            Err(ReplayError::NotKept) => Err(QueryError::NotKept {
+                index,
+                first: history.first().max(index + 1),
+                elsewhere: Vec::new(),
+            }),
+            Err(error @ ReplayError::Failed { .. }) => {
+                Err(self.unavailable(&error.to_string(), Cause::Refused))
+            }
+            Err(error) => Err(self.unavailable(&error.to_string(), Cause::Temporary)),
+        }
+    }
+
+    pub(crate) fn unavailable(&self, reason: &str, cause: Cause) -> QueryError {
+        QueryError::Unavailable {
+            reason: refusal::text(reason),
+            cause,
+            applied: Some(self.replica.reached()),
+        }
+    }
+}
+
+fn run(state: Readable<'_>, context: &Context, look: Look) -> Result<Context, QueryError> {
+    let index = context.index();
+    let (reason, cause) = match state.look(context, |state| look(state, context)) {
+        Ok(()) => return Ok(context.clone()),
+        Err(Unanswered::Failed(panic)) => {
+            crate::throttled!(error, index, %panic, "a read of the state has panicked; the caller gets an error, and the node continues");
+            return Err(QueryError::Panicked { index });
+        }
+        Err(Unanswered::Aborted(error)) => {
+            let cause = if Allowance::is_exceeded(&error) { Cause::Refused } else { Cause::Temporary };
+            (format!("the store has ended the read: {error}"), cause)
+        }
+        Err(Unanswered::Interrupted) => ("the read was interrupted".to_owned(), Cause::Temporary),
+        Err(Unanswered::Damage) => {
+            ("this replica's store is damaged, and waits for its repair".to_owned(), Cause::Temporary)
+        }
+    };
+    Err(QueryError::Unavailable { reason, cause, applied: Some(index) })
+}

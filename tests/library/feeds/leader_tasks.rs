@@ -1,0 +1,144 @@
+//! The task of a leader, and its fenced commands.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lovebird::clients::{Cause, Leader};
+use lovebird::{ProposeError, Read};
+use lovebird_core::node::Turn;
+use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, Sum, steady, until};
+
+/// The handles that the tasks have got, each with its node.
+#[derive(Clone, Default)]
+struct Turns(Arc<Mutex<Vec<(u64, Leader<Sum>)>>>);
+
+impl Turns {
+    fn task(&self) -> impl Fn(u64, Leader<Sum>) -> std::future::Ready<()> + use<> {
+        let turns = self.clone();
+        move |id, leader| {
+            turns.0.lock().unwrap().push((id, leader));
+            std::future::ready(())
+        }
+    }
+
+    async fn after(&self, shard: u32, term: u64) -> (u64, Leader<Sum>) {
+        let fits = |(_, leader): &&(u64, Leader<Sum>)| leader.shard() == shard && leader.term() > term;
+        until("a task begins", || self.0.lock().unwrap().iter().rfind(fits).cloned()).await
+    }
+}
+
+async fn start() -> (Cluster<Sum>, Turns) {
+    let turns = Turns::default();
+    (
+        Cluster::new(3, Sum::for_node).with_options(steady()).with_leader_task(turns.task()).started().await,
+        turns,
+    )
+}
+
+/// A turn of the leader that only the test ends. It stands for a node that is too busy to notice the end of its term.
+async fn own_turn(cluster: &Cluster<Sum>) -> (u64, Turn) {
+    let id = cluster.leader().await;
+    let access = cluster.node(id).access();
+    (id, access.begin_turn(0, 0, access.term_as_leader(0).unwrap()).await.unwrap())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deposed_leader_forwards_ordinary_commands_but_no_fenced_ones() {
+    let (cluster, turns) = start().await;
+    let (id, leader) = turns.after(0, 0).await;
+    assert_eq!(leader.propose(1).await.unwrap().reply, 1);
+
+    // The task has not been told yet.
+    cluster.node(id).hand_over(None).await.unwrap();
+    let ordinary = cluster.node(id).client();
+    let (fenced, forwarded) = tokio::join!(leader.propose(100), ordinary.propose(2));
+    assert!(matches!(fenced, Err(ProposeError::NotCommitted { cause: Cause::Closed, .. })), "{fenced:?}");
+    assert_eq!(forwarded.unwrap().reply, 3);
+    assert_eq!(turns.after(0, leader.term()).await.1.propose(4).await.unwrap().reply, 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_leads_again_refuses_the_commands_of_its_earlier_term() {
+    let (cluster, _) = start().await;
+    let (id, turn) = own_turn(&cluster).await;
+    turn.leader::<Sum>().propose(1).await.unwrap();
+
+    for next in [cluster.others(id)[0], id] {
+        cluster.make_leader(next).await;
+        let late = turn.leader::<Sum>().propose(100).await;
+        assert!(matches!(late, Err(ProposeError::NotCommitted { .. })), "{late:?}");
+    }
+    assert_eq!(cluster.node(id).client().propose(2).await.unwrap().reply, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_in_flight_stays_unknown_and_the_next_task_begins_with_it() {
+    let (cluster, turns) = start().await;
+    let (id, turn) = own_turn(&cluster).await;
+    let leader = turn.leader::<Sum>();
+    leader.propose(1).await.unwrap();
+
+    // The followers get the entry, but their answers are lost. The outage outlasts the timeout of an ordinary client.
+    cluster.others(id).into_iter().for_each(|other| cluster.cut(other, id));
+    let succession = async {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        cluster.isolate(id);
+        let (_, next) = turns.after(0, leader.term()).await;
+        let seen = next.read(Read::Stale, |sum, _| sum.0).await.unwrap().answer;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        drop(turn);
+        seen
+    };
+    let (outcome, seen) = tokio::join!(leader.propose(10), succession);
+    assert!(matches!(outcome, Err(ProposeError::Unknown { cause: Cause::Closed, .. })), "{outcome:?}");
+    assert_eq!(seen, 11);
+    cluster.heal_all();
+    assert_eq!(cluster.node(id).client().propose(100).await.unwrap().reply, 111);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_waits_until_its_replica_has_applied_the_earlier_terms() {
+    let gate = Gate::default();
+    let terms = Arc::new(Mutex::new(Vec::new()));
+    let noted = terms.clone();
+    let cluster = Cluster::new(3, HookedSum::blocked_in(ServiceCall::Apply(7), &gate)).with_options(steady());
+    let task = move |_, leader: Leader<HookedSum>| {
+        noted.lock().unwrap().push(leader.term());
+        async {}
+    };
+    let mut cluster = cluster.with_leader_task(task).started().await;
+    let begun = || terms.lock().unwrap().len();
+    until("the first task begins", || (begun() == 1).then_some(())).await;
+    let old = cluster.leader().await;
+
+    let closed = gate.close();
+    cluster.client().with_timeout(Duration::from_secs(1)).propose(7).await.unwrap_err();
+    cluster.kill(old).await;
+    until("another node leads", || cluster.nodes.values().find_map(|node| node.access().term_as_leader(0)))
+        .await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(begun(), 1);
+    drop(closed);
+    until("the next task begins", || (begun() > 1).then_some(())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_shard_has_a_task_that_follows_its_leader() {
+    let turns = Turns::default();
+    let cluster = Cluster::new(3, Sum::for_node).with_groups("sums", 2, Sum::for_group);
+    let mut cluster = cluster.with_shard_leader_task("sums", turns.task()).started().await;
+    let sums = cluster.groups::<Sum>("sums").await;
+    // The leaders spread over the nodes, and the shards fall asleep.
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    turns.after(0, 0).await.1.propose(10).await.unwrap();
+    let (id, leader) = turns.after(1, 0).await;
+    leader.propose(1).await.unwrap();
+
+    // No client wakes the shard.
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    cluster.kill(id).await;
+    let (_, next) = turns.after(1, leader.term()).await;
+    assert!(leader.propose(100).await.is_err());
+    assert_eq!(next.read(Read::Stale, |sum, _| sum.0).await.unwrap().answer, 1);
+    assert_eq!(sums.group(0).query((), Read::Linearizable).await.unwrap().answer, 10);
+}
