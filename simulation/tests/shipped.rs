@@ -10,7 +10,7 @@ use lovebird::check::{Rng, Workload};
 use lovebird::feeds::{FIRST, InMemory, events};
 use lovebird::{Context, Keyed, StateMachine};
 use lovebird_simulation::check::{Invariant, Retention};
-use lovebird_simulation::plan::Plan;
+use lovebird_simulation::plan::{Direction, Fault, Plan, Step, Target};
 use lovebird_simulation::run::{Outcome, Run, Scenario};
 use serde::{Deserialize, Serialize};
 
@@ -193,4 +193,36 @@ fn a_workload_that_cannot_run_says_why() {
     assert_reports(&twice.seed(1).run(), Invariant::Workload, "two first services");
     let panics = Scenario::of::<Office>("post", || panic!("no settings"));
     assert_reports(&panics.plan(Plan::of(1, "post")).run(), Invariant::Workload, "no settings");
+}
+
+/// Only the leader's task sends parcels without hops. Each has the log index at which it was planned.
+fn office_with_leader(is_fenced: bool) -> Workload<Office> {
+    let plan = |_: &Office, context: &Context, _: &mut Rng| {
+        Some(Parcel { town: [0], hops: 0, weights: [(0, context.index() as f64)].into() })
+    };
+    let mut last_of_leader = 0;
+    let office = Workload::of(|| Office { rules: CORRECT, timers: BTreeSet::new() })
+        .commands(|rng| Parcel { hops: 1, ..parcel(rng) })
+        .invariant(move |step| {
+            if let Some(Parcel { hops: 0, weights, .. }) = step.command() {
+                assert!(weights[&0] as u64 >= last_of_leader, "a plan is outdated");
+                last_of_leader = step.index();
+            }
+        });
+    if is_fenced { office.leader_task(plan) } else { office.unfenced_leader_task(plan) }
+}
+
+#[test]
+fn the_plan_of_a_deposed_leader_comes_late_only_without_a_fence() {
+    let run = |is_fenced| {
+        let mut run = Scenario::of("post", move || office_with_leader(is_fenced)).seed(1);
+        let isolate = Fault::Isolate { target: Target::Leader, direction: Direction::Both };
+        run.plan.length_ms = 5000;
+        run.plan.steps =
+            vec![Step { at_ms: 1000, fault: isolate }, Step { at_ms: 4000, fault: Fault::HealPartitions }];
+        run.run()
+    };
+    let fenced = run(true);
+    assert!(fenced.broken().is_none(), "{fenced}");
+    assert_reports(&run(false), Invariant::Workload, "a plan is outdated");
 }

@@ -58,6 +58,8 @@ pub(crate) enum Feature {
     SecondArchiver,
     /// The older build of the service also has an older version of the library's rules.
     OlderLibrary,
+    /// Each leader has a task that reads by reference, and proposes fenced commands.
+    LeaderTask,
     /// The incidents follow each other, and the cluster must recover from each.
     OneByOne,
     /// The nodes keep production's timeouts, against which a drill measures.

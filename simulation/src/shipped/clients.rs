@@ -270,7 +270,10 @@ async fn send(
     }
 }
 
-async fn insist(handle: &Client<Untyped>, proposal: Encoded) -> Result<Committed<Encoded>, ProposeError> {
+pub(super) async fn insist(
+    handle: &Client<Untyped>,
+    proposal: Encoded,
+) -> Result<Committed<Encoded>, ProposeError> {
     let mut attempt = handle.attempt(proposal)?;
     for _ in 1..TRIES {
         match attempt.outcome().await {

@@ -9,6 +9,7 @@
 //! | `programs` | the previous and the present release, for the nodes |
 //! | `witness`, `recording` | watch each replica, and keep what has happened in each group |
 //! | `clients`, `untyped` | send the workload's commands and queries |
+//! | `leader_tasks` | run the workload's tasks on the leaders |
 //! | `calendar` | lets hours and days pass |
 //! | `flood` | notices links that never end |
 //! | `probe` | waits until the cluster serves, and until its feeds are idle |
@@ -17,6 +18,7 @@
 mod calendar;
 mod clients;
 mod flood;
+mod leader_tasks;
 mod probe;
 mod programs;
 mod recording;

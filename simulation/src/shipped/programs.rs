@@ -81,6 +81,7 @@ impl Releases for Programs {
         }
         for family in &release.families {
             let is_previous = build == Build::Older && definition.previous.family(&family.name).is_some();
+            super::leader_tasks::add_to(&mut program.feeds, family, is_previous, &self.recording);
             let recording = self.recording.clone();
             let make = family.make.clone();
             let observed = Arc::new(move |group: &Group| {

@@ -1,7 +1,7 @@
 //! What the replicas and the clients have seen in a run, with the values still encoded.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -27,6 +27,8 @@ pub(super) struct Recording {
     pub(super) timer_work: AtomicU64,
     /// How far the log time is ahead of the true time.
     pub(super) time_ahead_ns: AtomicU64,
+    /// The leaders' tasks rest before the first command of a client, and after the last one.
+    pub(super) leaders_work: AtomicBool,
 }
 
 pub(super) struct RecordedGroup {
@@ -186,6 +188,7 @@ impl Recording {
             idle_moments: Mutex::default(),
             timer_work: AtomicU64::new(0),
             time_ahead_ns: AtomicU64::new(0),
+            leaders_work: AtomicBool::new(false),
         }
     }
 

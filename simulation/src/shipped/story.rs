@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{join_all, select};
@@ -65,6 +66,7 @@ async fn run_phases(plan: &Plan, cluster: &Arc<Cluster>, recording: &Arc<Recordi
     // The cluster forms without faults, so each feed reads its source from the first command.
     let groups = probe.wait_for_start().await?;
     let clients = Clients::new(plan, recording.clone());
+    recording.leaders_work.store(true, Ordering::Relaxed);
     let mut callers = Vec::new();
     let connected: Vec<_> =
         plan.clients.iter().map(|client| Arc::new(clients.connect(cluster, &groups, client))).collect();
@@ -98,6 +100,8 @@ async fn run_phases(plan: &Plan, cluster: &Arc<Cluster>, recording: &Arc<Recordi
         calendar.leap_and_wait().await;
         send_bursts(&connected, rng).await;
     }
+
+    recording.leaders_work.store(false, Ordering::Relaxed);
 
     // The invariants over all groups see the open timers once, if these leave a pause, and once their results.
     // They are called after the run, and may read a sink. That matches only the ends of the logs.

@@ -5,6 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -54,6 +55,7 @@ impl Clients {
     pub(crate) async fn stop(&self, scene: &Scene) -> Result<(), Broken> {
         scene.checker.note("the clients end");
         self.should_end.set(true);
+        scene.diaries().leaders_work.store(false, Ordering::Relaxed);
         self.readers.iter().for_each(JoinHandle::abort);
         until(async || match self.writers.iter().position(|writer| !writer.is_finished()) {
             Some(position) => {

@@ -9,8 +9,10 @@ mod store;
 mod program;
 mod clients;
 mod readers;
+mod leader_task;
 mod ending;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use lovebird_core::format::identity::GroupId;
@@ -41,6 +43,8 @@ pub(crate) struct Diaries {
     lives: Arc<Mutex<Lives>>,
     /// For each source group, the rows that the feed has delivered.
     sink: lovebird_feeds::InMemory<Vec<Row>, Row>,
+    /// The leaders' tasks end with the clients, so that the logs come to rest.
+    leaders_work: AtomicBool,
     pub(crate) poisons: Poisons,
     pub(crate) outside: Outside,
     pub(crate) jobs: Option<jobs::Setup>,
@@ -57,6 +61,7 @@ impl Diaries {
             checker: checker.clone(),
             sink: program::sink(lives.clone(), checker.clone()),
             lives,
+            leaders_work: AtomicBool::new(true),
             poisons: Poisons::default(),
             jobs: plan
                 .has(Feature::Jobs)

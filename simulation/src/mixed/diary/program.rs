@@ -55,6 +55,7 @@ impl Diaries {
         newest: u32,
         service: fn(Diary) -> S,
     ) -> Program {
+        let witness = first.witness.clone();
         let make = move |group| OfBuild { service: service(Diary { group, ..first.clone() }), newest };
         let make_first = make.clone();
         let mut program = Program::of(move || make_first(0));
@@ -68,6 +69,12 @@ impl Diaries {
             });
             definition.replicas = shards.replicas;
             program.groups.push(definition);
+        }
+        if let Some(diaries) = witness.filter(|_| self.plan.has(Feature::LeaderTask)) {
+            let (name, first_group) = if shards.is_some() { (NAME, FIRST_NAMED_GROUP) } else { (FIRST, 0) };
+            program.feeds.add_leader_task(name.to_owned(), move |turn| {
+                super::leader_task::run(diaries.clone(), turn.leader(), first_group)
+            });
         }
         if self.plan.has(Feature::Link) {
             program

@@ -42,6 +42,8 @@ pub(crate) enum Action {
     Undo,
     /// Stands for a new field, which the older build decodes, but does not know.
     NeedVersion2,
+    /// Comes from the task of the leader of this term.
+    NeedTerm(u64),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -139,6 +141,16 @@ impl Pages {
     }
 }
 
+/// What a query would see in a state of either form.
+pub(super) fn summary_of(state: &dyn std::any::Any, context: &Context) -> Summary {
+    match state.downcast_ref::<InMemory>() {
+        Some(in_memory) => in_memory.pages.summary(context),
+        None => {
+            state.downcast_ref::<Arc<Content>>().expect("any other diary is on disk").tables.summary(context)
+        }
+    }
+}
+
 /// The rules of the service, which are all that a service on disk needs.
 #[derive(Clone)]
 pub(super) struct Diary {
@@ -182,6 +194,14 @@ impl Diary {
     fn execute(&self, pages: &mut Pages, context: &Context, Command { cause, action, .. }: Command) -> Row {
         let is_allowed = action != Action::NeedVersion2 || context.version() >= 2;
         self.require(is_allowed, Invariant::Versions, context, "a command comes before its version");
+        if let Action::NeedTerm(term) = action {
+            self.require(
+                term == context.term(),
+                Invariant::RefusedIsGone,
+                context,
+                "a fenced command comes in another term",
+            );
+        }
         let row = pages.next_row(context, cause, action);
         if let Action::SetTimer(delay) = action {
             pages.timers.insert((context.time() + delay, row.digest()));

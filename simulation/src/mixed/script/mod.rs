@@ -31,6 +31,9 @@ const FEATURES: [(Feature, u64); 17] = [
     (Feature::OlderLibrary, 2),
 ];
 
+/// These are drawn from a stream of their own. So a seed keeps its other features and its faults when one is added here.
+const FURTHER_FEATURES: [(Feature, u64); 1] = [(Feature::LeaderTask, 5)];
+
 /// The features that do not need the library's own workloads.
 const FOR_ANY_WORKLOAD: [Feature; 3] = [Feature::MixedTimeouts, Feature::Archiver, Feature::SecondArchiver];
 
@@ -44,6 +47,10 @@ pub(crate) fn draw(preset: &Preset, seed: u64) -> Plan {
     let mut script = Script::default();
     if !preset.is_drill {
         script.features.extend(FEATURES.iter().filter(|(_, rarity)| rng.once_in(*rarity)).map(|(it, _)| *it));
+        let further = &mut Rng::new(seed, 57);
+        script.features.extend(
+            FURTHER_FEATURES.iter().filter(|(_, rarity)| further.once_in(*rarity)).map(|(it, _)| *it),
+        );
     }
     script.features.retain(|feature| *feature != Feature::Jobs || preset.incidents.is_empty());
     script.features.extend(preset.features);

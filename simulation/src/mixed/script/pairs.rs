@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::FEATURES;
+use super::{FEATURES, FURTHER_FEATURES};
 use crate::check::Stats;
 use crate::mixed::faults::KINDS;
 use crate::plan::Plan;
@@ -46,7 +46,12 @@ pub(crate) fn topics_of(plan: &Plan, stats: &Stats) -> BTreeSet<String> {
 
 fn all_topics() -> BTreeSet<String> {
     let faults = KINDS.iter().map(|kind| kind.name).chain(STEPS).chain([SHARDS, ZONES]).map(str::to_owned);
-    FEATURES.iter().map(|(feature, _)| format!("{feature:?}")).chain(faults).collect()
+    FEATURES
+        .iter()
+        .chain(&FURTHER_FEATURES)
+        .map(|(feature, _)| format!("{feature:?}"))
+        .chain(faults)
+        .collect()
 }
 
 fn pairs_of(topics: &BTreeSet<String>) -> impl Iterator<Item = (String, String)> {

@@ -1,0 +1,141 @@
+//! Runs the leaders' tasks of a workload on the nodes, as a program does with `NodeBuilder::on_leader`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use lovebird::check::Rng;
+use lovebird::check::engine::{Family, LeaderTask};
+use lovebird_core::client::Committed;
+use lovebird_core::error::ProposeError;
+use lovebird_core::node::Leader;
+use lovebird_core::node::access::NodeAccess;
+use lovebird_core::ports::runtime;
+use lovebird_core::ports::transport::Read;
+use lovebird_feeds::FIRST;
+use lovebird_feeds::runner::Plan;
+
+use super::clients::insist;
+use super::recording::{Fate, RecordedGroup, Recording, Sent};
+use super::untyped::{Encoded, Untyped};
+use crate::check::Invariant;
+
+/// The longest time between a task's read and its command. Faults meet most tasks there.
+const PLANNING_MS_MAX: u64 = 300;
+
+pub(super) fn add_to(plan: &mut Plan, family: &Family, is_previous: bool, recording: &Arc<Recording>) {
+    for task in family.leader_tasks.clone() {
+        let name = family.name.clone();
+        let recording = recording.clone();
+        plan.add_leader_task(name.clone(), move |turn| {
+            let leader = turn.leader();
+            let position = recording.position(&name, leader.shard());
+            Running {
+                task: task.clone(),
+                leader,
+                node: turn.node().clone(),
+                recording: recording.clone(),
+                position,
+                is_previous,
+            }
+            .run()
+        });
+    }
+}
+
+/// One task in one term.
+struct Running {
+    task: LeaderTask,
+    leader: Leader<Untyped>,
+    node: NodeAccess,
+    recording: Arc<Recording>,
+    /// The position of its group in the recording.
+    position: usize,
+    is_previous: bool,
+}
+
+impl Running {
+    fn group(&self) -> &RecordedGroup {
+        &self.recording.groups[self.position]
+    }
+
+    fn is_working(&self) -> bool {
+        self.recording.leaders_work.load(Ordering::Relaxed)
+    }
+
+    async fn run(self) {
+        let mut rng = Rng::new(runtime::random_u64(), 0);
+        loop {
+            let planned = self.plan(Rng::new(rng.any(), 0)).await;
+            runtime::sleep(Duration::from_millis(rng.between(1, PLANNING_MS_MAX))).await;
+            if let Some(proposal) = planned.filter(|_| self.is_working()) {
+                let is_known = self.propose(proposal).await;
+                // A second plan could be overtaken by this one.
+                if !is_known {
+                    return;
+                }
+            }
+        }
+    }
+
+    async fn plan(&self, mut rng: Rng) -> Option<Vec<u8>> {
+        if !self.is_working() {
+            return None;
+        }
+        let task = self.task.clone();
+        let planned = self
+            .leader
+            .read_any(Read::Linearizable, move |state, context| task.plan(state, context, &mut rng));
+        planned.await.ok()?.answer.inspect_err(|finding| self.recording.report(finding)).ok()?
+    }
+
+    /// Sends a proposal, and records it for the verdict. Returns whether its outcome is known.
+    async fn propose(&self, proposal: Vec<u8>) -> bool {
+        let group = self.group();
+        let number = group.history().sent.len();
+        let seen_before = group.history().seen;
+        let is_previous = self.is_previous;
+        group.history().sent.push(Sent {
+            proposal: proposal.clone().into(),
+            session: None,
+            seen_before,
+            is_previous,
+            fate: Fate::Unknown,
+        });
+        let fate = match self.send(Encoded(proposal)).await {
+            Some(Ok(Committed { index, reply })) => {
+                self.check_term(index);
+                Fate::Acknowledged { index, reply: reply.0.into() }
+            }
+            None | Some(Err(ProposeError::NotCommitted { .. })) => Fate::NotCommitted,
+            Some(Err(_)) => return false,
+        };
+        group.history().sent[number].fate = fate;
+        true
+    }
+
+    /// Returns `None` if the node has no client for the group.
+    async fn send(&self, proposal: Encoded) -> Option<Result<Committed<Encoded>, ProposeError>> {
+        if self.task.is_fenced {
+            return Some(self.leader.propose(proposal).await);
+        }
+        let client = match self.group().group.name.as_str() {
+            FIRST => self.node.client(),
+            name => self.node.groups(name).await.ok()?.group(self.leader.shard()),
+        };
+        Some(insist(&client, proposal).await)
+    }
+
+    fn check_term(&self, index: u64) {
+        let checker = &self.recording.checker;
+        checker.tally("commands of leaders");
+        let term = self.group().history().record(index).map(|record| record.place.term);
+        if self.task.is_fenced && term != Some(self.leader.term()) {
+            let message = format!(
+                "The fenced record {index} of {} is from another term than its task.",
+                self.group().label()
+            );
+            checker.violation(Invariant::RefusedIsGone, message);
+        }
+    }
+}
