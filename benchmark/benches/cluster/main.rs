@@ -122,6 +122,7 @@ async fn alone(part: PartName, options: &Options, scale: &Scale, dir: &Path, rep
             parts::instructions::measure(dir, scale, options.profiles.as_deref()).boxed_local()
         }
         PartName::Libraries => parts::libraries::measure(dir, scale, options).boxed_local(),
+        PartName::LocalReads => parts::local_reads::measure(scale).boxed_local(),
         PartName::Round => parts::round::measure(dir, scale).boxed_local(),
         PartName::Nodes => parts::nodes::measure(dir, scale).boxed_local(),
         PartName::Log => parts::log::measure(dir, scale).boxed_local(),

@@ -25,6 +25,8 @@ pub(crate) enum PartName {
     Connections,
     /// Reads of every freshness. They go to the leader or to all nodes. Some measurements mix them with writes.
     Reads,
+    /// Reads by reference, of an empty state and of a large one.
+    LocalReads,
     /// Writes from inside the leader's process, beside hashicorp/raft and hiqlite.
     Libraries,
     /// What a round of consensus costs each node. Some counts need `ss`, `perf`, or the feature `allocations`.

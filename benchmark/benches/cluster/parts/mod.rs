@@ -14,6 +14,7 @@ pub(crate) mod encoding;
 pub(crate) mod instructions;
 pub(crate) mod keys;
 pub(crate) mod libraries;
+pub(crate) mod local_reads;
 pub(crate) mod log;
 pub(crate) mod nodes;
 pub(crate) mod on_disk;
