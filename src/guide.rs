@@ -1,5 +1,5 @@
 //! The guide takes you from an empty folder to a service in production. Begin with the tutorial, [your first service](first_service).
-//! Then read about the [server], the [concepts], [testing], [reads], [retries] and [a state on disk](on_disk). Each page links to the next.
+//! Then read about the [server], the [concepts], [embedding], [testing], [reads], [retries] and [a state on disk](on_disk). Each page links to the next.
 //!
 //! The pages are the files in `docs/guide`, which you can also read without a build.
 //!
@@ -22,6 +22,7 @@ macro_rules! page {
             "[workloads]: crate::guide::workloads\n",
             "[simulator]: crate::guide::simulator\n",
             "[concepts]: crate::guide::concepts\n",
+            "[embedding]: crate::guide::embedding\n",
             "[choosing]: crate::guide::choosing\n",
             "[reads]: crate::guide::reads\n",
             "[retries]: crate::guide::retries\n",
@@ -87,6 +88,8 @@ pub mod check {}
 pub mod simulator {}
 #[doc = page!("concepts.md")]
 pub mod concepts {}
+#[doc = page!("embedding.md")]
+pub mod embedding {}
 #[doc = page!("choosing.md")]
 pub mod choosing {}
 #[doc = page!("reads.md")]
