@@ -27,10 +27,11 @@ mod faults;
 mod large;
 mod model;
 
+use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 use std::{fs, io, thread};
 
@@ -40,6 +41,10 @@ pub use large::run_large;
 
 /// A check that takes this long is stuck.
 const CHECK_TIMEOUT: Duration = Duration::from_mins(5);
+
+/// A check is named after this time, and then again at each interval.
+const FIRST_NOTICE: Duration = Duration::from_secs(1);
+const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A store, and a service on it that maps numbers to bytes. Pass the database's errors on with `?`.
 pub trait Subject: Send + Sync + 'static {
@@ -67,7 +72,11 @@ pub trait Subject: Send + Sync + 'static {
     }
 }
 
-/// Runs all checks in the empty folder `scratch`. It needs a few megabytes, and a few seconds.
+/// Runs all checks in the empty folder `scratch`. It needs a few megabytes.
+///
+/// The checks open and sync the store many times, which takes from seconds to minutes. A `scratch` in memory,
+/// such as under `/dev/shm`, saves the time of the syncs. Each check that takes more than a second says so on the
+/// standard error, even without `--nocapture`.
 ///
 /// # Panics
 /// If the store breaks its contract, or is stuck for five minutes. The message names the check, whose files stay.
@@ -86,14 +95,37 @@ pub fn run<S: Subject>(subject: S, scratch: &Path) {
         ("damage", faults::damage),
     ];
     let subject = Arc::new(subject);
-    for (name, check) in checks {
+    for (number, (name, check)) in (1..).zip(checks) {
         let (subject, folder, (done, outcome)) = (subject.clone(), scratch.join(name), mpsc::channel());
         thread::spawn(move || done.send(in_new_folder(&folder, || check(&subject, &folder))));
-        let stuck = |_: RecvTimeoutError| Err("one of its calls does not return".into());
-        if let Err(error) = outcome.recv_timeout(CHECK_TIMEOUT).unwrap_or_else(stuck) {
+        let notify = |waited: Duration| {
+            let check = format!("check {number} of {} ({name})", checks.len());
+            // The test harness would hold back the text of `eprintln!`.
+            let _ = writeln!(
+                io::stderr(),
+                "the store {:?} is in {check}, for {waited:?} so far",
+                S::Store::FORMAT
+            );
+        };
+        if let Err(error) = wait_for(&outcome, &notify) {
             panic!("the store fails the check of {name}: {error}");
         }
     }
+}
+
+/// Calls `notify` now and then with the time that has passed.
+fn wait_for(outcome: &Receiver<Result<()>>, notify: &dyn Fn(Duration)) -> Result<()> {
+    let mut waited = Duration::ZERO;
+    while waited < CHECK_TIMEOUT {
+        let pause = if waited.is_zero() { FIRST_NOTICE } else { NOTICE_INTERVAL };
+        match outcome.recv_timeout(pause) {
+            Ok(outcome) => return outcome,
+            Err(RecvTimeoutError::Disconnected) => break,
+            Err(RecvTimeoutError::Timeout) => waited += pause,
+        }
+        notify(waited);
+    }
+    Err("one of its calls does not return".into())
 }
 
 fn in_new_folder(folder: &Path, check: impl FnOnce() -> Result<()>) -> Result<()> {
@@ -108,4 +140,19 @@ fn contain<T>(work: impl FnOnce() -> T) -> Result<T> {
         let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
         text.unwrap_or("it panics").into()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_check_gives_notice_and_goes_on() {
+        let (done, outcome) = mpsc::channel();
+        let end_at_notice = |waited| {
+            assert_eq!(waited, FIRST_NOTICE);
+            assert!(done.send(Ok(())).is_ok());
+        };
+        assert!(wait_for(&outcome, &end_at_notice).is_ok());
+    }
 }
