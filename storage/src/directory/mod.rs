@@ -400,7 +400,7 @@ fn check_origin(path: &Path, found: &Identity, origin: &Origin) -> Result<(), St
         Origin::Initial(members) if found.initial_members != *members => {
             // Every restored cluster begins with a single node.
             let advice = if found.initial_members.len() == 1 && members.len() > 1 {
-                "start all nodes with --auto-join, or give this one --join (`NodeBuilder::join`) with the addresses of \
+                "start all nodes with --auto-join (`NodeBuilder::auto_join`), or give this one --join (`NodeBuilder::join`) with the addresses of \
                  the others. As the only initial member, it would form a second, empty cluster if it lost its disk"
             } else {
                 "give the members that the cluster began with; the log has the current ones"
