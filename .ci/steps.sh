@@ -77,6 +77,8 @@ is_installed() {
         python3-pip) python3 -m pip --version ;;
         iproute2) command -v tc ;;
         g++) command -v c++ ;;
+        gcc-mingw-w64-*) command -v x86_64-w64-mingw32-gcc ;;
+        wine64) [ -x /usr/lib/wine/wine64 ] ;;
         nginx | pgbouncer) [ -x "/usr/sbin/$1" ] ;;
         postgresql) compgen -G '/usr/lib/postgresql/*/bin/postgres' ;;
         *) command -v "$1" ;;

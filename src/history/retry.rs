@@ -1,12 +1,12 @@
 //! `retry`: runs a failed command again in the debugger's own process.
 
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use lovebird_core::format::skip::{KeptRecord, unseal};
 use lovebird_core::ports::runtime;
+use lovebird_storage::disk::system::create_private_dir;
 
 use super::origin::Origin;
 
@@ -21,7 +21,7 @@ pub(super) fn run(origin: &Origin, path: &Path, out: &mut dyn Write) -> io::Resu
         ))
     })?;
     let scratch = std::env::temp_dir().join(format!("lovebird-retry-{:016x}", runtime::random_u64()));
-    DirBuilder::new().mode(0o700).create(&scratch)?;
+    create_private_dir(&scratch)?;
     let outcome = archive.retry(&record, &scratch, out);
     fs::remove_dir_all(&scratch)?;
     outcome?.map_err(|failure| io::Error::other(format!("the command fails: {failure}")))

@@ -222,9 +222,16 @@ impl StoreFolders for GroupStore {
         for (_, folder) in
             folders(disk, &self.dir)?.iter().filter(|(_, folder)| Some(folder) != current.as_ref())
         {
-            match doubt(disk, folder)? {
-                Doubt::None => disk.remove_dir(folder)?,
-                _ => aside::set_file_aside(disk, data_of(&self.dir), folder)?,
+            let tidied = match doubt(disk, folder)? {
+                Doubt::None => disk.remove_dir(folder),
+                _ => aside::set_file_aside(disk, data_of(&self.dir), folder),
+            };
+            match tidied {
+                // A query may still read a replaced store, and Windows neither moves nor removes an open database.
+                Err(error) if cfg!(windows) => {
+                    tracing::warn!("an unused store stays until the next start: {error}")
+                }
+                tidied => tidied?,
             }
         }
         Ok(())

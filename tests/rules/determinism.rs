@@ -63,6 +63,8 @@ const DRIVERS: &[Driver] = &[
         names: &["std::fs"],
         reason: "the disk of production, behind the Disk traits",
     },
+    Driver { file: "storage/src/disk/system/unix.rs", names: &["std::fs"], reason: "the same" },
+    Driver { file: "storage/src/disk/system/windows.rs", names: &["std::fs"], reason: "the same" },
     Driver {
         file: "storage/src/disk/descriptors.rs",
         names: &["std::fs"],

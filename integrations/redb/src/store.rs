@@ -62,10 +62,11 @@ impl RedbStore {
         let store = Self::open_file(folder, UNFINISHED_FILE)?;
         store.files.fill(|| fill(&store).and_then(|()| Ok(store.sync()?)))?;
         // The file of checksums must exist whenever the final name does.
-        let names = File::open(folder)?;
-        names.sync_all()?;
+        // Windows cannot open a folder in this way. There, the node's own sync before it uses a new store must do.
+        let names = cfg!(unix).then(|| File::open(folder)).transpose()?;
+        names.iter().try_for_each(File::sync_all)?;
         fs::rename(folder.join(UNFINISHED_FILE), folder.join(PAGES_FILE))?;
-        names.sync_all()?;
+        names.iter().try_for_each(File::sync_all)?;
         Ok(store)
     }
 

@@ -28,6 +28,10 @@ static RESERVE: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
 /// Calls `open` to open a file. If the process has no free descriptor, releases one from the reserve and calls `open` again.
 pub(super) fn with_reserve<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    // Windows has no such limit, and its error codes mean other things.
+    if cfg!(windows) {
+        return open();
+    }
     let mut pauses = 0;
     loop {
         let opened = open();

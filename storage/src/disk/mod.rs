@@ -19,7 +19,10 @@ mod memory;
 mod real;
 mod read_only;
 mod descriptors;
+#[cfg(unix)]
 mod freeing;
+#[doc(hidden)]
+pub mod system;
 mod scratch;
 pub(crate) mod stable_read;
 

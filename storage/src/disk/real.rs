@@ -3,21 +3,22 @@
 use std::fmt::Display;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::descriptors::with_reserve;
-use super::freeing::free_in_steps;
+use super::system::{FileExt, create_private_dir, open_dir, private_file};
 use super::{Disk, DiskFile, DiskLock, LOST_AND_FOUND};
 
 /// The real disk, for production. Paths are normal paths of the operating system. Only their owner can read new files and
-/// directories. Missing parents get the usual permissions, because others may share them.
+/// directories. Missing parents get the usual permissions, because others may share them. On Windows, all of them inherit
+/// the permissions of their parents.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 
 impl Disk for RealDisk {
+    #[cfg(unix)]
     fn boot_id(&self) -> Option<u64> {
         let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
         let id = u128::from_str_radix(&text.trim().replace('-', ""), 16).ok()?;
@@ -25,7 +26,7 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        open_with(path, OpenOptions::new().read(true).write(true).create_new(true).mode(0o600))
+        open_with(path, private_file().read(true).write(true).create_new(true))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -70,9 +71,10 @@ impl Disk for RealDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-        with_reserve(|| File::open(dir)).and_then(|file| file.sync_all()).map_err(|e| at(dir, e))
+        with_reserve(|| open_dir(dir)).and_then(|file| file.sync_all()).map_err(|e| at(dir, e))
     }
 
+    #[cfg(unix)]
     fn free_bytes(&self, dir: &Path) -> Option<u64> {
         rustix::fs::statvfs(dir)
             .ok()
@@ -80,13 +82,14 @@ impl Disk for RealDisk {
             .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
+    #[cfg(unix)]
     fn size_bytes(&self, dir: &Path) -> Option<u64> {
         rustix::fs::statvfs(dir).ok().map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize))
     }
 
     fn lock(&self, path: &Path) -> io::Result<DiskLock> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        let mut options = private_file();
+        options.read(true).write(true).create(true).truncate(false);
         let file = with_reserve(|| options.open(path)).map_err(|e| at(path, e))?;
         match file.try_lock() {
             Ok(()) => Ok(DiskLock::new(LockedFile(file))),
@@ -119,10 +122,14 @@ fn open_with(path: &Path, options: &OpenOptions) -> io::Result<Arc<dyn DiskFile>
 
 /// Creates a directory and its parents. Calls `sync` for each parent that may contain a new name.
 fn create_dir(dir: &Path, sync: &dyn Fn(&Path) -> io::Result<()>) -> io::Result<()> {
-    create_with_mode(dir, 0o700, sync)
+    create_with(dir, create_private_dir, sync)
 }
 
-fn create_with_mode(dir: &Path, mode: u32, sync: &dyn Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+fn create_with(
+    dir: &Path,
+    create: fn(&Path) -> io::Result<()>,
+    sync: &dyn Fn(&Path) -> io::Result<()>,
+) -> io::Result<()> {
     if dir.as_os_str().is_empty() {
         return Ok(());
     }
@@ -135,8 +142,8 @@ fn create_with_mode(dir: &Path, mode: u32, sync: &dyn Fn(&Path) -> io::Result<()
             _ => Err(e),
         });
     }
-    create_with_mode(parent, 0o777, sync)?;
-    match fs::DirBuilder::new().mode(mode).create(dir) {
+    create_with(parent, |parent| fs::create_dir(parent), sync)?;
+    match create(dir) {
         Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(at(dir, e)),
         _ => {}
     }
@@ -150,11 +157,12 @@ struct RealFile {
     is_private: AtomicBool,
 }
 
+#[cfg(unix)]
 impl Drop for RealFile {
     fn drop(&mut self) {
         if *self.is_private.get_mut() {
             // After a failure, closing the file frees it at once.
-            drop(free_in_steps(&self.file));
+            drop(super::freeing::free_in_steps(&self.file));
         }
     }
 }
@@ -248,7 +256,7 @@ fn at(path: &Path, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod tests {
     use std::process::Command;
     use std::sync::Mutex;

@@ -1,10 +1,11 @@
 //! Temporary folders on the real disk.
 
-use std::fs::{DirBuilder, remove_dir_all};
-use std::os::unix::fs::DirBuilderExt;
+use std::fs::remove_dir_all;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{env, io, process};
+
+use super::system::create_private_dir;
 
 /// Stores lie here, unless the user has set `TMPDIR`, or the folder has less room than this.
 const MEMORY_FOLDER: &str = "/dev/shm";
@@ -48,7 +49,7 @@ impl ScratchFolder {
                 process::id(),
                 NEXT.fetch_add(1, Ordering::Relaxed)
             ));
-            match DirBuilder::new().mode(0o700).create(&path) {
+            match create_private_dir(&path) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 created => return created.map(|()| ScratchFolder(path)),
             }

@@ -12,9 +12,10 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Mutex;
+
+use lovebird_storage::disk::system::FileExt;
 
 use crate::failure::damaged;
 use crate::lock;

@@ -2,13 +2,13 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use lovebird_core::service::allowance::DiskUse;
 use lovebird_sqlite_vfs::{Observer, Role};
+use lovebird_storage::disk::system::FileExt;
 use lovebird_storage::sqlite_wal::{INCOMPLETE, STATE_OFFSET};
 use rusqlite::{Connection, OpenFlags};
 

@@ -5,9 +5,9 @@
 
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use lovebird_storage::disk::system::FileExt;
 use rusqlite::{Connection, OpenFlags};
 use tempfile::NamedTempFile;
 

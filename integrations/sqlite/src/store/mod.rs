@@ -165,9 +165,7 @@ impl Store for SqliteStore {
         database.writeback.attach(&descriptors);
         let evictions = Evictions::default();
         let wal = Mutex::new(Wal::open(&database, note, descriptors.clone(), evictions.clone())?);
-        if cfg!(unix) {
-            File::open(&folder)?.sync_all()?;
-        }
+        lovebird_storage::disk::system::open_dir(&folder)?.sync_all()?;
         let store = SqliteStore(Arc::new(Files {
             database,
             evictions,

@@ -8,7 +8,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::Tls;
 
 /// Returns a future that waits for SIGTERM or Ctrl-C. With `watch_stdin`, the future also ends when standard input is closed.
-pub(super) fn shutdown_signal(watch_stdin: bool) -> std::io::Result<impl Future<Output = ()>> {
+pub(in crate::serve) fn shutdown_signal(watch_stdin: bool) -> std::io::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut stdin = if watch_stdin { Some(stdin_pipe()?) } else { None };
@@ -37,7 +37,7 @@ async fn wait_for_end(pipe: Option<&mut pipe::Receiver>) {
 
 /// Keeps signals from killing a node although they do not ask for its end. Service managers and tools that rotate
 /// logs send the first three. A write beyond `ulimit -f` raises the last one, and now only fails.
-pub(super) fn survive_other_signals() -> std::io::Result<()> {
+pub(in crate::serve) fn survive_other_signals() -> std::io::Result<()> {
     for other in [Signal::HUP, Signal::USR1, Signal::USR2, Signal::XFSZ] {
         // tokio's handler stays for the life of the process.
         drop(signal(SignalKind::from_raw(other.as_raw()))?);
@@ -46,7 +46,7 @@ pub(super) fn survive_other_signals() -> std::io::Result<()> {
 }
 
 /// Reads the files again at each SIGHUP.
-pub(super) fn reload_on_hangup(tls: Tls) -> std::io::Result<()> {
+pub(in crate::serve) fn reload_on_hangup(tls: Tls) -> std::io::Result<()> {
     let mut hangups = signal(SignalKind::hangup())?;
     tokio::spawn(async move {
         while hangups.recv().await.is_some() {

@@ -19,7 +19,7 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::stdio;
 
-use super::lock;
+use crate::serve::lock;
 
 /// A `println!` stays blocked for at most this time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -150,10 +150,10 @@ fn divert_if_stuck() -> io::Result<()> {
 }
 
 /// Guards both streams until it is dropped.
-pub(super) struct Guard(());
+pub(in crate::serve) struct Guard(());
 
 impl Guard {
-    pub(super) fn start() -> Guard {
+    pub(in crate::serve) fn start() -> Guard {
         static STARTED: Once = Once::new();
         lock(&RELAYS).get_or_insert_default();
         STARTED.call_once(|| {
@@ -187,7 +187,7 @@ impl Drop for Guard {
 }
 
 /// The standard error, for the log. A line that cannot be written is dropped.
-pub(super) struct Log;
+pub(in crate::serve) struct Log;
 
 impl Write for Log {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
