@@ -25,6 +25,8 @@ pub(crate) struct Connection<Info> {
     /// Resolves when this connection must close. After that, the set is empty. Each read and write asks for the signal,
     /// but the set polls it only after a wake.
     close_signal: FuturesUnordered<BoxFuture<'static, ()>>,
+    /// The next bytes that HTTP/2 will write, if the handshake has sent them already.
+    sent_ahead: &'static [u8],
 }
 
 impl<Info> Connection<Info> {
@@ -33,7 +35,16 @@ impl<Info> Connection<Info> {
         info: Info,
         close_signal: impl Future<Output = ()> + Send + 'static,
     ) -> Self {
-        Connection { stream, info, close_signal: [close_signal.boxed()].into_iter().collect() }
+        Connection {
+            stream,
+            info,
+            close_signal: [close_signal.boxed()].into_iter().collect(),
+            sent_ahead: &[],
+        }
+    }
+
+    pub(crate) fn with_sent_ahead(self, sent_ahead: &'static [u8]) -> Self {
+        Connection { sent_ahead, ..self }
     }
 
     /// Returns an error if the connection must close. Otherwise returns the socket, and wakes the current task as soon as the
@@ -61,6 +72,12 @@ impl<Info: Unpin> AsyncRead for Connection<Info> {
 
 impl<Info: Unpin> AsyncWrite for Connection<Info> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if !self.sent_ahead.is_empty() {
+            let (sent, rest) = self.sent_ahead.split_at(bytes.len().min(self.sent_ahead.len()));
+            debug_assert!(bytes.starts_with(sent), "the handshake has sent other bytes");
+            self.sent_ahead = rest;
+            return Poll::Ready(Ok(sent.len()));
+        }
         self.open_stream(cx)?.poll_write(cx, bytes)
     }
 
@@ -77,6 +94,11 @@ impl<Info: Unpin> AsyncWrite for Connection<Info> {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        if !self.sent_ahead.is_empty()
+            && let Some(first) = slices.iter().find(|slice| !slice.is_empty())
+        {
+            return self.poll_write(cx, first);
+        }
         self.open_stream(cx)?.poll_write_vectored(cx, slices)
     }
 

@@ -28,7 +28,7 @@
 //!
 //! | error | cause | gRPC status |
 //! |---|---|---|
-//! | `Unreachable` | no connection within the connect timeout, or an invalid address | none: the request was never sent |
+//! | `Unreachable` | no connection within the connect timeout, an invalid address, or a shared port without a running node | none: the request was never sent. From a shared port, `UNAVAILABLE` |
 //! | `Refused` | the node refused the request, or the request is over the size limit | `FAILED_PRECONDITION` |
 //! | `Denied` | the caller lacks permission, or a certificate was refused | `PERMISSION_DENIED`, or none after a failed handshake |
 //! | `Malformed` | the node could not decode the request | `INVALID_ARGUMENT` |
@@ -89,6 +89,8 @@ mod stream;
 mod sync;
 mod wire;
 
+#[cfg(all(feature = "shared-port", not(madsim)))]
+pub use grpc::shared_port::{ConnectionInfo, PortReservation, SharedPort};
 #[cfg(not(madsim))]
 pub use grpc::{GrpcTransport, files_max, serve};
 pub use memory::{Conditions, Delivery, Envelope, Host, MemoryNetwork, MemoryTransport};

@@ -221,6 +221,9 @@ async fn identify(
 
 /// Number of files that this process may open, sockets included.
 pub fn files_max() -> usize {
+    #[cfg(not(unix))]
+    let limit: Option<u64> = None;
+    #[cfg(unix)]
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     limit.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX)
 }

@@ -84,19 +84,16 @@ impl Registry {
         endpoint: &Arc<dyn Endpoint>,
         caller: Result<Caller, String>,
     ) -> Option<Registration> {
-        let refusal = caller.as_ref().err().cloned();
-        let name = caller.as_ref().map(|caller| caller.name.clone()).unwrap_or_default();
-        let connected = caller.ok().and_then(|caller| endpoint.connected(caller));
-        let (endpoint, account) =
-            connected.unwrap_or_else(|| (endpoint.clone(), Budget::new(usize::MAX).account()));
+        let remote = Remote::new(endpoint, caller);
+        let Remote { name, endpoint, account, .. } = &remote;
         let mut open = lock(&self.open);
         let others = || open.connections.values().filter(|remote| remote.counts());
         let count = others().count();
         let mut is_over_limit = false;
         if count >= self.connections_max && !account.is_trusted() {
-            let mut counts = BTreeMap::from([(&name, 1)]);
+            let mut counts = BTreeMap::from([(name, 1)]);
             others().for_each(|remote| *counts.entry(&remote.name).or_default() += 1);
-            let (greedy, most) = counts.iter().max_by_key(|(other, count)| (**count, ***other == name))?;
+            let (greedy, most) = counts.iter().max_by_key(|(other, count)| (**count, **other == name))?;
             let blame = if greedy.is_empty() { String::new() } else { format!("; {greedy:?} has the most") };
             let text = format!("the limit of {} connections is reached{blame}", self.connections_max);
             endpoint.count_rejection(Rejection::Connections, &text);
@@ -104,22 +101,13 @@ impl Registry {
             let idle = of_greedy()
                 .filter_map(|remote| Some((remote.idle_since()?, remote)))
                 .min_by_key(|(since, _)| *since);
-            match idle.map(|(_, remote)| remote).or_else(|| of_greedy().find(|_| **greedy != name)) {
+            match idle.map(|(_, remote)| remote).or_else(|| of_greedy().find(|_| *greedy != name)) {
                 Some(remote) => remote.close(),
                 None if count >= self.connections_max + RESERVED_PEER_CONNECTIONS => return None,
                 None => is_over_limit = true,
             }
         }
-        let remote = Arc::new(Remote {
-            name,
-            endpoint,
-            refusal,
-            account,
-            calls: Mutex::new(Calls { open: 0, any: false, ended: Instant::now() }),
-            is_over_limit,
-            is_closing: AtomicBool::new(false),
-            close: Notify::new(),
-        });
+        let remote = Arc::new(Remote { is_over_limit, ..remote });
         let id = open.next;
         open.next += 1;
         open.connections.insert(id, remote.clone());
@@ -134,6 +122,25 @@ impl Drop for Registration {
 }
 
 impl Remote {
+    /// For a stranger, `caller` is the reason for its refusal.
+    pub(super) fn new(endpoint: &Arc<dyn Endpoint>, caller: Result<Caller, String>) -> Remote {
+        let refusal = caller.as_ref().err().cloned();
+        let name = caller.as_ref().map(|caller| caller.name.clone()).unwrap_or_default();
+        let connected = caller.ok().and_then(|caller| endpoint.connected(caller));
+        let (endpoint, account) =
+            connected.unwrap_or_else(|| (endpoint.clone(), Budget::new(usize::MAX).account()));
+        Remote {
+            name,
+            endpoint,
+            refusal,
+            account,
+            calls: Mutex::new(Calls { open: 0, any: false, ended: Instant::now() }),
+            is_over_limit: false,
+            is_closing: AtomicBool::new(false),
+            close: Notify::new(),
+        }
+    }
+
     /// True if this connection counts towards the limit.
     fn counts(&self) -> bool {
         !self.account.is_trusted() && !self.is_closing.load(Ordering::Relaxed)

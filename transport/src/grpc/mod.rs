@@ -12,6 +12,8 @@ mod router;
 mod connection_limit;
 mod replies;
 mod server;
+#[cfg(feature = "shared-port")]
+pub(crate) mod shared_port;
 mod status;
 #[cfg(test)]
 mod tests;

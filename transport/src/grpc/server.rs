@@ -51,16 +51,7 @@ pub async fn serve(
     let connections = stream::unfold(acceptor, async |mut acceptor| {
         Some((io::Result::Ok(acceptor.next().await), acceptor))
     });
-    let server = Server::builder()
-        .max_frame_size(FRAME_BYTES_MAX)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(STREAMS_MAX)
-        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-        .http2_max_pending_accept_reset_streams(Some(RESETS_MAX))
-        .http2_max_local_error_reset_streams(Some(RESETS_MAX))
-        .serve_with_incoming_shutdown(Router, connections, shutdown);
+    let server = tuned_server().serve_with_incoming_shutdown(Router, connections, shutdown);
     let grace = async move {
         if shutdown_begins.await.is_ok() {
             runtime::sleep(SHUTDOWN_GRACE).await;
@@ -73,4 +64,17 @@ pub async fn serve(
         Either::Right(((), server)) => server.await,
     };
     ended.map_err(io::Error::other)
+}
+
+/// A server with the settings of HTTP/2 that a node's traffic needs.
+pub(super) fn tuned_server() -> Server {
+    Server::builder()
+        .max_frame_size(FRAME_BYTES_MAX)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_concurrent_streams(STREAMS_MAX)
+        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
+        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
+        .http2_max_pending_accept_reset_streams(Some(RESETS_MAX))
+        .http2_max_local_error_reset_streams(Some(RESETS_MAX))
 }

@@ -13,7 +13,7 @@
 //!
 //! Only Lovebird's own handlers send these three codes. All other codes may also come from tonic or from HTTP/2,
 //! and mean that the call is broken. There is one exception: if the client could not connect, the node has not received the request. Then
-//! the error is `Unreachable`.
+//! the error is `Unreachable`. The same goes for a shared port without a running node, which says so in the metadata `lovebird-absent`.
 
 use std::error::Error;
 
@@ -24,6 +24,15 @@ use crate::limits::truncate_text;
 use crate::tls::HandshakeRefused;
 
 const REFUSAL_KEY: &str = "lovebird-refusal";
+const ABSENT_KEY: &str = "lovebird-absent";
+
+/// The answer of a shared port that has no node to pass the call to.
+#[cfg(feature = "shared-port")]
+pub(super) fn absent() -> Status {
+    let mut status = Status::unavailable("the server answers, but its node has not started or has stopped");
+    status.metadata_mut().insert(ABSENT_KEY, 1.into());
+    status
+}
 
 /// Converts an error of the node to the status that the server sends.
 pub(super) fn to_status(error: TransportError) -> Status {
@@ -60,7 +69,9 @@ pub(super) fn from_status(address: &str, status: &Status) -> TransportError {
             TransportError::Denied(status.message().to_owned())
         }
         Code::InvalidArgument => TransportError::Malformed(status.message().to_owned()),
-        _ if is_connect_failure(status) => TransportError::Unreachable { address, reason: reason(status) },
+        _ if is_connect_failure(status) || status.metadata().contains_key(ABSENT_KEY) => {
+            TransportError::Unreachable { address, reason: reason(status) }
+        }
         _ => TransportError::Broken { address, reason: reason(status) },
     }
 }

@@ -16,7 +16,7 @@ use rustls::{
     AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError,
     SignatureScheme,
 };
-use tokio::io::AsyncBufReadExt;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tonic::codegen::{Service, StdError};
@@ -28,6 +28,9 @@ use super::{ALPN, PeerCertificate, Tls};
 use crate::connection::Connection;
 use crate::dial::Dialer;
 use crate::gathering::Gathering;
+
+/// The first bytes of each client of HTTP/2.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The reason why a handshake has failed, and will fail again until an operator acts.
 #[derive(Debug, thiserror::Error)]
@@ -91,10 +94,13 @@ impl Connector {
         let host = host.unwrap_or_else(|| Ipv4Addr::UNSPECIFIED.into());
         let mut stream = TlsConnector::from(Arc::new(config)).connect(host, socket).await?;
         // In TLS 1.3, the node checks our certificate after our part of the handshake has ended. Its next bytes are either a refusal,
-        // or the settings of HTTP/2.
+        // or the settings of HTTP/2. A shared port that also speaks HTTP/1 sends those only after our preface.
+        let sent = stream.write_all(PREFACE).await.and(stream.flush().await);
+        // A refusal may make the write fail, but only the read tells the reason.
         stream.fill_buf().await?;
+        sent?;
         let peer = PeerCertificate::new(&self.tls, stream.get_ref().1, KeyUsage::server_auth());
-        Ok(Connection::new(Box::new(stream), (), peer.distrusted()))
+        Ok(Connection::new(Box::new(stream), (), peer.distrusted()).with_sent_ahead(PREFACE))
     }
 }
 

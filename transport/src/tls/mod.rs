@@ -206,6 +206,19 @@ impl PeerCertificate {
         }
     }
 
+    /// Checks the certificate from a handshake that another server has made, because that server may trust other CAs.
+    #[cfg(feature = "shared-port")]
+    pub(crate) fn verified(tls: &Tls, chain: &[CertificateDer<'static>]) -> Result<Self, String> {
+        let (certificate, intermediates) = chain.split_first().ok_or(
+            "this node requires a certificate of its cluster: connect with one, and let the node's server ask its callers for theirs",
+        )?;
+        let usage = KeyUsage::client_auth();
+        tls.credentials()
+            .verify(certificate, intermediates, usage)
+            .map_err(|problem| format!("the caller's certificate {problem}"))?;
+        Ok(PeerCertificate { tls: tls.clone(), chain: chain.to_vec(), usage })
+    }
+
     /// Returns the owner, or the reason why the owner is a stranger in this cluster.
     pub(crate) fn caller(&self) -> Result<Caller, String> {
         let certificate = self.chain.first().ok_or("the caller has no certificate")?;

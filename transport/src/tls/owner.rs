@@ -40,7 +40,7 @@ impl Owner {
         match &owners[..] {
             [Some(owner)] => Ok(owner.clone()),
             _ => Err(format!(
-                "needs exactly one URI such as {SCHEME}CLUSTER/node/1, …/client/NAME or …/operator/NAME, or a name that --tls-identities maps to one"
+                "needs exactly one URI such as {SCHEME}CLUSTER/node/1, …/client/NAME or …/operator/NAME, or a name that --tls-identities (`Identities`) maps to one"
             )),
         }
     }
