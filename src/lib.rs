@@ -49,6 +49,7 @@
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     // A cluster of one node. For three, name three members, and start this program on each machine with its own id.
 //!     let node = NodeBuilder::new(Counter::default)
+//!         .recommended()
 //!         .cluster("counting")
 //!         .id(1)
 //!         .member(1, "127.0.0.1:7001")
@@ -74,6 +75,7 @@
 //! | act at a time | [`StateMachine::next_wake`], [`guide::timers`] |
 //! | run it as a server with JSON over HTTP | the module `serve`, with the feature of that name |
 //! | start and stop a node | [`NodeBuilder`], [`Node`], [`settings`] |
+//! | run a node beside your own server, or on its port | [`embed`] |
 //! | propose commands and ask queries | [`Client`], [`connect()`], [`Read`], [`ProposeError`], [`clients`] |
 //! | follow the log, the replies or the events | [`guide::subscriptions`], [`Client::subscribe`], [`Client::outputs`], [`subscriptions`] |
 //! | process streams | [`guide::topics`], [`guide::tables`], [`guide::jobs`], [`guide::kafka`] |
@@ -81,7 +83,7 @@
 //! | split a service into many logs | [`guide::groups`], [`NodeBuilder::groups`], [`GroupClient`], [`shards`] |
 //! | move a service to disk, or into more groups | [`guide::growing`], [`reshape`] |
 //! | test | [`check`], [`testing`] |
-//! | change the members | [`Operator`], [`operate`], [`operations`], and the tool `lovebird` |
+//! | change the members | [`Operator`], [`Node::operator`], [`operate`], [`operations`], and the tool `lovebird` |
 //! | keep strangers out | [`security`], [`NodeBuilder::tls`], [`connect_tls`] |
 //! | see what a node does | [`guide::monitoring`], [`Node::watch`], [`Node::health`], [`status`] |
 //! | know the limits | [`guide::limits`], [`limits`] |
@@ -100,6 +102,8 @@ pub mod guide;
 mod builder;
 #[cfg(not(madsim))]
 mod connect;
+#[cfg(not(madsim))]
+pub mod embed;
 #[cfg(not(madsim))]
 pub mod history;
 #[cfg(not(madsim))]

@@ -1,7 +1,9 @@
 //! The arguments and the results of an [`Operator`](crate::Operator), who changes the members and takes backups.
+//!
+//! Some methods take a [`Transport`]. Pass [`Node::transport`](crate::Node::transport), or a `GrpcTransport` in a program without a node.
 
 #[cfg(not(madsim))]
-pub use crate::builder::remove_data;
+pub use crate::builder::{init_cluster, remove_data};
 #[cfg(not(madsim))]
 pub use crate::connect::operate_tls;
 pub use lovebird_core::client::operator::{CatchingUp, Export, OperatorError, Piece, ZoneMap};
@@ -9,5 +11,9 @@ pub use lovebird_core::client::operator::{CatchingUp, Export, OperatorError, Pie
 pub use lovebird_core::format::skip::FailureKind;
 #[doc(inline)]
 pub use lovebird_core::ports::transport::skips::FailedRecord;
-pub use lovebird_core::ports::transport::{Change, MembershipVersion, Standing};
+pub use lovebird_core::ports::transport::{
+    Change, HistoryReply, MembershipVersion, Question, RecordText, Standing, Transport,
+};
 pub use lovebird_core::session::{KeyBudgets, KeyUsage};
+#[cfg(not(madsim))]
+pub use lovebird_transport::{GrpcTransport, Security};

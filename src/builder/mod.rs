@@ -1,8 +1,12 @@
 //! Builds a node from the default parts: log and snapshots on the local disk, and gRPC between nodes.
 
+mod dns;
 mod feeds;
 mod groups;
 mod history;
+mod joining;
+mod keys;
+mod port;
 mod reshape;
 #[cfg(feature = "serve")]
 mod server;
@@ -27,7 +31,9 @@ use lovebird_storage::{Compression, DataDirectory, RealDisk};
 use lovebird_transport::Tls;
 
 use crate::host::{Config, Program};
-use settings::Settings;
+pub use dns::Dns;
+pub use joining::init_cluster;
+pub(crate) use settings::Settings;
 pub(crate) use settings::report_unfit;
 
 /// Configures a node and starts it.
@@ -40,6 +46,7 @@ pub(crate) use settings::report_unfit;
 /// # async fn example<S: Service>(make: fn() -> S, id: u64) -> Result<(), Box<dyn std::error::Error>> {
 /// let addresses = ["10.0.0.1:7001", "10.0.0.2:7001", "10.0.0.3:7001"];
 /// let node = NodeBuilder::new(make)
+///     .recommended()
 ///     .cluster("orders")
 ///     .id(id)
 ///     .member(1, addresses[0])
@@ -59,6 +66,8 @@ pub(crate) use settings::report_unfit;
 /// | form a new cluster | [`NodeBuilder::member`] for each initial member |
 /// | add a node to a running cluster | [`NodeBuilder::join`], then [`Operator::change`](crate::Operator::change) |
 /// | replace a lost disk | [`NodeBuilder::replace`] |
+/// | do these three with the same settings | [`NodeBuilder::auto_join`], [`NodeBuilder::dns`] |
+/// | run beside your own server, or on its port | [`NodeBuilder::spawn`], and the module [`embed`](crate::embed) |
 /// | mend damaged files without an operator | [`NodeBuilder::repair_automatically`] |
 /// | split a service into many logs | [`NodeBuilder::groups`] |
 /// | pass the log on to other systems | [`NodeBuilder::feed`] |
@@ -66,7 +75,7 @@ pub(crate) use settings::report_unfit;
 /// You must set [`NodeBuilder::cluster`], [`NodeBuilder::id`], [`NodeBuilder::listen`], [`NodeBuilder::data_dir`], and either members or
 /// nodes to join. All other settings have defaults. To start a node again, use the same settings.
 pub struct NodeBuilder<S> {
-    settings: Settings,
+    pub(crate) settings: Settings,
     service: PhantomData<fn() -> S>,
 }
 
@@ -85,6 +94,19 @@ impl<S: Service> NodeBuilder<S> {
     /// Creates a builder for a node of a test cluster. `S` must be the first service of `program`.
     pub(crate) fn prepared(config: Config, program: Program) -> Self {
         NodeBuilder { settings: Settings::new(config, program, None), service: PhantomData }
+    }
+
+    /// Turns on what most services want. Give it to all nodes. It stands for these calls, and no later release will change that:
+    ///
+    /// - [`NodeBuilder::repair_automatically`]
+    /// - [`NodeBuilder::failed_records`] with [`FailedRecords::skip`](crate::FailedRecords::skip), unless you call it yourself
+    /// - [`NodeBuilder::fast_failover`]
+    ///
+    /// The cluster can then no longer go back to release 0.2.1. Budgets stay as they are, because they can never be lowered: see
+    /// [`NodeBuilder::idempotency_keys`].
+    pub fn recommended(mut self) -> Self {
+        self.settings.config.failed_records.get_or_insert_with(crate::FailedRecords::skip);
+        self.repair_automatically().fast_failover()
     }
 
     /// Sets the cluster's name. It must be the same on all nodes. The node refuses clients and nodes that use another name.
@@ -107,6 +129,11 @@ impl<S: Service> NodeBuilder<S> {
     pub fn member(mut self, id: NodeId, address: impl Into<String>) -> Self {
         self.settings.config.members.insert(id, address.into());
         self
+    }
+
+    /// Calls [`NodeBuilder::member`] for each id and address.
+    pub fn members(self, members: impl IntoIterator<Item = (NodeId, impl Into<String>)>) -> Self {
+        members.into_iter().fold(self, |builder, (id, address)| builder.member(id, address))
     }
 
     /// Joins a running cluster instead of forming a new one. Pass the addresses of some of its nodes. At the first start, at least one of
@@ -328,13 +355,14 @@ impl<S: Service> NodeBuilder<S> {
     ///
     /// Call this within a tokio runtime with time and I/O. The node runs on this runtime until you call [`Node::shutdown`], even if you
     /// drop all handles. After the shutdown, you can start the node again from the same directory, even in the same process. If you drop
-    /// the future of this method, the node shuts down as soon as it has started.
+    /// the future of this method, the node stops waiting for its cluster, or shuts down as soon as it has started.
     ///
     /// # Errors
     /// The text of the [`StartError`] says what is wrong and what to do. A failed start loses no data, and you can use the data directory
     /// again.
     pub async fn start(self) -> Result<Node<S>, StartError> {
-        Ok(self.settings.start().await?.retyped())
+        let wanted = Arc::new(());
+        Ok(self.settings.start(Arc::downgrade(&wanted)).await?.retyped())
     }
 }
 

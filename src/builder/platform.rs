@@ -2,19 +2,20 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use lovebird_core::error::StartError;
 use lovebird_core::ports::access::Authorizer;
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::transport::{Health, Transport};
+use lovebird_core::ports::transport::{Endpoint, Health, Transport};
 use lovebird_storage::log::IfMissing;
 use lovebird_storage::{Disk, Log, LogOptions, RealDisk};
 use lovebird_transport::{GrpcTransport, Security, Tls, serve};
 use tokio::net::TcpListener;
 
+use super::port::Port;
 use crate::host::{AnyNode, Config, Listener, Platform};
 use crate::security;
 
@@ -33,6 +34,9 @@ pub(super) struct Access {
 pub(super) struct RealPlatform {
     pub(super) config: Config,
     pub(super) access: Access,
+    pub(super) port: Port,
+    /// Lives while somebody waits for the start.
+    pub(super) wanted: Weak<()>,
 }
 
 impl Platform for RealPlatform {
@@ -50,17 +54,24 @@ impl Platform for RealPlatform {
 
     fn listen(&self) -> BoxFuture<'_, Result<Listener, StartError>> {
         Box::pin(async move {
-            let socket = self.bind().await?;
-            let platform = self.clone();
+            let serve = match &self.port {
+                Port::Own => self.own_port(None).await?,
+                Port::Given(socket) => self.own_port(socket.duplicate()).await?,
+                #[cfg(feature = "shared-port")]
+                Port::Shared(port) => self.shared_port(port)?,
+            };
+            self.check_access()?;
+            let directory = self.config.data_dir.clone();
             let listener: Listener = Box::new(move |node| {
-                node.attach(runtime::spawn(report_free_space(
-                    node.clone(),
-                    platform.config.data_dir.clone(),
-                )));
-                node.attach(runtime::spawn(platform.serve(socket, node.clone())));
+                node.attach(runtime::spawn(report_free_space(node.clone(), directory)));
+                serve(node);
             });
             Ok(listener)
         })
+    }
+
+    fn is_start_wanted(&self) -> bool {
+        self.wanted.strong_count() > 0
     }
 
     fn open_files_max(&self) -> Option<usize> {
@@ -77,30 +88,75 @@ impl RealPlatform {
         }
     }
 
-    /// Opens the socket. Refuses a certificate of another node, and an unprotected port beyond loopback.
-    async fn bind(&self) -> Result<TcpListener, StartError> {
+    fn endpoint(&self, node: &AnyNode) -> Arc<dyn Endpoint> {
+        self.access.rules.clone().map_or_else(|| node.endpoint(), |rules| node.endpoint_with(rules))
+    }
+
+    /// Refuses a certificate of another node, and warns of a port that is open to everybody.
+    fn check_access(&self) -> Result<(), StartError> {
         let Config { cluster, id, listen, .. } = &self.config;
-        let socket = TcpListener::bind(listen)
-            .await
-            .map_err(|source| StartError::Listen { address: listen.clone(), source })?;
         if let Some(tls) = &self.access.tls {
             security::check_owner(tls, cluster, *id)?;
-        } else if !self.access.is_insecure {
-            security::check_loopback(&socket, listen)?;
         }
         if self.access.is_insecure {
+            let port = if listen.is_empty() { "the shared port" } else { listen };
             tracing::warn!(
                 node = id,
-                "anybody who reaches {listen} can read and change everything, because TLS is not required"
+                "anybody who reaches {port} can read and change everything, because TLS is not required"
             );
         }
-        Ok(socket)
+        Ok(())
+    }
+
+    /// Opens a socket, unless the program has given one. Refuses an unprotected port beyond loopback.
+    async fn own_port(&self, given: Option<io::Result<TcpListener>>) -> Result<Listener, StartError> {
+        let listen = &self.config.listen;
+        let socket = match given {
+            Some(socket) => socket,
+            None => TcpListener::bind(listen).await,
+        };
+        let socket = socket.map_err(|source| StartError::Listen { address: listen.clone(), source })?;
+        if self.access.tls.is_none() && !self.access.is_insecure {
+            security::check_loopback(&socket, listen)?;
+        }
+        let platform = self.clone();
+        Ok(Box::new(move |node| node.attach(runtime::spawn(platform.serve(socket, node.clone())))))
+    }
+
+    /// Reserves the port of the program's server. The node cannot see who reaches that port, so loopback is no exception here.
+    #[cfg(feature = "shared-port")]
+    fn shared_port(&self, port: &lovebird_transport::SharedPort) -> Result<Listener, StartError> {
+        let refuse = |reason: &str| Err(StartError::Config(reason.to_owned()));
+        if self.access.tls.is_none() && !self.access.is_insecure {
+            return refuse(
+                "a node on a shared port needs a certificate: call `NodeBuilder::tls`. If you trust everybody who reaches \
+                 that port, call `NodeBuilder::insecure`",
+            );
+        }
+        if self.config.listen.is_empty() && !self.config.members.contains_key(&self.config.id) {
+            return refuse(
+                "the node does not know the address of its shared port: give it with `NodeBuilder::member`",
+            );
+        }
+        let Some(reservation) = port.reserve() else {
+            return refuse("another node uses the shared port: shut that node down first");
+        };
+        let platform = self.clone();
+        Ok(Box::new(move |node| {
+            reservation.serve(platform.endpoint(node), platform.security());
+            let watched = node.clone();
+            node.attach(runtime::spawn(async move {
+                watched.stopped().await;
+                runtime::sleep(lovebird_transport::limits::SHUTDOWN_GRACE).await;
+                drop(reservation);
+            }));
+        }))
     }
 
     /// Answers calls until the node stops. If the socket breaks, this stops the node.
     async fn serve(self, socket: TcpListener, node: AnyNode) {
         let security = self.security();
-        let endpoint = self.access.rules.map_or_else(|| node.endpoint(), |rules| node.endpoint_with(rules));
+        let endpoint = self.endpoint(&node);
         let connections_max = self.config.options.limits.connections;
         let stopped = async {
             node.stopped().await;
@@ -119,7 +175,13 @@ async fn report_free_space(node: AnyNode, directory: PathBuf) {
 }
 
 /// Free space on the disk of a directory. `None` if the system does not tell.
+#[cfg(unix)]
 async fn free_disk_bytes(directory: PathBuf) -> Option<u64> {
     let disk = runtime::blocking(move || rustix::fs::statvfs(directory)).await.ok()?;
     Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+#[cfg(not(unix))]
+async fn free_disk_bytes(_: PathBuf) -> Option<u64> {
+    None
 }

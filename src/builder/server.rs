@@ -7,19 +7,26 @@ use lovebird_core::ports::access::{Authorizer, default_rules};
 use lovebird_kafka::Offsets;
 
 use super::NodeBuilder;
-use crate::host::{AutoJoin, OptionalGroup};
+use crate::host::OptionalGroup;
 use crate::{Keep, NoService, Tls};
 
 impl<S> NodeBuilder<S> {
-    /// Sets whether a node's certificate is enough to add that node to the members.
-    pub(crate) fn admit_nodes(mut self, admits: bool) -> Self {
-        self.settings.config.admits_nodes = admits;
-        self
+    /// A server repairs itself unless it has the flag `--no-repair`, and that flag beats the recommendation.
+    pub(crate) fn recommended_except_repair(self) -> Self
+    where
+        S: crate::Service,
+    {
+        let repairs = self.settings.config.repairs;
+        let mut builder = self.recommended();
+        builder.settings.config.repairs = repairs;
+        builder
     }
 
-    /// Sets whether the node finds its cluster by itself. Its start then waits until it has found one.
-    pub(crate) fn auto_join(mut self, auto_join: Option<AutoJoin>) -> Self {
-        self.settings.config.auto_join = auto_join;
+    /// Lets a flag override the expiry of [`NodeBuilder::idempotency_keys`], if the program has called that.
+    pub(crate) fn override_key_expiry(mut self, expiry: std::time::Duration) -> Self {
+        if let Some(keys) = &mut self.settings.keys {
+            keys.expiry = expiry;
+        }
         self
     }
 

@@ -1,7 +1,7 @@
 //! The part of a builder that does not depend on the service's types. It hands the node to the host.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use futures_util::future::BoxFuture;
 use lovebird_core::error::StartError;
@@ -10,14 +10,20 @@ use tokio::sync::oneshot;
 
 use super::groups::GroupSettings;
 use super::history::build_of_executable;
+use super::joining::Joining;
+use super::keys::Keys;
 use super::platform::{Access, RealPlatform};
+use super::port::Port;
 use crate::host::{AnyNode, Config, Host, Program};
 
 #[derive(Clone)]
-pub(super) struct Settings {
+pub(crate) struct Settings {
     pub(super) config: Config,
     pub(super) program: Program,
     pub(super) access: Access,
+    pub(super) port: Port,
+    pub(super) joining: Joining,
+    pub(super) keys: Option<Keys>,
     pub(super) groups: GroupSettings,
     /// The name of the job, for the groups of each of its versions.
     pub(super) jobs: BTreeMap<String, String>,
@@ -31,20 +37,35 @@ impl Settings {
             config,
             program,
             access: Access::default(),
+            port: Port::Own,
+            joining: Joining::default(),
+            keys: None,
             groups: GroupSettings::default(),
             jobs: BTreeMap::new(),
             unfit,
         }
     }
 
+    pub(crate) fn joins_automatically(&self) -> bool {
+        self.joining.is_automatic
+    }
+
+    pub(crate) fn shares_port(&self) -> bool {
+        !matches!(self.port, Port::Own | Port::Given(_))
+    }
+
     /// Starts the node in a task of its own. If the caller drops the future, that task shuts the node down.
-    pub(super) fn start(self) -> BoxFuture<'static, Result<AnyNode, StartError>> {
+    /// The node waits for its cluster only while `wanted` lives.
+    pub(crate) fn start(self, wanted: Weak<()>) -> BoxFuture<'static, Result<AnyNode, StartError>> {
         Box::pin(async move {
             self.unfit.iter().for_each(|reason| report_unfit(reason));
+            warn_on_windows();
             let (done, started) = oneshot::channel();
             let (confirm, confirmed) = oneshot::channel();
             runtime::spawn(async move {
-                let result = self.start_here().await;
+                let port = self.port.clone();
+                let result = self.start_here(wanted).await;
+                port.end_start();
                 let node = result.as_ref().ok().cloned();
                 let is_taken = done.send(result).is_ok() && confirmed.await.is_ok();
                 if let Some(unwanted) = node.filter(|_| !is_taken) {
@@ -58,13 +79,17 @@ impl Settings {
         })
     }
 
-    async fn start_here(self) -> Result<AnyNode, StartError> {
-        let Settings { mut config, mut program, access, groups, jobs, .. } = self;
+    async fn start_here(self, wanted: Weak<()>) -> Result<AnyNode, StartError> {
+        let Settings { mut config, mut program, access, port, joining, keys, groups, jobs, .. } = self;
         if config.cluster.is_empty() {
             return Err(StartError::Config("the cluster has no name: set one".to_owned()));
         }
         if config.data_dir.as_os_str().is_empty() {
             return Err(StartError::Config("the node has no data directory: set one".to_owned()));
+        }
+        joining.configure(&mut config)?;
+        if let Some(keys) = keys {
+            keys.configure(&mut config)?;
         }
         if config.options.build == 0 {
             config.options.build = runtime::blocking(build_of_executable).await;
@@ -78,8 +103,24 @@ impl Settings {
         }
         program.groups = groups.definitions()?;
         config.rebalances = groups.rebalances;
-        let platform = Arc::new(RealPlatform { config: config.clone(), access });
-        Host { config, program, platform }.start().await
+        let platform = Arc::new(RealPlatform { config: config.clone(), access, port, wanted });
+        let node = joining.start(Host { config, program, platform }).await?;
+        if let Some(keys) = keys {
+            node.attach(runtime::spawn(keys.raise_budgets(node.clone())));
+        }
+        Ok(node)
+    }
+}
+
+/// Warns once for the whole process, even in a program without logs.
+fn warn_on_windows() {
+    const WARNING: &str = "durability is untested on Windows: use this node only for development";
+    static WARNED: std::sync::Once = std::sync::Once::new();
+    if cfg!(windows) {
+        WARNED.call_once(|| match tracing::enabled!(tracing::Level::WARN) {
+            true => tracing::warn!("{WARNING}"),
+            false => eprintln!("lovebird: {WARNING}"),
+        });
     }
 }
 

@@ -32,6 +32,11 @@ pub trait Platform: Send + Sync {
     /// Reserves the node's address. The host calls this before it changes anything on the disk.
     fn listen(&self) -> BoxFuture<'_, Result<Listener, StartError>>;
 
+    /// Whether a node that waits for its cluster should go on waiting.
+    fn is_start_wanted(&self) -> bool {
+        true
+    }
+
     /// The incarnation that the data directory gets if it is new.
     fn new_incarnation(&self) -> u64 {
         runtime::random_u64()

@@ -9,15 +9,14 @@ use axum::http::StatusCode;
 use lovebird_core::client::group_of_command;
 use lovebird_core::format::versions::SURVIVAL_VERSION;
 use lovebird_core::ports::runtime::{self, Instant};
-use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::arrival;
 use super::call::{AnyKey, Binding};
 use super::{Call, Failure};
+use crate::embed::Probes;
 use crate::{
-    Answered, Cause, Client, Committed, Health, Keyed, LazyGroups, NoService, Node, NodeId, OnceKey,
-    ProposeError, Read, Service, group_of,
+    Answered, Cause, Client, Committed, Keyed, LazyGroups, NoService, Node, NodeId, OnceKey, ProposeError,
+    Read, Service, group_of,
 };
 
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -102,13 +101,13 @@ pub(super) fn name_of_keys(name: &str) -> String {
 #[derive(Clone)]
 pub(super) struct Common {
     pub(super) node: Node<NoService>,
-    metrics: PrometheusHandle,
+    probes: Probes,
     streams: Arc<Semaphore>,
 }
 
 impl Common {
-    pub(super) fn new(node: Node<NoService>, metrics: PrometheusHandle, connections: usize) -> Common {
-        Common { node, metrics, streams: Arc::new(Semaphore::new(connections.div_ceil(2))) }
+    pub(super) fn new(node: Node<NoService>, probes: Probes, connections: usize) -> Common {
+        Common { node, probes, streams: Arc::new(Semaphore::new(connections.div_ceil(2))) }
     }
 }
 
@@ -120,11 +119,9 @@ struct Shared<S: Service> {
     routing: Routing<S>,
     groups: LazyGroups<S>,
     keys: LazyGroups<NoService>,
-    metrics: PrometheusHandle,
+    probes: Probes,
     streams: Arc<Semaphore>,
     binds_keys: AtomicBool,
-    /// Whether the node joins automatically, and has not [arrived](arrival) yet.
-    is_joining: AtomicBool,
     /// When this node began to ask for the version that binds parameters.
     switch_begun: OnceLock<Instant>,
 }
@@ -136,7 +133,7 @@ impl<S: Service> Clone for App<S> {
 }
 
 impl<S: Service> App<S> {
-    pub(super) fn new(Common { node, metrics, streams }: Common, routing: Routing<S>) -> Self {
+    pub(super) fn new(Common { node, probes, streams }: Common, routing: Routing<S>) -> Self {
         let node = node.retyped::<S>();
         let binds_keys = routing.no_effect.is_none().into();
         let (groups, keys) = (node.lazy_groups(&routing.name), node.lazy_groups(&routing.name_of_keys()));
@@ -145,10 +142,9 @@ impl<S: Service> App<S> {
             routing,
             groups,
             keys,
-            metrics,
+            probes,
             streams,
             binds_keys,
-            is_joining: AtomicBool::new(false),
             switch_begun: OnceLock::new(),
         }));
         let asking = app.clone();
@@ -158,29 +154,6 @@ impl<S: Service> App<S> {
             }
         });
         app
-    }
-
-    /// Keeps a node that does not vote yet from being ready, until it has arrived.
-    pub(super) fn await_arrival(&self) {
-        if arrival::votes(&self.0.node.status()) {
-            return;
-        }
-        self.0.is_joining.store(true, Ordering::Relaxed);
-        let shared = self.0.clone();
-        tokio::spawn(async move {
-            arrival::wait(shared.node.clone().retyped()).await;
-            shared.is_joining.store(false, Ordering::Relaxed);
-        });
-    }
-
-    /// The node's health, as the probes show it.
-    pub(super) fn health(&self) -> Health {
-        match self.0.node.health() {
-            Health::Ready if self.0.is_joining.load(Ordering::Relaxed) || self.lacks_groups() => {
-                Health::CatchingUp
-            }
-            health => health,
-        }
     }
 
     /// Whether plain keys are bound to their requests. A program that is older than this module waits until it has seen all members
@@ -246,15 +219,11 @@ impl<S: Service> App<S> {
 
     /// Whether `GET /ready` succeeds.
     pub fn is_ready(&self) -> bool {
-        self.health() == Health::Ready && !self.node().access().is_retired()
+        self.0.probes.is_ready()
     }
 
     pub(super) fn routing(&self) -> &Routing<S> {
         &self.0.routing
-    }
-
-    pub(super) fn metrics(&self) -> String {
-        self.0.metrics.render()
     }
 
     /// Whether the service has groups that the cluster has not created. No request can work then.

@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
-use super::flags::{GroupFlags, NodeFlags, ZoneFlag};
+use super::flags::{GroupFlags, NodeFlags, RecommendedFlag, ZoneFlag};
 use super::init::{AutoJoinFlag, InitFlags};
 use super::kafka::KafkaFlags;
 use super::launcher::Launcher;
@@ -79,10 +79,16 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Com
     let has_kafka = !overlap(&own(Command::new(name)), &KafkaFlags::augment_args(Command::new(name)));
     let further = |command| own(if has_kafka { KafkaFlags::augment_args(command) } else { command });
     let kafka = |matches: &ArgMatches| if has_kafka { flags(matches) } else { KafkaFlags::default() };
-    // The same goes for `--auto-join`, for `--zone`, for `--trusted-origin`, and for the flags of `reshape`.
+    // The same goes for `--auto-join`, for `--zone`, for `--trusted-origin`, for `--recommended`, and for the flags of `reshape`.
     let has_zone = !overlap(&own(Command::new(name)), &ZoneFlag::augment_args(Command::new(name)));
     let has_origins = !overlap(&own(Command::new(name)), &OriginFlag::augment_args(Command::new(name)));
-    let with_origins = |command| if has_origins { OriginFlag::augment_args(command) } else { command };
+    let has_recommended =
+        !overlap(&own(Command::new(name)), &RecommendedFlag::augment_args(Command::new(name)));
+    // Adds the flags that the launcher passes on to its nodes.
+    let with_shared = |command| {
+        let command = if has_origins { OriginFlag::augment_args(command) } else { command };
+        if has_recommended { RecommendedFlag::augment_args(command) } else { command }
+    };
     let reshape = ReshapeFlags::augment_args(Command::new("reshape"));
     let reshape = (!overlap(&own(Command::new(name)), &reshape)).then(|| {
         own(reshape).mut_arg("cluster", |flag| flag.default_value(name)).about(
@@ -92,13 +98,13 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Com
     let has_auto_join = !overlap(&own(Command::new(name)), &AutoJoinFlag::augment_args(Command::new(name)));
     let init = InitFlags::augment_args(Command::new("init"))
         .about("Lets nodes that run with --auto-join form a new cluster. Run it once, on the first node");
-    let node = with_origins(NodeFlags::augment_args(Command::new("node")));
+    let node = with_shared(NodeFlags::augment_args(Command::new("node")));
     let node = if has_zone { ZoneFlag::augment_args(node) } else { node };
     let node = further(if has_auto_join { AutoJoinFlag::augment_args(node) } else { node })
         .mut_arg("cluster", |flag| flag.default_value(name))
         .about("Runs one node")
         .after_help(VARIABLES);
-    let whole = further(with_origins(Launcher::augment_args(Command::new(name))))
+    let whole = further(with_shared(Launcher::augment_args(Command::new(name))))
         .mut_arg("raft_port", |flag| flag.default_value(&*raft_port.to_string().leak()))
         .about("A replicated service. Without a command, starts three nodes on this machine")
         .after_help("`history --help` explains the debugger for past states.")
@@ -143,6 +149,8 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Com
         let mut node: NodeFlags = flags(&matches);
         node.kafka = kafka(&matches);
         node.joins_automatically = has_auto_join && flags::<AutoJoinFlag>(&matches).auto_join;
+        node.is_recommended = has_recommended && flags::<RecommendedFlag>(&matches).recommended;
+        node.has_key_expiry = matches.value_source("key_expiry_ms") == Some(ValueSource::CommandLine);
         node.zone_name = has_zone.then(|| flags::<ZoneFlag>(&matches).zone).flatten();
         if has_origins {
             node.origins = flags::<OriginFlag>(&matches).trusted_origin;
@@ -152,7 +160,7 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Com
     let mut launcher: Launcher = flags(&matches);
     (launcher.cluster, launcher.kafka) = (name, kafka(&matches));
     launcher.inherited =
-        with_origins(inherited).get_arguments().flat_map(|flag| as_given(flag, &matches)).collect();
+        with_shared(inherited).get_arguments().flat_map(|flag| as_given(flag, &matches)).collect();
     launcher.variables = node.get_arguments().filter_map(variable).map(|(name, _)| name).collect();
     (command_line(Mode::Launcher(Box::new(launcher))), matches)
 }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use lovebird_core::ports::runtime;
 
-use super::discovery::Place;
 use super::signals::shutdown_signal;
 use super::{Outcome, Server};
 use crate::{Node, NodeId, Service};
@@ -32,8 +31,7 @@ pub(super) async fn run<S: Service>(
         (1..=3).map(|id| (id, format!("127.0.0.1:{}", u64::from(first_port) + id - 1))).collect();
     let (_, own) =
         members.iter().find(|(member, _)| *member == id).cloned().ok_or("name the node: 1, 2 or 3")?;
-    let builder =
-        server.builder(&Place { id, members, contacts: Vec::new(), is_discovered: false, auto_join: None });
+    let builder = server.builder().id(id).members(members);
     let builder = builder.cluster(&server.name).listen(own).data_dir(format!("data/{id}"));
     let node = server
         .finish(builder.repair_automatically().follow_clock_jumps(Duration::from_hours(24)))

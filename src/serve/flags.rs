@@ -8,11 +8,10 @@ use clap::{Args, value_parser};
 use lovebird_core::session::EXPIRY_MS_MAX;
 
 use super::Outcome;
-use super::discovery::{DnsFlags, Place};
+use super::discovery::DnsFlags;
 use super::failed_records::FailedRecordFlags;
 use super::kafka::KafkaFlags;
 use crate::directory::GROUPS_MAX;
-use crate::host::AutoJoin;
 use crate::security::Identities;
 use crate::{ClientOptions, NodeBuilder, NodeId, Service, Tls};
 
@@ -138,6 +137,11 @@ pub(super) struct NodeFlags {
     #[arg(skip)]
     pub(super) joins_automatically: bool,
     #[arg(skip)]
+    pub(super) is_recommended: bool,
+    /// Whether `key_expiry_ms` was given, and is not just the default.
+    #[arg(skip)]
+    pub(super) has_key_expiry: bool,
+    #[arg(skip)]
     pub(super) zone_name: Option<String>,
     #[arg(skip)]
     pub(super) origins: Vec<String>,
@@ -161,6 +165,14 @@ pub(super) struct ZoneFlag {
     /// each shard over the zones. Give this option to all nodes.
     #[arg(long, value_name = "NAME")]
     pub(super) zone: Option<String>,
+}
+
+#[derive(Args)]
+pub(super) struct RecommendedFlag {
+    /// Use the recommended settings: skip commands that fail, and replace a dead leader sooner. Give this option
+    /// to all nodes. It prevents a rollback to release 0.2.1. --failed-records and --no-repair still apply.
+    #[arg(long)]
+    pub(super) recommended: bool,
 }
 
 fn peer(text: &str) -> Result<(NodeId, String), String> {
@@ -193,24 +205,32 @@ impl NodeFlags {
     }
 
     /// People write 0 for "never".
-    fn key_expiry_ms(&self) -> u64 {
+    pub(super) fn key_expiry_ms(&self) -> u64 {
         if self.key_expiry_ms == 0 { EXPIRY_MS_MAX } else { self.key_expiry_ms.min(EXPIRY_MS_MAX) }
     }
 
-    pub(super) fn place(&self) -> Outcome<Place> {
-        let given = || Place {
-            id: self.id.unwrap_or(0),
-            members: self.peers.clone(),
-            contacts: self.join.clone(),
-            is_discovered: false,
-            auto_join: self
-                .joins_automatically
-                .then(|| AutoJoin { candidates: Vec::new(), initial_nodes: self.peers.len() }),
-        };
-        Ok(self
-            .discovery
-            .place(self.raft.port(), &self.join, self.joins_automatically)?
-            .unwrap_or_else(given))
+    pub(super) fn id(&self) -> Outcome<NodeId> {
+        match self.discovery.dns(self.raft.port()) {
+            Some(dns) => Ok(dns.node_id()?),
+            None => Ok(self.id.unwrap_or(0)),
+        }
+    }
+
+    /// Tells the builder the node's id, and how it finds the other nodes.
+    pub(super) fn place<S: Service>(&self, mut builder: NodeBuilder<S>, has_groups: bool) -> NodeBuilder<S> {
+        let dns = self.discovery.dns(self.raft.port());
+        // Where no operator adds a node, none would move groups to it.
+        if has_groups && (dns.is_some() || self.joins_automatically) {
+            builder = builder.rebalance_automatically();
+        }
+        if self.joins_automatically {
+            builder = builder.auto_join();
+        }
+        builder = builder.join(&self.join);
+        match dns {
+            Some(dns) => builder.dns(dns),
+            None => builder.id(self.id.unwrap_or(0)).members(self.peers.clone()),
+        }
     }
 
     pub(super) fn tls(&self, id: NodeId) -> Outcome<Option<Tls>> {
@@ -252,6 +272,9 @@ impl NodeFlags {
             builder = builder.audit_states_every(records);
         }
         builder = builder.follow_clock_jumps(Duration::from_hours(24));
+        if self.is_recommended {
+            builder = builder.recommended_except_repair();
+        }
         if !self.no_repair {
             builder = builder.repair_automatically();
         }

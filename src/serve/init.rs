@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use lovebird_storage::RealDisk;
-use lovebird_storage::joining::request_init;
+
+use crate::builder::init_cluster;
 
 #[derive(Args)]
 pub(super) struct AutoJoinFlag {
@@ -25,7 +25,7 @@ pub(super) struct InitFlags {
 impl InitFlags {
     /// Leaves the request in the data directory, and ends the process.
     pub(super) fn run(self, program: &str) -> ! {
-        if let Err(error) = request_init(&RealDisk, &self.data) {
+        if let Err(error) = init_cluster(&self.data) {
             eprintln!("{program}: {error}");
             std::process::exit(1);
         }

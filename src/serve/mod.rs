@@ -24,7 +24,6 @@ mod flags;
 mod failed_records;
 mod discovery;
 mod init;
-mod arrival;
 mod launcher;
 mod node;
 mod reshape;
@@ -43,7 +42,7 @@ mod json;
 mod routes;
 mod mounts;
 mod events;
-mod monitoring;
+mod logging;
 pub mod kafka;
 
 use std::io::Write;
@@ -223,6 +222,17 @@ impl<S: Service> Server<S> {
         self.node(|builder| builder.source(source))
     }
 
+    /// See [`NodeBuilder::recommended`]. The flag `--recommended` does the same. `--failed-records` and `--no-repair` override it.
+    pub fn recommended(self) -> Self {
+        self.node(NodeBuilder::recommended_except_repair)
+    }
+
+    /// Makes room for this rate of requests with a plain `Idempotency-Key`. [`NodeBuilder::idempotency_keys`] states the memory.
+    /// The flag `--key-expiry-ms` overrides the expiry, but does not change the budget.
+    pub fn idempotency_keys(self, per_second: u64, expiry: std::time::Duration) -> Self {
+        self.node(move |builder| builder.idempotency_keys(per_second, expiry))
+    }
+
     /// See [`NodeBuilder::fast_failover`].
     pub fn fast_failover(self) -> Self {
         self.node(NodeBuilder::fast_failover)
@@ -344,7 +354,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 fn block_on(name: &str, level: tracing::Level, work: LocalBoxFuture<'_, Outcome>) -> ExitCode {
     let _output = output::Guard::start();
-    monitoring::start_logging(level);
+    logging::start_logging(level);
     match tokio::runtime::Runtime::new().map_err(Into::into).and_then(|runtime| {
         let outcome = runtime.block_on(work);
         // A read of the console or a look-up of a name may never end.

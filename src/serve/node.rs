@@ -7,40 +7,30 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lovebird_storage::{DataDirectory, RealDisk};
 use tokio::net::TcpListener;
-use tokio::time::{sleep, timeout};
+use tokio::task::JoinHandle;
 
 use super::access::Access;
 use super::app::Common;
-use super::discovery::{Place, RETRY_PAUSE};
 use super::flags::NodeFlags;
 use super::listener::{Listener, Visitor};
 use super::origins::{Origins, origin};
 use super::signals::{reload_on_hangup, shutdown_signal, survive_other_signals};
-use super::{App, Outcome, Server, monitoring, routes};
+use super::{App, Outcome, Server, routes};
+use crate::embed::{Metrics, Probes};
 use crate::feeds::FIRST;
-use crate::{NoService, Node, NodeBuilder, Service, StartError, Stopped, Tls};
-
-/// Timeout for a clean shutdown. After this time, the process exits anyway. This is safe, because a node loses no acknowledged data even if
-/// it is killed.
-const SHUTDOWN_MAX: Duration = Duration::from_secs(20);
-
-/// Time in which open HTTP requests can finish before the node shuts down.
-const LAST_REQUESTS: Duration = Duration::from_secs(1);
+use crate::{NoService, NodeBuilder, Service, Tls};
 
 impl<S: Service> Server<S> {
-    /// A builder with the service, its groups and the members.
-    pub(super) fn builder(&self, place: &Place) -> NodeBuilder<S> {
+    /// A builder with the service and its groups.
+    pub(super) fn builder(&self) -> NodeBuilder<S> {
         let (make, for_groups) = (self.make.clone(), self.make.clone());
-        let mut builder = place.apply(NodeBuilder::new(move || make())).kafka_offsets(false);
+        let mut builder = NodeBuilder::new(move || make()).kafka_offsets(false);
         if let Some(name) = self.routing.groups() {
             builder = builder.groups(name, self.routing.count, move |_| for_groups());
             builder = match self.routing.no_effect {
                 None => builder.groups(self.routing.name_of_keys(), 1, |_| NoService::default()),
                 Some(_) => builder.spare_keys(self.routing.name_of_keys()),
             };
-            if place.admits_nodes() {
-                builder = builder.rebalance_automatically();
-            }
         }
         builder
     }
@@ -58,8 +48,8 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     let origins = origins(server.trusted_origins.take(), &flags)?;
     let counts: Vec<u32> =
         server.mounts.iter().map(|mount| mount.count(&server.declared)).collect::<Result<_, _>>()?;
-    let place = flags.place()?;
-    let builder = flags.apply(server.builder(&place), flags.tls(place.id)?);
+    let builder = flags.place(server.builder(), server.routing.groups().is_some());
+    let builder = flags.apply(builder, flags.tls(flags.id()?)?);
     let builder = server.finish(if server.is_compatible { builder } else { builder.expect_once_keys() });
     let (tls, rules) = builder.checked_access()?;
     tls.clone().map(reload_on_hangup).transpose()?;
@@ -67,18 +57,27 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     let kafka = flags.kafka.bind(port, tls.clone(), rules.clone()).await?;
     let mut builder = builder.kafka_offsets(kafka.is_some());
     flags.failures.apply(builder.failed_records_mut())?;
+    if flags.has_key_expiry {
+        builder = builder.override_key_expiry(Duration::from_millis(flags.key_expiry_ms()));
+    }
     let router = routes::all(server.routes, server.events);
-    let metrics = monitoring::start_metrics();
+    let metrics = Metrics::install();
     // This future exists before the node starts, so a signal can also interrupt the start.
     let mut stop_request = shutdown_signal(flags.until_stdin_ends)?.boxed();
     let listener = listen(&flags, tls.clone(), server.is_compatible).await?;
     if flags.fresh && flags.data.try_exists()? {
         DataDirectory::clear(&RealDisk, &flags.data)?;
     }
+    let handle = builder.spawn();
+    let mut probes = Probes::new(&handle);
+    if let Some(name) = server.routing.groups() {
+        probes = probes.groups(name);
+    }
+    let router = router.merge(probes.routes()).merge(probes.status_route()).merge(metrics.route());
     let node = tokio::select! {
         biased;
         () = &mut stop_request => return Ok(()),
-        node = start(builder, place.is_discovered) => node?,
+        node = handle.started() => node?,
     };
     let access = Access {
         rules,
@@ -89,7 +88,7 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
         query_paths: server.query_paths,
         probe_paths: server.probe_paths,
     };
-    let common = Common::new(node.clone().retyped(), metrics, flags.http_connections.into());
+    let common = Common::new(node.clone().retyped(), probes, flags.http_connections.into());
     let app = App::new(common.clone(), server.routing);
     if app.would_hide_data() {
         // Ends the node before the cluster can create its groups. Afterwards, the node could not start without them.
@@ -99,23 +98,18 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
                 .into(),
         );
     }
-    if place.auto_join.is_some() {
-        app.await_arrival();
-    }
     if let Some(port) = kafka {
         port.serve(&node);
     }
     listener.report_to(node.endpoint());
     node.access().announce_url(listener.url(&node.access().address())?);
-    let joining = node.clone();
-    tokio::spawn(place.add_itself(tls, Box::new(move || joining.status())));
     let mounted = server.mounts.iter().zip(counts).map(|(mount, count)| mount.router(count, &common));
     let router = routes::guarded(
         mounted.fold(router.with_state(app), Router::merge),
         access,
         flags.body_bytes as usize,
     );
-    serve(listener, router, stop_request, node.stopped().boxed(), node.shutdown().boxed()).await
+    Ok(handle.run(stop_request, |closing| serve(listener, router, closing)).await?)
 }
 
 fn origins(mut trusted: Option<Vec<String>>, flags: &NodeFlags) -> Outcome<Origins> {
@@ -150,50 +144,12 @@ async fn listen(flags: &NodeFlags, tls: Option<Tls>, is_compatible: bool) -> Out
     Ok(Listener::new(socket, tls.filter(|_| !is_compatible), allows_plain, flags.http_connections.into()))
 }
 
-async fn start<S: Service>(builder: NodeBuilder<S>, waits_for_cluster: bool) -> Result<Node<S>, StartError> {
-    loop {
-        match builder.clone().start().await {
-            Err(error @ StartError::NoContact { .. }) if waits_for_cluster => {
-                tracing::warn!("this node waits for its cluster: {error}")
-            }
-            ended => return ended,
-        }
-        sleep(RETRY_PAUSE).await;
-    }
-}
-
-/// Serves until the node ends. The future is boxed, so that the user's crate need not compile the HTTP server.
-fn serve<'a>(
+/// This function is not generic, so that the user's crate need not compile the HTTP server.
+fn serve(
     listener: Listener,
     router: Router,
-    stop_request: BoxFuture<'a, ()>,
-    stopped: BoxFuture<'a, Stopped>,
-    shutdown: BoxFuture<'a, ()>,
-) -> BoxFuture<'a, Outcome> {
-    Box::pin(async move {
-        let (end_http, http_ends) = tokio::sync::oneshot::channel::<()>();
-        let http = axum::serve(listener, router.into_make_service_with_connect_info::<Visitor>());
-        let mut http = tokio::spawn(http.with_graceful_shutdown(http_ends.map(drop)).into_future());
-        let stopped = tokio::select! {
-            biased;
-            stopped = stopped => stopped,
-            () = stop_request => Stopped::Shutdown,
-        };
-        // The HTTP server finishes its open requests, but only briefly: streams never finish by themselves. Then the node hands over its
-        // leadership and shuts down, which ends the streams. A client that does not read its reply is left behind.
-        drop(end_http);
-        let is_busy = timeout(LAST_REQUESTS, &mut http).await.is_err();
-        let ended = timeout(SHUTDOWN_MAX, shutdown).await;
-        if is_busy {
-            drop(timeout(LAST_REQUESTS, http).await);
-        }
-        match (stopped, ended) {
-            (Stopped::Shutdown, Ok(())) => Ok(()),
-            (Stopped::Shutdown, Err(_)) => Err(format!(
-                "shutdown took longer than {SHUTDOWN_MAX:?} and was aborted; no acknowledged write is lost"
-            )
-            .into()),
-            (broken, _) => Err(broken.into()),
-        }
-    })
+    closing: BoxFuture<'static, ()>,
+) -> JoinHandle<std::io::Result<()>> {
+    let http = axum::serve(listener, router.into_make_service_with_connect_info::<Visitor>());
+    tokio::spawn(http.with_graceful_shutdown(closing).into_future())
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use clap::{Args, value_parser};
 use lovebird_transport::{GrpcTransport, Security};
 
-use super::discovery::Place;
 use super::flags::GroupFlags;
 use super::signals::shutdown_signal;
 use super::{Outcome, Server};
@@ -85,10 +84,13 @@ impl<S: Service> Server<S> {
     /// The reshape into this server's services and groups.
     pub(super) fn reshape(mut self, flags: &ReshapeFlags) -> Reshape {
         let id = flags.id.unwrap_or(0);
-        let members = flags.address.iter().map(|address| (id, address.clone())).collect();
-        let place = Place { id, members, contacts: Vec::new(), is_discovered: false, auto_join: None };
-        let mut builder =
-            self.builder(&place).cluster(&flags.cluster).data_dir(flags.data.clone().unwrap_or_default());
+        let members = flags.address.iter().map(|address| (id, address));
+        let mut builder = self
+            .builder()
+            .id(id)
+            .members(members)
+            .cluster(&flags.cluster)
+            .data_dir(flags.data.clone().unwrap_or_default());
         if let Some(count) = flags.groups.replicas {
             builder = builder.replicas(count);
         }

@@ -13,11 +13,11 @@ use axum::routing::{MethodRouter, post};
 use super::access::Access;
 use super::call::BodyLimit;
 use super::listener::Visitor;
-use super::{App, Call, Failure, json, monitoring};
+use super::{App, Call, Failure, json};
 use crate::Service;
 
 pub(super) fn all<S: Service>(own: Router<App<S>>, events: MethodRouter<App<S>>) -> Router<App<S>> {
-    monitoring::routes()
+    Router::new()
         .route("/commands", post(command))
         .route("/queries", post(query))
         .route("/events", events)

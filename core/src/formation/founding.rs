@@ -88,7 +88,8 @@ impl Formation {
             crate::throttled!(
                 warn,
                 "node {} wants to form a new cluster, but this node expects an existing one. If that node has lost its disk \
-                 too, start it with --replace. If the cluster was never formed, start this node without --replace and --join",
+                 too, start it with --replace. If the cluster was never formed, start this node without --replace and --join \
+                 (`NodeBuilder::replace`, `NodeBuilder::join`)",
                 hello.from.node
             );
             return Ok(Some(Claim { number: 0, incarnation: 0 }));

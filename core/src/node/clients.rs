@@ -38,6 +38,11 @@ impl OwnClients {
         OwnClients { first, names: Mutex::default(), transport, options, spawner: Spawner::current() }
     }
 
+    /// A transport that reaches this node, which has `address` and the endpoint `own`, without the network.
+    pub(super) fn transport(&self, address: String, own: Arc<dyn Endpoint>) -> Arc<dyn Transport> {
+        Arc::new(LocalTransport { address, own, others: self.transport.clone() })
+    }
+
     /// Returns the clients of a name, and connects them at the first call. `own` is this node's endpoint.
     pub(super) async fn of_name(
         &self,
@@ -49,8 +54,7 @@ impl OwnClients {
             return clients.check_exists().map(|()| clients.clone());
         }
         let address = first.peers.own_address();
-        let transport =
-            Arc::new(LocalTransport { address: address.clone(), own, others: self.transport.clone() });
+        let transport = self.transport(address.clone(), own);
         let (options, node) = (self.options, Some(first.identity.id.node));
         let stopped = |reason: Stopped| GroupsError::Unavailable {
             name: name.to_owned(),

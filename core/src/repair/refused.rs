@@ -43,7 +43,7 @@ impl RefusedNode {
                     (diagnosis.text.replace(&format!(". {ADVICE}"), ""), Instant::now() + PATIENCE);
                 if self.contacts.is_empty() {
                     let text = format!(
-                        "{damage}. This node knows no other node that could help. If the cluster has others, name one with `--join`. If not, stop all nodes, and run `lovebird rescue` with one \
+                        "{damage}. This node knows no other node that could help. If the cluster has others, name one with `--join` (`NodeBuilder::join`). If not, stop all nodes, and run `lovebird rescue` with one \
                          `--data` for each data directory, or restore a backup"
                     );
                     return Err(io::Error::new(io::ErrorKind::InvalidData, text));
@@ -70,7 +70,7 @@ impl RefusedNode {
                         Err(_) if let Some(id) = stranger => {
                             let text = format!(
                                 "{damage}. Node {id} belongs to another cluster of this name. If that comes from a rescue or a restore, move \
-                                 this directory aside, start this node on an empty one with --join, and add it"
+                                 this directory aside, start this node on an empty one with --join (`NodeBuilder::join`), and add it"
                             );
                             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
                         }

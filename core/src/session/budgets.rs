@@ -1,11 +1,16 @@
 //! How many keys and replies a group remembers, and how much of that is in use.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use super::{KEY_BYTES_MAX, Number, ONCE_KEYS_MAX, REPLY_BYTES_MAX};
 
 /// The budget for replies has at least this many bytes for each key.
 const REPLY_BYTES_PER_KEY: u64 = 32;
+
+/// A key with a short reply takes at most this much memory.
+const MEMORY_BYTES_PER_KEY: u64 = 100;
 
 /// The highest budgets. A budget never falls, so a number that can only be a mistake is refused.
 const KEYS_LIMIT: u64 = 1 << 30;
@@ -44,6 +49,20 @@ impl KeyBudgets {
     /// In a `Sessions` entry, the record with this number holds budgets. An opening never has a number.
     pub(crate) const NUMBER: Number = Number { session: 1, sequence: 1, window: 0 };
 
+    /// The budgets for `per_second` new plain keys a second, each of which lasts for `expiry`. They leave room for half as many
+    /// again, so that a group at this rate does not warn. They are never below the default.
+    pub fn for_rate(per_second: u64, expiry: Duration) -> Self {
+        let stored = expiry.as_millis().saturating_mul(per_second.into()).div_ceil(1000);
+        let keys = u64::try_from(stored + stored / 2).unwrap_or(u64::MAX);
+        KeyBudgets::default().raised_to(KeyBudgets::default().with_keys(keys))
+    }
+
+    /// The memory that one replica needs when [`KeyBudgets::keys`] is used up, if no reply has more than 14 encoded bytes. A
+    /// longer reply adds its own size and about 70 bytes, for as long as it fits into [`KeyBudgets::reply_bytes`].
+    pub fn key_memory_bytes(self) -> u64 {
+        self.keys.saturating_mul(MEMORY_BYTES_PER_KEY)
+    }
+
     /// Sets [`KeyBudgets::keys`].
     #[must_use]
     pub fn with_keys(self, keys: u64) -> Self {
@@ -69,7 +88,8 @@ impl KeyBudgets {
     }
 
     /// Checks an operator's wish. The error is a sentence.
-    pub(crate) fn check(self) -> Result<(), String> {
+    #[doc(hidden)]
+    pub fn check(self) -> Result<(), String> {
         let bytes = self.reply_bytes.max(self.name_bytes).max(self.session_reply_bytes);
         if self.keys > KEYS_LIMIT || bytes > BYTES_LIMIT {
             return Err(format!("a budget may be at most {KEYS_LIMIT} keys, or {BYTES_LIMIT} bytes"));
@@ -81,7 +101,10 @@ impl KeyBudgets {
     pub(crate) fn raised_to(self, wish: KeyBudgets) -> KeyBudgets {
         KeyBudgets {
             keys: self.keys.max(wish.keys),
-            reply_bytes: self.reply_bytes.max(wish.reply_bytes).max(wish.keys * REPLY_BYTES_PER_KEY),
+            reply_bytes: self
+                .reply_bytes
+                .max(wish.reply_bytes)
+                .max(wish.keys.saturating_mul(REPLY_BYTES_PER_KEY)),
             name_bytes: self.name_bytes.max(wish.name_bytes),
             session_reply_bytes: self.session_reply_bytes.max(wish.session_reply_bytes),
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use lovebird_core::error::StartError;
+use lovebird_core::error::{StartError, Stopped};
 use lovebird_core::format::identity::{ClusterId, NodeId};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::metadata_store::MetadataStore;
@@ -37,6 +37,9 @@ impl Host {
             attempts = attempts % ATTEMPTS_PER_WARNING + 1;
             let patience = (attempts + PATIENCE_MAX).saturating_sub(ATTEMPTS_PER_WARNING).max(1);
             let survey = Survey::take(&self.config, transport, patience).await;
+            if !self.platform.is_start_wanted() {
+                return Err(StartError::Stopped(Stopped::Shutdown));
+            }
             let obstacle = match self.try_to_enter(transport, &survey).await {
                 Ok(ControlFlow::Break(entrance)) => return Ok(entrance),
                 Ok(ControlFlow::Continue(obstacle)) => obstacle,

@@ -3,6 +3,7 @@
 mod addresses;
 mod changes;
 mod disk_replacement;
+mod embedded;
 mod formation;
 mod forwarding;
 mod impostors;

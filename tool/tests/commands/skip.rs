@@ -34,6 +34,16 @@ fn tool(cluster: &Cluster, arguments: &[&str]) -> (bool, String) {
 
 #[test]
 #[ignore = "slow"]
+fn the_recommended_settings_skip_a_panic() {
+    let mut cluster = Cluster::of("ledger", 1, &["--store", "redb", "--recommended"]);
+    cluster.start_all();
+    assert_eq!(until("the first command has its reply", || add(&cluster, "ann", "first")), 200);
+    assert_eq!(until("the caller hears of it", || add(&cluster, "panic", "bad")), 422);
+    assert_eq!(until("writes continue", || add(&cluster, "ann", "second")), 200);
+}
+
+#[test]
+#[ignore = "slow"]
 fn an_operator_skips_a_panic_and_the_developer_runs_it_again_on_a_backup() {
     let mut cluster = ledgers("redb", "park");
     until("the status names the record", || {

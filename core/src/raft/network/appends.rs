@@ -248,7 +248,7 @@ impl AppendStream {
                     node = target.node,
                     entry = %at,
                     "a follower lacks an entry that it has acknowledged: its data directory is an older copy. Start it on its real \
-                     one. If that is lost, move the copy aside, and use --replace"
+                     one. If that is lost, move the copy aside, and use --replace (`NodeBuilder::replace`)"
                 );
                 let text = format!("{target} lacks the entry {at}, which it has acknowledged");
                 return Err(connection.error(TransportError::Refused(text)));

@@ -2,6 +2,7 @@
 
 mod roles;
 mod rotation;
+mod shared_port;
 #[path = "../../../../examples/arithmetic/service.rs"]
 #[allow(unreachable_pub, dead_code)]
 pub(crate) mod service;

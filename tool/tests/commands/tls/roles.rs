@@ -21,7 +21,7 @@ use crate::groups::nodes::Nodes;
 use crate::support::{address, at};
 
 /// Makes calls of every kind. Returns the names of those that were not denied, and all reasons for the others.
-async fn try_everything(security: Security, address: &str) -> (String, String) {
+pub(super) async fn try_everything(security: Security, address: &str) -> (String, String) {
     let node = GrpcTransport::with_security(security).endpoint(address);
     let id = |node| RaftId::new(node, 1);
     // The messages between nodes name a wrong cluster, and the changes name no member. So the allowed calls have no effect.

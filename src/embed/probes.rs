@@ -1,0 +1,149 @@
+//! The routes `/health`, `/ready` and `/status`.
+
+use std::fmt;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodRouter, get};
+use axum::{Json, Router};
+use serde_json::{Value, json};
+
+use super::NodeHandle;
+use super::handle::Start;
+use crate::{GroupsReport, Health, Member, ReplicaActivity, ReplicaStatus, Standing, Status};
+
+/// Routes that tell a load balancer or Kubernetes how a node is, for axum's `Router::merge`. They answer during the node's start,
+/// too, and do not check their callers. It needs the feature `probes`.
+#[derive(Clone)]
+#[must_use]
+pub struct Probes {
+    start: Arc<Start>,
+    groups: Option<String>,
+}
+
+impl Probes {
+    /// Creates the probes of a node.
+    pub fn new<S>(node: &NodeHandle<S>) -> Self {
+        Probes { start: node.start.clone(), groups: None }
+    }
+
+    /// Names the [groups](crate::NodeBuilder::groups) of your service. The node is not ready before the cluster has created them,
+    /// and `/status` lists them.
+    pub fn groups(self, name: impl Into<String>) -> Self {
+        Probes { groups: Some(name.into()), ..self }
+    }
+
+    /// Whether the node's [health](NodeHandle::health) is `Ready`, its groups exist, and no reshape has replaced its cluster.
+    pub fn is_ready(&self) -> bool {
+        self.health() == Health::Ready && !self.is_retired()
+    }
+
+    /// `GET /health` succeeds unless the node has stopped. `GET /ready` succeeds while it [is ready](Probes::is_ready). Both fail
+    /// with 503.
+    pub fn routes<T: Clone + Send + Sync + 'static>(&self) -> Router<T> {
+        Router::new()
+            .route("/health", self.get(|probes| check(probes.health(), |health| health != Health::Stopped)))
+            .route("/ready", self.get(|probes| ready(probes.health(), probes.is_retired())))
+    }
+
+    /// `GET /status` shows the node's role, its log indexes, and the members with their addresses, in JSON.
+    pub fn status_route<T: Clone + Send + Sync + 'static>(&self) -> Router<T> {
+        Router::new().route("/status", self.get(Probes::status))
+    }
+
+    fn get<T: Clone + Send + Sync + 'static>(&self, answer: fn(&Probes) -> Response) -> MethodRouter<T> {
+        let probes = self.clone();
+        get(move || async move { answer(&probes) })
+    }
+
+    fn health(&self) -> Health {
+        match (self.start.health(), self.start.node(), &self.groups) {
+            (Health::Ready, Ok(node), Some(name)) if !node.access().has_had(name) => Health::CatchingUp,
+            (health, ..) => health,
+        }
+    }
+
+    fn is_retired(&self) -> bool {
+        self.start.node().is_ok_and(|node| node.access().is_retired())
+    }
+
+    fn status(&self) -> Response {
+        let Ok(node) = self.start.node() else { return check(self.health(), |_| false) };
+        status(node.status(), self.groups.as_ref().map(|name| groups(&node.groups_report(), name)))
+    }
+}
+
+impl fmt::Debug for Probes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Probes").field("groups", &self.groups).finish_non_exhaustive()
+    }
+}
+
+fn check(health: Health, is_good: fn(Health) -> bool) -> Response {
+    let status = if is_good(health) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status, Json(json!({ "health": health.to_string() }))).into_response()
+}
+
+fn ready(health: Health, is_retired: bool) -> Response {
+    if is_retired {
+        return (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "health": "retired by a reshape" })))
+            .into_response();
+    }
+    check(health, |health| health == Health::Ready)
+}
+
+fn status(status: Status, groups: Option<Vec<Value>>) -> Response {
+    let role = status.role.to_string();
+    let standing = |member: &Member| match member.standing {
+        Standing::Voter => "voter",
+        Standing::Joining => "joining",
+        Standing::Leaving => "leaving",
+        Standing::Learner => "learner",
+    };
+    let members: Vec<Value> = status
+        .members
+        .iter()
+        .map(|member| json!({ "id": member.id, "address": member.address, "standing": standing(member) }))
+        .collect();
+    let mut body = json!({
+        "id": status.id,
+        "role": role,
+        "term": status.term,
+        "leader": status.leader,
+        "committed": status.committed,
+        "applied": status.applied,
+        "snapshot": status.snapshot,
+        "first": status.first,
+        "last": status.last,
+        "voters": status.voters(),
+        "learners": status.learners(),
+        "joint": status.is_joint(),
+        "members": members,
+    });
+    if let Some(groups) = groups {
+        body["groups"] = json!(groups);
+    }
+    Json(body).into_response()
+}
+
+/// The status of each group of a name on this node.
+fn groups(report: &GroupsReport, name: &str) -> Vec<Value> {
+    let name = report.directory.as_ref().and_then(|directory| directory.names.get(name));
+    let Some(groups) = name.map(|name| name.groups()) else { return Vec::new() };
+    let status = |replica: &ReplicaStatus| {
+        json!({
+            "group": replica.group - groups.start,
+            "role": replica.role.to_string(),
+            "term": replica.term,
+            "leader": replica.leader,
+            "applied": replica.applied,
+            "activity": match &replica.activity {
+                ReplicaActivity::Awake => "awake".to_owned(),
+                ReplicaActivity::Asleep => "asleep".to_owned(),
+                ReplicaActivity::Stopped(reason) => format!("stopped: {reason}"),
+            },
+        })
+    };
+    report.replicas.iter().filter(|replica| groups.contains(&replica.group)).map(status).collect()
+}
