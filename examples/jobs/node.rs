@@ -3,8 +3,8 @@ use lovebird::{NodeBuilder, Read};
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let id: u64 = std::env::args().nth(1).ok_or("name the node, for example 1")?.parse()?;
-    let mut builder = NodeBuilder::new(Tasks::default).repair_automatically()
-        .failed_records(lovebird::FailedRecords::skip())
+    let mut builder = NodeBuilder::new(Tasks::default)
+        .recommended()
         .cluster("jobs")
         .id(id)
         .listen(format!("127.0.0.1:{}", 7000 + id))

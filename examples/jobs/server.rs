@@ -1,3 +1,4 @@
 fn main() -> std::process::ExitCode {
-    lovebird::serve::Server::new(Tasks::default).failed_records(lovebird::FailedRecords::skip()).main()
+    let day = std::time::Duration::from_hours(24);
+    lovebird::serve::Server::new(Tasks::default).recommended().idempotency_keys(100, day).main()
 }

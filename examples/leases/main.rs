@@ -17,26 +17,21 @@ use service::{Command, Leases, Reply};
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
-    // Finds three free ports. If another program takes one of these ports before the node starts, the example ends with an error.
+    // The system chooses three free ports.
     let listeners: Vec<_> =
         (0..3).map(|_| std::net::TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
     let addresses: Vec<String> =
         listeners.iter().map(|l| Ok(l.local_addr()?.to_string())).collect::<std::io::Result<_>>()?;
-    drop(listeners);
     let mut nodes = Vec::new();
-    for (id, address) in (1..).zip(&addresses) {
-        let mut builder = NodeBuilder::new(Leases::default)
-            .failed_records(lovebird::FailedRecords::skip())
-            .fast_failover()
-            .repair_automatically()
+    for (id, listener) in (1..).zip(listeners) {
+        let builder = NodeBuilder::new(Leases::default)
+            .recommended()
             .follow_clock_jumps(std::time::Duration::from_hours(24))
             .cluster("leases")
             .id(id)
-            .listen(address)
+            .members((1..).zip(&addresses))
+            .listener(listener)
             .data_dir(directory.path().join(id.to_string()));
-        for (id, address) in (1..).zip(&addresses) {
-            builder = builder.member(id, address);
-        }
         nodes.push(builder.start().await?);
     }
     run_demo(&nodes).await?;

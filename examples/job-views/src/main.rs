@@ -44,8 +44,7 @@ fn main() -> ExitCode {
     let owner = if flags.postgres.is_some() { Owner::Postgres } else { Owner::Routes };
 
     let mut server = Server::new(NoService::default)
-        .failed_records(lovebird::FailedRecords::skip())
-        .fast_failover()
+        .recommended()
         .trusted_origins([])
         .topic::<View>("views", 2, Retention::forever())
         .topic::<Hour>("hours", 1, Retention::forever())

@@ -16,8 +16,7 @@ const WAIT: Duration = Duration::from_secs(60);
 pub fn main() -> ExitCode {
     Server::new(Locks::default)
         .name("locks")
-        .failed_records(lovebird::FailedRecords::skip())
-        .fast_failover()
+        .recommended()
         .trusted_origins([])
         .main_with_console(7101, console)
 }

@@ -16,8 +16,7 @@ const LIFETIME: Duration = Duration::from_secs(30);
 pub fn main() -> ExitCode {
     Server::new(Book::default)
         .name("order-book")
-        .failed_records(lovebird::FailedRecords::skip())
-        .fast_failover()
+        .recommended()
         .trusted_origins([])
         .main_with_console(7301, console)
 }

@@ -1,14 +1,13 @@
 //! Without arguments, runs three nodes on this machine. `node --help` lists the flags of a single node.
 
+use lovebird::OnDisk;
 use lovebird::serve::Server;
-use lovebird::{FailedRecords, OnDisk};
 use sql_service::{Database, http};
 
 fn main() -> std::process::ExitCode {
     Server::new(|| OnDisk::new(Database))
         .name("sql")
-        .failed_records(FailedRecords::skip())
-        .fast_failover()
+        .recommended()
         .trusted_origins([])
         .routes(http::routes())
         .query_path("/db/query")

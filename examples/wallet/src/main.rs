@@ -20,11 +20,7 @@ fn main() -> ExitCode {
     fn server<S: AnyWallet>(make: fn() -> S) -> Server<S> {
         let [credits, refunds] = wallet::links::<S>();
         let server = Server::new(make).groups(wallet::WALLETS, 1).feed(credits).feed(refunds);
-        server
-            .events::<wallet::Payment>()
-            .failed_records(lovebird::FailedRecords::skip())
-            .fast_failover()
-            .trusted_origins([])
+        server.events::<wallet::Payment>().recommended().trusted_origins([])
     }
 
     let (command_line, flags) = CommandLine::parse::<Flags>("wallet");

@@ -1,4 +1,4 @@
-//! Automatic skips: what the setting costs, and how long a command that panics holds the writes up.
+//! Automatic skips: what the setting costs, alone and among the recommended ones, and how long a command that panics holds the writes up.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -20,6 +20,8 @@ use crate::systems::{Lovebird, Settings};
 
 const RATE_GOAL: f64 = 0.97;
 const NAME: &str = "lovebird-skipping";
+const RECOMMENDED_RATE_GOAL: f64 = 0.95;
+const RECOMMENDED_NAME: &str = "lovebird-recommended";
 const STATE_MIB: usize = 100;
 
 /// Fewer than a group may skip in a minute.
@@ -34,13 +36,25 @@ async fn cost(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let mut skipping =
         Lovebird::start(&dir.join("with"), Settings { skips: true, ..Settings::default() }).await?;
     skipping.name = NAME;
-    let subjects: [&dyn Subject; 2] = [&RunningSystem::new(plain, dir), &RunningSystem::new(skipping, dir)];
+    let settings = Settings { skips: true, scrubs: true, has_fast_failover: true, ..Settings::default() };
+    let mut recommended = Lovebird::start(&dir.join("recommended"), settings).await?;
+    recommended.name = RECOMMENDED_NAME;
+    let subjects: [&dyn Subject; 3] = [
+        &RunningSystem::new(plain, dir),
+        &RunningSystem::new(skipping, dir),
+        &RunningSystem::new(recommended, dir),
+    ];
     let callers = [1, scale.peak_callers];
     let rows = rows(&subjects, Clients::Shared, Mix::writes(100), &callers, scale).await?;
-    let goals = callers.into_iter().filter_map(|callers| {
-        let (with, without) = rate(&rows, NAME, callers).zip(rate(&rows, "lovebird", callers))?;
-        let figure = format!("writes with automatic skips, {callers} callers");
-        Some(at_least(&figure, "the rate without", RATE_GOAL, with, without))
+    let compared = [
+        (NAME, "automatic skips", RATE_GOAL),
+        (RECOMMENDED_NAME, "the recommended settings", RECOMMENDED_RATE_GOAL),
+    ];
+    let cases = compared.into_iter().flat_map(|subject| callers.map(|callers| (subject, callers)));
+    let goals = cases.filter_map(|((name, setting, goal), callers)| {
+        let (with, without) = rate(&rows, name, callers).zip(rate(&rows, "lovebird", callers))?;
+        let figure = format!("writes with {setting}, {callers} callers");
+        Some(at_least(&figure, "the rate without", goal, with, without))
     });
     let tables =
         vec![table(format!("writes with and without automatic skips, {} rounds", scale.rounds), &rows)];
