@@ -4,7 +4,7 @@
 fn guide_and_examples_have_the_same_settings() {
     let guide = include_str!("../../docs/guide/simulator.md");
     let config = include_str!("../../examples/lock-service/.cargo/config.toml");
-    assert_eq!(config, include_str!("../../examples/job-queue/.cargo/config.toml"));
+    assert_eq!(config, include_str!("../../examples/scheduler/.cargo/config.toml"));
     assert_eq!(config, include_str!("../../examples/order-book/.cargo/config.toml"));
     for line in config.lines() {
         assert!(guide.contains(line), "the guide lacks {line}");

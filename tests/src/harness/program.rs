@@ -8,6 +8,11 @@ pub fn arithmetic() -> PathBuf {
     built("examples/arithmetic", "cargo build --example arithmetic")
 }
 
+/// The path of the scheduler example. Panics if it is not built.
+pub fn scheduler() -> PathBuf {
+    built("scheduler", "cargo test --workspace --no-run")
+}
+
 /// The path of a link that runs this subcommand of `tests/extended/programs`. Panics if that program is not built.
 pub fn named(subcommand: &str) -> PathBuf {
     let links = built("test-program", "cargo test --workspace --no-run").with_file_name("programs");
