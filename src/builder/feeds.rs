@@ -70,7 +70,9 @@ impl<S: Service> NodeBuilder<S> {
     /// [`Leader`] lets it read the state, and propose commands that cannot take effect in a later term.
     ///
     /// The task begins once this node has applied all records of earlier terms. A future that has ended runs again only in the next
-    /// term; after a panic, it runs again a second later. A leader that is paused or cut off may still run its task while the next
+    /// term. After a panic, it runs again a second later, once its commands are decided.
+    ///
+    /// A leader that is paused or cut off may still run its task while the next
     /// one does. Only its commands are fenced, so give [`Leader::term`] to any other system that it calls.
     pub fn on_leader<F: Future<Output = ()> + Send + 'static>(
         self,

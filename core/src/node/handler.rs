@@ -54,7 +54,7 @@ pub(super) struct Handler {
     /// The URL of this node's HTTP server.
     pub(super) url: Arc<std::sync::OnceLock<String>>,
     /// Set if the caller is a [leader's task](super::Leader).
-    pub(super) only_in_term: Option<u64>,
+    pub(super) only_in_term: Option<Weak<u64>>,
 }
 
 impl Handler {
@@ -338,7 +338,7 @@ impl Handler {
             .tenant_rules()
             .map(|rules| TenantStream::new(rules, &self.permissions.caller, open.group));
         let server = ProposeServer {
-            only_in_term: self.only_in_term,
+            only_in_term: self.only_in_term.clone(),
             tenant: tenant.map(Mutex::new).map(Arc::new),
             queue,
             consensus,

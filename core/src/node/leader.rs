@@ -6,6 +6,8 @@
 
 use std::any::Any;
 use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
@@ -49,6 +51,7 @@ impl<S> fmt::Debug for Leader<S> {
 
 impl<S: Service> Leader<S> {
     /// The term in which this node leads. A later leader of the same group has a larger one, so other systems can use it as a fencing token.
+    /// A restore can lower it, so those systems must then forget the terms that they have seen.
     pub fn term(&self) -> u64 {
         self.term
     }
@@ -75,7 +78,7 @@ impl<S: Service> Leader<S> {
     }
 
     /// Proposes a fenced command. Once it is sent, the call waits until its outcome is known or the term ends, without a timeout. So a task
-    /// never plans again while its last plan may still take effect.
+    /// never plans again while its last plan may still take effect. Dropping the future gives that up: it does not cancel the command.
     ///
     /// # Errors
     /// The errors of [`Client::propose`]. After the end of the term, their cause is [`Cause::Closed`]. A command that was in flight then
@@ -106,12 +109,13 @@ impl<S: Service> Leader<S> {
     }
 }
 
-/// One term of a leader's task. Dropping it closes the task's client.
+/// One run of a leader's task, within one term. Dropping it closes the task's client.
 pub struct Turn {
     node: NodeAccess,
     group: GroupId,
     shard: u32,
-    term: u64,
+    /// Each undecided proposal holds a reference.
+    term: Arc<u64>,
     core: Core,
 }
 
@@ -119,7 +123,16 @@ impl Turn {
     /// The handle for the task.
     pub fn leader<S: Service>(&self) -> Leader<S> {
         let state = LocalState::of(self.node.clone(), self.group);
-        Leader { term: self.term, shard: self.shard, state, client: Client::of(self.core.clone()) }
+        Leader { term: *self.term, shard: self.shard, state, client: Client::of(self.core.clone()) }
+    }
+
+    /// Closes the task's client, and waits until none of its commands can enter the log any more. Looks at this interval.
+    pub async fn settle(self, interval: Duration) {
+        let proposals = Arc::downgrade(&self.term);
+        drop(self);
+        while proposals.strong_count() > 0 {
+            runtime::sleep(interval).await;
+        }
     }
 
     /// The node, whose own clients have no fence.
@@ -152,7 +165,8 @@ impl NodeAccess {
     /// Waits until the replica has applied all that earlier tasks can have proposed. `None` if that takes too long, or if the term has ended.
     pub fn begin_turn(&self, group: GroupId, shard: u32, term: u64) -> BoxFuture<'_, Option<Turn>> {
         Box::pin(async move {
-            let handler = Handler { only_in_term: Some(term), ..self.handler(group).ok()? };
+            let term = Arc::new(term);
+            let handler = Handler { only_in_term: Some(Arc::downgrade(&term)), ..self.handler(group).ok()? };
             let options = self.client_options();
             let instance = handler.instance.clone();
 
@@ -161,9 +175,14 @@ impl NodeAccess {
             instance.catch_up(options.timeout).await.ok()?;
             runtime::timeout(options.timeout, instance.replica.wait_applied(last.raft_index)).await.ok()?;
 
-            let turn =
-                || Turn { node: self.clone(), group, shard, term, core: local_client(handler, options) };
-            (self.term_as_leader(group) == Some(term)).then(turn)
+            let still_leads = self.term_as_leader(group) == Some(*term);
+            still_leads.then(|| Turn {
+                node: self.clone(),
+                group,
+                shard,
+                term,
+                core: local_client(handler, options),
+            })
         })
     }
 }

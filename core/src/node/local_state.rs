@@ -122,6 +122,8 @@ impl NodeAccess {
     /// The future is boxed, so that the user's crate need not compile it.
     fn look(&self, group: GroupId, read: Read, look: Look) -> BoxFuture<'_, Result<Position, QueryError>> {
         Box::pin(async move {
+            // A read may end at once. A caller that repeats it in a loop must not block its thread.
+            runtime::yield_if_busy().await;
             let deadline = Instant::now() + self.client_options().timeout;
             let looking =
                 async { self.wait_for_replica(group, deadline).await?.look(read, deadline, look).await };

@@ -29,7 +29,7 @@ const LINGER_TIME: Duration = Duration::from_secs(30);
 /// The outputs of consecutive records, and their log indexes.
 pub(crate) type Batch = (RangeInclusive<u64>, Bytes);
 
-/// Whether a backfill has been tried. It is locked during the attempt.
+/// Whether further backfills are useless, because one has failed or has not fitted. It is locked during a backfill.
 pub(crate) type Backfill = Arc<tokio::sync::Mutex<bool>>;
 
 /// The latest outputs.
@@ -181,9 +181,9 @@ impl OpenTap {
         lock(&self.tap.recent).batches.front().map(|(indexes, _)| *indexes.start())
     }
 
-    /// The room for older outputs. Half of the tap is left for those that the replica adds while subscribers catch up.
+    /// The room for older outputs. A quarter of the tap is left for those that the replica adds while subscribers catch up.
     pub(crate) fn spare_bytes(&self) -> usize {
-        (BYTES_MAX / 2).saturating_sub(lock(&self.tap.recent).bytes)
+        (BYTES_MAX / 4 * 3).saturating_sub(lock(&self.tap.recent).bytes)
     }
 
     pub(crate) fn backfill(&self) -> Backfill {

@@ -34,7 +34,8 @@ pub(crate) struct Proposal {
     pub(crate) codec: u8,
     pub(crate) deadline: Instant,
     /// Set for the records of a leader's task. They enter the log only while this node leads in this term.
-    pub(crate) only_in_term: Option<u64>,
+    /// The task counts the references, to learn when all its proposals are decided.
+    pub(crate) only_in_term: Option<Arc<u64>>,
     pub(crate) sender: Sender,
 }
 
@@ -186,7 +187,8 @@ impl Batch {
         let mut proposals = queue.take(BATCH_BYTES_MAX, usize::MAX);
 
         // This refusal is not final, because it says nothing about an earlier attempt. A later leader may still commit that.
-        let is_outdated = |it: &mut Proposal| it.only_in_term.is_some() && it.only_in_term != term;
+        let is_outdated =
+            |it: &mut Proposal| it.only_in_term.as_deref().is_some_and(|own| Some(*own) != term);
         for outdated in proposals.extract_if(.., is_outdated) {
             outdated.finish(not_committed(TERM_ENDED));
         }

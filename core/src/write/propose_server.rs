@@ -1,7 +1,7 @@
 //! The node's side of a propose stream. The server receives commands, and returns the outcome of each command as soon as the outcome is
 //! known.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
@@ -17,7 +17,7 @@ use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::outcome::not_committed;
 use crate::ports::transport::{Outcome, ProposeOpen, ProposeReply, ProposeRequest, Replies, Role};
 use crate::raft::Consensus;
-use crate::write::proposal::{Proposal, Sender, UnreadReplies, reply_bytes};
+use crate::write::proposal::{Proposal, Sender, TERM_ENDED, UnreadReplies, reply_bytes};
 use crate::write::request;
 use crate::write::tenant_stream::TenantStream;
 
@@ -35,7 +35,7 @@ pub(crate) struct ProposeServer {
     /// Set if the caller has sessions and keys of its own.
     pub(crate) tenant: Option<Arc<Mutex<TenantStream>>>,
     /// Set if the caller is a leader's task.
-    pub(crate) only_in_term: Option<u64>,
+    pub(crate) only_in_term: Option<Weak<u64>>,
 }
 
 impl ProposeServer {
@@ -122,6 +122,13 @@ impl ProposeServer {
             crate::sometimes!("a command is forwarded to a node that does not lead");
             return Err(not_committed("the command was forwarded to a node that is not the leader"));
         }
+        // A leader's task that has ended may still have had requests on their way.
+        let only_in_term = self
+            .only_in_term
+            .as_ref()
+            .map(|term| term.upgrade().ok_or_else(|| not_committed(TERM_ENDED)))
+            .transpose()?;
+
         // The request counts against its caller's memory until it is answered.
         let bytes = REQUEST_BYTES + request.batch.len() + request.count as usize * ITEM_BYTES;
         let Some(held) = self.account.hold(bytes) else {
@@ -138,7 +145,7 @@ impl ProposeServer {
             batch: request.batch,
             count: request.count,
             codec: request.codec,
-            only_in_term: self.only_in_term,
+            only_in_term,
             deadline: now + capped_timeout(request.timeout_ms),
             sender: Sender::new(request.id, replies.clone()).holding(held, unread.clone(), commands),
         });

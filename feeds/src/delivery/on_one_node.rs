@@ -65,15 +65,18 @@ impl LeaderTask {
 }
 
 async fn lead(node: NodeAccess, group: GroupId, shard: u32, term: u64, work: LeaderWork) {
-    let turn = loop {
-        match node.begin_turn(group, shard, term).await {
-            Some(turn) => break turn,
-            None => runtime::sleep(POLL_INTERVAL).await,
+    loop {
+        let Some(turn) = node.begin_turn(group, shard, term).await else {
+            runtime::sleep(POLL_INTERVAL).await;
+            continue;
+        };
+        if !panics("on_leader", &|| work(&turn)).await {
+            // The task may have passed its handle on to other tasks.
+            return std::future::pending().await;
         }
-    };
-    restart_after_panics("on_leader", &|| work(&turn)).await;
-    // The task may have passed its handle on to other tasks.
-    std::future::pending().await
+        // The next run has the same term, so the fence does not protect it from the commands of this one.
+        turn.settle(POLL_INTERVAL).await;
+    }
 }
 
 pub(crate) async fn supervise(node: NodeAccess, work: Work) {
@@ -81,7 +84,7 @@ pub(crate) async fn supervise(node: NodeAccess, work: Work) {
     loop {
         follow(&mut running, node.leading_term(), |term| {
             let work = work.clone();
-            async move { restart_after_panics("on_one_node", &|| work(term)).await }.boxed()
+            async move { while panics("on_one_node", &|| work(term)).await {} }.boxed()
         });
         runtime::sleep(POLL_INTERVAL).await;
     }
@@ -99,10 +102,11 @@ fn follow(
     }
 }
 
-async fn restart_after_panics(method: &str, work: &(dyn Fn() -> BoxFuture<'static, ()> + Sync)) {
-    while let Err(panic) = AssertUnwindSafe(async { work().await }).catch_unwind().await {
-        tracing::error!("the task of `{method}` has panicked, and starts again: {}", panic_text(&*panic));
-        drop(panic);
-        runtime::sleep(PAUSE_AFTER_PANIC).await;
-    }
+/// Runs a task once. If it panics, pauses and returns `true`.
+async fn panics(method: &str, work: &(dyn Fn() -> BoxFuture<'static, ()> + Sync)) -> bool {
+    let Err(panic) = AssertUnwindSafe(async { work().await }).catch_unwind().await else { return false };
+    tracing::error!("the task of `{method}` has panicked, and starts again: {}", panic_text(&*panic));
+    drop(panic);
+    runtime::sleep(PAUSE_AFTER_PANIC).await;
+    true
 }

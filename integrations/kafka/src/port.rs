@@ -23,7 +23,7 @@ use crate::{connection, groups, listener};
 
 /// Configures the port of one node. Give all nodes the same topics. If the node has TLS or rules, give them to the port, too.
 ///
-/// Consumer groups differ from Kafka's in two details. A static member (`group.instance.id`) replaces its former self at once, but its
+/// Consumer groups differ from Kafka's in some details. A static member (`group.instance.id`) replaces its former self at once, but its
 /// restart causes a rebalance. A list of groups has no states, and cannot be filtered by state, so describe a group to learn its
 /// state.
 #[must_use = "nothing listens before `bind`"]

@@ -48,6 +48,13 @@ async fn a_deposed_leader_gives_only_stale_reads() {
     assert_eq!(sum(&node, Read::Stale).await.unwrap(), (1, 1));
     cluster.shut_down(old).await;
     assert_eq!(cause(sum(&node, Read::Stale).await.unwrap_err()), Cause::Closed);
+
+    // A caller that retries at once leaves the thread to other tasks.
+    let other_task = tokio::spawn(async {});
+    for _ in 0..1000 {
+        sum(&node, Read::Stale).await.unwrap_err();
+    }
+    assert!(other_task.is_finished());
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,7 +10,9 @@ use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, Sum, stea
 
 /// The handles that the tasks have got, each with its node.
 #[derive(Clone, Default)]
-struct Turns(Arc<Mutex<Vec<(u64, Leader<Sum>)>>>);
+struct Turns(Arc<Mutex<Vec<Handle>>>);
+
+type Handle = (u64, Leader<Sum>);
 
 impl Turns {
     fn task(&self) -> impl Fn(u64, Leader<Sum>) -> std::future::Ready<()> + use<> {
@@ -141,4 +143,39 @@ async fn each_shard_has_a_task_that_follows_its_leader() {
     assert!(leader.propose(100).await.is_err());
     assert_eq!(next.read(Read::Stale, |sum, _| sum.0).await.unwrap().answer, 1);
     assert_eq!(sums.group(0).query((), Read::Linearizable).await.unwrap().answer, 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_has_panicked_plans_again_only_when_its_last_plan_is_decided() {
+    // The task raises the sum from 1 to 11, and has no patience.
+    let task = async |_, leader: Leader<Sum>| {
+        loop {
+            if leader.read(Read::Stale, |sum, _| sum.0 == 1).await.unwrap().answer {
+                tokio::time::timeout(Duration::from_millis(100), leader.propose(10)).await.unwrap().unwrap();
+            }
+            leader.propose(0).await.unwrap();
+            tokio::time::sleep(Duration::from_secs(10)).await;
+        }
+    };
+    let runs = Turns::default();
+    let note = runs.task();
+    let cluster = Cluster::new(3, Sum::for_node)
+        .with_options(lovebird::Options { election: Duration::from_secs(20), ..steady() });
+    let noting = move |id, leader: Leader<Sum>| {
+        drop(note(id, leader.clone()));
+        task(id, leader)
+    };
+    let cluster = cluster.with_leader_task(noting).started().await;
+    let (id, first) = runs.after(0, 0).await;
+    tokio::time::sleep(Duration::from_secs(9)).await;
+    cluster.node(id).client().propose(1).await.unwrap();
+
+    cluster.others(id).into_iter().for_each(|other| cluster.cut(other, id));
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    assert_eq!(runs.0.lock().unwrap().len(), 1);
+    cluster.heal_all();
+    let (_, second) = until("the task runs again", || runs.0.lock().unwrap().get(1).cloned()).await;
+    assert_eq!(second.term(), first.term());
+    assert!(first.propose(100).await.is_err());
+    assert_eq!(second.propose(0).await.unwrap().reply, 11);
 }

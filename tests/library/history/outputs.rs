@@ -1,11 +1,12 @@
 //! Subscriptions to replies and events.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use lovebird::{Options, Outputs, Read, SubscribeError};
-use lovebird_tests::in_memory::{ALL, LONG, until};
+use lovebird::{Context, Options, Outputs, Read, SubscribeError};
+use lovebird_tests::in_memory::{ALL, Cluster, LONG, until};
+use lovebird_tests::services::scripted::{COUNTING, Rules, State};
 use tokio::time::Instant;
 
 use super::service::{
@@ -252,4 +253,36 @@ async fn a_watch_from_just_before_a_snapshot_is_told_to_keep_history_and_then_wo
             assert!(error.contains("`NodeBuilder::keep`") && error.contains("--history-hours"), "{error}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shared_replay_begins_at_the_nearest_snapshot_and_repeats_no_record() {
+    let (cluster, probes) = start(1, keeping(Some(EVERYTHING))).await;
+    let client = cluster.client();
+    write(&client, 1..=100).await;
+    snapshot(&cluster, &[1], 100).await;
+    write(&client, 101..=110).await;
+    for (from, replayed) in [(110, 10), (105, 10), (90, 110), (50, 110)] {
+        expect(&mut client.outputs(from), from..=110).await;
+        assert_eq!(probes.replayed.load(Ordering::SeqCst), replayed, "from {from}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_straggler_does_not_take_the_cache_from_those_near_the_end() {
+    static APPLIED: AtomicU64 = AtomicU64::new(0);
+    let apply = |_: &mut State, context: &Context, _| {
+        context.emit(&"x".repeat(256 << 10));
+        APPLIED.fetch_add(1, Ordering::SeqCst)
+    };
+    let cluster = Cluster::start_with(1, keeping(None), Rules { apply, ..COUNTING }.factory()).await;
+    cluster.client().propose_all(&[0; 60]).await.unwrap();
+    cluster.client().outputs::<String>(1).next().await.unwrap();
+    tokio::time::sleep(Duration::from_secs(5)).await;
+
+    APPLIED.store(0, Ordering::SeqCst);
+    for from in [60, 55, 50] {
+        assert_eq!(cluster.client().outputs::<String>(from).next().await.unwrap().index, from);
+    }
+    assert_eq!(APPLIED.load(Ordering::SeqCst), 0);
 }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::Source;
 use crate::history::{ReplayError, WAIT_MAX, jobs};
 use crate::ports::budget::Account;
+use crate::ports::past::Past;
 use crate::ports::runtime;
 use crate::replica::tap::{BATCH_BYTES, Batch, OpenTap};
 
@@ -17,47 +18,52 @@ use crate::replica::tap::{BATCH_BYTES, Batch, OpenTap};
 const RECORDS_MAX: u64 = if cfg!(madsim) { 12 } else { 4096 };
 
 impl Source {
-    /// If the record `wanted` lies shortly before the outputs of the tap, returns once the tap has had its backfill.
+    /// If the record `wanted` lies shortly before the outputs of the tap, tries to bring it into the tap.
     pub(super) async fn backfill(
         &self,
         tap: &OpenTap,
         account: &Account,
         wanted: u64,
     ) -> Result<(), ReplayError> {
-        let last = self.last_before(tap);
-        let first = last.saturating_sub(RECORDS_MAX).max(self.history.first()) + 1;
-        if !(first..=last).contains(&wanted) || tap.spare_bytes() == 0 {
+        if self.first_to_fill(tap, wanted).is_none() {
             return Ok(());
         }
 
         // If the subscriber that replays leaves, the next one takes its place.
         let backfill = tap.backfill();
-        let mut was_tried =
+        let mut is_useless =
             runtime::timeout(WAIT_MAX, backfill.lock()).await.map_err(|_| ReplayError::Busy)?;
-        if *was_tried {
-            return Ok(());
-        }
-        let replayed = self.replay_up_to(tap, account, first, wanted).await;
-        *was_tried = true;
-        crate::sometimes!(replayed.is_ok(), "a replay fills the cache of outputs for all subscribers");
-        tap.prepend(&backfill, replayed?);
-        Ok(())
+        let Some(first) = self.first_to_fill(tap, wanted).filter(|_| !*is_useless) else { return Ok(()) };
+
+        let filled =
+            self.replay_up_to(tap, account, first).await.map(|batches| tap.prepend(&backfill, batches));
+        crate::sometimes!(filled.is_ok(), "a replay fills the cache of outputs for all subscribers");
+        *is_useless = tap.first() != Some(first);
+        filled
     }
 
-    /// Computes the outputs from `next` up to those of the tap. If they do not all fit, keeps those around `wanted`.
+    /// The record with which a backfill for `wanted` begins, if there can be one. It starts from the same snapshot as a replay for that
+    /// record alone.
+    fn first_to_fill(&self, tap: &OpenTap, wanted: u64) -> Option<u64> {
+        let last = self.last_before(tap);
+        let base = self.history.past.bases().into_iter().rfind(|base| base.index < wanted)?;
+        let first = last.saturating_sub(RECORDS_MAX).max(base.index) + 1;
+        ((first..=last).contains(&wanted) && tap.spare_bytes() > 0).then_some(first)
+    }
+
+    /// Computes the outputs from `next` up to those of the tap. If they do not all fit, keeps the newest, which most subscribers need.
     async fn replay_up_to(
         &self,
         tap: &OpenTap,
         account: &Account,
         mut next: u64,
-        wanted: u64,
     ) -> Result<VecDeque<Batch>, ReplayError> {
         let mut seat = self.history.replay_outputs(account, next - 1).await?;
         let mut batches = VecDeque::<Batch>::new();
         let mut bytes = 0;
         loop {
             let last = self.last_before(tap);
-            if next > last || (next > wanted && bytes >= tap.spare_bytes()) {
+            if next > last || tap.spare_bytes() == 0 {
                 return Ok(batches);
             }
             let first = next;
@@ -66,10 +72,8 @@ impl Source {
             bytes += batch.len();
             // The copy has no spare capacity, which the tap would not count.
             batches.push_back((first..=next - 1, Bytes::copy_from_slice(&batch)));
-            while bytes >= tap.spare_bytes()
-                && let Some((_, oldest)) = batches.pop_front_if(|(indexes, _)| *indexes.end() < wanted)
-            {
-                bytes -= oldest.len();
+            while bytes > tap.spare_bytes() && batches.len() > 1 {
+                bytes -= batches.pop_front().map_or(0, |(_, oldest)| oldest.len());
             }
         }
     }

@@ -26,6 +26,8 @@ const BLOCKED_MAX: Duration = Duration::from_secs(1);
 
 impl Feed {
     pub(super) async fn run_outputs(mut self, tap: &OpenTap, if_purged: IfPurged) -> Result<(), End> {
+        // A subscriber that has begun a replay of its own continues that more cheaply.
+        let mut may_backfill = true;
         loop {
             self.wait_for_record().await?;
             let room = self.subscriber.reserve(MESSAGE_BYTES_MAX).await?.bytes();
@@ -34,15 +36,14 @@ impl Feed {
                 self.send_outputs(batch).await?;
             } else if self.next < self.first() {
                 self.fill_gap(self.first(), if_purged).await?;
-            } else {
+            } else if std::mem::take(&mut may_backfill) {
+                // Any other failure may concern a record that this subscriber does not need.
                 let backfill = self.source.backfill(tap, &self.subscriber.account, self.next);
-                let replayed = match self.subscriber.wait(backfill).await? {
-                    Ok(()) if tap.read(self.next, 0).is_some() => continue,
-                    Err(ReplayError::Busy) => Err(ReplayError::Busy),
-                    // The backfill may have failed at a record that this subscriber does not need.
-                    _ => self.send_replayed(tap, room).await?,
-                };
-                match replayed {
+                if let Err(error @ ReplayError::Busy) = self.subscriber.wait(backfill).await? {
+                    return Err(TransportError::Refused(error.to_string()).into());
+                }
+            } else {
+                match self.send_replayed(tap, room).await? {
                     Ok(()) => {}
                     Err(ReplayError::NotKept | ReplayError::Interrupted) => {
                         runtime::sleep(RETRY_INTERVAL).await
