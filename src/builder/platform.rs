@@ -113,6 +113,10 @@ impl RealPlatform {
         let listen = &self.config.listen;
         let socket = match given {
             Some(socket) => socket,
+            None if listen.is_empty() => Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "the node has no port: call `NodeBuilder::listen`, `listener` or `shared_port`",
+            )),
             None => TcpListener::bind(listen).await,
         };
         let socket = socket.map_err(|source| StartError::Listen { address: listen.clone(), source })?;

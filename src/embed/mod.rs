@@ -5,6 +5,8 @@
 //! | serve while the node starts | [`NodeBuilder::spawn`](crate::NodeBuilder::spawn), [`NodeHandle`] | |
 //! | stop the node and the server in good order | [`NodeHandle::run`] | |
 //! | put the node on the port of a tonic or axum server | `SharedPort` | `shared-port` |
+//! | turn an error into a gRPC status | `status` | `shared-port` |
+//! | stop at Ctrl-C or SIGTERM | `stop_signal` | `shared-port` or `probes` |
 //! | answer `/health`, `/ready`, `/status` and `/metrics` | `Probes`, `Metrics` | `probes` |
 //!
 //! ```no_run
@@ -31,6 +33,10 @@ mod run;
 mod probes;
 #[cfg(feature = "probes")]
 mod metrics;
+#[cfg(any(feature = "shared-port", feature = "probes"))]
+mod signal;
+#[cfg(feature = "shared-port")]
+mod status;
 
 pub use handle::{NodeHandle, NotStarted};
 #[cfg(feature = "shared-port")]
@@ -40,3 +46,7 @@ pub use metrics::Metrics;
 #[cfg(feature = "probes")]
 pub use probes::Probes;
 pub use run::RunError;
+#[cfg(any(feature = "shared-port", feature = "probes"))]
+pub use signal::stop_signal;
+#[cfg(feature = "shared-port")]
+pub use status::status;

@@ -64,7 +64,8 @@ impl Config {
         let id = self.id;
         if !self.joins() && !self.members.contains_key(&id) {
             return Err(StartError::Config(format!(
-                "node {id} is missing from its list of initial members: add it with its address"
+                "node {id} is missing from its list of initial members: add it with its address. If the cluster runs \
+                 already, name only this node, and give the others with --join (`NodeBuilder::join`)"
             )));
         }
         if let Some(zone) = &self.zone {
@@ -73,7 +74,7 @@ impl Config {
         }
         if self.joins() && self.members.keys().any(|member| *member != id) {
             return Err(StartError::Config(
-                "a node that joins a cluster learns the members from it: give either nodes to join, or the initial members"
+                "a node that joins a cluster learns the members from it: beside the nodes to join, name no member but this node"
                     .to_owned(),
             ));
         }

@@ -2,7 +2,7 @@
 
 use futures_util::stream::{self, BoxStream};
 use lovebird::Read;
-use lovebird::embed::NodeHandle;
+use lovebird::embed::{NodeHandle, status};
 use lovebird::services::Proto;
 use lovebird::subscriptions::{Outputs, Position};
 use tonic::{Request, Response, Status};
@@ -15,8 +15,8 @@ pub struct Api(pub NodeHandle<Fleet>);
 
 impl Api {
     async fn propose(&self, kind: Kind) -> Result<Response<Reply>, Status> {
-        let committed = self.0.get()?.client().propose(kind.into_command()).await;
-        Ok(Response::new(committed.map_err(|error| status(error.grpc_code(), error))?.reply.0))
+        let committed = self.0.get()?.client().propose(kind.into_command()).await.map_err(status)?;
+        Ok(Response::new(committed.reply.0))
     }
 }
 
@@ -37,15 +37,14 @@ impl Scheduler for Api {
     async fn list(&self, _: Request<ListRequest>) -> Result<Response<Tasks>, Status> {
         let node = self.0.get()?;
         let listed = node.read(Read::Linearizable, |fleet, _| fleet.tasks.values().cloned().collect()).await;
-        let listed = listed.map_err(|error| status(error.grpc_code(), error))?;
+        let listed = listed.map_err(status)?;
         Ok(Response::new(Tasks { tasks: listed.answer, position: listed.position.to_string() }))
     }
 
     type WatchStream = BoxStream<'static, Result<Tasks, Status>>;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let position = request.get_ref().position.parse::<Position>();
-        let position = position.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let position = request.get_ref().position.parse::<Position>().map_err(status)?;
         let outputs = self.0.get()?.client().outputs_after(position);
         Ok(Response::new(Box::pin(stream::try_unfold(outputs, next_change))))
     }
@@ -54,12 +53,8 @@ impl Scheduler for Api {
 type Changes = Outputs<Fleet, Proto<Task>>;
 
 async fn next_change(mut outputs: Changes) -> Result<Option<(Tasks, Changes)>, Status> {
-    let output = outputs.next().await.map_err(|error| status(error.grpc_code(), error))?;
+    let output = outputs.next().await.map_err(status)?;
     let tasks = output.events.into_iter().map(|Proto(task)| task).collect();
     let position = outputs.position().expect("a record has arrived").to_string();
     Ok(Some((Tasks { tasks, position }, outputs)))
-}
-
-fn status(code: i32, error: impl ToString) -> Status {
-    Status::new(code.into(), error.to_string())
 }

@@ -1,17 +1,15 @@
 //! Starts the node and the gRPC server, on one port.
 
 use std::error::Error;
-use std::fs::read;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use lovebird::embed::SharedPort;
+use lovebird::embed::{SharedPort, stop_signal};
 use lovebird::{NodeBuilder, Tls};
 use scheduler::api::Api;
 use scheduler::pb::Fleet;
 use scheduler::pb::scheduler_server::SchedulerServer;
 use scheduler::placement::place_tasks;
-use tonic::transport::{Certificate, Identity, ServerTlsConfig};
 
 const USAGE: &str = "usage: scheduler ID ADDRESS_1 ADDRESS_2 …, where ID counts the addresses from 1";
 
@@ -27,10 +25,9 @@ async fn serve() -> Result<(), Box<dyn Error>> {
     let id: u64 = std::env::args().nth(1).and_then(|id| id.parse().ok()).ok_or(USAGE)?;
     let members: Vec<(u64, String)> = (1..).zip(std::env::args().skip(2)).collect();
     let address = members.iter().find(|(member, _)| *member == id).ok_or(USAGE)?.1.parse()?;
-    let ca = "certs/ca.pem";
-    let cert = format!("certs/node-{id}.pem");
-    let key = format!("certs/node-{id}.key");
 
+    let tls =
+        Tls::from_files("certs/ca.pem", format!("certs/node-{id}.pem"), format!("certs/node-{id}.key"))?;
     let port = SharedPort::new();
     let node = NodeBuilder::new(Fleet::default)
         .recommended()
@@ -38,22 +35,13 @@ async fn serve() -> Result<(), Box<dyn Error>> {
         .id(id)
         .members(members)
         .data_dir(format!("data/{id}"))
-        .tls(Tls::from_files(ca, &cert, &key)?)
+        .tls(tls.clone())
         // A watch can resume after ten minutes.
         .keep(Duration::from_mins(10), 1 << 30, u64::MAX)
         .on_leader(place_tasks)
         .shared_port(&port)
         .spawn();
-
-    // The scheduler's own calls need no certificate here. The node's calls always do.
-    let tls = ServerTlsConfig::new()
-        .identity(Identity::from_pem(read(cert)?, read(key)?))
-        .client_ca_root(Certificate::from_pem(read(ca)?))
-        .client_auth_optional(true);
-    let server = SharedPort::tonic_server()
-        .tls_config(tls)?
-        .add_routes(port.routes())
-        .add_service(SchedulerServer::new(Api(node.clone())));
-    node.run(tokio::signal::ctrl_c(), |closing| server.serve_with_shutdown(address, closing)).await?;
+    let server = port.tls_server(&tls)?.add_service(SchedulerServer::new(Api(node.clone())));
+    node.run(stop_signal()?, |closing| server.serve_with_shutdown(address, closing)).await?;
     Ok(())
 }

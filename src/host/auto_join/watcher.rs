@@ -98,7 +98,10 @@ impl Watcher {
         tracing::info!(?change, "this node asks for its place in the cluster");
         let operator = Operator::over(transport, [leader.address.clone()]);
         if let Err(error) = operator.change(change, None, drop).await {
-            tracing::warn!("this node has not joined its cluster yet, and tries again: {error}");
+            tracing::warn!(
+                "this node has not joined its cluster yet, and tries again: {error}. If the other nodes do not \
+                 join automatically, too, add this one with `lovebird add`"
+            );
         }
     }
 }

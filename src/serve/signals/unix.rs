@@ -9,14 +9,12 @@ use crate::Tls;
 
 /// Returns a future that waits for SIGTERM or Ctrl-C. With `watch_stdin`, the future also ends when standard input is closed.
 pub(in crate::serve) fn shutdown_signal(watch_stdin: bool) -> std::io::Result<impl Future<Output = ()>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
+    let stop = crate::embed::stop_signal()?;
     let mut stdin = if watch_stdin { Some(stdin_pipe()?) } else { None };
     Ok(async move {
         tokio::select! {
             biased;
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
+            () = stop => {}
             () = wait_for_end(stdin.as_mut()) => {}
         }
     })

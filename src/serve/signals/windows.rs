@@ -2,7 +2,6 @@
 
 use std::{io, thread};
 
-use tokio::signal::windows::{ctrl_break, ctrl_c, ctrl_close};
 use tokio::sync::oneshot;
 
 use crate::Tls;
@@ -10,9 +9,7 @@ use crate::Tls;
 /// Returns a future that waits for Ctrl-C, Ctrl-Break or the end of the console. With `watch_stdin`, the future also
 /// ends when standard input is closed.
 pub(in crate::serve) fn shutdown_signal(watch_stdin: bool) -> io::Result<impl Future<Output = ()>> {
-    let mut interrupt = ctrl_c()?;
-    let mut quit = ctrl_break()?;
-    let mut close = ctrl_close()?;
+    let stop = crate::embed::stop_signal()?;
     let (stdin_open, stdin_closed) = oneshot::channel::<()>();
     if watch_stdin {
         // A thread of the runtime would delay the exit of the process.
@@ -25,9 +22,7 @@ pub(in crate::serve) fn shutdown_signal(watch_stdin: bool) -> io::Result<impl Fu
     Ok(async move {
         tokio::select! {
             biased;
-            _ = interrupt.recv() => {}
-            _ = quit.recv() => {}
-            _ = close.recv() => {}
+            () = stop => {}
             _ = stdin_closed, if watch_stdin => {}
         }
     })

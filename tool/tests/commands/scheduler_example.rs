@@ -90,8 +90,11 @@ fn a_watch_sees_each_task_submitted_and_placed_once_while_each_node_is_killed() 
         tool(folder, &format!("members --node {} {admin}", addresses[0])).status.success().then_some(())
     });
 
+    let invalid = runtime.block_on(callers[0].watch(WatchRequest { position: "17".to_owned() }));
+    assert_eq!(invalid.unwrap_err().code(), tonic::Code::InvalidArgument);
+
     // An open watch does not keep a server from stopping.
     let _watch = runtime.block_on(callers[0].watch(WatchRequest { position })).unwrap();
-    nodes[0].signal(Signal::INT);
+    nodes[0].signal(Signal::TERM);
     assert!(nodes[0].wait().success(), "{}", nodes[0].output());
 }

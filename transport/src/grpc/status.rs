@@ -72,7 +72,19 @@ pub(super) fn from_status(address: &str, status: &Status) -> TransportError {
         _ if is_connect_failure(status) || status.metadata().contains_key(ABSENT_KEY) => {
             TransportError::Unreachable { address, reason: reason(status) }
         }
-        _ => TransportError::Broken { address, reason: reason(status) },
+        _ => TransportError::Broken { address, reason: with_hint(status) },
+    }
+}
+
+/// The reason for a broken call, with the likely cause if a program's own server has answered. Such a server cannot explain itself.
+fn with_hint(status: &Status) -> String {
+    let reason = reason(status);
+    if status.code() == Code::Unimplemented {
+        format!("{reason} (the node is too old for this call, or its server lacks `SharedPort::routes`)")
+    } else if reason.contains("frame with invalid size") {
+        format!("{reason} (the port may require TLS: connect with a certificate)")
+    } else {
+        reason
     }
 }
 

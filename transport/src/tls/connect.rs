@@ -110,7 +110,7 @@ fn explain(alert: AlertDescription) -> String {
             "it has expired or is not valid yet, by that node's clock".to_owned()
         }
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
-            "it is not signed by a CA that the node trusts".to_owned()
+            "it is not signed by a CA that the node trusts (on a shared port, its server)".to_owned()
         }
         alert => format!("TLS alert {alert:?}"),
     }

@@ -13,6 +13,8 @@ pub(crate) mod provider;
 mod identities;
 mod credentials;
 mod connect;
+#[cfg(feature = "shared-port")]
+mod tonic_server;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

@@ -27,7 +27,7 @@ use super::router::Router;
 use super::server::tuned_server;
 use super::status::absent;
 use crate::sync::lock;
-use crate::tls::Security;
+use crate::tls::{Security, Tls, TlsError};
 use breakable::{breakable, broken};
 use callers::{Admitted, Callers};
 pub use connection_info::ConnectionInfo;
@@ -68,6 +68,15 @@ impl SharedPort {
     /// dead connections.
     pub fn tonic_server() -> tonic::transport::Server {
         tuned_server()
+    }
+
+    /// A [`SharedPort::tonic_server`] that has the node's services and its certificate. Add your own services to it. Their callers need
+    /// no certificate. For other settings or a layer, build the server yourself, with [`SharedPort::routes`].
+    ///
+    /// # Errors
+    /// If the files of `tls` cannot be read again, or if tonic refuses them.
+    pub fn tls_server(&self, tls: &Tls) -> Result<tonic::transport::server::Router, TlsError> {
+        Ok(tls.secure(tuned_server())?.add_routes(self.routes()))
     }
 
     /// The node's services, for tonic's `Server::add_routes`. Add your own services after them.
