@@ -57,9 +57,16 @@ impl Invariants {
         if self.is_behind { check(&mut self.lagging.clone(), replica, log) } else { Ok(()) }
     }
 
-    /// Shows the last record to the lagging set. Call this before the state changes.
-    pub(super) fn catch_up(&mut self, replica: &Replica, log: &[Logged]) -> Result<(), Finding> {
-        if std::mem::take(&mut self.is_behind) { check(&mut self.lagging, replica, log) } else { Ok(()) }
+    /// Brings the lagging set up to the last record. Call this before the state changes.
+    pub(super) fn catch_up(&mut self, twin: &Replica, log: &[Logged]) -> Result<(), Finding> {
+        if !std::mem::take(&mut self.is_behind) {
+            return Ok(());
+        }
+        if twin.is_restored {
+            return check(&mut self.lagging, twin, log);
+        }
+        self.lagging.clone_from(&self.leading);
+        Ok(())
     }
 }
 

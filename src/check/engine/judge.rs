@@ -150,8 +150,7 @@ impl Judge {
             self.act(Action::Switch(place.versions))?;
         }
         if matches!(action, Action::Apply(..) | Action::Switch(_)) {
-            let replica = if self.twin.is_restored { &self.twin } else { &self.reference };
-            self.invariants.catch_up(replica, &self.log)?;
+            self.invariants.catch_up(&self.twin, &self.log)?;
         }
         self.history.push(action.clone());
         match action {

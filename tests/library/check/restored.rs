@@ -86,3 +86,14 @@ fn each_clone_of_an_invariant_sees_each_record_once_and_under_its_own_version() 
         assert_eq!(step.query(0), [u64::from(step.version())]);
     }));
 }
+
+#[test]
+fn an_invariant_is_not_blamed_for_a_change_between_two_records() {
+    let rules = Rules {
+        query: |state, _, _| vec![state.unsaved.replace(1)],
+        apply: |state, _, _| state.unsaved.take().min(state.map.insert(0, 1).unwrap_or(0)),
+        ..COUNTING
+    };
+    let workload = rules.workload().invariant(|step| assert_eq!(step.state().state.unsaved.get(), 0));
+    fails(workload, &["A query changes the state"]);
+}
