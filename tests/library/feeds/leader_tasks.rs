@@ -160,7 +160,7 @@ async fn a_task_that_has_panicked_plans_again_only_when_its_last_plan_is_decided
     let runs = Turns::default();
     let note = runs.task();
     let cluster = Cluster::new(3, Sum::for_node)
-        .with_options(lovebird::Options { election: Duration::from_secs(20), ..steady() });
+        .with_options(lovebird::Options { election: Duration::from_secs(3), ..steady() });
     let noting = move |id, leader: Leader<Sum>| {
         drop(note(id, leader.clone()));
         task(id, leader)
@@ -171,7 +171,7 @@ async fn a_task_that_has_panicked_plans_again_only_when_its_last_plan_is_decided
     cluster.node(id).client().propose(1).await.unwrap();
 
     cluster.others(id).into_iter().for_each(|other| cluster.cut(other, id));
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(runs.0.lock().unwrap().len(), 1);
     cluster.heal_all();
     let (_, second) = until("the task runs again", || runs.0.lock().unwrap().get(1).cloned()).await;
