@@ -22,6 +22,7 @@ use std::{fmt, io};
 use lovebird_core::client::ClientOptions;
 use lovebird_core::error::StartError;
 use lovebird_core::format::identity::NodeId;
+use lovebird_core::history::Scaling;
 use lovebird_core::node::Node;
 use lovebird_core::ports::access::{Action, Caller, Denied};
 use lovebird_core::ports::limits::Limits;
@@ -87,7 +88,9 @@ impl<S: Service> NodeBuilder<S> {
     /// Pass a function that returns a [`StateMachine`](crate::StateMachine), for example `Counter::default`. For the primary-backup model,
     /// the function must wrap your service: `Primary(service)`, see [`Primary`](crate::Primary).
     pub fn new(make: impl Fn() -> S + Send + Sync + 'static) -> Self {
-        let settings = Settings::new(Config::default(), Program::of(make), Values::<S>::check_types().err());
+        let scaling = Scaling { delays_snapshots: true, waits_for_members: true };
+        let config = Config { scaling, ..Config::default() };
+        let settings = Settings::new(config, Program::of(make), Values::<S>::check_types().err());
         NodeBuilder { settings, service: PhantomData }
     }
 
@@ -231,6 +234,7 @@ impl<S: Service> NodeBuilder<S> {
     }
 
     /// Takes a snapshot when the log has grown by this many records, or by this many bytes. The default is 100,000 records or 64 MiB.
+    /// Without this call, a node also waits until the new log has half to three quarters of the size of the last snapshot, up to 2 GiB.
     ///
     /// Followers take their snapshots up to a third earlier than the leader. While the node applies commands, it slows
     /// the snapshot down. The snapshot then takes up to eight times as long.
@@ -238,6 +242,7 @@ impl<S: Service> NodeBuilder<S> {
     pub fn snapshot_every(mut self, records: u64, bytes: u64) -> Self {
         self.settings.config.options.snapshot_records = records;
         self.settings.config.options.snapshot_bytes = bytes;
+        self.settings.config.scaling.delays_snapshots = false;
         self
     }
 
@@ -279,8 +284,12 @@ impl<S: Service> NodeBuilder<S> {
 
     /// Sets how many old records stay in the log after a snapshot. The default is 10,000. With these records, a follower that was offline
     /// for a short time can catch up without a snapshot.
+    ///
+    /// Unless you call this or [`NodeBuilder::keep_bytes`], each node also keeps the log for a member that is away: for ten minutes, and
+    /// while that log is smaller than the state, and fits into the log's budget and onto the disk.
     pub fn keep_records(mut self, records: u64) -> Self {
         self.settings.config.options.keep_records = records;
+        self.settings.config.scaling.waits_for_members = false;
         self
     }
 
@@ -289,6 +298,7 @@ impl<S: Service> NodeBuilder<S> {
     /// received a snapshot, the leader keeps up to 4 GiB of old records until this follower has caught up.
     pub fn keep_bytes(mut self, bytes: u64) -> Self {
         self.settings.config.options.keep_bytes = bytes;
+        self.settings.config.scaling.waits_for_members = false;
         self
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use lovebird_core::error::StartError;
 use lovebird_core::format::directory::check_name;
 use lovebird_core::format::identity::NodeId;
+use lovebird_core::history::Scaling;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::{FailedRecords, Options};
 use lovebird_core::ports::tenants::Tenants;
@@ -55,6 +56,8 @@ pub struct Config {
     pub zone: Option<String>,
     /// Whether leases are short, so that a dead leader is replaced sooner.
     pub has_fast_failover: bool,
+    /// The limits of the log that grow with a large state.
+    pub scaling: Scaling,
     /// Without this, a caller has the same rights in all services.
     pub tenants: Option<Tenants>,
 }

@@ -195,6 +195,7 @@ impl Host {
             admits_nodes: config.admits_nodes,
             zone: config.zone.clone(),
             has_fast_failover: config.has_fast_failover,
+            scaling: config.scaling,
             tenants: config.tenants.clone(),
             ..feeds.extras()
         };

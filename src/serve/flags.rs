@@ -82,22 +82,24 @@ pub(super) struct NodeFlags {
     #[command(flatten)]
     pub(super) groups: GroupFlags,
     /// Take a snapshot when the log has grown by this number of records. --snapshot-bytes may cause an earlier snapshot.
-    #[arg(long, value_name = "RECORDS", default_value_t = 100_000)]
-    snapshot_records: u64,
-    /// Take a snapshot when the log has grown by this number of bytes. --snapshot-records may cause an earlier snapshot.
-    #[arg(long, value_name = "BYTES", default_value_t = 64 << 20)]
-    snapshot_bytes: u64,
+    /// Without either flag, a large state has its snapshots less often [default: 100000].
+    #[arg(long, value_name = "RECORDS")]
+    snapshot_records: Option<u64>,
+    /// Take a snapshot when the log has grown by this number of bytes. --snapshot-records may cause an earlier snapshot [default: 67108864].
+    #[arg(long, value_name = "BYTES")]
+    snapshot_bytes: Option<u64>,
     /// While this node is the leader, fetch snapshots from the followers instead of taking them here. The
     /// value is the timeout for each follower, in milliseconds.
     #[arg(long, value_name = "MS")]
     fetch_snapshots_ms: Option<u64>,
     /// Number of old records that the log keeps after a snapshot, so that slow followers can catch up from
     /// the log.
-    #[arg(long, value_name = "RECORDS", default_value_t = 10_000)]
-    keep_records: u64,
-    /// Maximum size in bytes of the old records that the log keeps after a snapshot.
-    #[arg(long, value_name = "BYTES", default_value_t = 256 << 20)]
-    keep_bytes: u64,
+    /// Without this flag and --keep-bytes, the log of a large state also stays for a member that is away [default: 10000].
+    #[arg(long, value_name = "RECORDS")]
+    keep_records: Option<u64>,
+    /// Maximum size in bytes of the old records that the log keeps after a snapshot [default: 268435456].
+    #[arg(long, value_name = "BYTES")]
+    keep_bytes: Option<u64>,
     /// Maximum total size of the logs of all shards on this node, in bytes. The default is 2 GiB, but it does
     /// not apply if other flags ask for a longer log.
     #[arg(long, value_name = "BYTES")]
@@ -254,11 +256,21 @@ impl NodeFlags {
             .cluster(&self.cluster)
             .listen(self.raft.to_string())
             .data_dir(&self.data)
-            .snapshot_every(self.snapshot_records, self.snapshot_bytes)
-            .keep_records(self.keep_records)
-            .keep_bytes(self.keep_bytes)
             .heartbeat(Duration::from_millis(self.heartbeat_ms))
             .election_timeout(Duration::from_millis(self.election_ms));
+        if self.snapshot_records.or(self.snapshot_bytes).is_some() {
+            let usual = crate::Options::default();
+            builder = builder.snapshot_every(
+                self.snapshot_records.unwrap_or(usual.snapshot_records),
+                self.snapshot_bytes.unwrap_or(usual.snapshot_bytes),
+            );
+        }
+        if let Some(records) = self.keep_records {
+            builder = builder.keep_records(records);
+        }
+        if let Some(bytes) = self.keep_bytes {
+            builder = builder.keep_bytes(bytes);
+        }
         if let Some(bytes) = self.log_budget {
             builder = builder.log_budget(bytes);
         }

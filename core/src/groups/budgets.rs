@@ -41,7 +41,9 @@ impl Groups {
             }
             let rooms = all.iter().map(|one| &one.snapshots.room);
             let sizes: Vec<_> = rooms.clone().map(|room| (room, room.bytes())).collect();
-            let is_crowded = sizes.iter().map(|(_, bytes)| bytes).sum::<u64>() > log_bytes / 4 * 3;
+            let used_bytes: u64 = sizes.iter().map(|(_, bytes)| bytes).sum();
+            share_for_absent(&all, log_bytes.saturating_sub(used_bytes));
+            let is_crowded = used_bytes > log_bytes / 4 * 3;
             self.first().history.node.is_log_crowded.store(is_crowded, Ordering::Relaxed);
             for (room, bytes) in cuts(sizes.into_iter(), log_bytes) {
                 room.shrink(bytes);
@@ -57,6 +59,17 @@ impl Groups {
                 digests.shrink_evidence(bytes);
             }
         }
+    }
+}
+
+/// Divides the unused part of the budget by the sizes of the states, because a long log pays only for a large state.
+fn share_for_absent(all: &[&Instance], spare_bytes: u64) {
+    let sizes: Vec<u64> = all.iter().map(|one| one.history.past.state_bytes()).collect();
+    let sum = sizes.iter().sum::<u64>().max(1);
+    for (one, size) in all.iter().zip(sizes) {
+        one.snapshots
+            .room
+            .allow_for_absent((u128::from(spare_bytes) * u128::from(size.max(1)) / u128::from(sum)) as u64);
     }
 }
 

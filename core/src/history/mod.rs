@@ -48,7 +48,7 @@ pub(crate) mod bookmarks;
 pub(crate) mod shortfall;
 
 use std::io;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio::sync::OwnedSemaphorePermit;
@@ -92,6 +92,19 @@ pub(crate) fn origin_of(origin: ClusterId, group: GroupId) -> ClusterId {
     ClusterId(origin.0 ^ mix(group.into()))
 }
 
+/// Says which limits of the log grow with a large state. A limit that a program has set stays exact.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Scaling {
+    /// Whether a large snapshot delays the next one.
+    pub delays_snapshots: bool,
+    /// Whether the log stays for a member that is away.
+    pub waits_for_members: bool,
+}
+
+/// The simulator's states are tiny, so each of their bytes counts for this many.
+const STATE_BYTE_WEIGHT: u64 = if cfg!(madsim) { 24 } else { 1 };
+
 /// The parts that all groups of a node share.
 pub(crate) struct NodeHistory {
     pub(crate) replays: Arc<ReplayPool>,
@@ -109,6 +122,7 @@ pub(crate) struct NodeHistory {
     pub(crate) migrations: Arc<Migrations>,
     pub(crate) zones: Zones,
     pub(crate) has_fast_failover: bool,
+    pub(crate) scaling: Scaling,
 }
 
 /// The history of one replica.
@@ -246,6 +260,21 @@ impl LivePast {
         let in_snapshot =
             || self.snapshots.list().iter().find(|base| base.index == index).map(|base| base.time);
         in_log.map(|numbering| numbering.time).or_else(in_snapshot)
+    }
+
+    /// The size of the newest snapshot, before compression.
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
+        // Only the file's size includes the sessions and the idempotency keys.
+        self.snapshots
+            .list()
+            .last()
+            .map_or(0, |newest| newest.file_bytes.max(STATE_BYTE_WEIGHT * newest.state_bytes))
+    }
+
+    /// What a member gets in place of the log: that snapshot, and the store.
+    pub(crate) fn state_bytes(&self) -> u64 {
+        self.snapshot_bytes()
+            + STATE_BYTE_WEIGHT * self.replica.telemetry().store_bytes.load(Ordering::Relaxed)
     }
 
     fn first(&self) -> u64 {

@@ -420,6 +420,7 @@ impl Foundation {
             peers.clone(),
             options.keep_records,
             fetcher,
+            room.clone(),
         );
         let instance = Arc::new(Instance {
             identity,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::groups::GroupDefinition;
 use crate::history::MakeService;
+use crate::history::Scaling;
 use crate::ports::extension::Extension;
 use crate::ports::tenants::Tenants;
 use crate::repair::Repairs;
@@ -36,6 +37,8 @@ pub struct Extras {
     pub zone: Option<String>,
     /// Whether leases are short, so that a dead leader is replaced sooner.
     pub has_fast_failover: bool,
+    /// The limits of the log that grow with a large state.
+    pub scaling: Scaling,
     /// Without this, a caller has the same rights in all groups.
     pub tenants: Option<Tenants>,
 }

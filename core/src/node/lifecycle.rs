@@ -266,6 +266,7 @@ async fn open(
         admits_nodes,
         zone,
         has_fast_failover,
+        scaling,
         tenants,
     }: Extras,
 ) -> Result<UntypedNode, StartError> {
@@ -308,6 +309,7 @@ async fn open(
         migrations: Arc::new(Migrations::new(options.build, held_groups)),
         zones: Zones::new(zone),
         has_fast_failover,
+        scaling,
     });
     let kind = GroupKind::First { if_empty, transport: transport.clone(), members, contacts };
     let foundation = Foundation {

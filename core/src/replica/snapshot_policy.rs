@@ -8,7 +8,7 @@ use super::lock;
 use super::recent::RecentEntries;
 use crate::ports::runtime;
 
-/// A snapshot is due at the latest when the replica has applied this number of records or bytes since the last snapshot.
+/// A snapshot is due when the replica has applied this number of records or bytes since the last one, unless that one was [large](delay_bytes).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SnapshotPolicy {
     pub(crate) records: u64,
@@ -48,6 +48,21 @@ impl SnapshotPolicy {
     }
 }
 
+/// However large the last snapshot is, the next one waits for no more log than this.
+const DELAY_BYTES_MAX: u64 = 2 << 30;
+
+/// The log that must follow a snapshot of this size before the next one is due. That is half of the size at the first turn, so
+/// snapshots cost at most twice as many bytes as the log.
+fn delay_bytes(snapshot_bytes: u64, turn: Turn, luck: u64) -> u64 {
+    let third = (snapshot_bytes / 4).min(DELAY_BYTES_MAX / 3);
+    2 * third
+        + match turn {
+            Turn::First => 0,
+            Turn::Random => luck.checked_rem(third).unwrap_or(0),
+            Turn::Last => third,
+        }
+}
+
 fn draw_luck() -> [u64; 2] {
     [runtime::random_u64(), runtime::random_u64()]
 }
@@ -72,6 +87,8 @@ struct State {
     covered: Amount,
     /// The growth after which the next snapshot is due.
     limit: Amount,
+    /// No snapshot is due before this growth.
+    delay_bytes: u64,
     luck: [u64; 2],
     recent: RecentEntries,
     /// The recent entries that a follower may need to catch up, up to [`SnapshotPolicy::catch_up_bytes`].
@@ -86,6 +103,7 @@ impl Growth {
             applied: Amount::default(),
             covered: Amount::default(),
             limit: policy.limit(Turn::First, [0; 2]),
+            delay_bytes: 0,
             luck: draw_luck(),
             recent,
             needed,
@@ -114,17 +132,20 @@ impl Growth {
     }
 
     /// Whether a snapshot is due for a node with this turn. If not, the next notification comes at this turn.
-    pub(super) fn is_due_at(&self, turn: Turn) -> bool {
+    /// `snapshot_bytes` is the size of the last snapshot, or 0 if the limits are exact.
+    pub(super) fn is_due_at(&self, turn: Turn, snapshot_bytes: u64) -> bool {
         {
             let mut state = lock(&self.state);
             state.limit = self.policy.limit(turn, state.luck);
+            state.delay_bytes = delay_bytes(snapshot_bytes, turn, state.luck[1]);
         }
         self.is_due()
     }
 
     fn is_due(&self) -> bool {
-        let State { applied, covered, limit, .. } = &*lock(&self.state);
-        applied.records - covered.records >= limit.records || applied.bytes - covered.bytes >= limit.bytes
+        let State { applied, covered, limit, delay_bytes, .. } = &*lock(&self.state);
+        let bytes = applied.bytes - covered.bytes;
+        bytes >= *delay_bytes && (applied.records - covered.records >= limit.records || bytes >= limit.bytes)
     }
 
     /// The number of records and bytes that were applied since the start of the node.
@@ -140,7 +161,8 @@ impl Growth {
 
     /// Called when a new snapshot is durable. `amount` is the number of records and bytes that the snapshot covers.
     pub(super) fn cover(&self, amount: Amount) {
-        let State { covered, limit, luck, .. } = &mut *lock(&self.state);
+        let State { covered, limit, luck, delay_bytes, .. } = &mut *lock(&self.state);
+        *delay_bytes = 0;
         // The node's role may change until then, so the node chooses its turn only after the first notification.
         (*limit, *luck) = (self.policy.limit(Turn::First, [0; 2]), draw_luck());
         covered.records = covered.records.max(amount.records);
@@ -175,7 +197,7 @@ mod tests {
             });
             (1..=100).find(|thousands| {
                 growth.grow(1000, 1, *thousands);
-                growth.is_due() && growth.is_due_at(turn)
+                growth.is_due() && growth.is_due_at(turn, 0)
             })
         };
         let moments: BTreeSet<Option<u64>> = (0..100).map(|_| due_at(Turn::Random)).collect();

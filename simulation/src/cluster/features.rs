@@ -52,6 +52,10 @@ pub(super) fn apply(config: &mut Config, env: &Environment, state: &NodeState, r
     config.failed_records = has(Feature::Skips).then(|| {
         if all_skip(env.seed) || of_node.once_in(3) { FailedRecords::skip() } else { FailedRecords::park() }
     });
+    if has(Feature::LargeStates) {
+        config.scaling.delays_snapshots = of_cluster.coin_flip();
+        config.scaling.waits_for_members = !of_start.once_in(6);
+    }
     if has(Feature::AutoJoin) {
         config.admits_nodes = true;
         // The initial members form their cluster without it, and get it with a later restart.

@@ -60,6 +60,8 @@ pub(crate) enum Feature {
     OlderLibrary,
     /// Each leader has a task that reads by reference, and proposes fenced commands.
     LeaderTask,
+    /// Most nodes delay their snapshots and keep their logs for absent members, as with a large state.
+    LargeStates,
     /// The incidents follow each other, and the cluster must recover from each.
     OneByOne,
     /// The nodes keep production's timeouts, against which a drill measures.

@@ -141,6 +141,7 @@ impl UntypedCluster {
             repairs: self.repairs,
             failed_records: self.failed_records,
             has_fast_failover: self.has_fast_failover,
+            scaling: self.scaling,
             rebalances: self.rebalances,
             admits_nodes: self.joins_automatically,
             auto_join: self

@@ -18,6 +18,7 @@ use std::time::Duration;
 use lovebird_core::client::{Client, ClientOptions};
 use lovebird_core::collections::SmallMap;
 use lovebird_core::format::identity::NodeId;
+use lovebird_core::history::Scaling;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::node::{FailedRecords, Options};
 use lovebird_core::ports::runtime;
@@ -64,6 +65,8 @@ pub struct UntypedCluster {
     pub failed_records: Option<FailedRecords>,
     /// Whether the nodes have short leases.
     pub has_fast_failover: bool,
+    /// The limits of the log that grow with a large state.
+    pub scaling: Scaling,
     model: Model,
     /// The names from [`Cluster::with_groups`](super::Cluster::with_groups).
     names: Vec<(String, StateReader)>,
@@ -99,6 +102,7 @@ impl UntypedCluster {
             repairs: false,
             failed_records: None,
             has_fast_failover: false,
+            scaling: Scaling::default(),
             model,
             names: Vec::new(),
             machines: (1..=size).map(|id| (id, Machine::new(format!("node-{id}"), id))).collect(),

@@ -6,6 +6,7 @@ mod damaged_snapshot;
 mod durability;
 mod fetched_snapshots;
 mod former_leaders;
+mod large_states;
 mod log_purge;
 mod lost_stream_end;
 mod snapshot_catch_up;

@@ -3,7 +3,7 @@
 //! A replica counts the records and bytes that it applies. When one of these two numbers reaches its limit, the manager takes a snapshot in
 //! the background. The manager captures the state at a moment when no entry is partly applied. Another thread then writes the snapshot.
 //! When the snapshot is durable, the manager purges the log, but keeps the newest records. So a follower that was offline for a short time
-//! needs no snapshot.
+//! needs no snapshot. With a large state, snapshots come less often, and more of the log stays while a member is [away](absent).
 //!
 //! After a follower has restored a snapshot, it still needs the later entries of the leader's log. So the leader keeps those entries, up to
 //! `catch_up_bytes`, until the follower has caught up. Otherwise the follower would need another snapshot as soon as it has restored the
@@ -30,6 +30,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::{mpsc, oneshot};
 
+use super::absent::{self, AbsentMembers};
 use super::room::LogRoom;
 use super::{EXPORT_BYTES, SnapshotFetcher, export};
 use crate::format::codec::UnfitState;
@@ -40,6 +41,7 @@ use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::budget::Account;
 use crate::ports::log_store::LogStore;
+use crate::ports::room::Room;
 use crate::ports::runtime;
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotStore};
 use crate::ports::transport::{Replies, Role, Route, SnapshotPiece, TransportError, TransportResult};
@@ -69,6 +71,10 @@ pub(crate) struct SnapshotManager {
     requests: mpsc::UnboundedReceiver<Request>,
     history: Arc<History>,
     room: Arc<LogRoom>,
+    /// `None` if the program has set how much log stays.
+    absent: Option<AbsentMembers>,
+    /// Whether such a member has delayed the last purge.
+    waits_for_member: bool,
     /// The last entry that only the history needs.
     purge_allowed: Option<u64>,
     /// The last entry that the log may drop.
@@ -100,6 +106,7 @@ impl SnapshotManager {
         peers: Arc<Peers>,
         keep_records: u64,
         fetcher: Option<SnapshotFetcher>,
+        disk: Room,
     ) -> (SnapshotManager, SnapshotManagerHandle) {
         let LivePast { log, snapshots, replica } = (*history.past).clone();
         let (sender, requests) = mpsc::unbounded_channel();
@@ -112,7 +119,12 @@ impl SnapshotManager {
             requests: sender,
         };
         let (purge_allowed, purge_wanted, purge_asked) = (None, None, None);
+        let absent = AbsentMembers::new(consensus.clone(), peers.clone(), history.past.clone(), disk);
+        // A retention says exactly how long records stay.
+        let absent = (history.node.scaling.waits_for_members && !history.keeper.retains()).then_some(absent);
         let manager = SnapshotManager {
+            absent,
+            waits_for_member: false,
             consensus,
             replica,
             log,
@@ -147,6 +159,8 @@ impl SnapshotManager {
             let mut requests = Vec::new();
             let purge_waits = self.purge_wanted > self.purge_asked;
             let check = if purge_waits { Some(PURGE_INTERVAL) } else { self.history.keeper.next_trim() };
+            let check =
+                check.into_iter().chain(self.waits_for_member.then_some(absent::CHECK_INTERVAL)).min();
             let wake = async {
                 match (pause, check) {
                     (Some(pause), _) => runtime::sleep(pause).await,
@@ -167,7 +181,7 @@ impl SnapshotManager {
             let is_wanted = requests.iter().any(|request| request.last.is_none() || request.last > covered)
                 || self.history.keeper.wants_snapshot()
                 || self.room.outdated() > self.stored_snapshot().map(|last| last.raft_index);
-            let outcome = match is_wanted || self.replica.is_snapshot_due(self.turn()) {
+            let outcome = match is_wanted || self.is_due() {
                 true => self.take(requests.iter().all(|request| request.last.is_some())).await,
                 false => self.purge().await,
             };
@@ -214,6 +228,12 @@ impl SnapshotManager {
         self.history.past.snapshots.list().last()?.last
     }
 
+    fn is_due(&self) -> bool {
+        let History { node, past, .. } = &*self.history;
+        let snapshot_bytes = if node.scaling.delays_snapshots { past.snapshot_bytes() } else { 0 };
+        self.replica.is_snapshot_due(self.turn(), snapshot_bytes)
+    }
+
     fn turn(&self) -> Turn {
         match (self.consensus.leadership().role, &self.fetcher) {
             (Role::Leader, Some(_)) => Turn::First,
@@ -254,6 +274,7 @@ impl SnapshotManager {
             self.purge_allowed = self.purge_allowed.max(self.keep_for_followers(raft_index));
         }
         let before_history = self.purge_allowed.min(self.history.keeper.trim().await);
+        let before_history = self.keep_for_absent(before_history).await;
         self.purge_wanted =
             self.purge_wanted.max(before_history.map(|last| self.keep_for_copies_of_history(last)));
         let too_old = self.room.too_old().min(self.purge_wanted);
@@ -268,6 +289,18 @@ impl SnapshotManager {
             self.consensus.followers.stop_sending_up_to(raft_index);
         }
         Ok(())
+    }
+
+    /// Returns the last entry that may be purged, if only absent members could need those up to `last`.
+    async fn keep_for_absent(&mut self, last: Option<u64>) -> Option<u64> {
+        let allowed = match (&mut self.absent, last) {
+            (Some(absent), Some(outdated)) if last > self.purge_wanted => {
+                absent.purge_point(outdated, &self.room).await
+            }
+            _ => last,
+        };
+        self.waits_for_member = allowed < last;
+        allowed
     }
 
     /// Returns the last entry that may be purged. The newest snapshot covers the log up to `raft_index`.

@@ -1,6 +1,7 @@
 //! Takes, fetches, exports and receives snapshots.
 
 mod manager;
+mod absent;
 mod room;
 mod metered;
 mod fetch;

@@ -1,10 +1,14 @@
 //! A group's part in the node's budget for the log. `groups::budgets` sets the limits here, and the snapshot manager follows them.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime::lock;
 use crate::replica::Replica;
+
+/// The most that a group keeps for absent members. A named group gets less if the node's budget is short.
+const ABSENT_BYTES_MAX: u64 = 2 << 30;
 
 /// See the module.
 pub(crate) struct LogRoom {
@@ -12,11 +16,18 @@ pub(crate) struct LogRoom {
     replica: Arc<Replica>,
     outdated: Mutex<Option<u64>>,
     too_old: Mutex<Option<u64>>,
+    absent_bytes: AtomicU64,
 }
 
 impl LogRoom {
     pub(super) fn new(log: Arc<dyn LogStore>, replica: Arc<Replica>) -> Self {
-        LogRoom { log, replica, outdated: Mutex::default(), too_old: Mutex::default() }
+        LogRoom {
+            log,
+            replica,
+            outdated: Mutex::default(),
+            too_old: Mutex::default(),
+            absent_bytes: AtomicU64::new(ABSENT_BYTES_MAX),
+        }
     }
 
     /// The entries up to this one stay only for the history, a feed or a slow follower. If no snapshot covers them, one is due.
@@ -43,6 +54,15 @@ impl LogRoom {
         self.log.bytes_from(self.first_after(self.too_old()))
     }
 
+    /// The size of the outdated entries that may stay for [absent members](super::absent).
+    pub(super) fn bytes_for_absent(&self) -> u64 {
+        self.absent_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn allow_for_absent(&self, bytes: u64) {
+        self.absent_bytes.store(bytes.min(ABSENT_BYTES_MAX), Ordering::Relaxed);
+    }
+
     pub(crate) fn shrink(&self, bytes: u64) {
         self.outdate(self.last_before(bytes));
         self.replica.snapshot_due().notify_one();
@@ -58,7 +78,7 @@ impl LogRoom {
     }
 
     /// The first entry after which the log has at most `bytes` bytes, or else the last applied one.
-    fn last_before(&self, bytes: u64) -> Option<u64> {
+    pub(super) fn last_before(&self, bytes: u64) -> Option<u64> {
         let (mut low, mut high) = (self.first_after(None), self.replica.position().last?.raft_index);
         while low < high {
             let middle = low.midpoint(high);

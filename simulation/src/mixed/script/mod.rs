@@ -32,7 +32,7 @@ const FEATURES: [(Feature, u64); 17] = [
 ];
 
 /// These are drawn from a stream of their own. So a seed keeps its other features and its faults when one is added here.
-const FURTHER_FEATURES: [(Feature, u64); 1] = [(Feature::LeaderTask, 5)];
+const FURTHER_FEATURES: [(Feature, u64); 2] = [(Feature::LeaderTask, 5), (Feature::LargeStates, 4)];
 
 /// The features that do not need the library's own workloads.
 const FOR_ANY_WORKLOAD: [Feature; 3] = [Feature::MixedTimeouts, Feature::Archiver, Feature::SecondArchiver];
