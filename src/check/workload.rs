@@ -8,7 +8,7 @@ use lovebird_core::client::group_of_command;
 use lovebird_core::service::encoding::Values;
 use lovebird_feeds::offline::name_of;
 
-use super::engine::{Declared, Definition, Family, LeaderTask, Look, Proposal, Release, Types};
+use super::engine::{Declared, Definition, Family, LeaderTask, Proposal, Release, Types};
 use super::plain::{self, Settings};
 use super::values::{downcast, encode_query, types_of, types_of_job, types_of_job_on_disk};
 use super::{Failure, Groups, HasState, Rng, Sender, Step, Summary};
@@ -171,20 +171,20 @@ impl<S: HasState> Workload<S> {
 
     /// Adds a function that is called after each command and each wake. It fails by a panic, such as that of `assert!`.
     ///
-    /// It is also called on the replicas that have restored a snapshot: at once, and after each further record.
+    /// The replicas take turns to show it their state, among them those that have just restored a snapshot.
     ///
-    /// Each replica of each run gets a clone of the function, which has seen each earlier record once. So a `move`
-    /// closure can keep a model of its own, such as the sum of all deposits so far. The clones must not share that model.
-    pub fn invariant(
-        mut self,
-        mut invariant: impl FnMut(&Step<'_, S>) + Clone + Send + Sync + 'static,
-    ) -> Self {
-        self.family().invariants.push(Box::new(move |look: Look<'_>| invariant(&Step::new(look))));
+    /// Each group of each run gets a clone of the function. So a `move` closure can keep a model of its own, such as
+    /// the sum of all deposits so far.
+    pub fn invariant(mut self, invariant: impl FnMut(&Step<'_, S>) + Clone + Send + Sync + 'static) -> Self {
+        self.family().invariants.push(Arc::new(move || {
+            let mut invariant = invariant.clone();
+            Box::new(move |look| invariant(&Step::new(look)))
+        }));
         self
     }
 
-    /// Adds an invariant over all groups. It is called when the links and the jobs have delivered everything,
-    /// and then again with the replicas that have restored a snapshot.
+    /// Adds an invariant over all groups. It is called when the links and the jobs have delivered everything.
+    /// It also sees replicas that have restored a snapshot.
     pub fn when_idle(mut self, invariant: impl Fn(&Groups<'_, S>) + Send + Sync + 'static) -> Self {
         let name = self.family().name.clone();
         self.definition.idle.push(Arc::new(move |looks| invariant(&Groups::new(&name, looks))));

@@ -169,25 +169,25 @@ impl Definition {
     /// Calls the invariants over all groups. The links must have delivered all that the judges have seen.
     pub fn check_idle<'a>(&self, judges: impl IntoIterator<Item = &'a Judge>) -> Result<(), Finding> {
         let judges: Vec<&Judge> = judges.into_iter().collect();
-        let looks: Vec<Look<'_>> = judges.iter().map(|judge| judge.look()).collect();
-        self.call_idle(&looks).map_err(|reason| {
-            Finding::new(Kind::Invariant, "An invariant over all groups fails while the links are idle.")
-                .with(reason)
-                .with_all(looks.iter().find_map(Look::note_on_version))
-        })?;
-
-        if judges.iter().all(|judge| judge.restored().is_none()) {
-            return Ok(());
-        }
         let looks: Vec<Look<'_>> = judges
             .iter()
             .map(|judge| judge.restored().unwrap_or(&judge.reference).look(judge.log()))
             .collect();
-        self.call_idle(&looks).map_err(|reason| {
-            Finding::new(Kind::Invariant, "An invariant over all groups fails only on restored replicas.")
-                .with(reason)
-                .advise("`restore` must replace each field, or compute it again. A service on disk must keep no state outside its store.")
-        })
+        let Err(reason) = self.call_idle(&looks) else { return Ok(()) };
+
+        let references: Vec<Look<'_>> = judges.iter().map(|judge| judge.look()).collect();
+        if judges.iter().any(|judge| judge.restored().is_some()) && self.call_idle(&references).is_ok() {
+            let advice = "`restore` must replace each field, or compute it again. A service on disk must keep no state outside its store.";
+            return Err(Finding::new(
+                Kind::Invariant,
+                "An invariant over all groups fails only on restored replicas.",
+            )
+            .with(reason)
+            .advise(advice));
+        }
+        Err(Finding::new(Kind::Invariant, "An invariant over all groups fails while the links are idle.")
+            .with(reason)
+            .with_all(looks.iter().find_map(Look::note_on_version)))
     }
 
     fn call_idle(&self, looks: &[Look<'_>]) -> Result<(), String> {

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use lovebird_core::ports::runtime;
 use lovebird_core::service::detached::Content;
 
-use super::invariants::Invariants;
 use super::{Action, Disturbance, Finding, Judge, Kind, Types, states};
 
 /// The log alone runs this often, because two hash tables may have the same order by chance.
@@ -101,7 +100,7 @@ impl Judge {
         let mut judge = self.anew(last >= Suspect::Release).ok()?;
         // Invariants ask queries.
         if last < Suspect::Query {
-            judge.invariants = Invariants::default();
+            judge.invariants.clear();
         }
         let is_thorough = self.history.len() <= THOROUGH_ACTIONS_MAX;
         let mut hidden_fields = Vec::new();

@@ -1,5 +1,6 @@
 //! Passes snapshots between the replicas of a judge, and compares their states.
 
+use super::invariants::Restore;
 use super::replica::Replica;
 use super::{Finding, Judge, Kind, states};
 
@@ -39,7 +40,7 @@ impl Judge {
         self.stale = Some(std::mem::replace(&mut self.twin, twin));
         states::compare(&self.reference, &self.twin)?;
         self.compare_timers()?;
-        self.check_restored()?;
+        self.last_restore = Some(Restore { way: disturbance, records: 0 });
 
         if !self.family().types.is_on_disk {
             self.unwritten = Some((self.reference.capture()?, self.reference.outline()?));
@@ -55,8 +56,7 @@ impl Judge {
             Some(old) => states::compare(&self.reference, &self.upgraded(old)?)?,
             None => {}
         }
-        self.compare_timers()?;
-        self.check_restored()
+        self.compare_timers()
     }
 
     /// A node writes a snapshot while it applies further records.

@@ -76,7 +76,7 @@ pub struct Family {
     pub queries: Option<Draw<Vec<u8>>>,
     /// The tasks that run on the leader of each group.
     pub leader_tasks: Vec<LeaderTask>,
-    pub(in crate::check) invariants: Vec<Box<dyn Invariant>>,
+    pub(in crate::check) invariants: Vec<Arc<dyn Fn() -> Invariant + Send + Sync>>,
     pub(in crate::check) debug: Option<fn(&dyn Any) -> String>,
 }
 

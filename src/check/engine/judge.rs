@@ -15,7 +15,7 @@ use lovebird_core::service::detached::{Captured, Content, Place, StateOutline};
 use lovebird_core::service::outline::Outline;
 
 use super::diff::show_values;
-use super::invariants::Invariants;
+use super::invariants::{Invariant, Restore};
 use super::panics::catch;
 use super::replica::Replica;
 use super::timers::{DueWakes, different_timers};
@@ -56,7 +56,8 @@ pub struct Judge {
     pub(super) previous: Option<Arc<Family>>,
     /// A snapshot of the reference that is not written yet, and what it must give.
     pub(super) unwritten: Option<(Captured, StateOutline)>,
-    pub(super) invariants: Invariants,
+    pub(super) invariants: Vec<Invariant>,
+    pub(super) last_restore: Option<Restore>,
     pub(super) history: Vec<Action>,
     pub(super) due_wakes: DueWakes,
     pub(super) next_wake: Option<u64>,
@@ -87,7 +88,8 @@ impl Judge {
             stale: None,
             previous,
             unwritten: None,
-            invariants: Invariants::new(&family.invariants),
+            invariants: family.invariants.iter().map(|make| make()).collect(),
+            last_restore: None,
             history: Vec::new(),
             due_wakes: DueWakes::default(),
             varying_queries: BTreeSet::new(),
@@ -149,9 +151,6 @@ impl Judge {
         {
             self.act(Action::Switch(place.versions))?;
         }
-        if matches!(action, Action::Apply(..) | Action::Switch(_)) {
-            self.invariants.catch_up(&self.twin, &self.log)?;
-        }
         self.history.push(action.clone());
         match action {
             Action::Apply(place, content) => self.apply(place, &content).map_err(|finding| {
@@ -205,21 +204,7 @@ impl Judge {
         }
 
         self.watch_timers(*content == Content::Wake)?;
-        self.invariants.check_record(&self.reference, &self.log)
-    }
-
-    /// The twin, once it has restored a snapshot. Before that, invariants leave it alone: they ask queries, and a query
-    /// that changes the state shows only beside a replica that has not answered it.
-    pub(super) fn restored(&self) -> Option<&Replica> {
-        self.twin.is_restored.then_some(&self.twin)
-    }
-
-    pub(super) fn check_restored(&self) -> Result<(), Finding> {
-        self.restored().map_or(Ok(()), |twin| {
-            self.invariants
-                .check_rebuilt(twin, &self.log)
-                .map_err(|finding| finding.with_all(states::show(&self.reference, twin)))
-        })
+        self.check_invariants()
     }
 
     fn switch(&mut self, versions: Versions) -> Result<(), Finding> {
@@ -241,9 +226,7 @@ impl Judge {
     }
 
     fn replay(&self) -> Result<(), Finding> {
-        let replayed = self.replayed()?;
-        states::compare(&self.reference, &replayed)?;
-        self.invariants.check_rebuilt(&replayed, &self.log)
+        states::compare(&self.reference, &self.replayed()?)
     }
 
     /// A new replica that has applied the whole log, and has met nothing else.

@@ -17,8 +17,6 @@ pub(super) struct Replica {
     pub(super) family: Arc<Family>,
     pub(super) group: Group,
     pub(super) detached: Detached,
-    /// Whether its state goes back to a snapshot.
-    pub(super) is_restored: bool,
 }
 
 impl Replica {
@@ -30,7 +28,6 @@ impl Replica {
             family: family.clone(),
             group: group.clone(),
             detached: Detached::new(service, scratch),
-            is_restored: false,
         })
     }
 
@@ -150,7 +147,6 @@ impl Replica {
     }
 
     pub(super) fn restore(&mut self, saved: &Saved) -> Result<(), Finding> {
-        self.is_restored = true;
         catch(|| self.detached.restore(saved))
             .map_err(|reason| self.failure(Kind::Snapshot, "`restore` fails on the snapshot", reason))
     }

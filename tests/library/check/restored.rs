@@ -2,7 +2,9 @@
 //! reply shows.
 
 use std::cell::Cell;
+use std::sync::{Arc, Mutex};
 
+use lovebird::Context;
 use lovebird::check::Step;
 use lovebird_tests::services::scripted::{COUNTING, Rules, Scripted, State};
 
@@ -96,4 +98,28 @@ fn an_invariant_is_not_blamed_for_a_change_between_two_records() {
     };
     let workload = rules.workload().invariant(|step| assert_eq!(step.state().state.unsaved.get(), 0));
     fails(workload, &["A query changes the state"]);
+}
+
+#[test]
+fn an_invariant_may_share_its_model_and_count_its_calls() {
+    let seen = Arc::new(Mutex::new(Vec::new()));
+    let shared = seen.clone();
+    let summary = passes(COUNTING.workload().invariant(move |step| {
+        let mut seen = shared.lock().unwrap();
+        assert!(step.index() == 1 || seen.last() == Some(&(step.index() - 1)));
+        seen.push(step.index());
+    }));
+    assert_eq!(seen.lock().unwrap().len() as u64, summary.commands);
+}
+
+#[test]
+fn a_flaw_that_each_restore_mends_is_still_found() {
+    let apply = |state: &mut State, _: &Context, _| {
+        state.unsaved.update(|age| age + 1);
+        0
+    };
+    let workload = Rules { apply, ..COUNTING }
+        .workload()
+        .invariant(|step| assert!(step.state().state.unsaved.get() < 60));
+    fails(workload, &["An invariant fails after record 60"]);
 }
