@@ -171,8 +171,12 @@ pub(super) fn rest(duration: Duration) {
 pub(super) fn on_large_stack(job: &mut (dyn FnMut() + Send)) {
     let is_done = !IS_DEEP.get()
         && thread::scope(|scope| {
-            // The scope waits for the thread. If the system cannot start a thread, this thread runs the job itself.
-            thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, &mut *job).is_ok()
+            // If the system cannot start a thread, this thread runs the job itself.
+            let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, &mut *job);
+            // Dropping the handle would detach the thread. `start_thread` says why that must not meet its end.
+            thread
+                .map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+                .is_ok()
         });
     if !is_done {
         job();
@@ -182,9 +186,13 @@ pub(super) fn on_large_stack(job: &mut (dyn FnMut() + Send)) {
 /// Starts a thread with a large stack.
 fn start_thread(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let thread = thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES);
+    // If a thread ends while it is being detached, glibc's `pthread_detach` reads its freed stack. A stack of this size
+    // is unmapped at once, so the process would crash. The thread therefore stays until this function has returned.
+    let (_starting, started) = std::sync::mpsc::channel::<()>();
     let run = move || {
         IS_DEEP.set(true);
         run();
+        let _ = started.recv();
     };
     thread.spawn(run).map(drop)
 }
