@@ -103,6 +103,9 @@ fn holders(all: &[Arc<Servers>]) -> SmallMap<Holder, u64> {
         for (holder, bytes) in instance.history.keeper.holders(instance.snapshots.room.outdated()) {
             *sums.entry(holder).or_default() += bytes;
         }
+        if let Some(bytes) = instance.snapshots.room.held_for_absent() {
+            *sums.entry(Holder::AbsentMember).or_default() += bytes;
+        }
     }
     sums
 }

@@ -60,6 +60,8 @@ pub enum Holder {
     Retention(String),
     /// The history that the node's options ask for.
     History,
+    /// The members that are away or behind.
+    AbsentMember,
 }
 
 impl Holder {
@@ -70,6 +72,7 @@ impl Holder {
             Holder::Feed(_) | Holder::UnknownFeeds => "feeds",
             Holder::Retention(_) => "retentions",
             Holder::History => "the history",
+            Holder::AbsentMember => "a member that is away",
         }
     }
 }
@@ -80,7 +83,7 @@ impl fmt::Display for Holder {
             Holder::Feed(name) => write!(f, "the feed {name}"),
             Holder::UnknownFeeds => f.write_str("any feed that this node does not know yet"),
             Holder::Retention(name) => write!(f, "the retention of {name}"),
-            Holder::Backup | Holder::History => f.write_str(self.kind()),
+            Holder::Backup | Holder::History | Holder::AbsentMember => f.write_str(self.kind()),
         }
     }
 }

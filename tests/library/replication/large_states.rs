@@ -63,6 +63,8 @@ fn has_purged(cluster: &Cluster<HookedSum>) -> [bool; 2] {
 async fn a_member_that_was_away_gets_only_the_log_even_from_a_new_leader() {
     let (mut cluster, restores) = without_node_3(SnapshotFormat::Padded).await;
     sleep(Duration::from_secs(60)).await;
+    let holds = operator(&cluster, &[2]).holds().await.remove(0).1.unwrap();
+    assert!(matches!(&holds[..], [(holder, 2000..)] if holder == "a member that is away"), "{holds:?}");
     cluster.make_leader(2).await;
     cluster.restart(3).await;
     assert_eq!(

@@ -25,6 +25,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt};
@@ -73,8 +74,6 @@ pub(crate) struct SnapshotManager {
     room: Arc<LogRoom>,
     /// `None` if the program has set how much log stays.
     absent: Option<AbsentMembers>,
-    /// Whether such a member has delayed the last purge.
-    waits_for_member: bool,
     /// The last entry that only the history needs.
     purge_allowed: Option<u64>,
     /// The last entry that the log may drop.
@@ -124,7 +123,6 @@ impl SnapshotManager {
         let absent = (history.node.scaling.waits_for_members && !history.keeper.retains()).then_some(absent);
         let manager = SnapshotManager {
             absent,
-            waits_for_member: false,
             consensus,
             replica,
             log,
@@ -160,7 +158,7 @@ impl SnapshotManager {
             let purge_waits = self.purge_wanted > self.purge_asked;
             let check = if purge_waits { Some(PURGE_INTERVAL) } else { self.history.keeper.next_trim() };
             let check =
-                check.into_iter().chain(self.waits_for_member.then_some(absent::CHECK_INTERVAL)).min();
+                check.into_iter().chain(self.room.held_for_absent().map(|_| absent::CHECK_INTERVAL)).min();
             let wake = async {
                 match (pause, check) {
                     (Some(pause), _) => runtime::sleep(pause).await,
@@ -299,7 +297,7 @@ impl SnapshotManager {
             }
             _ => last,
         };
-        self.waits_for_member = allowed < last;
+        self.room.waits_for_member.store(allowed < last, Ordering::Relaxed);
         allowed
     }
 

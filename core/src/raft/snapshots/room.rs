@@ -1,6 +1,6 @@
 //! A group's part in the node's budget for the log. `groups::budgets` sets the limits here, and the snapshot manager follows them.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use crate::ports::log_store::LogStore;
@@ -17,6 +17,8 @@ pub(crate) struct LogRoom {
     outdated: Mutex<Option<u64>>,
     too_old: Mutex<Option<u64>>,
     absent_bytes: AtomicU64,
+    /// Whether an absent member has delayed the last purge.
+    pub(super) waits_for_member: AtomicBool,
 }
 
 impl LogRoom {
@@ -27,6 +29,7 @@ impl LogRoom {
             outdated: Mutex::default(),
             too_old: Mutex::default(),
             absent_bytes: AtomicU64::new(ABSENT_BYTES_MAX),
+            waits_for_member: AtomicBool::new(false),
         }
     }
 
@@ -57,6 +60,12 @@ impl LogRoom {
     /// The size of the outdated entries that may stay for [absent members](super::absent).
     pub(super) fn bytes_for_absent(&self) -> u64 {
         self.absent_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The size of the outdated entries, if they stay for such a member now.
+    pub(crate) fn held_for_absent(&self) -> Option<u64> {
+        let held = || self.log.bytes_from(self.first_after(None)).saturating_sub(self.bytes());
+        self.waits_for_member.load(Ordering::Relaxed).then(held)
     }
 
     pub(crate) fn allow_for_absent(&self, bytes: u64) {
