@@ -28,7 +28,10 @@ pub(crate) async fn play(plan: Plan, checker: Checker) {
     #[cfg(feature = "planted")]
     if plan.has(crate::plan::Feature::OlderLibrary) {
         // Each of these lacks another feature: keys, skips or drains.
-        crate::service::faults::set_older_library(*Rng::new(plan.seed, 55).one_of(&[3, 5, 5, 6]));
+        let version = *Rng::new(plan.seed, 55).one_of(&[3, 5, 5, 6]);
+        // A job's operators delete groups, which needs version 5. A node that only poses as older would still offer that.
+        let lowest = if plan.has(crate::plan::Feature::Jobs) { 5 } else { 3 };
+        crate::service::faults::set_older_library(u32::max(version, lowest));
     }
     let diaries = Diaries::new(&plan, &checker);
     let cluster = Cluster::start(&plan, Software::Shipped(diaries.releases()), checker.clone(), None);
