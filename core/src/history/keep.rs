@@ -132,7 +132,7 @@ pub(crate) struct KeepSettings {
     pub(crate) log_bytes: u64,
     /// Number of records that the log keeps, unless they exceed a limit for bytes.
     pub(crate) keep_records: u64,
-    /// Number of records after which a regular snapshot is due at the latest.
+    /// Number of records after which a regular snapshot is due, unless the state is large.
     pub(crate) snapshot_records: u64,
     pub(crate) wall_clock: fn() -> u64,
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::serving::{start_servers, start_writes};
@@ -422,6 +422,8 @@ impl Foundation {
             fetcher,
             room.clone(),
         );
+        // The directory's records are slow to apply, so a start must find few of them.
+        snapshots.room.needs_regular_snapshots.store(group == DIRECTORY_GROUP, Ordering::Relaxed);
         let instance = Arc::new(Instance {
             identity,
             group,

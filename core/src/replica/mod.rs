@@ -462,8 +462,13 @@ impl Replica {
     }
 
     /// Whether the replica has applied so much since the last snapshot that a new snapshot is due at this turn.
-    pub(crate) fn is_snapshot_due(&self, turn: Turn, snapshot_bytes: u64) -> bool {
-        self.growth.is_due_at(turn, snapshot_bytes)
+    pub(crate) fn is_snapshot_due(&self, turn: Turn) -> bool {
+        self.growth.is_due_at(turn)
+    }
+
+    /// See [`Growth::delay`].
+    pub(crate) fn delay_snapshot(&self, turn: Turn, snapshot_bytes: u64, log_bytes: u64) -> bool {
+        self.growth.delay(turn, snapshot_bytes, log_bytes)
     }
 
     /// Size of the entries that were applied since the newest snapshot, in bytes.

@@ -8,7 +8,7 @@ use super::lock;
 use super::recent::RecentEntries;
 use crate::ports::runtime;
 
-/// A snapshot is due when the replica has applied this number of records or bytes since the last one, unless that one was [large](delay_bytes).
+/// A snapshot is due when the replica has applied this number of records or bytes since the last snapshot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SnapshotPolicy {
     pub(crate) records: u64,
@@ -51,16 +51,19 @@ impl SnapshotPolicy {
 /// However large the last snapshot is, the next one waits for no more log than this.
 const DELAY_BYTES_MAX: u64 = 2 << 30;
 
-/// The log that must follow a snapshot of this size before the next one is due. That is half of the size at the first turn, so
+/// A delayed snapshot is considered again after one part in this many of the policy's limits.
+const DELAY_STEPS: u64 = 16;
+
+/// The log that should follow a snapshot of this size before the next one. That is half of the size at the first turn, so
 /// snapshots cost at most twice as many bytes as the log.
 fn delay_bytes(snapshot_bytes: u64, turn: Turn, luck: u64) -> u64 {
     let third = (snapshot_bytes / 4).min(DELAY_BYTES_MAX / 3);
-    2 * third
-        + match turn {
-            Turn::First => 0,
-            Turn::Random => luck.checked_rem(third).unwrap_or(0),
-            Turn::Last => third,
-        }
+    let later = match turn {
+        Turn::First => 0,
+        Turn::Random => luck.checked_rem(third).unwrap_or(0),
+        Turn::Last => third,
+    };
+    2 * third + later
 }
 
 fn draw_luck() -> [u64; 2] {
@@ -87,8 +90,6 @@ struct State {
     covered: Amount,
     /// The growth after which the next snapshot is due.
     limit: Amount,
-    /// No snapshot is due before this growth.
-    delay_bytes: u64,
     luck: [u64; 2],
     recent: RecentEntries,
     /// The recent entries that a follower may need to catch up, up to [`SnapshotPolicy::catch_up_bytes`].
@@ -103,7 +104,6 @@ impl Growth {
             applied: Amount::default(),
             covered: Amount::default(),
             limit: policy.limit(Turn::First, [0; 2]),
-            delay_bytes: 0,
             luck: draw_luck(),
             recent,
             needed,
@@ -132,20 +132,28 @@ impl Growth {
     }
 
     /// Whether a snapshot is due for a node with this turn. If not, the next notification comes at this turn.
-    /// `snapshot_bytes` is the size of the last snapshot, or 0 if the limits are exact.
-    pub(super) fn is_due_at(&self, turn: Turn, snapshot_bytes: u64) -> bool {
+    pub(super) fn is_due_at(&self, turn: Turn) -> bool {
         {
             let mut state = lock(&self.state);
             state.limit = self.policy.limit(turn, state.luck);
-            state.delay_bytes = delay_bytes(snapshot_bytes, turn, state.luck[1]);
         }
         self.is_due()
     }
 
+    /// Delays a due snapshot if too little log has followed the last one. Returns whether it has done so.
+    pub(super) fn delay(&self, turn: Turn, snapshot_bytes: u64, log_bytes: u64) -> bool {
+        let State { applied, covered, limit, luck, .. } = &mut *lock(&self.state);
+        if log_bytes >= delay_bytes(snapshot_bytes, turn, luck[1]) {
+            return false;
+        }
+        limit.records = applied.records - covered.records + self.policy.records.div_ceil(DELAY_STEPS);
+        limit.bytes = applied.bytes - covered.bytes + self.policy.bytes.div_ceil(DELAY_STEPS);
+        true
+    }
+
     fn is_due(&self) -> bool {
-        let State { applied, covered, limit, delay_bytes, .. } = &*lock(&self.state);
-        let bytes = applied.bytes - covered.bytes;
-        bytes >= *delay_bytes && (applied.records - covered.records >= limit.records || bytes >= limit.bytes)
+        let State { applied, covered, limit, .. } = &*lock(&self.state);
+        applied.records - covered.records >= limit.records || applied.bytes - covered.bytes >= limit.bytes
     }
 
     /// The number of records and bytes that were applied since the start of the node.
@@ -161,8 +169,7 @@ impl Growth {
 
     /// Called when a new snapshot is durable. `amount` is the number of records and bytes that the snapshot covers.
     pub(super) fn cover(&self, amount: Amount) {
-        let State { covered, limit, luck, delay_bytes, .. } = &mut *lock(&self.state);
-        *delay_bytes = 0;
+        let State { covered, limit, luck, .. } = &mut *lock(&self.state);
         // The node's role may change until then, so the node chooses its turn only after the first notification.
         (*limit, *luck) = (self.policy.limit(Turn::First, [0; 2]), draw_luck());
         covered.records = covered.records.max(amount.records);
@@ -197,7 +204,7 @@ mod tests {
             });
             (1..=100).find(|thousands| {
                 growth.grow(1000, 1, *thousands);
-                growth.is_due() && growth.is_due_at(turn, 0)
+                growth.is_due() && growth.is_due_at(turn)
             })
         };
         let moments: BTreeSet<Option<u64>> = (0..100).map(|_| due_at(Turn::Random)).collect();

@@ -121,3 +121,17 @@ async fn a_snapshot_waits_until_the_log_is_more_than_half_as_large_as_the_last_o
     write(&cluster, STATE_RECORDS / 3).await;
     until("the next snapshot is taken", || (newest(&cluster) > 100).then_some(())).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_does_not_wait_until_the_disk_is_too_full_for_it() {
+    let (cluster, _) = start(1, 100, SnapshotFormat::Padded).await;
+    write(&cluster, 100).await;
+    write(&cluster, 10_000).await;
+    assert_eq!(cluster.node(1).status().snapshot, 100);
+
+    // The node has no shortage yet: that begins at four fiftieths of the disk.
+    cluster.disk(1).leave_free((1 << 30) / 50 * 4 + (150 << 10));
+    sleep(Duration::from_secs(2)).await;
+    write(&cluster, 20).await;
+    assert!(cluster.node(1).status().snapshot > 10_000);
+}

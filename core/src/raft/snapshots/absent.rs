@@ -11,7 +11,6 @@ use crate::collections::SmallMap;
 use crate::format::identity::RaftId;
 use crate::history::LivePast;
 use crate::peers::Peers;
-use crate::ports::room::Room;
 use crate::ports::runtime::{Instant, join_all};
 use crate::raft::Consensus;
 
@@ -28,22 +27,24 @@ pub(super) struct AbsentMembers {
     consensus: Consensus,
     peers: Arc<Peers>,
     past: Arc<LivePast>,
-    disk: Room,
     /// For each member that has delayed the last purge: its last applied record, if it has told that, and since when it has been there.
     behind: SmallMap<RaftId, (Option<u64>, Instant)>,
 }
 
 impl AbsentMembers {
-    pub(super) fn new(consensus: Consensus, peers: Arc<Peers>, past: Arc<LivePast>, disk: Room) -> Self {
-        AbsentMembers { consensus, peers, past, disk, behind: SmallMap::new() }
+    pub(super) fn new(consensus: Consensus, peers: Arc<Peers>, past: Arc<LivePast>) -> Self {
+        AbsentMembers { consensus, peers, past, behind: SmallMap::new() }
     }
 
     /// Returns the last entry that may be purged, if only the other members could need those up to `outdated`.
-    pub(super) async fn purge_point(&mut self, outdated: u64, room: &LogRoom) -> Option<u64> {
+    pub(super) async fn purge_point(
+        &mut self,
+        outdated: u64,
+        room: &LogRoom,
+        spare_bytes: u64,
+    ) -> Option<u64> {
         // Beyond the size of the state, a snapshot is cheaper. The budget and the disk limit only what is kept in addition.
         let kept_bytes = self.past.log.bytes_from(outdated + 1);
-        let spare_bytes =
-            self.disk.latest().map_or(u64::MAX, |disk| disk.free.saturating_sub(4 * disk.floor()));
         let bytes_max =
             self.past.state_bytes().min(kept_bytes.saturating_add(room.bytes_for_absent().min(spare_bytes)));
         if bytes_max <= kept_bytes {

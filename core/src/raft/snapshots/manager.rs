@@ -74,6 +74,7 @@ pub(crate) struct SnapshotManager {
     room: Arc<LogRoom>,
     /// `None` if the program has set how much log stays.
     absent: Option<AbsentMembers>,
+    disk: Room,
     /// The last entry that only the history needs.
     purge_allowed: Option<u64>,
     /// The last entry that the log may drop.
@@ -118,11 +119,12 @@ impl SnapshotManager {
             requests: sender,
         };
         let (purge_allowed, purge_wanted, purge_asked) = (None, None, None);
-        let absent = AbsentMembers::new(consensus.clone(), peers.clone(), history.past.clone(), disk);
+        let absent = AbsentMembers::new(consensus.clone(), peers.clone(), history.past.clone());
         // A retention says exactly how long records stay.
         let absent = (history.node.scaling.waits_for_members && !history.keeper.retains()).then_some(absent);
         let manager = SnapshotManager {
             absent,
+            disk,
             consensus,
             replica,
             log,
@@ -227,9 +229,29 @@ impl SnapshotManager {
     }
 
     fn is_due(&self) -> bool {
-        let History { node, past, .. } = &*self.history;
-        let snapshot_bytes = if node.scaling.delays_snapshots { past.snapshot_bytes() } else { 0 };
-        self.replica.is_snapshot_due(self.turn(), snapshot_bytes)
+        let turn = self.turn();
+        self.replica.is_snapshot_due(turn) && !self.delay(turn)
+    }
+
+    /// Lets the snapshot of a large state wait for more log, while the disk has room for both. Returns whether it waits.
+    fn delay(&self, turn: Turn) -> bool {
+        if !self.history.node.scaling.delays_snapshots
+            || self.room.needs_regular_snapshots.load(Ordering::Relaxed)
+        {
+            return false;
+        }
+        let log_bytes = self.log.bytes_from(self.stored_snapshot().map_or(0, |last| last.raft_index + 1));
+        // The state may have grown by as much as the log.
+        log_bytes < self.spare_bytes()
+            && self.replica.delay_snapshot(turn, self.history.past.snapshot_bytes(), log_bytes)
+    }
+
+    /// The free space that a longer log may take. It leaves room for the next snapshot, even if that is twice as large as the last.
+    fn spare_bytes(&self) -> u64 {
+        let file_bytes = self.history.past.snapshots.list().last().map_or(0, |newest| newest.file_bytes);
+        self.disk
+            .latest()
+            .map_or(u64::MAX, |disk| disk.free.saturating_sub(4 * disk.floor() + 2 * file_bytes))
     }
 
     fn turn(&self) -> Turn {
@@ -291,9 +313,10 @@ impl SnapshotManager {
 
     /// Returns the last entry that may be purged, if only absent members could need those up to `last`.
     async fn keep_for_absent(&mut self, last: Option<u64>) -> Option<u64> {
+        let spare_bytes = self.spare_bytes();
         let allowed = match (&mut self.absent, last) {
             (Some(absent), Some(outdated)) if last > self.purge_wanted => {
-                absent.purge_point(outdated, &self.room).await
+                absent.purge_point(outdated, &self.room, spare_bytes).await
             }
             _ => last,
         };

@@ -19,6 +19,8 @@ pub(crate) struct LogRoom {
     absent_bytes: AtomicU64,
     /// Whether an absent member has delayed the last purge.
     pub(super) waits_for_member: AtomicBool,
+    /// Whether the snapshots must not wait for more log, however large they are.
+    pub(crate) needs_regular_snapshots: AtomicBool,
 }
 
 impl LogRoom {
@@ -30,6 +32,7 @@ impl LogRoom {
             too_old: Mutex::default(),
             absent_bytes: AtomicU64::new(ABSENT_BYTES_MAX),
             waits_for_member: AtomicBool::new(false),
+            needs_regular_snapshots: AtomicBool::new(false),
         }
     }
 

@@ -38,7 +38,8 @@ impl Source {
         let filled =
             self.replay_up_to(tap, account, first).await.map(|batches| tap.prepend(&backfill, batches));
         crate::sometimes!(filled.is_ok(), "a replay fills the cache of outputs for all subscribers");
-        *is_useless = tap.first() != Some(first);
+        let may_pass = matches!(filled, Err(ReplayError::Busy | ReplayError::Interrupted));
+        *is_useless = !may_pass && tap.first() != Some(first);
         filled
     }
 
