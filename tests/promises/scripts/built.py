@@ -54,6 +54,7 @@ class Built:
             [*command, "--message-format", "json-render-diagnostics"], check=True, stdout=subprocess.PIPE, text=True
         )
         folders: set[str] = set()
+        builds: dict[tuple[str, str], list[Path]] = {}
         for message in map(json.loads, printed.stdout.splitlines()):
             if message["reason"] == "build-script-executed":
                 folders.update(message["linked_paths"])
@@ -64,8 +65,14 @@ class Built:
                     # For a library that the command has selected, cargo names a link in the folder above `deps`.
                     if file.parent.name != "deps":
                         file = next(other for other in file.parent.glob(f"deps/lib{name}-*") if other.samefile(file))
-                    self.libraries[name, version] = (name, file)
+                    builds.setdefault((name, version), []).append(file)
                     folders.add(f"dependency={file.parent}")
+        # A build script may have its own build of a library. The metadata of `lovebird` names the builds that it uses.
+        ours = next(files[-1] for (name, _), files in builds.items() if name == "lovebird")
+        metadata = ours.with_suffix(".rmeta").read_bytes()
+        for (name, version), files in builds.items():
+            used = (file for file in files if file.stem.rpartition("-")[2].encode() in metadata)
+            self.libraries[name, version] = (name, next(used, files[-1]))
         self.flags += [f"-L{folder}" for folder in sorted(folders)]
 
     def crates(self, package: str | None = None) -> Crates:
