@@ -139,7 +139,6 @@ async fn alone(part: PartName, options: &Options, scale: &Scale, dir: &Path, rep
         PartName::Memory => parts::log::memory(dir, scale).boxed_local(),
         PartName::Groups => parts::groups::measure(dir, scale, &options.rows).boxed_local(),
         PartName::Feeds => parts::feeds::measure(dir, scale, &options.feed_rows).boxed_local(),
-        PartName::Streams => parts::streams::measure(dir, scale, &options.stream_rows).boxed_local(),
         PartName::Archive => parts::archive::measure(dir, scale, &options.archive_rows).boxed_local(),
         PartName::Growing => parts::growing::measure(dir, scale).boxed_local(),
         PartName::OnDisk => {

@@ -8,7 +8,6 @@ use crate::parts::archive::ArchiveRow;
 use crate::parts::feeds::FeedsRow;
 use crate::parts::groups::GroupsRow;
 use crate::parts::on_disk::DiskRow;
-use crate::parts::streams::StreamsRow;
 use crate::probe::ProbeOptions;
 use crate::scale::Scale;
 use crate::system::is_named;
@@ -29,7 +28,7 @@ pub(crate) enum PartName {
     LocalReads,
     /// Writes from inside the leader's process, beside hashicorp/raft and hiqlite.
     Libraries,
-    /// What a round of consensus costs each node. Some counts need `ss`, `perf`, or the feature `allocations`.
+    /// What a round of consensus costs each node. Some counts need `ss` or `perf`.
     Round,
     /// The instructions for a round and for a command. Needs `valgrind`, and the feature `instructions`.
     Instructions,
@@ -63,8 +62,6 @@ pub(crate) enum PartName {
     Groups,
     /// Feeds, links, and readers that never read.
     Feeds,
-    /// Topics, tables, reprocessing, and `kcat`. Needs 12 GB of free disk space.
-    Streams,
     /// States in SQLite and redb. Needs seven times the largest `--store-mb` of free disk space.
     OnDisk,
     /// What `lovebird export --follow` costs and saves. Needs 4 GB of memory and 8 GB of free disk space.
@@ -93,9 +90,6 @@ pub(crate) struct Options {
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) feed_rows: Vec<FeedsRow>,
 
-    /// Measures only these rows of the part `streams`, separated by commas.
-    #[arg(long, value_enum, value_delimiter = ',')]
-    pub(crate) stream_rows: Vec<StreamsRow>,
 
     /// Measures only these rows of the part `on-disk`, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',')]
@@ -221,7 +215,6 @@ impl Options {
             scale.on_disk.sizes_mb.sort_unstable();
         }
         if !self.callers.is_empty() {
-            scale.streams.live_callers = self.callers[0];
             let all = [
                 &mut scale.callers,
                 &mut scale.connections,

@@ -194,15 +194,6 @@ pub(crate) fn sent_packets() -> Option<u64> {
     lines.next()?.zip(lines.next()?).find(|(name, _)| *name == "TCPOrigDataSent")?.1.parse().ok()
 }
 
-/// Bytes that all processes of the machine have received over the loopback interface so far, with the packets' headers.
-pub(crate) fn loopback_bytes() -> Outcome<u64> {
-    let all = fs::read_to_string("/proc/net/dev")?;
-    Ok(all
-        .lines()
-        .find_map(|line| field(line.trim_start(), "lo:"))
-        .ok_or("/proc/net/dev has no loopback interface")?)
-}
-
 fn field(text: &str, name: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
 }

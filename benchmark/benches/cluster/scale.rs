@@ -50,7 +50,6 @@ pub(crate) struct Scale {
     /// Duration of each measurement in a round.
     pub(crate) slice: Duration,
     pub(crate) feeds: FeedsScale,
-    pub(crate) streams: StreamsScale,
     pub(crate) on_disk: DiskScale,
     pub(crate) archive: ArchiveScale,
     pub(crate) growing: GrowingScale,
@@ -123,19 +122,6 @@ pub(crate) struct FeedsScale {
     pub(crate) batches_have_session: bool,
 }
 
-/// The sizes of the part `streams`. It shares `rest` and `batches_have_session` with the part `feeds`.
-#[derive(Clone, Debug)]
-pub(crate) struct StreamsScale {
-    /// Number of records that are appended or reprocessed in each turn.
-    pub(crate) records: u64,
-    /// Number of records that `kcat` and a subscription read in each round.
-    pub(crate) read_records: u64,
-    pub(crate) table_keys: u64,
-    /// Number of callers that write during reprocessing.
-    pub(crate) live_callers: usize,
-    pub(crate) webhook_time: Duration,
-}
-
 impl Scale {
     /// The sizes for real results.
     pub(crate) fn full() -> Scale {
@@ -184,13 +170,6 @@ impl Scale {
                 idle: Duration::from_secs(35),
                 awaits_sleep: true,
                 batches_have_session: false,
-            },
-            streams: StreamsScale {
-                records: 500_000,
-                read_records: 2_000_000,
-                table_keys: 20_000,
-                live_callers: 1_024,
-                webhook_time: Duration::from_secs(90),
             },
             on_disk: DiskScale {
                 dump_tables: 200,
@@ -250,13 +229,6 @@ impl Scale {
                 idle: Duration::from_millis(100),
                 awaits_sleep: false,
                 batches_have_session: true,
-            },
-            streams: StreamsScale {
-                records: 2_000,
-                read_records: 2_000,
-                table_keys: 10,
-                live_callers: 8,
-                webhook_time: Duration::from_secs(2),
             },
             on_disk: DiskScale {
                 dump_tables: 2,

@@ -2,20 +2,15 @@
 //!
 //! Each line on standard input switches the counting on or off, and names the file for the answer. The answer to "on" has no counts.
 
-use std::alloc::System;
 use std::fs;
 use std::time::Duration;
 
 use lovebird_core::ports::runtime::trace::{self, Point};
 use rustix::time::{ClockId, clock_gettime};
-use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::{Count, Counts};
 use crate::system::Outcome;
-
-#[cfg_attr(feature = "allocations", global_allocator)]
-static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// The trace keeps only its newest 65,536 marks, so the node empties it this often.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(250);
@@ -44,12 +39,8 @@ pub(crate) async fn count_until_input_ends() -> Outcome<()> {
 
 /// Counts since the start of the process. Unlike `/proc`, the clock has the CPU time to the nanosecond.
 fn totals() -> Counts {
-    let (cpu, heap) = (clock_gettime(ClockId::ProcessCPUTime), ALLOCATOR.stats());
-    let mut totals = Counts::from([(Count::CpuUs, cpu.tv_sec as f64 * 1e6 + cpu.tv_nsec as f64 / 1e3)]);
-    if cfg!(feature = "allocations") {
-        totals.insert(Count::Allocations, (heap.allocations + heap.reallocations) as f64);
-    }
-    totals
+    let cpu = clock_gettime(ClockId::ProcessCPUTime);
+    Counts::from([(Count::CpuUs, cpu.tv_sec as f64 * 1e6 + cpu.tv_nsec as f64 / 1e3)])
 }
 
 fn drain_trace(counts: &mut Counts) {

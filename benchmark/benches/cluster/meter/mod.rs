@@ -2,7 +2,7 @@
 //!
 //! | source | counts |
 //! |---|---|
-//! | the node itself | CPU time, polls, messages, allocations |
+//! | the node itself | CPU time, polls, messages |
 //! | `/proc` | the split of the CPU time, context switches |
 //! | `ss`, if installed | TCP packets and bytes |
 //! | `perf`, if it may use tracepoints | system calls, syncs, bytes for files |
@@ -48,7 +48,6 @@ pub(crate) enum Count {
     NetworkBytes,
     FileBytes,
     Syncs,
-    Allocations,
 }
 
 impl Count {
@@ -66,7 +65,6 @@ impl Count {
             Count::NetworkBytes => "TCP bytes sent",
             Count::FileBytes => "bytes written to files",
             Count::Syncs => "syncs",
-            Count::Allocations => "allocations",
         }
     }
 }

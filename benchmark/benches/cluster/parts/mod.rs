@@ -23,7 +23,6 @@ pub(crate) mod reads;
 pub(crate) mod round;
 pub(crate) mod skips;
 pub(crate) mod snapshots;
-pub(crate) mod streams;
 pub(crate) mod tls;
 pub(crate) mod trace;
 pub(crate) mod writes;

@@ -17,7 +17,7 @@ use crate::scale::Scale;
 use crate::system::{Client, Outcome, System, Target};
 use crate::systems::{GroupCluster, Lovebird, Settings};
 
-const COUNTS: [Count; 12] = [
+const COUNTS: [Count; 11] = [
     Count::CpuUs,
     Count::UserUs,
     Count::SystemUs,
@@ -29,7 +29,6 @@ const COUNTS: [Count; 12] = [
     Count::NetworkBytes,
     Count::FileBytes,
     Count::Syncs,
-    Count::Allocations,
 ];
 
 /// A turn lasts this many slices, so that the reads which check it hardly count.

@@ -13,7 +13,6 @@ use lovebird::{
 };
 
 use super::feeds;
-use super::streams::{Setup, bind_kafka};
 use crate::meter::count_until_input_ends;
 use crate::process::{Process, free_ports};
 use crate::service::{Put, Values};
@@ -50,11 +49,6 @@ pub(crate) struct GroupNodeOptions {
     /// The names of the feeds.
     #[arg(long = "feed")]
     feeds: Vec<String>,
-    #[arg(long, value_enum)]
-    setup: Option<Setup>,
-    /// The address for Kafka's clients.
-    #[arg(long)]
-    kafka: Option<String>,
     #[arg(long)]
     zone: Option<String>,
 }
@@ -65,12 +59,9 @@ pub(crate) struct GroupCluster {
     dir: PathBuf,
     groups: u32,
     feeds: Vec<String>,
-    setup: Option<Setup>,
     /// The nodes of each zone.
     zones: &'static [[NodeId; 2]],
     addresses: Vec<String>,
-    /// Empty without [`Setup::Kafka`].
-    pub(crate) kafka_addresses: Vec<String>,
     /// The running nodes.
     nodes: BTreeMap<NodeId, Process>,
 }
@@ -83,7 +74,7 @@ impl GroupCluster {
 
     /// Like [`GroupCluster::start`], with this number of nodes.
     pub(crate) async fn start_with_nodes(dir: &Path, groups: u32, nodes: NodeId) -> Outcome<Self> {
-        Self::start_with(dir, nodes, groups, &[], None, &[]).await
+        Self::start_with(dir, nodes, groups, &[], &[]).await
     }
 
     /// Like [`GroupCluster::start`], with the nodes of these zones.
@@ -92,28 +83,12 @@ impl GroupCluster {
         groups: u32,
         zones: &'static [[NodeId; 2]],
     ) -> Outcome<Self> {
-        Self::start_with(dir, 2 * zones.len() as NodeId, groups, &[], None, zones).await
+        Self::start_with(dir, 2 * zones.len() as NodeId, groups, &[], zones).await
     }
 
     /// Like [`GroupCluster::start`], with the [`feeds`] of these names on each node.
     pub(crate) async fn start_with_feeds(dir: &Path, groups: u32, feeds: &[&str]) -> Outcome<Self> {
-        Self::start_with(dir, FOUNDERS, groups, feeds, None, &[]).await
-    }
-
-    /// Like [`GroupCluster::start`], with the topics, tables or jobs of `setup`.
-    pub(crate) async fn start_with_setup(dir: &Path, setup: Setup) -> Outcome<Self> {
-        let (mut cluster, names) =
-            (Self::start_with(dir, FOUNDERS, 1, &[], Some(setup), &[]).await?, setup.names());
-        let has_names = |report: &GroupsReport| {
-            report
-                .directory
-                .as_ref()
-                .is_some_and(|directory| names.iter().all(|name| directory.names.contains_key(name)))
-        };
-        cluster
-            .until("all names have leaders", |reports| reports.iter().all(has_names) && is_settled(reports))
-            .await?;
-        Ok(cluster)
+        Self::start_with(dir, FOUNDERS, groups, feeds, &[]).await
     }
 
     async fn start_with(
@@ -121,7 +96,6 @@ impl GroupCluster {
         founders: NodeId,
         groups: u32,
         feeds: &[&str],
-        setup: Option<Setup>,
         zones: &'static [[NodeId; 2]],
     ) -> Outcome<Self> {
         fs::create_dir_all(dir)?;
@@ -132,10 +106,8 @@ impl GroupCluster {
             dir: dir.to_owned(),
             groups,
             feeds,
-            setup,
             zones,
             addresses,
-            kafka_addresses: Vec::new(),
             nodes: BTreeMap::new(),
         };
         (1..=founders).try_for_each(|id| cluster.start_node(id))?;
@@ -150,14 +122,8 @@ impl GroupCluster {
         command.arg("--data").arg(self.dir.join(id.to_string()));
         command.args(self.addresses.iter().flat_map(|address| ["--address", address]));
         command.args(self.feeds.iter().flat_map(|feed| ["--feed", feed]));
-        command.args(self.setup.map(|setup| format!("--setup={setup:?}")));
         command
             .args(self.zones.iter().position(|zone| zone.contains(&id)).map(|zone| format!("--zone={zone}")));
-        if self.setup == Some(Setup::Kafka) {
-            let [kafka] = free_ports()?.map(address);
-            command.args(["--kafka", &kafka]);
-            self.kafka_addresses.push(kafka);
-        }
         self.nodes.insert(id, Process::start(&format!("node {id}"), command, &self.log(id))?);
         Ok(())
     }
@@ -314,22 +280,12 @@ pub(crate) async fn run(options: GroupNodeOptions) -> Outcome<()> {
         .data_dir(options.data.clone());
     let dir = options.data.parent().ok_or("the data directory has no parent")?;
     builder = options.feeds.iter().fold(builder, |builder, name| feeds::add(builder, name, dir, options.id));
-    if let Some(setup) = options.setup {
-        builder = setup.add(builder);
-    }
     if let Some(zone) = &options.zone {
         builder = builder.zone(zone);
     }
     builder =
         (1..).zip(&options.addresses).fold(builder, |builder, (id, address)| builder.member(id, address));
-    let kafka = match &options.kafka {
-        Some(address) => Some(bind_kafka(address).await?),
-        None => None,
-    };
     let node = builder.start().await?;
-    if let Some(port) = kafka {
-        port.serve(&node);
-    }
     tokio::select! {
         stopped = node.stopped() => Err(format!("the node stopped: {stopped}").into()),
         ended = count_until_input_ends() => ended,

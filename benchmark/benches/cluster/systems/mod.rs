@@ -3,7 +3,6 @@
 mod lovebird;
 mod groups;
 pub(crate) mod feeds;
-pub(crate) mod streams;
 pub(crate) mod on_disk;
 pub(crate) mod rows;
 pub(crate) mod server;
