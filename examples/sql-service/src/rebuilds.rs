@@ -27,12 +27,24 @@ pub(crate) type Orphans = BTreeMap<String, Result<i64>>;
 
 /// Calls `judge` with the first words of a statement, in lower case, and without any `main.`.
 pub(crate) fn with_words<T>(sql: &str, judge: impl FnOnce(&[&str]) -> T) -> T {
-    let owned: Vec<String> = split_words(sql).take(9).map(str::to_ascii_lowercase).collect();
-    let mut words: Vec<&str> = owned.iter().map(String::as_str).collect();
-    if let Some(at) = words.windows(2).position(|pair| pair == ["main", "."]) {
-        words.drain(at..at + 2);
+    // Each statement of each command comes here, so all words share one allocation.
+    let mut words = [""; 9];
+    let mut count = 0;
+    for (place, word) in words.iter_mut().zip(split_words(sql)) {
+        *place = word;
+        count += 1;
     }
-    judge(&words)
+    let mut joined = words.concat();
+    joined.make_ascii_lowercase();
+    let mut rest = joined.as_str();
+    for word in &mut words {
+        (*word, rest) = rest.split_at(word.len());
+    }
+    if let Some(at) = words.windows(2).position(|pair| pair == ["main", "."]) {
+        words.copy_within(at + 2.., at);
+        count -= 2;
+    }
+    judge(&words[..count])
 }
 
 impl Rebuilds {

@@ -6,6 +6,7 @@
 //! | [`watch_memory`] | see and refuse the allocations of a statement |
 //! | [`watch_progress`] | pause and interrupt a long statement |
 //! | [`has_deferred_violations`] | check deferred foreign keys without a commit |
+//! | [`reset_last_insert_rowid`] | hide the inserts of earlier calls without a write |
 //! | [`start_writeback`] | send written pages to the disk before their sync |
 //!
 //! SQLite calls the hooks from C, so a panic in one of them aborts the process.
@@ -78,6 +79,12 @@ pub trait Observer: Send + Sync + 'static {
     fn before_sync(&self, _role: Role) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Sets `last_insert_rowid()` to 0.
+pub fn reset_last_insert_rowid(connection: &Connection) {
+    // SAFETY: The handle is open while `connection` is borrowed, and no other thread can use it meanwhile.
+    unsafe { ffi::sqlite3_set_last_insert_rowid(connection.handle(), 0) }
 }
 
 /// Whether a commit would fail now, because of a deferred foreign key.

@@ -1,33 +1,59 @@
 //! Writes results in rqlite's form.
 
+use std::num::NonZero;
 use std::time::Instant;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use lovebird::serve::axum::http::header::CONTENT_TYPE;
+use lovebird::serve::axum::http::header::{CONTENT_TYPE, HeaderValue};
 use lovebird::serve::axum::response::{IntoResponse, Response};
+use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use super::Options;
 use crate::{Outcome, Rows, Value};
 
+#[derive(Serialize)]
+struct Body {
+    results: Vec<Item>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<f64>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Item {
+    /// rqlite leaves zeros out.
+    Changed {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        last_insert_id: Option<NonZero<i64>>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        rows_affected: Option<NonZero<u64>>,
+    },
+    Table(Json),
+    Error {
+        error: String,
+    },
+}
+
 pub(super) fn respond(outcomes: Vec<Outcome>, options: &Options, start: Instant) -> Response {
     let results = outcomes.into_iter().map(|outcome| match outcome {
-        // rqlite leaves zeros out.
         Outcome::Changed { rowid, rows } => {
-            [("last_insert_id", rowid), ("rows_affected", rows.cast_signed())]
-                .into_iter()
-                .filter(|(_, number)| *number != 0)
-                .collect()
+            Item::Changed { last_insert_id: NonZero::new(rowid), rows_affected: NonZero::new(rows) }
         }
-        Outcome::Rows(rows) => table(rows, options),
-        Outcome::Error(text) => json!({ "error": text }),
+        Outcome::Rows(rows) => Item::Table(table(rows, options)),
+        Outcome::Error(error) => Item::Error { error },
     });
-    let mut body = Json::from_iter([("results", results.collect::<Json>())]);
-    if options.has("timings") {
-        body["time"] = start.elapsed().as_secs_f64().into();
-    }
-    let text = if options.has("pretty") { format!("{body:#}\n") } else { format!("{body}\n") };
-    ([(CONTENT_TYPE, "application/json")], text).into_response()
+    let body = Body {
+        results: results.collect(),
+        time: options.has("timings").then(|| start.elapsed().as_secs_f64()),
+    };
+    let text = if options.has("pretty") {
+        serde_json::to_string_pretty(&body)
+    } else {
+        serde_json::to_string(&body)
+    };
+    let text = text.expect("all keys are strings") + "\n";
+    ([(CONTENT_TYPE, HeaderValue::from_static("application/json"))], text).into_response()
 }
 
 fn table(Rows { columns, mut types, mut values }: Rows, options: &Options) -> Json {

@@ -5,6 +5,7 @@ mod functions;
 mod refusals;
 mod requests;
 mod limits;
+mod caches;
 mod loading;
 mod dumps;
 mod migrations;

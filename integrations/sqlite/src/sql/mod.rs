@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `tokens` | splits SQL |
 //! | `rules` | decides what is allowed |
+//! | `accepted` | remembers the texts that are allowed |
 //! | `statement` | compiles and runs a statement |
 //! | `session` | transactions, calls and failures of one connection |
 //! | `schema` | reloads and checks the schema |
@@ -24,6 +25,7 @@
 
 mod tokens;
 mod rules;
+mod accepted;
 mod statement;
 mod session;
 mod schema;

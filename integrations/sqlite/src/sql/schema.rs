@@ -1,13 +1,11 @@
 //! What a connection must know about its schema.
 
-use std::collections::HashMap;
-
 use rusqlite::{Connection, Result};
 
 use super::functions::DATE_FUNCTIONS;
+use super::quoted;
 use super::rules::{Kind, check_column_names, mentions};
 use super::tokens::tokens;
-use super::{CACHED_SQL_BYTES, CACHED_STATEMENTS, quoted};
 use crate::failure::{kind_of, refusal};
 
 #[derive(Default)]
@@ -15,8 +13,6 @@ pub(super) struct Schema {
     pub(super) has_autoincrement: bool,
     pub(super) may_defer: bool,
     may_store_dates: bool,
-    /// The results of [`Schema::stored_dates`], by statement.
-    explained: HashMap<String, u8>,
 }
 
 impl Schema {
@@ -35,7 +31,6 @@ impl Schema {
 
     /// Takes note of the SQL that has created a table or an index.
     pub(super) fn add(&mut self, sql: &str) {
-        self.explained.clear();
         self.has_autoincrement |= mentions(sql, &["AUTOINCREMENT"]);
         self.may_defer |= tokens(sql)
             .zip(tokens(sql).skip(1))
@@ -45,12 +40,9 @@ impl Schema {
 
     /// A bit for each of the [`DATE_FUNCTIONS`] that `sql` calls for an index, a `CHECK` or a generated column. `'now'` would corrupt
     /// such an index. SQLite's own functions can see who calls them, but their replacements cannot.
-    pub(super) fn stored_dates(&mut self, raw: &Connection, sql: &str, kind: Kind) -> Result<u8> {
+    pub(super) fn stored_dates(&self, raw: &Connection, sql: &str, kind: Kind) -> Result<u8> {
         if !(kind.changes_schema() || kind == Kind::Rows && self.may_store_dates) {
             return Ok(0);
-        }
-        if let Some(&bits) = self.explained.get(sql) {
-            return Ok(bits);
         }
         let mut explain = raw.prepare(&format!("EXPLAIN {sql}"))?;
         let (mut program, mut bits) = (explain.raw_query(), 0);
@@ -60,12 +52,6 @@ impl Schema {
                 let number = DATE_FUNCTIONS.iter().position(|&name| function.split('(').next() == Some(name));
                 bits |= number.map_or(0, |number| 1 << number);
             }
-        }
-        if self.explained.len() >= CACHED_STATEMENTS {
-            self.explained.clear();
-        }
-        if sql.len() <= CACHED_SQL_BYTES {
-            self.explained.insert(sql.to_owned(), bits);
         }
         Ok(bits)
     }

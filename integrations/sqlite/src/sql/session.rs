@@ -11,6 +11,7 @@ use rusqlite::config::DbConfig;
 use rusqlite::limits::Limit;
 use rusqlite::{Error, Result, ffi};
 
+use super::accepted::AcceptedTexts;
 use super::hooks::{self, Activity, Call, Shared};
 use super::schema::Schema;
 use super::{CACHED_STATEMENTS, MAX_VALUE_BYTES, foreign_keys, functions};
@@ -20,14 +21,12 @@ use crate::store::Guard;
 const WRITER_CACHE_KIB: i32 = 4096;
 const READER_CACHE_KIB: i32 = 512;
 
-/// The changed pages in the writer's cache need less room than this, in the WAL and the database file together.
-const CACHED_ROOM_BYTES: u64 = 3 * 1024 * WRITER_CACHE_KIB as u64;
-
 pub(crate) struct Session {
     pub(crate) raw: rusqlite::Connection,
     pub(super) shared: Arc<Shared>,
     pub(super) is_writer: bool,
     pub(super) schema: RefCell<Schema>,
+    pub(super) accepted: RefCell<AcceptedTexts>,
     /// Rises whenever the compiled statements become invalid.
     pub(super) generation: Cell<u64>,
     /// The generation at the start of the transaction.
@@ -40,6 +39,9 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    /// The changed pages in the writer's cache need less room than this, in the WAL and the database file together.
+    pub(crate) const CACHED_ROOM_BYTES: u64 = 3 * 1024 * WRITER_CACHE_KIB as u64;
+
     pub(crate) fn new(mut raw: rusqlite::Connection, guard: Arc<Guard>, is_writer: bool) -> Result<Session> {
         let shared = Arc::new(Shared::new(guard));
         functions::install(&raw, &shared)?;
@@ -62,6 +64,7 @@ impl Session {
             shared,
             is_writer,
             schema,
+            accepted: RefCell::default(),
             generation,
             first_generation,
             schema_version,
@@ -158,7 +161,7 @@ impl Session {
     pub(crate) fn end_call(&self) -> io::Result<()> {
         // Pages count when they are written. At the commit, it would be too late to blame this call.
         if self.is_writer
-            && self.shared.guard.limits.disk_bytes_left() < CACHED_ROOM_BYTES
+            && self.shared.guard.limits.disk_bytes_left() < Session::CACHED_ROOM_BYTES
             && self.admit().is_ok()
         {
             self.must(self.raw.cache_flush()).ok();
@@ -234,6 +237,7 @@ impl Session {
 
     pub(super) fn forget_statements(&self) {
         self.generation.update(|generation| generation + 1);
+        self.accepted.borrow_mut().clear();
         self.raw.flush_prepared_statement_cache();
     }
 

@@ -1,11 +1,13 @@
 //! Compiles and runs one statement of a service.
 
 use std::fmt;
+use std::sync::Arc;
 
 use rusqlite::config::DbConfig;
 use rusqlite::limits::Limit;
 use rusqlite::{CachedStatement, Column, Error, Params, Result, Row, StatementStatus};
 
+use super::accepted::Accepted;
 use super::hooks::{Activity, STEPS_PER_REPORT};
 use super::rules::{self, Kind};
 use super::{CACHED_SQL_BYTES, Session, foreign_keys, quoted, schema, tokens};
@@ -18,7 +20,7 @@ const MAX_RECURSIVE_VALUE_BYTES: i32 = 256 << 10;
 /// A compiled statement, from [`Connection::prepare_cached`](super::Connection::prepare_cached).
 pub struct Statement<'a> {
     session: &'a Session,
-    sql: String,
+    sql: Arc<str>,
     kind: Kind,
     /// Present until the drop.
     compiled: Option<CachedStatement<'a>>,
@@ -30,13 +32,33 @@ pub struct Statement<'a> {
 }
 
 impl<'a> Statement<'a> {
-    pub(super) fn new(session: &'a Session, sql: &str) -> Result<Self> {
-        session.shared.guard.limits.watch(|| Statement::compile(session, sql))
+    pub(super) fn new(session: &'a Session, text: &str) -> Result<Self> {
+        session.admit()?;
+        let accepted = session.accepted.borrow().get(text);
+        session.shared.guard.limits.watch(|| match accepted {
+            Some(accepted) => Statement::reuse(session, accepted),
+            None => Statement::compile(session, text),
+        })
     }
 
-    fn compile(session: &'a Session, sql: &str) -> Result<Self> {
-        session.admit()?;
-        let mut statements = tokens::split_statements(sql);
+    fn reuse(session: &'a Session, Accepted { sql, stored_dates }: Accepted) -> Result<Self> {
+        // SQLite compiles the text again if its statement is in use, or has left rusqlite's cache. The authorizer
+        // must see that, because it also hides columns.
+        let compiled = session.during(Activity::Compiling(Kind::Rows), || session.raw.prepare_cached(&sql));
+        Ok(Statement {
+            session,
+            compiled: Some(compiled.map_err(|error| session.judge(error))?),
+            sql,
+            kind: Kind::Rows,
+            generation: session.generation.get(),
+            stored_dates,
+            is_recursive: false,
+            dropped_table: None,
+        })
+    }
+
+    fn compile(session: &'a Session, text: &str) -> Result<Self> {
+        let mut statements = tokens::split_statements(text);
         let sql = statements.next().ok_or(Error::Empty)?;
         if statements.next().is_some() {
             return Err(Error::MultipleStatement);
@@ -46,7 +68,7 @@ impl<'a> Statement<'a> {
         let generation = session.generation.get();
         let mut statement = Statement {
             session,
-            sql: sql.to_owned(),
+            sql: sql.into(),
             kind,
             compiled: None,
             generation,
@@ -58,7 +80,7 @@ impl<'a> Statement<'a> {
         session.shared.call().dropped_table = None;
         let compiled = session.during(Activity::Compiling(kind), || {
             rules::check_column_names(statement.compiled.insert(session.raw.prepare_cached(sql)?), sql)?;
-            session.schema.borrow_mut().stored_dates(&session.raw, sql, kind)
+            session.schema.borrow().stored_dates(&session.raw, sql, kind)
         });
         statement.is_recursive = session.shared.call().has_recursion;
         statement.dropped_table = session.shared.call().dropped_table.take().filter(|_| is_strict);
@@ -66,7 +88,18 @@ impl<'a> Statement<'a> {
         if !session.is_writer && !statement.readonly() {
             return Err(refusal("attempt to change database via query operation"));
         }
+        if statement.is_reusable() {
+            let accepted = Accepted { sql: statement.sql.clone(), stored_dates: statement.stored_dates };
+            session.accepted.borrow_mut().insert(text, accepted);
+        }
         Ok(statement)
+    }
+
+    fn is_reusable(&self) -> bool {
+        self.kind == Kind::Rows
+            && !self.is_recursive
+            && self.generation == self.session.generation.get()
+            && self.sql.len() <= CACHED_SQL_BYTES
     }
 
     fn compiled(&self) -> &rusqlite::Statement<'a> {
@@ -155,10 +188,13 @@ impl<'a> Statement<'a> {
             *self = Statement::new(session, &self.sql)?;
         }
         if self.readonly() { session.admit() } else { session.admit_change() }?;
-        session.shared.call().check()?;
-        let is_first = !std::mem::replace(&mut session.shared.call().has_run_sql, true);
-        if is_first && session.raw.last_insert_rowid() != 0 {
-            session.run(notes::RESET_LAST_ROWID)?;
+        let is_first = {
+            let mut call = session.shared.call();
+            call.check()?;
+            !std::mem::replace(&mut call.has_run_sql, true)
+        };
+        if is_first {
+            lovebird_sqlite_vfs::reset_last_insert_rowid(&session.raw);
         }
         match self.kind {
             // The service may emit events for the rows of `RETURNING`, before a foreign key undoes them.
@@ -247,11 +283,9 @@ impl<'a> Statement<'a> {
 
 impl Drop for Statement<'_> {
     fn drop(&mut self) {
-        let is_reusable = self.kind == Kind::Rows
-            && !self.is_recursive
-            && self.generation == self.session.generation.get()
-            && self.sql.len() <= CACHED_SQL_BYTES;
-        if let Some(compiled) = self.compiled.take_if(|_| !is_reusable) {
+        if !self.is_reusable()
+            && let Some(compiled) = self.compiled.take()
+        {
             compiled.discard();
         }
     }

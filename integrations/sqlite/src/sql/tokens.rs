@@ -1,5 +1,7 @@
 //! Splits SQL into tokens and statements. Quotes, comments and parameters must end exactly where SQLite ends them.
 
+use super::CACHED_SQL_BYTES;
+
 #[derive(Clone, Copy)]
 pub(super) struct Token<'a> {
     text: &'a str,
@@ -90,10 +92,20 @@ pub fn split_words(sql: &str) -> impl Iterator<Item = &str> {
     tokens(sql).map(Token::name)
 }
 
+/// Whether `sql` certainly has no semicolon, comment or byte order mark. Its only statement then needs no tokens.
+fn is_bare(sql: &str) -> bool {
+    sql.is_ascii() && !sql.contains(';') && !sql.contains("--") && !sql.contains("/*")
+}
+
 /// Splits SQL into its statements, without the semicolons, spaces and comments between them. A trigger stays whole.
 pub fn split_statements(sql: &str) -> impl Iterator<Item = &str> {
-    let mut tokens = tokens(sql);
+    // A long script may be split piece by piece, and must not be searched to its end each time.
+    let mut only = (sql.len() <= CACHED_SQL_BYTES && is_bare(sql)).then(|| sql.trim());
+    let mut tokens = tokens(if only.is_some() { "" } else { sql });
     std::iter::from_fn(move || {
+        if let Some(only) = only.take() {
+            return (!only.is_empty()).then_some(only);
+        }
         let first = tokens.find(|token| !token.is(";"))?;
         let (mut last, mut is_in_trigger) = (first, false);
         for (position, token) in tokens.by_ref().enumerate() {

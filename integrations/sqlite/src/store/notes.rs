@@ -1,13 +1,11 @@
-//! The library's table. A note's rowid is its key minus 2^63, which keeps the order and leaves the rowid 0 free.
+//! The library's table. A note's rowid is its key minus 2^63, which keeps the order. A store of an earlier release
+//! may also have a row with the rowid 0, which is no note.
 
 use std::ops::Range;
 
 use rusqlite::{Connection, OptionalExtension, Result};
 
 pub(super) const CREATE: &str = "CREATE TABLE lovebird_notes (id INTEGER PRIMARY KEY, note BLOB)";
-
-/// rusqlite has no other safe way to set `last_insert_rowid()` to 0.
-pub(crate) const RESET_LAST_ROWID: &str = "REPLACE INTO lovebird_notes VALUES (0, NULL)";
 
 /// `ANALYZE` keeps the schema's version, so readers would keep their old statistics. Triggers have a namespace of their own.
 pub(crate) const RAISE_SCHEMA_VERSION: [&str; 2] = [
