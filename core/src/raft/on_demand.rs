@@ -217,6 +217,12 @@ impl Consensus {
         self.followers.confirm(&self.membership(), *self.raft().node_id(), term, counts)
     }
 
+    /// Whether the log has entries that this node does not know to be committed.
+    pub(crate) fn has_entries_in_flight(&self) -> bool {
+        let last = self.raft().metrics().borrow_watched().last_log_index;
+        last > self.committed().map(|committed| committed.raft_index)
+    }
+
     /// Renews this leader's lease if it is about to end. If that fails, openraft refuses the caller's next step.
     pub(super) async fn renew_lease(&self) {
         let Some(on_demand) = self.on_demand() else { return };
@@ -236,8 +242,7 @@ impl Consensus {
             return;
         }
         // The answers to entries in flight renew the lease, too.
-        let last = self.raft().metrics().borrow_watched().last_log_index;
-        if last <= self.committed().map(|committed| committed.raft_index) {
+        if !self.has_entries_in_flight() {
             crate::sometimes!("a sleeping leader renews its lease");
             let _ = self.patience.timeout(self.lease, Box::pin(self.read_index(Confirm::Quorum))).await;
         }

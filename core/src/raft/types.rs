@@ -123,6 +123,10 @@ impl LogEntry {
         self.is_whole
     }
 
+    pub(super) fn record_count(&self) -> u32 {
+        self.entry.header.record_count
+    }
+
     pub(crate) fn encoded_bytes(&self) -> usize {
         self.entry.encoded_bytes()
     }

@@ -114,7 +114,7 @@ pub(crate) async fn ask_for_prompt_commits(
     loop {
         replica.until_records_are_awaited().await;
         // A subscriber must not keep a quiet group awake. The leader holds commit indexes back only while many entries follow each other.
-        if consensus.on_demand().is_some() {
+        if consensus.on_demand().is_some() && !consensus.has_entries_in_flight() {
             replica.wait_index(replica.applied_index() + 1).await;
         }
         // After a failure, commit indexes only arrive a little later.

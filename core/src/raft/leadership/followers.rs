@@ -114,10 +114,15 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    /// Returns as soon as a query or a subscriber on this follower waits for new commands.
+    /// Whether a query or a subscriber on this follower waits for new commands.
+    pub(crate) fn awaits_commits(&self) -> bool {
+        lock(&self.awaits_commits_until).is_some_and(|until| Instant::now() <= until)
+    }
+
+    /// Returns as soon as that is so.
     pub(crate) async fn until_commits_are_awaited(&self) {
         let began = self.began_to_await.notified();
-        if lock(&self.awaits_commits_until).is_none_or(|until| until < Instant::now()) {
+        if !self.awaits_commits() {
             began.await;
         }
     }
