@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lovebird::{Options, Read, Role};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use lovebird_tests::in_memory::{Cluster, LONG, Sizes, Sum, increment, until};
 use lovebird_tests::network::{Fault, faulty_network};
@@ -74,4 +75,29 @@ async fn a_follower_gets_a_snapshot_whose_offer_waits_behind_other_data() {
     let begun = Instant::now();
     cluster.applied(10).await;
     assert!((4..8).contains(&begun.elapsed().as_secs()), "{:?}", begun.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_to_one_of_many_distant_shards_does_not_wait_for_the_round_before_it() {
+    const SHARDS: u32 = 9;
+    const ROUND_TRIP: Duration = Duration::from_millis(80);
+    let mut cluster = Cluster::new(3, Sum::for_node).with_options(Options::default());
+    cluster.network =
+        faulty_network(|message| message.kind.starts_with("append").then_some(Fault::Delay(ROUND_TRIP / 2)));
+    let cluster = cluster.with_groups("sums", SHARDS, |_| Sum::default()).started().await;
+    let shards = &cluster.groups::<Sum>("sums").await;
+    let write_to_all = async |after| {
+        sleep(after).await;
+        let begun = Instant::now();
+        join_all((0..SHARDS).map(|number| async move { shards.group(number).propose(1).await.unwrap() }))
+            .await;
+        begun.elapsed()
+    };
+    // The leaders settle, the sessions open, and the shards wake.
+    for pause in [Duration::from_secs(5), Duration::ZERO] {
+        write_to_all(pause).await;
+    }
+
+    let (first, second) = tokio::join!(write_to_all(Duration::ZERO), write_to_all(ROUND_TRIP / 8));
+    assert!(first.max(second) < ROUND_TRIP * 5 / 4, "{first:?} and {second:?}");
 }

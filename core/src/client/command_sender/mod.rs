@@ -270,7 +270,7 @@ impl CommandSender {
                     waiting.gather().await;
                     self.send(stream);
                 }
-                () = runtime::sleep(now.until(self.next_check)), if is_asking || !stream.messages.in_flight.is_empty() => {
+                () = runtime::sleep(pipeline.pause(now.until(self.next_check))), if is_asking || !stream.messages.in_flight.is_empty() => {
                     self.check_deadlines(Some(stream));
                     if stream.messages.in_flight.values().any(|message| message.is_overdue(&waiting, self.answer_timeout())) {
                         crate::sometimes!("a node does not answer a client in time");

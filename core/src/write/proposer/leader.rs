@@ -128,7 +128,7 @@ impl Leader<'_> {
                 }
                 () = proposer.pause.released(), if is_handing_over => {}
                 // While anything above is held up, look again soon, and answer the commands that have waited too long.
-                () = runtime::sleep(TICK), if !takes_timers => {
+                () = runtime::sleep(pipeline.pause(TICK)), if !takes_timers => {
                     proposer.queue.expire();
                 }
             }
