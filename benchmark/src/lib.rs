@@ -16,8 +16,8 @@
 //!
 //! # Output
 //!
-//! The benchmarks print Markdown, and `benchmark/page` puts the main tables into `docs/benchmarks.md`. The last table compares the results
-//! with the goals. A missed goal is marked but is not an error, because the results also depend on the machine. Progress messages go to
+//! The benchmarks print Markdown, and `benchmark/page` puts the main tables into `docs/benchmarks.md`. A part ends with a table of its
+//! goals. A missed goal is marked but is not an error, because the results also depend on the machine. Progress messages go to
 //! standard error.
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -39,7 +39,7 @@ mod table;
 pub use goal::{Goal, goals};
 pub use latencies::Latencies;
 pub use lock::lock;
-pub use machine::{cores, file_system, load};
+pub use machine::{cores, file_system};
 pub use number::{duration, grouped, mebibytes, short, times};
 pub use rng::Rng;
 pub use spread::Spread;

@@ -9,11 +9,6 @@ pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Average number of threads that ran or waited for a core in the last minute, or `None` if the system does not report it.
-pub fn load() -> Option<f64> {
-    fs::read_to_string("/proc/loadavg").ok()?.split(' ').next()?.parse().ok()
-}
-
 /// The type of the file system that contains `dir`, such as `ext4`, or "unknown" if the system does not report it.
 ///
 /// # Errors

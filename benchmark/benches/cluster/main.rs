@@ -5,8 +5,7 @@
 //! cargo bench -p lovebird-benchmark --bench cluster --features peers
 //! cargo bench -p lovebird-benchmark --bench cluster -- --smoke
 //! cargo bench -p lovebird-benchmark --bench cluster -- --only writes --callers 256 --seconds 10
-//! cargo bench -p lovebird-benchmark --bench cluster -- --only groups --rows idle,kill
-//! cargo bench -p lovebird-benchmark --bench cluster -- --only on-disk --store-mb 50,500
+//! cargo bench -p lovebird-benchmark --bench cluster -- --only sqlite --store-mb 50,500 --long-rounds 1
 //! ```
 #![forbid(unsafe_code)]
 
@@ -22,6 +21,7 @@ mod subject;
 mod probe;
 
 // Load and measurements.
+mod files;
 mod load;
 mod meter;
 mod parts;
@@ -31,15 +31,16 @@ mod plot;
 
 use std::fs;
 use std::io::Write;
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Mutex;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
-use lovebird_benchmark::{Table, cores, file_system, goals, load as machine_load, lock};
-use serde_json::{Map, Value, json};
+use futures_util::future::LocalBoxFuture;
+use futures_util::{FutureExt, StreamExt, stream};
+use lovebird_benchmark::{Table, cores, file_system, goals, lock};
 use tempfile::TempDir;
 
 use load::{ClosedLoop, Mix};
@@ -49,6 +50,9 @@ use scale::Scale;
 use subject::{Clients, RunningSystem, Subject};
 use system::Outcome;
 use systems::Settings;
+use systems::on_disk::{Redb, Sqlite};
+
+const IN_PLACE: &str = "lovebird-in-place";
 
 /// Number of runtime threads for each process. The load and our three nodes are four processes that share the cores. More threads than
 /// cores would cost additional context switches.
@@ -80,7 +84,6 @@ async fn begin() -> ExitCode {
         Some(Child::GroupNode(node)) => systems::run_group_node(node).await,
         Some(Child::DiskNode(node)) => systems::on_disk::run(node).await,
         Some(Child::Rows(rows)) => systems::rows::run(rows).await,
-        Some(Child::Feed(feed)) => systems::feeds::run(feed).await,
         Some(Child::Probe(probe)) => probe::run(probe).await,
         None => run(&options).await,
     };
@@ -95,67 +98,136 @@ async fn begin() -> ExitCode {
 
 async fn run(options: &Options) -> Outcome<()> {
     let dir = directory(options.dir.as_deref())?;
-    let scale = options.scale();
-    let report = Report::begin(dir.path(), options.smoke)?;
-    let mut wanted: Vec<PartName> =
-        PartName::value_variants().iter().copied().filter(|part| options.wants(*part)).collect();
-    if scale.parts_at_once > 1 {
-        // The last parts take longest, so they begin first.
-        wanted.reverse();
+    print(&format!("## The cluster\n\nMeasured on {} cores, on {}.\n", cores(), file_system(dir.path())?))?;
+    if options.smoke {
+        print("A smoke run: sizes are tiny, and the figures mean nothing.\n")?;
     }
-    let others =
-        wanted.into_iter().map(|part| alone(part, options, &scale, dir.path(), &report).boxed_local());
-    let all = [beside(options, &scale, dir.path(), &report).boxed_local()].into_iter().chain(others);
-    stream::iter(all).buffer_unordered(scale.parts_at_once).try_collect::<()>().await?;
-    report.end(options)?;
+    let run = Run { options, scale: options.scale(), dir: dir.path(), failures: Mutex::default() };
+    let is_alone = |part: &PartName| options.wants(*part) && !PartName::COMPARISONS.contains(part);
+    let mut alone: Vec<PartName> = PartName::value_variants().iter().copied().filter(is_alone).collect();
+    if run.scale.parts_at_once > 1 {
+        // The last parts take longest, so they begin first.
+        alone.reverse();
+    }
+    let all = [run.comparisons().boxed_local()]
+        .into_iter()
+        .chain(alone.into_iter().map(|part| run.part(part, &[]).boxed_local()));
+    stream::iter(all).buffer_unordered(run.scale.parts_at_once).collect::<()>().await;
+    let failures = lock(&run.failures).join("\n");
+    if !failures.is_empty() {
+        return Err(failures.into());
+    }
     // Closes the directory explicitly, so that an error is reported.
-    dir.close()?;
-    Ok(())
+    Ok(dir.close()?)
 }
 
-/// Runs a part that starts its own clusters. Does nothing for the parts of [`beside`].
-async fn alone(part: PartName, options: &Options, scale: &Scale, dir: &Path, report: &Report) -> Outcome<()> {
-    let dir = &dir.join(format!("{part:?}"));
-    let measuring = match part {
-        PartName::Writes | PartName::Connections | PartName::Reads => return Ok(()),
-        PartName::Instructions => {
-            parts::instructions::measure(dir, scale, options.profiles.as_deref()).boxed_local()
+/// Runs the parts, and prints the results of each as soon as it has ended. If one fails, the others go on.
+struct Run<'a> {
+    options: &'a Options,
+    scale: Scale,
+    dir: &'a Path,
+    failures: Mutex<Vec<String>>,
+}
+
+impl Run<'_> {
+    /// Runs the parts that compare systems with each other. Then stops these systems, because their heartbeats would disturb the other parts.
+    async fn comparisons(&self) {
+        let wanted: Vec<_> =
+            PartName::COMPARISONS.into_iter().filter(|part| self.options.wants(*part)).collect();
+        if wanted.is_empty() {
+            return;
         }
-        PartName::Libraries => parts::libraries::measure(dir, scale, options).boxed_local(),
-        PartName::LocalReads => parts::local_reads::measure(scale).boxed_local(),
-        PartName::Round => parts::round::measure(dir, scale).boxed_local(),
-        PartName::Nodes => parts::nodes::measure(dir, scale).boxed_local(),
-        PartName::Log => parts::log::measure(dir, scale).boxed_local(),
-        PartName::Snapshots => parts::snapshots::measure(dir, scale).boxed_local(),
-        PartName::Keys => parts::keys::measure(dir, scale).boxed_local(),
-        PartName::Trace => parts::trace::measure(dir, scale).boxed_local(),
-        PartName::Tls => parts::tls::measure(dir, scale).boxed_local(),
-        PartName::Failover => parts::failover::measure(dir, scale).boxed_local(),
-        PartName::Overload => parts::overload::measure(dir, scale).boxed_local(),
-        PartName::Skips => parts::skips::measure(dir, scale).boxed_local(),
-        PartName::History => parts::history::measure(dir, scale).boxed_local(),
-        PartName::Scrub => parts::scrub::measure(dir, scale).boxed_local(),
-        PartName::Encoding => parts::encoding::measure(dir, scale).boxed_local(),
-        PartName::Memory => parts::log::memory(dir, scale).boxed_local(),
-        PartName::Groups => parts::groups::measure(dir, scale, &options.rows).boxed_local(),
-        PartName::Feeds => parts::feeds::measure(dir, scale, &options.feed_rows).boxed_local(),
-        PartName::Archive => parts::archive::measure(dir, scale, &options.archive_rows).boxed_local(),
-        PartName::Growing => parts::growing::measure(dir, scale).boxed_local(),
-        PartName::OnDisk => {
-            parts::on_disk::measure(dir, scale, &options.disk_rows, options.wants_library("hiqlite"))
-                .boxed_local()
+        let dir = self.dir.join("systems");
+        let comparing = async {
+            fs::create_dir(&dir)?;
+            let subjects = subjects(&dir, self.options).await?;
+            let mut table = Table::new(
+                "systems",
+                &["system", "copies, and what is durable when a write is acknowledged"],
+            );
+            for subject in &subjects {
+                warm_up(subject.as_ref(), &self.scale).await?;
+                table.row([subject.facts().name, subject.facts().acknowledges.to_owned()]);
+            }
+            for part in wanted {
+                // One table suffices to show what `apply_in_place` changes.
+                let takes_part =
+                    |subject: &&dyn Subject| part == PartName::Writes || !subject.facts().is(IN_PLACE);
+                self.part(part, &subjects.iter().map(AsRef::as_ref).filter(takes_part).collect::<Vec<_>>())
+                    .await;
+            }
+            Ok(Part { tables: vec![table], goals: Vec::new() })
+        };
+        self.report("Comparisons", &dir, comparing.boxed_local()).await;
+    }
+
+    /// Only the comparisons use `subjects`. The other parts start their own clusters.
+    async fn part(&self, part: PartName, subjects: &[&dyn Subject]) {
+        let Run { options, scale, .. } = self;
+        let name = format!("{part:?}");
+        let dir = self.dir.join(&name);
+        let dir = dir.as_path();
+        let measuring = match part {
+            PartName::Writes => {
+                parts::writes::measure(subjects, options.plot.as_deref(), scale).boxed_local()
+            }
+            PartName::Connections => {
+                let http = options.wants_system("lovebird-http").then_some(dir);
+                parts::connections::measure(subjects, http, scale).boxed_local()
+            }
+            PartName::Reads => parts::reads::measure(subjects, scale).boxed_local(),
+            PartName::FixedRate => parts::fixed_rate::measure(subjects, scale).boxed_local(),
+            PartName::Values => parts::writes::large_values(subjects, scale).boxed_local(),
+            PartName::Libraries => parts::libraries::measure(dir, scale, options).boxed_local(),
+            PartName::Inserts => parts::libraries::inserts(dir, scale, options).boxed_local(),
+            PartName::Instructions => {
+                parts::instructions::measure(dir, scale, options.profiles.as_deref()).boxed_local()
+            }
+            PartName::Round => parts::round::measure(dir, scale).boxed_local(),
+            PartName::Nodes => parts::nodes::measure(dir, scale).boxed_local(),
+            PartName::Log => parts::log::measure(dir, scale).boxed_local(),
+            PartName::Trace => parts::trace::measure(dir, scale).boxed_local(),
+            PartName::Tls => parts::tls::measure(dir, scale).boxed_local(),
+            PartName::Failover => parts::failover::measure(dir, scale).boxed_local(),
+            PartName::Distance => parts::fixed_rate::at_a_distance(dir, scale).boxed_local(),
+            PartName::Groups => parts::groups::writes::measure(dir, scale).boxed_local(),
+            PartName::ManyGroups => parts::groups::many(dir, scale).boxed_local(),
+            PartName::Ledger => parts::ledger::measure(dir, scale).boxed_local(),
+            PartName::Snapshots => parts::snapshots::measure(dir, scale).boxed_local(),
+            PartName::Sqlite => parts::on_disk::measure::<Sqlite>(dir, scale).boxed_local(),
+            PartName::Redb => parts::on_disk::measure::<Redb>(dir, scale).boxed_local(),
+            PartName::Reshape => parts::reshape::measure(dir, scale).boxed_local(),
+            PartName::Archive => parts::archive::measure(dir, scale).boxed_local(),
+        };
+        self.report(&name, dir, measuring).await;
+    }
+
+    /// Prints the results of `measuring`, or notes its failure. Removes `dir` in both cases.
+    async fn report(&self, name: &str, dir: &Path, measuring: LocalBoxFuture<'_, Outcome<Part>>) {
+        let begun = Instant::now();
+        let measured = AssertUnwindSafe(measuring)
+            .catch_unwind()
+            .await
+            .unwrap_or_else(|_| Err("it has panicked".into()));
+        let printed = measured.and_then(|mut part| {
+            part.tables.extend((!part.goals.is_empty()).then(|| goals(&part.goals)));
+            part.tables.iter().try_for_each(|table| print(&table.to_string()))
+        });
+        let removed = if dir.exists() { files::remove(dir) } else { Ok(()) };
+        match printed.and(removed) {
+            Ok(()) => eprintln!("{name} took {:.0?}", begun.elapsed()),
+            Err(error) => {
+                eprintln!("{name} has failed: {error}");
+                lock(&self.failures).push(format!("{name}: {error}"));
+            }
         }
-    };
-    report.add(measuring.await.map_err(|error| format!("{part:?}: {error}"))?)
+    }
 }
 
 /// Starts all selected systems. Other projects' systems are left out if they are not installed.
 async fn subjects(dir: &Path, options: &Options) -> Outcome<Vec<Box<dyn Subject>>> {
     let mut subjects: Vec<Box<dyn Subject>> = Vec::new();
-    if !options.wants_comparison() {
-        return Ok(subjects);
-    }
-    for (name, applies_in_place) in [("lovebird", false), ("lovebird-in-place", true)] {
+    for (name, applies_in_place) in [("lovebird", false), (IN_PLACE, true)] {
         if options.wants_system(name) {
             let settings = Settings { applies_in_place, ..Settings::default() };
             let mut system = systems::Lovebird::start(&dir.join(name), settings).await?;
@@ -190,89 +262,12 @@ async fn warm_up(subject: &dyn Subject, scale: &Scale) -> Outcome<()> {
     eprintln!("warming up: {}", subject.facts().name);
     let warm_up = scale.first_warm_up / if subject.facts().is("zookeeper") { 1 } else { 10 };
     let mix = Mix { reads: 50, ..Mix::writes(100) };
-    for (clients, callers) in [(Clients::Shared, scale.peak_callers), (Clients::Each, scale.connections[0])] {
+    for (clients, callers) in
+        [(Clients::Shared, scale.peak_callers), (Clients::Each, scale.connections[0].min(64))]
+    {
         subject.closed(clients, ClosedLoop { callers, mix, warm_up, time: Duration::ZERO }).await?;
     }
     Ok(())
-}
-
-/// Runs the parts that compare systems with each other. Then stops these systems, because their heartbeats would disturb the other parts.
-async fn beside(options: &Options, scale: &Scale, dir: &Path, report: &Report) -> Outcome<()> {
-    let subjects = &subjects(dir, options).await?;
-    report.systems(subjects)?;
-    for subject in subjects {
-        warm_up(subject.as_ref(), scale).await?;
-    }
-    // Reads are measured before the parts with many large writes. After such writes, etcd reads at only half the rate.
-    if options.wants(PartName::Reads) {
-        report.add(parts::reads::measure(subjects, scale).await?)?;
-    }
-    if options.wants(PartName::Writes) {
-        let (part, rows) = parts::writes::measure(subjects, scale).await?;
-        report.add(part)?;
-        if let Some(file) = &options.plot {
-            plot::draw(file, &rows)?;
-        }
-    }
-    if options.wants(PartName::Connections) {
-        let http = options.wants_system("lovebird-http").then(|| dir.join("http"));
-        report.add(parts::connections::measure(subjects, http.as_deref(), scale).await?)?;
-    }
-    Ok(())
-}
-
-/// Collects the results that were printed so far, for the summary at the end.
-struct Report {
-    met: Mutex<Vec<lovebird_benchmark::Goal>>,
-    figures: Mutex<Map<String, Value>>,
-}
-
-impl Report {
-    fn begin(dir: &Path, smoke: bool) -> Outcome<Report> {
-        let (cores, file_system, load) = (cores(), file_system(dir)?, machine_load());
-        print(&format!("## The cluster\n\nMeasured on {cores} cores, on {file_system}.\n"))?;
-        if smoke {
-            print("A smoke run: sizes are tiny, and the figures mean nothing.\n")?;
-        }
-        let mut figures = Map::new();
-        figures.insert("cores".to_owned(), json!(cores));
-        figures.insert("file_system".to_owned(), json!(file_system));
-        figures.insert("load".to_owned(), json!(load));
-        figures.insert("smoke".to_owned(), json!(smoke));
-        Ok(Report { met: Mutex::default(), figures: Mutex::new(figures) })
-    }
-
-    fn systems(&self, subjects: &[Box<dyn Subject>]) -> Outcome<()> {
-        if subjects.is_empty() {
-            return Ok(());
-        }
-        let mut table =
-            Table::new("systems", &["system", "copies, and what is durable when a write is acknowledged"]);
-        for facts in subjects.iter().map(|subject| subject.facts()) {
-            table.row([facts.name, facts.acknowledges.to_owned()]);
-        }
-        print(&table.to_string())
-    }
-
-    fn add(&self, part: Part) -> Outcome<()> {
-        for table in &part.tables {
-            print(&table.to_string())?;
-        }
-        lock(&self.met).extend(part.goals);
-        lock(&self.figures).insert(part.name.to_owned(), part.figures);
-        Ok(())
-    }
-
-    fn end(self, options: &Options) -> Outcome<()> {
-        let met = lock(&self.met);
-        if !met.is_empty() {
-            print(&goals(&met).to_string())?;
-        }
-        if let Some(file) = &options.json {
-            fs::write(file, format!("{:#}\n", Value::Object(lock(&self.figures).clone())))?;
-        }
-        Ok(())
-    }
 }
 
 /// Creates a directory that is deleted at the end. By default it is in the build's target directory. The system's temporary directory may

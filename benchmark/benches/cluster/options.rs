@@ -4,30 +4,29 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand, ValueEnum};
 
-use crate::parts::archive::ArchiveRow;
-use crate::parts::feeds::FeedsRow;
-use crate::parts::groups::GroupsRow;
-use crate::parts::on_disk::DiskRow;
 use crate::probe::ProbeOptions;
 use crate::scale::Scale;
 use crate::system::is_named;
-use crate::systems::feeds::FeedOptions;
 use crate::systems::on_disk::DiskNodeOptions;
 use crate::systems::{GroupNodeOptions, NodeOptions};
 
 /// A part of the benchmark that can be selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum PartName {
-    /// 100-byte writes by 1 to 4,096 callers that share one client.
+    /// 100-byte writes by 1 to 1,024 callers that share one client.
     Writes,
     /// 100-byte writes by callers that each have their own client and connection.
     Connections,
-    /// Reads of every freshness. They go to the leader or to all nodes. Some measurements mix them with writes.
+    /// Linearizable reads, and reads by lease.
     Reads,
-    /// Reads by reference, of an empty state and of a large one.
-    LocalReads,
+    /// The latency of writes at a fixed rate.
+    FixedRate,
+    /// Writes of 4 KiB and of 1 MiB.
+    Values,
     /// Writes from inside the leader's process, beside hashicorp/raft and hiqlite.
     Libraries,
+    /// The same with inserts into SQLite and redb, beside hiqlite.
+    Inserts,
     /// What a round of consensus costs each node. Some counts need `ss` or `perf`.
     Round,
     /// The instructions for a round and for a command. Needs `valgrind`, and the feature `instructions`.
@@ -36,45 +35,43 @@ pub(crate) enum PartName {
     Nodes,
     /// Appends batches of records to the log and reads them back.
     Log,
-    /// Writes while the nodes take large snapshots.
-    Snapshots,
-    /// The memory of ten million idempotency keys, and writes during their snapshot. Needs 3 GB of memory.
-    Keys,
     /// The time of each hop on the way of a write and of a read.
     Trace,
     /// Writes with and without TLS.
     Tls,
     /// Kills the leader under load.
     Failover,
-    /// More load than the cluster can handle.
-    Overload,
-    /// Memory use after many commands.
-    Memory,
-    /// Writes with and without automatic skips, and after a command that panics.
-    Skips,
-    /// Writes with and without the audit, and beside replays.
-    History,
-    /// Writes with and without the scrub.
-    Scrub,
-    /// Writes with bincode and with the self-describing encoding.
-    Encoding,
-    /// Many groups on one cluster.
+    /// Writes with round trips of 30 ms, to one group and to several.
+    Distance,
+    /// Writes that are spread over 1, 8 and 64 groups.
     Groups,
-    /// Feeds, links, and readers that never read.
-    Feeds,
-    /// States in SQLite and redb. Needs seven times the largest `--store-mb` of free disk space.
-    OnDisk,
+    /// 1,000 groups that are idle, or lose a node.
+    ManyGroups,
+    /// Transfers between accounts, beside PostgreSQL.
+    Ledger,
+    /// The snapshots of a state of 1 GiB in memory. Needs 8 GB of memory and 20 GB of free disk space.
+    Snapshots,
+    /// Restarts, absences and new replicas with SQLite. Needs seven times the largest `--store-mb` of free disk space.
+    Sqlite,
+    /// The same with redb.
+    Redb,
+    /// A reshape, a backup and a restore. Needs eight times the largest `--store-mb` of free disk space.
+    Reshape,
     /// What `lovebird export --follow` costs and saves. Needs 4 GB of memory and 8 GB of free disk space.
     Archive,
-    /// A reshape of 1 GB, and the loss of a zone. Needs 8 GB of free disk space.
-    Growing,
+}
+
+impl PartName {
+    /// The parts that share the running systems, in their order. After many or large writes, etcd reads at only half the rate.
+    pub(crate) const COMPARISONS: [PartName; 5] =
+        [PartName::Reads, PartName::Writes, PartName::FixedRate, PartName::Connections, PartName::Values];
 }
 
 /// Measures a cluster of three nodes, compares it with other systems and with a probe of the machine, and prints Markdown.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "cluster")]
 pub(crate) struct Options {
-    /// Uses tiny sizes and only our own systems, to check within seconds that everything works and no write is lost.
+    /// Uses tiny sizes, to check that everything works and no write is lost. Of the other systems, only PostgreSQL takes part.
     #[arg(long)]
     pub(crate) smoke: bool,
 
@@ -82,24 +79,7 @@ pub(crate) struct Options {
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<PartName>,
 
-    /// Measures only these rows of the part `groups`, separated by commas.
-    #[arg(long, value_enum, value_delimiter = ',')]
-    pub(crate) rows: Vec<GroupsRow>,
-
-    /// Measures only these rows of the part `feeds`, separated by commas.
-    #[arg(long, value_enum, value_delimiter = ',')]
-    pub(crate) feed_rows: Vec<FeedsRow>,
-
-
-    /// Measures only these rows of the part `on-disk`, separated by commas.
-    #[arg(long, value_enum, value_delimiter = ',')]
-    pub(crate) disk_rows: Vec<DiskRow>,
-
-    /// Measures only these rows of the part `archive`, separated by commas.
-    #[arg(long, value_enum, value_delimiter = ',')]
-    pub(crate) archive_rows: Vec<ArchiveRow>,
-
-    /// Sizes of the stores of the part `on-disk`, separated by commas [default: 50,500,5000].
+    /// Sizes of the stores of the parts `sqlite`, `redb` and `reshape`, separated by commas [default: 100,1000].
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1..))]
     store_mb: Vec<u64>,
 
@@ -107,13 +87,17 @@ pub(crate) struct Options {
     #[arg(long, value_delimiter = ',')]
     systems: Vec<String>,
 
-    /// Numbers of concurrent callers, separated by commas [default: 1,64,256,1024,4096].
+    /// Numbers of concurrent callers, separated by commas [default: 1,64,1024].
     #[arg(long, value_delimiter = ',')]
     callers: Vec<usize>,
 
     /// Number of rounds [default: 5, or 1 with --smoke].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: Option<u32>,
+
+    /// Number of rounds in the parts `snapshots`, `sqlite`, `redb` and `reshape`, where each takes minutes [default: as --rounds].
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    long_rounds: Option<u32>,
 
     /// Seconds for each measurement in a round [default: 1].
     #[arg(long)]
@@ -122,10 +106,6 @@ pub(crate) struct Options {
     /// Leaves out the turns under `perf` in the parts `round` and `nodes`.
     #[arg(long)]
     without_perf: bool,
-
-    /// Writes all results to this file, as JSON.
-    #[arg(long)]
-    pub(crate) json: Option<PathBuf>,
 
     /// Draws the rates and latencies of writes into this file, as SVG.
     #[arg(long)]
@@ -166,10 +146,6 @@ pub(crate) enum Child {
     #[command(hide = true)]
     Rows(crate::systems::rows::RowsOptions),
 
-    /// A feed in a process that is no node.
-    #[command(hide = true)]
-    Feed(FeedOptions),
-
     /// A node of the probe.
     #[command(hide = true)]
     Probe(ProbeOptions),
@@ -186,12 +162,6 @@ impl Options {
         (self.only.is_empty() && is_default) || self.only.contains(&part)
     }
 
-    /// Whether any selected part compares systems with each other.
-    pub(crate) fn wants_comparison(&self) -> bool {
-        let beside = [PartName::Writes, PartName::Connections, PartName::Reads];
-        beside.into_iter().any(|part| self.wants(part))
-    }
-
     pub(crate) fn wants_system(&self, name: &str) -> bool {
         self.systems.is_empty() || self.systems.iter().any(|wanted| is_named(name, wanted))
     }
@@ -206,6 +176,9 @@ impl Options {
         scale.uses_perf &= !self.without_perf;
         if let Some(rounds) = self.rounds {
             scale.rounds = rounds as usize;
+        }
+        if let Some(rounds) = self.long_rounds.or(self.rounds) {
+            scale.long_rounds = rounds as usize;
         }
         if let Some(seconds) = self.seconds {
             scale.slice = std::time::Duration::from_secs_f64(seconds);

@@ -165,6 +165,38 @@ impl Usage {
     }
 }
 
+/// What a process and its running children have done since their start. A server of PostgreSQL is such a family.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Work {
+    pub(crate) cpu: Duration,
+    /// Bytes passed to `write` and its relatives, whether or not they have reached the disk.
+    pub(crate) written_bytes: u64,
+}
+
+impl Work {
+    pub(crate) fn of(parent: u32) -> Outcome<Work> {
+        let is_child = |process: &u32| {
+            fs::read_to_string(format!("/proc/{process}/status"))
+                .is_ok_and(|status| field(&status, "PPid:") == Some(parent.into()))
+        };
+        let all =
+            fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        let mut sum = Work::of_one(parent)?;
+        // A child may end while it is being listed.
+        for child in all.filter(is_child).flat_map(Work::of_one) {
+            sum.cpu += child.cpu;
+            sum.written_bytes += child.written_bytes;
+        }
+        Ok(sum)
+    }
+
+    fn of_one(process: u32) -> Outcome<Work> {
+        let io = fs::read_to_string(format!("/proc/{process}/io"))?;
+        let written_bytes = field(&io, "wchar:").ok_or("the kernel does not count written bytes")?;
+        Ok(Work { cpu: Usage::of(&[process])?.cpu, written_bytes })
+    }
+}
+
 /// The highest resident memory of a process since its start.
 pub(crate) fn peak_bytes(process: u32) -> Outcome<u64> {
     let status = fs::read_to_string(format!("/proc/{process}/status"))?;
@@ -192,6 +224,15 @@ pub(crate) fn sent_packets() -> Option<u64> {
     let all = fs::read_to_string("/proc/net/netstat").ok()?;
     let mut lines = all.lines().filter(|line| line.starts_with("TcpExt:")).map(str::split_whitespace);
     lines.next()?.zip(lines.next()?).find(|(name, _)| *name == "TCPOrigDataSent")?.1.parse().ok()
+}
+
+/// Bytes that all processes of the machine have received over the loopback interface so far, with the packets' headers.
+pub(crate) fn loopback_bytes() -> Outcome<u64> {
+    let all = fs::read_to_string("/proc/net/dev")?;
+    Ok(all
+        .lines()
+        .find_map(|line| field(line.trim_start(), "lo:"))
+        .ok_or("/proc/net/dev has no loopback interface")?)
 }
 
 fn field(text: &str, name: &str) -> Option<u64> {

@@ -6,6 +6,8 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(crate) struct Scale {
     pub(crate) rounds: usize,
+    /// The rounds of the measurements with large states, each of which takes up to minutes.
+    pub(crate) long_rounds: usize,
     /// Numbers of concurrent callers.
     pub(crate) callers: Vec<usize>,
     /// Numbers of callers with their own connections.
@@ -16,18 +18,22 @@ pub(crate) struct Scale {
     pub(crate) library_callers: Vec<usize>,
     /// Numbers of callers that read.
     pub(crate) read_callers: Vec<usize>,
-    /// Number of callers that write while snapshots are taken.
-    pub(crate) snapshot_callers: usize,
-    /// Size of the snapshots that are taken during writes, in MiB.
+    /// Number of callers for each group, when writes are spread over groups.
+    pub(crate) group_callers: usize,
+    /// Writes per second: a rate that all systems can take, and a higher one.
+    pub(crate) fixed_rates: [f64; 2],
+    /// Writes per second to nodes that are far apart.
+    pub(crate) distant_rate: f64,
+    /// Number of accounts in the ledger.
+    pub(crate) accounts: i32,
+    /// Batches are faster without a session, but then an election on a busy machine fails them.
+    pub(crate) batches_have_session: bool,
+    /// The records between two snapshots in the part `snapshots`. `None` leaves that to the nodes.
+    pub(crate) snapshot_records: Option<u64>,
+    /// Size of the state in that part, in MiB.
     pub(crate) ballast_mib: usize,
-    /// Number of idempotency keys that the cluster remembers.
-    pub(crate) keys: u64,
     /// Number of records that are appended to the log and read back.
     pub(crate) log_records: u64,
-    /// Numbers of commands after which memory is measured.
-    pub(crate) memory_commands: Vec<u64>,
-    /// Number of times that a node is killed.
-    pub(crate) kills: usize,
     /// Number of groups for writes.
     pub(crate) few_groups: u32,
     /// A higher number of groups for writes.
@@ -43,25 +49,16 @@ pub(crate) struct Scale {
     pub(crate) parts_at_once: usize,
     /// Time for which an idle cluster is measured.
     pub(crate) idle: Duration,
+    /// Whether all groups must sleep before that time begins. A busy machine may keep waking them.
+    pub(crate) awaits_sleep: bool,
     /// Each of the two warm-ups of ZooKeeper, whose Java virtual machine needs time to compile hot code. Other systems get a tenth of it.
     pub(crate) first_warm_up: Duration,
     /// Warm-up before each measurement.
     pub(crate) warm_up: Duration,
     /// Duration of each measurement in a round.
     pub(crate) slice: Duration,
-    pub(crate) feeds: FeedsScale,
     pub(crate) on_disk: DiskScale,
     pub(crate) archive: ArchiveScale,
-    pub(crate) growing: GrowingScale,
-}
-
-/// The sizes of the part `growing`.
-#[derive(Clone, Debug)]
-pub(crate) struct GrowingScale {
-    pub(crate) small_mb: u64,
-    pub(crate) large_mb: u64,
-    /// Number of groups in the three zones.
-    pub(crate) groups: u32,
 }
 
 /// The sizes of the part `archive`.
@@ -80,46 +77,21 @@ pub(crate) struct ArchiveScale {
     pub(crate) records: u32,
 }
 
-/// The sizes of the part `on-disk`.
+/// The sizes of the states on disk.
 #[derive(Clone, Debug)]
 pub(crate) struct DiskScale {
-    /// The number of tables in the smaller dump.
-    pub(crate) dump_tables: u32,
     /// The data in the stores, the smallest first.
     pub(crate) sizes_mb: Vec<u64>,
     /// Number of single inserts between a checkpoint and a kill.
     pub(crate) tail_rows: u64,
-    /// Number of single inserts before memory and disk space are measured. They make the nodes purge their logs.
-    pub(crate) single_rows: u64,
+    /// Time for which a follower is away.
+    pub(crate) absence: Duration,
+    /// Number of single inserts in that time. They suffice for several snapshots.
+    pub(crate) missed_rows: u64,
     /// The rate of inserts while a new node is filled.
     pub(crate) writes_per_second: f64,
     /// Time for the stores to sync their last commits.
     pub(crate) rest: Duration,
-}
-
-/// The sizes of the part `feeds`.
-#[derive(Clone, Debug)]
-pub(crate) struct FeedsScale {
-    /// Number of records that a feed and a subscription read in each round.
-    pub(crate) read_records: u64,
-    /// Number of records that a link and a client write in each round.
-    pub(crate) link_records: u64,
-    /// The rate at which the delay of deliveries is measured.
-    pub(crate) writes_per_second: f64,
-    /// Number of subscribers that never read.
-    pub(crate) readers: usize,
-    /// Number of writes after which their buffers are full: twice the window of a stream.
-    pub(crate) filling_writes: f64,
-    /// The backlogs with which memory is measured, the smallest first.
-    pub(crate) backlogs_bytes: Vec<u64>,
-    /// Time for the pumps to follow an order, and for the nodes to finish earlier work.
-    pub(crate) rest: Duration,
-    /// Time for which idle feeds are watched. A subscription's slowest timer fires after 30 s.
-    pub(crate) idle: Duration,
-    /// Whether all groups must sleep before that time begins. A busy machine may keep waking them.
-    pub(crate) awaits_sleep: bool,
-    /// Batches are faster without a session, but then an election on a busy machine fails them.
-    pub(crate) batches_have_session: bool,
 }
 
 impl Scale {
@@ -127,17 +99,20 @@ impl Scale {
     pub(crate) fn full() -> Scale {
         Scale {
             rounds: 5,
-            callers: vec![1, 64, 256, 1_024, 4_096],
-            connections: vec![64, 256],
+            long_rounds: 5,
+            callers: vec![1, 64, 1_024],
+            connections: vec![256],
             peak_callers: 1_024,
             library_callers: vec![1, 64, 1_024],
             read_callers: vec![1, 256],
-            snapshot_callers: 64,
-            ballast_mib: 256,
-            keys: 10_000_000,
-            log_records: 3_000_000,
-            memory_commands: vec![1_000_000, 3_000_000, 10_000_000],
-            kills: 7,
+            group_callers: 256,
+            fixed_rates: [500.0, 20_000.0],
+            distant_rate: 2_000.0,
+            accounts: 100_000,
+            batches_have_session: false,
+            snapshot_records: None,
+            ballast_mib: 1_024,
+            log_records: 500_000,
             few_groups: 8,
             more_groups: 64,
             many_groups: 1_000,
@@ -146,10 +121,10 @@ impl Scale {
             uses_perf: true,
             parts_at_once: 1,
             idle: Duration::from_secs(15),
+            awaits_sleep: true,
             first_warm_up: Duration::from_secs(15),
             warm_up: Duration::from_millis(200),
             slice: Duration::from_secs(1),
-            growing: GrowingScale { small_mb: 100, large_mb: 1_000, groups: 64 },
             archive: ArchiveScale {
                 every: None,
                 warm_up: Duration::from_secs(1),
@@ -159,23 +134,11 @@ impl Scale {
                 large_mib: 1024,
                 records: 10_000,
             },
-            feeds: FeedsScale {
-                read_records: 3_000_000,
-                link_records: 500_000,
-                writes_per_second: 10_000.0,
-                readers: 100,
-                filling_writes: 80_000.0,
-                backlogs_bytes: vec![100_000_000, 1_000_000_000],
-                rest: Duration::from_millis(700),
-                idle: Duration::from_secs(35),
-                awaits_sleep: true,
-                batches_have_session: false,
-            },
             on_disk: DiskScale {
-                dump_tables: 200,
-                sizes_mb: vec![50, 500, 5_000],
+                sizes_mb: vec![100, 1_000],
                 tail_rows: 5_000,
-                single_rows: 200_000,
+                absence: Duration::from_secs(60),
+                missed_rows: 300_000,
                 writes_per_second: 1_000.0,
                 rest: Duration::from_millis(1_200),
             },
@@ -186,17 +149,20 @@ impl Scale {
     pub(crate) fn smoke() -> Scale {
         Scale {
             rounds: 1,
+            long_rounds: 1,
             callers: vec![1, 64],
             connections: vec![8],
             peak_callers: 8,
             library_callers: vec![8],
             read_callers: vec![8],
-            snapshot_callers: 8,
+            group_callers: 4,
+            fixed_rates: [100.0, 200.0],
+            distant_rate: 100.0,
+            accounts: 1_000,
+            batches_have_session: true,
+            snapshot_records: Some(200),
             ballast_mib: 1,
-            keys: 500,
-            log_records: 3_000,
-            memory_commands: vec![2_000, 5_000],
-            kills: 1,
+            log_records: 2_000,
             few_groups: 2,
             more_groups: 3,
             many_groups: 3,
@@ -205,10 +171,10 @@ impl Scale {
             uses_perf: false,
             parts_at_once: 4,
             idle: Duration::from_millis(300),
+            awaits_sleep: false,
             first_warm_up: Duration::from_millis(20),
             warm_up: Duration::from_millis(20),
             slice: Duration::from_millis(50),
-            growing: GrowingScale { small_mb: 1, large_mb: 2, groups: 6 },
             archive: ArchiveScale {
                 every: Some(Duration::from_millis(100)),
                 warm_up: Duration::from_millis(20),
@@ -218,23 +184,11 @@ impl Scale {
                 large_mib: 2,
                 records: 100,
             },
-            feeds: FeedsScale {
-                read_records: 2_000,
-                link_records: 2_000,
-                writes_per_second: 200.0,
-                readers: 3,
-                filling_writes: 0.0,
-                backlogs_bytes: vec![1_000_000],
-                rest: Duration::ZERO,
-                idle: Duration::from_millis(100),
-                awaits_sleep: false,
-                batches_have_session: true,
-            },
             on_disk: DiskScale {
-                dump_tables: 2,
-                sizes_mb: vec![1],
+                sizes_mb: vec![1, 2],
                 tail_rows: 50,
-                single_rows: 50,
+                absence: Duration::from_millis(200),
+                missed_rows: 50,
                 writes_per_second: 50.0,
                 rest: Duration::ZERO,
             },

@@ -1,7 +1,7 @@
 //! The measured service. Like the other systems, the service stores values by key.
 
 use bytes::Bytes;
-use lovebird::{Context, Encoding, Keyed, StateMachine};
+use lovebird::{Context, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// Stores a value under a key.
@@ -11,37 +11,25 @@ pub(crate) struct Put {
     pub(crate) value: Bytes,
 }
 
-/// A link needs this. Its target has only one group, so all commands have the same key.
-impl Keyed for Put {
-    fn key(&self) -> &[u8] {
-        &[]
-    }
-}
-
 /// The highest possible key. Callers count their keys from 0.
 const KEY_MAX: u32 = 1 << 20;
 
-/// A command with this key panics.
-pub(crate) const POISONED_KEY: u32 = KEY_MAX + 13;
-
 /// The values by key, and some extra data that makes snapshots large.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Values<const DESCRIBES: bool = false> {
+pub(crate) struct Values {
     /// A vector, because the benchmark must not measure the cost of a search tree.
     values: Vec<Option<Bytes>>,
     ballast: Vec<Bytes>,
 }
 
-impl<const DESCRIBES: bool> Values<DESCRIBES> {
+impl Values {
     /// A state without values. It contains only the extra data `ballast`.
     pub(crate) fn new(ballast: Vec<Bytes>) -> Self {
         Values { values: Vec::new(), ballast }
     }
 }
 
-impl<const DESCRIBES: bool> StateMachine for Values<DESCRIBES> {
-    const ENCODING: Encoding = if DESCRIBES { Encoding::SelfDescribing } else { Encoding::Bincode };
-
+impl StateMachine for Values {
     type Command = Put;
     type Reply = ();
     type Query = u32;
@@ -50,7 +38,6 @@ impl<const DESCRIBES: bool> StateMachine for Values<DESCRIBES> {
 
     fn apply(&mut self, _: &Context, Put { key, value }: Put) {
         if key > KEY_MAX {
-            assert_ne!(key, POISONED_KEY, "the benchmark has asked for a panic");
             return;
         }
         let place = key as usize;

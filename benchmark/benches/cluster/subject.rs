@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use lovebird_benchmark::Latencies;
 use tokio::sync::Mutex;
 
-use crate::load::{ClosedLoop, Measurement, Value, closed};
+use crate::load::{ClosedLoop, Measurement, OpenLoop, Value, closed, paced};
 use crate::system::{Facts, Outcome, System, Target};
 
 /// Assignment of the callers to clients.
@@ -17,8 +18,6 @@ pub(crate) enum Clients {
     Shared,
     /// Each caller has its own client with its own connection to the leader.
     Each,
-    /// The callers share three clients. Each client talks to a different node.
-    Spread,
 }
 
 /// A running system. The parts of the benchmark measure the system through this interface.
@@ -29,6 +28,14 @@ pub(crate) trait Subject: Send + Sync {
 
     /// Runs a closed loop and checks that no acknowledged write is lost.
     async fn closed(&self, clients: Clients, load: ClosedLoop) -> Outcome<Measurement>;
+
+    /// The same for an open loop, with one client.
+    async fn paced(&self, load: OpenLoop) -> Outcome<Latencies>;
+}
+
+/// The systems with these names.
+pub(crate) fn named<'a>(subjects: &[&'a dyn Subject], names: &[&str]) -> Vec<&'a dyn Subject> {
+    subjects.iter().copied().filter(|subject| names.iter().any(|name| subject.facts().is(name))).collect()
 }
 
 /// A running system and its acknowledged writes.
@@ -51,8 +58,8 @@ impl<S> RunningSystem<S> {
 
 impl<S: System> RunningSystem<S> {
     /// Runs a load with a timeout. Adds the system's name to any error.
-    async fn within<T>(&self, longest: Duration, load: impl Future<Output = Outcome<T>>) -> Outcome<T> {
-        let result = match tokio::time::timeout(longest, load).await {
+    async fn within<T>(&self, planned: Duration, load: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+        let result = match tokio::time::timeout(planned + Duration::from_secs(60), load).await {
             Ok(result) => result,
             Err(_) => Err("calls were not answered within a minute".into()),
         };
@@ -70,7 +77,6 @@ impl<S: System> Subject for RunningSystem<S> {
         let places = match clients {
             Clients::Shared => vec![Target::Leader],
             Clients::Each => vec![Target::Leader; load.callers],
-            Clients::Spread => (0..3).map(Target::Node).collect(),
         };
         let mut connected = Vec::with_capacity(places.len());
         for place in places {
@@ -78,9 +84,13 @@ impl<S: System> Subject for RunningSystem<S> {
         }
         let mut acknowledged = self.acknowledged.lock().await;
         let processes = self.system.processes();
-        // If the load takes longer than this, the system has failed.
-        let longest = load.warm_up + load.time + Duration::from_secs(60);
         let running = closed(&connected, &processes, &self.dir, load, &mut acknowledged);
-        self.within(longest, running).await
+        self.within(load.warm_up + load.time, running).await
+    }
+
+    async fn paced(&self, load: OpenLoop) -> Outcome<Latencies> {
+        let client = self.system.connect(Target::Leader).await?;
+        let mut acknowledged = self.acknowledged.lock().await;
+        self.within(load.warm_up + load.time, paced(&client, load, &mut acknowledged)).await
     }
 }

@@ -3,11 +3,24 @@
 
 use std::error::Error;
 use std::future::Future;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-/// Every error ends the run. So an error is only a text that names the system and the reason.
+/// Every error ends its part of the run. So an error is only a text that names the system and the reason.
 pub(crate) type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
+
+/// Waits for at most a minute until `condition` holds.
+pub(crate) async fn until(what: &str, condition: impl AsyncFn() -> Outcome<bool>) -> Outcome<()> {
+    let begun = Instant::now();
+    while !condition().await? {
+        if begun.elapsed() > Duration::from_secs(60) {
+            return Err(format!("timed out, waiting until {what}").into());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Ok(())
+}
 
 /// Facts about a system that a reader of the results must know.
 #[derive(Clone, Debug)]
@@ -36,6 +49,10 @@ pub(crate) enum Target {
     /// The leader, or any node if the system has no leader.
     Leader,
     /// The node with this number. Numbers start at 0. In a system of three nodes, number 3 means the first node again.
+    #[cfg_attr(
+        not(feature = "peers"),
+        expect(dead_code, reason = "only the start of a peer tries each node")
+    )]
     Node(usize),
 }
 
@@ -60,9 +77,6 @@ pub(crate) enum Freshness {
     Linearizable,
     /// The same as `Linearizable`, as long as all clocks run at the same rate. Systems without leases use `Linearizable`.
     Lease,
-    /// Never returns an older state than this client has already seen on the same node. Systems without this guarantee read the node's
-    /// current state.
-    OwnWrites,
 }
 
 /// A running system. Its nodes are processes, each with its own directory. Dropping the system ends these processes.

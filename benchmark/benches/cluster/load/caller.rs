@@ -32,7 +32,7 @@ impl Mix {
 }
 
 /// Size of the longest value.
-const VALUE_BYTES_MAX: usize = 64 << 10;
+const VALUE_BYTES_MAX: usize = 1 << 20;
 
 /// Size of the random data from which values are cut.
 const NOISE_BYTES: usize = 1 << 20;

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use lovebird::Options;
 use lovebird_benchmark::{Goal, Spread, Table, duration, lock};
-use serde_json::json;
 
 use crate::load::Value;
 use crate::parts::Part;
@@ -47,7 +46,7 @@ struct Failover {
 /// Starts a new cluster for each trial and kills its leader.
 pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let mut trials: [Vec<Failover>; MODES.len()] = Default::default();
-    for trial in 1..=scale.kills {
+    for trial in 1..=scale.rounds {
         eprintln!("the leader is killed, trial {trial}");
         for (at, mode) in MODES.iter().enumerate() {
             trials[at].push(kill(&dir.join(format!("{trial}-{at}")), mode, scale).await?);
@@ -55,11 +54,10 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     }
     let election = Options::default().election;
     let mut table = Table::new(
-        format!("the leader is killed during writes from {CALLERS} callers, {} times", scale.kills),
+        format!("the leader is killed during writes from {CALLERS} callers, {} times", scale.rounds),
         &["until a new write is acknowledged", "median", "min", "max", "worst gap"],
     );
     let mut goals = Vec::new();
-    let mut figures = json!({});
     for (mode, trials) in MODES.iter().zip(&trials) {
         let seconds: Vec<f64> = trials.iter().map(|trial| trial.flows_again.as_secs_f64()).collect();
         let Spread { median, min, max } = Spread::of(&seconds);
@@ -73,16 +71,13 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
             measured: format!("{timeouts:.2}"),
             met: timeouts <= mode.goal,
         });
-        figures[mode.label] =
-            json!({ "median_s": median, "min_s": min, "max_s": max, "worst_gap_s": worst_gap });
     }
     let failed: u64 = trials.iter().flatten().map(|trial| trial.failed).sum();
-    figures["failed"] = json!(failed);
     table.note(format!(
         "{failed} writes failed. The election timeout is {}. The client retries its writes automatically.",
         duration(election)
     ));
-    Ok(Part { name: "failover", tables: vec![table], goals, figures })
+    Ok(Part { tables: vec![table], goals })
 }
 
 /// Times of the acknowledgements.

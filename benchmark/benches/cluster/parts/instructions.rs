@@ -10,7 +10,6 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use lovebird_benchmark::{Spread, Table, grouped};
-use serde_json::json;
 
 use crate::meter::Callgrind;
 use crate::parts::Part;
@@ -48,12 +47,10 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale, profiles: Option<&Path>) 
 
     let title = format!("instructions of three nodes together, {} rounds", scale.rounds);
     let mut table = Table::new(title, &["for", "instructions", "min to max"]);
-    let mut figures = json!({});
     for (label, Spread { median, min, max }) in counted {
         table.row([label.to_owned(), grouped(median), format!("{} to {}", grouped(min), grouped(max))]);
-        figures[label] = json!(median);
     }
-    Ok(Part { name: "instructions", tables: vec![table], goals: Vec::new(), figures })
+    Ok(Part { tables: vec![table], goals: Vec::new() })
 }
 
 /// The label of a load, and its instructions for each write.
@@ -101,7 +98,7 @@ impl Counter {
     async fn start(dir: &Path, profiles: &Path, flags: &[&str], scale: &Scale) -> Outcome<Counter> {
         let callgrind = Callgrind::new(profiles)?;
         let flags = [&SLOW_TIMERS[..], flags].concat();
-        let servers = Servers::start(dir, |program| callgrind.launch(program), &flags).await?;
+        let servers = Servers::start(dir, NAME, |program| callgrind.launch(program), &flags).await?;
         Ok(Counter { servers, callgrind, rounds: scale.rounds })
     }
 

@@ -4,19 +4,21 @@ use std::path::Path;
 
 use futures_util::future::try_join_all;
 use lovebird_benchmark::{Latencies, Spread, Table, duration, grouped};
-use serde_json::json;
 
 use super::goals::at_least;
 use crate::options::Options;
 use crate::parts::Part;
 use crate::scale::Scale;
 use crate::system::{Outcome, is_named};
-use crate::systems::on_disk::{DiskCluster, GO_PACKAGES, MEMORY, Program, VALUE_BYTES};
+use crate::systems::on_disk::{
+    Database, DiskCluster, GO_PACKAGES, MEMORY, Program, Redb, Sqlite, VALUE_BYTES,
+};
 
 /// With this number of callers, the first program's rate must be at least this many times that of the named system.
-pub(super) type RateGoal = (usize, &'static str, f64);
+type RateGoal = (usize, &'static str, f64);
 
 const GOALS: [RateGoal; 1] = [(1, "hashicorp", 2.5)];
+const INSERT_GOALS: [RateGoal; 2] = [(1, "hiqlite", 1.2), (64, "hiqlite", 10.0)];
 
 /// A turn lasts this many slices, so that it includes the stores' syncs, which come once a second.
 const SLICES: u32 = 3;
@@ -40,8 +42,16 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale, options: &Options) -> Out
     Ok(part)
 }
 
+/// Single inserts into SQLite and redb, beside hiqlite.
+pub(crate) async fn inserts(dir: &Path, scale: &Scale, options: &Options) -> Outcome<Part> {
+    let hiqlite = options.wants_library("hiqlite").then(Program::hiqlite).transpose()?;
+    let programs = [Sqlite::NAME, Redb::NAME].map(Program::Lovebird).into_iter().chain(hiqlite).collect();
+    let callers = INSERT_GOALS.map(|(callers, ..)| callers);
+    compare(dir, "on disk: single inserts", programs, &callers, &INSERT_GOALS, scale).await
+}
+
 /// Measures a cluster of each program in interleaved rounds. Checks that each node has applied exactly the acknowledged writes.
-pub(super) async fn compare(
+async fn compare(
     dir: &Path,
     what: &str,
     programs: Vec<Program>,
@@ -58,7 +68,7 @@ pub(super) async fn compare(
         format!("{what} of {VALUE_BYTES} bytes, callers inside the leader, {} rounds", scale.rounds),
         &["callers", "system", "calls/s", "min to max", "p50", "p99"],
     );
-    let (mut goals, mut figures) = (Vec::new(), Vec::new());
+    let mut goals = Vec::new();
     for &callers in callers {
         let measured = rounds(&mut clusters, callers, scale).await?;
         for (cluster, (Spread { median, min, max }, latencies)) in clusters.iter().zip(&measured) {
@@ -74,15 +84,6 @@ pub(super) async fn compare(
                 let figure = format!("{what}, {callers} at a time");
                 goals.push(at_least(&figure, &system, *ratio, measured[0].0.median, *median));
             }
-            figures.push(json!({
-                "system": system,
-                "callers": callers,
-                "rate": median,
-                "rate_min": min,
-                "rate_max": max,
-                "p50_s": p50.as_secs_f64(),
-                "p99_s": p99.as_secs_f64(),
-            }));
             let range = format!("{} to {}", grouped(*min), grouped(*max));
             table.row([
                 grouped(callers as f64),
@@ -98,7 +99,7 @@ pub(super) async fn compare(
         cluster.check_rows().await?;
         cluster.remove()?;
     }
-    Ok(Part { name: "libraries", tables: vec![table], goals, figures: figures.into() })
+    Ok(Part { tables: vec![table], goals })
 }
 
 /// The rate and the latencies of each cluster.

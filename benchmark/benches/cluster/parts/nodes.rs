@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use lovebird_benchmark::{Goal, Table, times};
-use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::groups::{check, write, write_all};
@@ -47,10 +46,10 @@ impl Size {
         eprintln!("starting {nodes} nodes");
         let groups = nodes * scale.groups_per_node;
         let mut cluster =
-            GroupCluster::start_with_nodes(&dir.join(nodes.to_string()), groups, nodes.into()).await?;
+            GroupCluster::start_with(&dir.join(nodes.to_string()), groups, nodes.into(), None).await?;
         let (client, last) = (cluster.connect(Target::Leader).await?, Value(0));
         write_all(&client, last).await?;
-        if scale.feeds.awaits_sleep {
+        if scale.awaits_sleep {
             cluster.fall_asleep().await?;
         }
         let processes = cluster.nodes();
@@ -113,10 +112,9 @@ fn results(sizes: &[Size], writes: u32, scale: &Scale) -> Part {
         "more nodes: {} groups for each node, with three replicas and {WRITES_PER_SECOND} writes/s each, {} rounds",
         scale.groups_per_node, scale.rounds
     );
-    let (mut table, mut figures) = (Table::new(title, &columns), json!({ "nodes": scale.nodes }));
+    let mut table = Table::new(title, &columns);
     let mut row = |what: String, of: &dyn Fn(&Size) -> Option<f64>| {
         if let Some(values) = sizes.iter().map(of).collect::<Option<Vec<f64>>>() {
-            figures[&what] = json!(values);
             table.row([what].into_iter().chain(values.into_iter().map(cell)));
         }
     };
@@ -135,14 +133,8 @@ fn results(sizes: &[Size], writes: u32, scale: &Scale) -> Part {
     }
     row("busiest node's share of the CPU time, %".to_owned(), &|size| size.share(Count::CpuUs));
     row("busiest node without load, % of a core".to_owned(), &|size| size.idle_percent);
-    for (size, name) in sizes.iter().zip(&names) {
-        for count in COUNTS {
-            let of_node = |at: usize| per_write(size, &|turn| Some(turn.each(count)?[at]));
-            figures[name][count.label()] = (0..size.nodes as usize).map(of_node).collect();
-        }
-    }
     table.note("Each figure per write is a total divided by the number of writes in the cluster. The totals include the nodes' background work.");
-    Part { name: "nodes", tables: vec![table], goals: goal(sizes).into_iter().collect(), figures }
+    Part { tables: vec![table], goals: goal(sizes).into_iter().collect() }
 }
 
 fn goal(sizes: &[Size]) -> Option<Goal> {

@@ -7,7 +7,6 @@ use std::slice;
 use std::time::Duration;
 
 use lovebird_benchmark::{Table, grouped};
-use serde_json::json;
 
 use crate::load::{ClosedLoop, Mix, Value, closed};
 use crate::meter::{Count, Meter, cell, median};
@@ -38,20 +37,18 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let one = Lovebird::start(&dir.join("one"), Settings::default()).await?;
     let (client, mut nodes) = (one.connect(Target::Leader).await?, one.nodes());
     nodes.rotate_left(one.await_leader().await?);
-    let lone = case("lone", &client, &nodes, 1, 1, dir, scale).await?;
-    let busy = case("busy", &client, &nodes, 1, scale.peak_callers, dir, scale).await?;
+    let lone = case(&client, &nodes, 1, 1, dir, scale).await?;
+    let busy = case(&client, &nodes, 1, scale.peak_callers, dir, scale).await?;
     drop((client, one));
 
     let many = GroupCluster::start(&dir.join("many"), scale.more_groups).await?;
     let client = many.connect(Target::Leader).await?;
-    let spread =
-        case("groups", &client, &many.nodes(), scale.more_groups, scale.peak_callers, dir, scale).await?;
-    Ok(Part::of_rows("round", vec![lone, busy, spread]))
+    let spread = case(&client, &many.nodes(), scale.more_groups, scale.peak_callers, dir, scale).await?;
+    Ok(Part::of_rows([lone, busy, spread]))
 }
 
 /// With one group, `nodes` begins with the leader.
 async fn case(
-    name: &'static str,
     client: &impl Client,
     nodes: &[&Process],
     groups: u32,
@@ -97,14 +94,12 @@ async fn case(
         grouped(rate),
         cell(commands)
     ));
-    let mut figures = json!({ "rounds_per_s": rate, "commands_per_round": commands });
     for count in COUNTS {
         let of_node =
             |at: usize| median(turns.iter().map(|(turn, rounds)| Some(turn.each(count)?[at] / rounds)));
         let Some(each) = (0..nodes.len()).map(of_node).collect::<Option<Vec<f64>>>() else { continue };
         let cells = each.iter().copied().chain([each.iter().sum()]).map(cell);
         table.row([count.label().to_owned()].into_iter().chain(cells));
-        figures[count.label()] = json!(each);
     }
-    Ok(Part { name, tables: vec![table], goals: Vec::new(), figures })
+    Ok(Part { tables: vec![table], goals: Vec::new() })
 }

@@ -1,95 +1,97 @@
-//! Writes while large snapshots are taken.
+//! What the snapshots of a large state in memory cost, beside its log.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use futures_util::future::try_join_all;
-use lovebird_benchmark::{Goal, Latencies, Spread, Table, duration, grouped, times};
-use serde_json::json;
+use lovebird_benchmark::{Latencies, Spread, Table, duration, grouped, mebibytes, times};
 
+use super::goals::at_most;
+use crate::files::largest_file;
 use crate::load::{ClosedLoop, Mix};
 use crate::parts::Part;
 use crate::scale::Scale;
 use crate::subject::{Clients, RunningSystem, Subject};
 use crate::system::Outcome;
-use crate::systems::{Lovebird, Settings};
+use crate::systems::{Lovebird, Settings, statuses, take_snapshots};
 
-/// Goal for the p99 latency during snapshots: at most this many times the p99 latency without snapshots.
+/// The bytes of snapshots, as a multiple of those of the log.
 const GOAL: f64 = 3.0;
 
-/// Measures writes with and without snapshots. All three nodes take their snapshots at the same time, on one disk.
+const CALLERS: usize = 64;
+
+/// Beside such values, the headers in the log hardly count.
+const VALUE_BYTES: usize = 4 << 10;
+
+/// The run fails if a node needs longer from one snapshot to the next.
+const CYCLE_MAX: Duration = Duration::from_secs(300);
+
+/// Writes until each node has taken a snapshot of its own accord in each round.
 pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
-    let settings =
-        Settings { ballast_mib: scale.ballast_mib, snapshots_by_hand: true, ..Settings::default() };
+    let settings = Settings {
+        ballast_mib: scale.ballast_mib,
+        snapshot_records: scale.snapshot_records,
+        ..Settings::default()
+    };
     let system = Lovebird::start(dir, settings).await?;
     let addresses = system.addresses().to_vec();
     let subject = RunningSystem::new(system, dir);
-    let time = scale.slice * 5;
-    let load =
-        ClosedLoop { callers: scale.snapshot_callers, mix: Mix::writes(100), warm_up: scale.warm_up, time };
-    let (mut with, mut without) = ((Latencies::new(), Vec::new()), (Latencies::new(), Vec::new()));
-    let mut took = Vec::new();
-    for round in 0..scale.rounds {
-        eprintln!("snapshots, round {}", round + 1);
-        let measured = subject.closed(Clients::Shared, load).await?;
-        without.0.add(&measured.latencies);
-        without.1.push(measured.rate);
-        let taking = tokio::spawn(take(addresses.clone(), load.warm_up + load.time));
-        let measured = subject.closed(Clients::Shared, load).await?;
-        with.0.add(&measured.latencies);
-        with.1.push(measured.rate);
-        took.append(&mut taking.await??);
-    }
-    let title = format!(
-        "writes: 100 bytes, {} callers share one client, while all three nodes take snapshots of {} MiB, one after the other",
-        grouped(load.callers as f64),
-        scale.ballast_mib
-    );
-    let mut table = Table::new(title, &["meanwhile", "calls/s", "p50", "p99", "p99.9", "max"]);
-    for (meanwhile, (latencies, rates)) in [("no snapshot", &without), ("snapshots", &with)] {
-        let latency = |percent| duration(latencies.percentile(percent));
-        table.row([
-            meanwhile.to_owned(),
-            grouped(Spread::of(rates).median),
-            latency(50.0),
-            latency(99.0),
-            latency(99.9),
-            duration(latencies.max()),
-        ]);
-    }
-    let each = Spread::of(&took.iter().map(Duration::as_secs_f64).collect::<Vec<_>>());
-    table.note(format!(
-        "{} rounds were measured, in which each node took one snapshot. A round took {} (median).",
-        took.len(),
-        duration(Duration::from_secs_f64(each.median))
-    ));
-    let p99 = |of: &(Latencies, Vec<f64>)| of.0.percentile(99.0);
-    let ratio = p99(&with).as_secs_f64() / p99(&without).as_secs_f64();
-    let goal = Goal {
-        figure: format!("p99 of writes during snapshots of {} MiB", scale.ballast_mib),
-        goal: format!("at most {} that without", times(GOAL)),
-        measured: format!("{} ({} to {})", times(ratio), duration(p99(&with)), duration(p99(&without))),
-        met: ratio <= GOAL,
+    let load = ClosedLoop {
+        callers: CALLERS,
+        mix: Mix::writes(VALUE_BYTES),
+        warm_up: Duration::ZERO,
+        time: scale.slice * 4,
     };
-    let figures = json!({
-        "p99_without_s": p99(&without).as_secs_f64(),
-        "p99_with_s": p99(&with).as_secs_f64(),
-        "rate_without": Spread::of(&without.1).median,
-        "rate_with": Spread::of(&with.1).median,
-        "snapshot_s": each.median,
-    });
-    Ok(Part { name: "snapshots", tables: vec![table], goals: vec![goal], figures })
-}
 
-/// Takes snapshots on all nodes at the same time, repeatedly for `time`. Returns the duration of each round.
-async fn take(addresses: Vec<String>, time: Duration) -> Outcome<Vec<Duration>> {
+    // The state has not come through the log, so a node learns its size only from a first snapshot.
+    subject.closed(Clients::Shared, ClosedLoop { time: Duration::ZERO, ..load }).await?;
+    take_snapshots(&addresses).await?;
+    let snapshot_bytes = largest_file(dir)?.bytes as f64;
+
+    // For each node, the last record of each of its snapshots.
+    let mut covered: Vec<Vec<u64>> =
+        statuses(&addresses).await?.iter().map(|status| vec![status.snapshot]).collect();
+    let mut latencies = Latencies::new();
+    let mut rates = Vec::new();
     let begun = Instant::now();
-    let mut took = Vec::new();
-    while begun.elapsed() < time {
-        let this = Instant::now();
-        let nodes: Vec<_> = addresses.iter().map(|address| lovebird::operate([address.clone()])).collect();
-        try_join_all(nodes.iter().map(lovebird::Operator::take_snapshot)).await?;
-        took.push(this.elapsed());
+    while covered.iter().any(|indexes| indexes.len() <= scale.long_rounds) {
+        if begun.elapsed() > CYCLE_MAX * scale.long_rounds as u32 {
+            return Err(format!("the nodes have taken snapshots only at {covered:?}").into());
+        }
+        let measured = subject.closed(Clients::Shared, load).await?;
+        latencies.add(&measured.latencies);
+        rates.push(measured.rate);
+        for (indexes, status) in covered.iter_mut().zip(statuses(&addresses).await?) {
+            indexes.push(status.snapshot);
+            indexes.dedup();
+        }
     }
-    Ok(took)
+
+    let cycles = covered.iter().flat_map(|indexes| indexes.windows(2));
+    let logs: Vec<f64> = cycles.map(|pair| (pair[1] - pair[0]) as f64 * VALUE_BYTES as f64).collect();
+    let log_bytes = Spread::of(&logs).median;
+    let state = format!("{} MiB in memory", grouped(scale.ballast_mib as f64));
+    let mut table = Table::new(
+        format!("snapshots: {CALLERS} callers write values of 4 KiB to a state of {state}"),
+        &["a snapshot", "log between two", "snapshots to log", "writes/s", "min to max", "p50", "p99", "max"],
+    );
+    let Spread { median, min, max } = Spread::of(&rates);
+    let cells = [
+        mebibytes(snapshot_bytes),
+        mebibytes(log_bytes),
+        times(snapshot_bytes / log_bytes),
+        grouped(median),
+        format!("{} to {}", grouped(min), grouped(max)),
+    ];
+    table.row(
+        cells.into_iter().chain([50.0, 99.0, 100.0].map(|percent| duration(latencies.percentile(percent)))),
+    );
+    table.note(format!("The three nodes took {} snapshots in {}.", logs.len(), duration(begun.elapsed())));
+    let goal = at_most(
+        &format!("bytes of snapshots, with {state}"),
+        "the log",
+        GOAL,
+        [snapshot_bytes, log_bytes],
+        mebibytes,
+    );
+    Ok(Part { tables: vec![table], goals: vec![goal] })
 }

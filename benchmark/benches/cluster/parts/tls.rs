@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::goals::at_least;
-use super::writes::{figures, rate, rows, table};
+use super::writes::{rate, rows, table};
 use crate::load::Mix;
 use crate::parts::Part;
 use crate::scale::Scale;
@@ -22,8 +22,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         Lovebird::start(&dir.join("with"), Settings { uses_tls: true, ..Settings::default() }).await?;
     let subjects: [&dyn Subject; 2] = [&RunningSystem::new(plain, dir), &RunningSystem::new(encrypted, dir)];
     let callers = CALLERS.min(scale.peak_callers);
-    let mut part =
-        Part { name: "tls", tables: Vec::new(), goals: Vec::new(), figures: serde_json::json!({}) };
+    let mut part = Part::default();
     for (clients, kind) in [(Clients::Shared, "one client"), (Clients::Each, "a connection each")] {
         let rows = rows(&subjects, clients, Mix::writes(100), &[callers], scale).await?;
         let title = format!("writes with TLS, {callers} callers, {kind}");
@@ -33,7 +32,6 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
             part.goals.push(at_least(&title, "the rate without TLS", GOAL, with, without));
         }
         part.tables.push(table(format!("{title}, {} rounds", scale.rounds), &rows));
-        part.figures[kind] = figures(&rows);
     }
     Ok(part)
 }

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use lovebird_benchmark::{Spread, Table};
 use lovebird_core::ports::runtime::trace::{self, Mark, Point};
-use serde_json::json;
 
 use crate::load::{ClosedLoop, Mix};
 use crate::parts::Part;
@@ -159,7 +158,7 @@ async fn column(dir: &Path, load: ClosedLoop) -> Outcome<Option<Vec<f64>>> {
 
 pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let many = scale.peak_callers.min(256);
-    let mut part = Part { name: "trace", tables: Vec::new(), goals: Vec::new(), figures: json!({}) };
+    let mut part = Part::default();
     for (name, hops, mix) in
         [("write", WRITE_HOPS, Mix::writes(100)), ("read", READ_HOPS, Mix::reads(Freshness::Linearizable))]
     {
@@ -186,7 +185,6 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
                 format!("{:.digits$}", columns[0][row]),
                 format!("{:.digits$}", columns[1][row]),
             ]);
-            part.figures[name][hop] = json!([columns[0][row], columns[1][row]]);
         }
         part.tables.push(table);
     }

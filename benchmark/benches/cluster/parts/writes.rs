@@ -1,13 +1,14 @@
 //! Writes in a closed loop: rate, latency and cost.
 
+use std::path::Path;
+
 use lovebird_benchmark::{Latencies, Spread, Table, duration, grouped};
-use serde_json::{Value, json};
 
 use super::goals::at_least;
 use crate::load::{ClosedLoop, Measurement, Mix};
 use crate::parts::Part;
 use crate::scale::Scale;
-use crate::subject::{Clients, Subject};
+use crate::subject::{Clients, Subject, named};
 use crate::system::{Outcome, is_named};
 
 /// Each goal names a number of callers, another system and a ratio. With this number of callers, our rate must be at least this ratio times
@@ -40,27 +41,6 @@ impl Row {
         is_named(&self.system, system)
     }
 
-    fn figures(&self) -> Value {
-        let Spread { median, min, max } = self.rate();
-        let [nodes, client] = self.cpu();
-        let latency = |percent| self.latencies.percentile(percent).as_secs_f64();
-        json!({
-            "system": self.system,
-            "callers": self.callers,
-            "rate": median,
-            "rate_min": min,
-            "rate_max": max,
-            "p50_s": latency(50.0),
-            "p99_s": latency(99.0),
-            "p99_9_s": latency(99.9),
-            "max_s": self.latencies.max().as_secs_f64(),
-            "nodes_cpu_us": nodes,
-            "client_cpu_us": client,
-            "context_switches": Spread::of(&self.switches).median,
-            "written_bytes": self.written(),
-        })
-    }
-
     fn cpu(&self) -> [f64; 2] {
         [0, 1].map(|of| Spread::of(&self.cpu.iter().map(|cpu| cpu[of]).collect::<Vec<_>>()).median)
     }
@@ -81,31 +61,41 @@ pub(crate) async fn rows(
 ) -> Outcome<Vec<Row>> {
     let mut rows = Vec::new();
     for &callers in callers {
-        let mut of_these: Vec<Row> = subjects
-            .iter()
-            .map(|subject| Row {
-                system: subject.facts().name,
-                callers,
-                rates: Vec::new(),
-                latencies: Latencies::new(),
-                cpu: Vec::new(),
-                written_bytes: Vec::new(),
-                switches: Vec::new(),
-            })
-            .collect();
-        for round in 0..scale.rounds {
-            let load = ClosedLoop { callers, mix, warm_up: scale.warm_up, time: scale.slice };
-            for (at, measured) in served_round(subjects, clients, load, round).await? {
-                let row = &mut of_these[at];
-                row.rates.push(measured.rate);
-                row.switches.push(measured.switches());
-                row.latencies.add(&measured.latencies);
-                let cpu = [measured.nodes, measured.client].map(|usage| usage.cpu.as_secs_f64() * 1e6);
-                row.cpu.push(cpu.map(|used| measured.per_call(used)));
-                row.written_bytes.extend(measured.written_bytes.map(|bytes| measured.per_call(bytes as f64)));
-            }
+        let loads: Vec<_> = subjects.iter().map(|subject| (*subject, callers)).collect();
+        rows.extend(interleaved(&loads, clients, mix, scale).await?);
+    }
+    Ok(rows)
+}
+
+/// Measures each system with its own number of callers, round by round.
+pub(crate) async fn interleaved(
+    loads: &[(&dyn Subject, usize)],
+    clients: Clients,
+    mix: Mix,
+    scale: &Scale,
+) -> Outcome<Vec<Row>> {
+    let mut rows: Vec<Row> = loads
+        .iter()
+        .map(|&(subject, callers)| Row {
+            system: subject.facts().name,
+            callers,
+            rates: Vec::new(),
+            latencies: Latencies::new(),
+            cpu: Vec::new(),
+            written_bytes: Vec::new(),
+            switches: Vec::new(),
+        })
+        .collect();
+    for round in 0..scale.rounds {
+        for (at, measured) in served_round(loads, clients, mix, round, scale).await? {
+            let row = &mut rows[at];
+            row.rates.push(measured.rate);
+            row.switches.push(measured.switches());
+            row.latencies.add(&measured.latencies);
+            let cpu = [measured.nodes, measured.client].map(|usage| usage.cpu.as_secs_f64() * 1e6);
+            row.cpu.push(cpu.map(|used| measured.per_call(used)));
+            row.written_bytes.extend(measured.written_bytes.map(|bytes| measured.per_call(bytes as f64)));
         }
-        rows.append(&mut of_these);
     }
     Ok(rows)
 }
@@ -115,22 +105,26 @@ pub(crate) async fn rows(
 /// If a system answers no call in its turn, the whole round is rejected and measured again, with longer turns. A rate of zero would flatter
 /// the other systems, and a repeat of only that turn would compare different moments of a noisy machine.
 async fn served_round(
-    subjects: &[&dyn Subject],
+    loads: &[(&dyn Subject, usize)],
     clients: Clients,
-    mut load: ClosedLoop,
+    mix: Mix,
     round: usize,
+    scale: &Scale,
 ) -> Outcome<Vec<(usize, Measurement)>> {
     let mut silent = String::new();
+    let mut time = scale.slice;
     'attempt: for _ in 0..REJECTIONS_MAX {
         let mut turns = Vec::new();
-        for at in (0..subjects.len()).map(|turn| (round + turn) % subjects.len()) {
-            let name = subjects[at].facts().name;
-            eprintln!("{} callers, round {}: {name}", load.callers, round + 1);
-            let measured = subjects[at].closed(clients, load).await?;
+        for at in (0..loads.len()).map(|turn| (round + turn) % loads.len()) {
+            let (subject, callers) = loads[at];
+            let name = subject.facts().name;
+            eprintln!("{callers} callers, round {}: {name}", round + 1);
+            let measured =
+                subject.closed(clients, ClosedLoop { callers, mix, warm_up: scale.warm_up, time }).await?;
             if measured.latencies.count() == 0 {
                 eprintln!("the round is rejected: {name} answered no call");
                 silent = name;
-                load.time += load.time / 2;
+                time += time / 2;
                 continue 'attempt;
             }
             turns.push((at, measured));
@@ -182,11 +176,6 @@ pub(crate) fn table(title: String, rows: &[Row]) -> Table {
     table
 }
 
-/// The rows as JSON.
-pub(crate) fn figures(rows: &[Row]) -> Value {
-    Value::Array(rows.iter().map(Row::figures).collect())
-}
-
 /// The median rate of a system with this number of callers, if it was measured.
 pub(crate) fn rate(rows: &[Row], system: &str, callers: usize) -> Option<f64> {
     let row = rows.iter().find(|row| row.is_of(system) && row.callers == callers)?;
@@ -194,9 +183,8 @@ pub(crate) fn rate(rows: &[Row], system: &str, callers: usize) -> Option<f64> {
 }
 
 /// Measures writes of 100 bytes by callers that share a client.
-pub(crate) async fn measure(subjects: &[Box<dyn Subject>], scale: &Scale) -> Outcome<(Part, Vec<Row>)> {
-    let subjects: Vec<&dyn Subject> = subjects.iter().map(AsRef::as_ref).collect();
-    let rows = rows(&subjects, Clients::Shared, Mix::writes(100), &scale.callers, scale).await?;
+pub(crate) async fn measure(subjects: &[&dyn Subject], plot: Option<&Path>, scale: &Scale) -> Outcome<Part> {
+    let rows = rows(subjects, Clients::Shared, Mix::writes(100), &scale.callers, scale).await?;
     let mut goals = Vec::new();
     for (callers, other, ratio) in GOALS {
         if let (Some(ours), Some(theirs)) = (rate(&rows, "lovebird", callers), rate(&rows, other, callers)) {
@@ -205,6 +193,22 @@ pub(crate) async fn measure(subjects: &[Box<dyn Subject>], scale: &Scale) -> Out
         }
     }
     let title = format!("writes: 100 bytes, callers share one client, {} rounds", scale.rounds);
-    let part = Part { name: "writes", tables: vec![table(title, &rows)], goals, figures: figures(&rows) };
-    Ok((part, rows))
+    if let Some(file) = plot {
+        crate::plot::draw(file, &rows)?;
+    }
+    Ok(Part { tables: vec![table(title, &rows)], goals })
+}
+
+/// Measures writes of larger values. By default, the messages of ZooKeeper and NATS end at about 1 MiB, so they take no part.
+pub(crate) async fn large_values(subjects: &[&dyn Subject], scale: &Scale) -> Outcome<Part> {
+    let subjects = named(subjects, &["lovebird", "probe", "etcd"]);
+    let mut part = Part::default();
+    for (size, bytes, callers) in [("4 KiB", 4 << 10, 64), ("1 MiB", 1 << 20, 4)] {
+        let rows = rows(&subjects, Clients::Shared, Mix::writes(bytes), &[callers], scale).await?;
+        part.tables.push(table(
+            format!("large values: {size}, callers share one client, {} rounds", scale.rounds),
+            &rows,
+        ));
+    }
+    Ok(part)
 }

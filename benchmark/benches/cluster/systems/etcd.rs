@@ -109,10 +109,8 @@ impl Client for Handle {
         Ok(())
     }
 
-    /// A node applies a write before it acknowledges the write. So the node's own state contains every write that the node has
-    /// acknowledged.
-    async fn read(&self, key: u32, fresh: Freshness) -> Outcome<Option<Bytes>> {
-        let request = RangeRequest { key: bytes(key), serializable: fresh == Freshness::OwnWrites };
+    async fn read(&self, key: u32, _: Freshness) -> Outcome<Option<Bytes>> {
+        let request = RangeRequest { key: bytes(key), serializable: false };
         let found = bounded(self.0.range(request)).await?;
         Ok(found.pairs.into_iter().next().map(|pair| pair.value))
     }

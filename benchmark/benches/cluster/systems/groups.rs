@@ -9,10 +9,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use lovebird::{
     GroupClient, GroupId, GroupsReport, NodeBuilder, NodeId, Operator, Read, ReplicaActivity, ReplicaStatus,
-    Role, Service,
+    Role,
 };
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 
-use super::feeds;
+use super::relay::relay;
 use crate::meter::count_until_input_ends;
 use crate::process::{Process, free_ports};
 use crate::service::{Put, Values};
@@ -46,11 +48,8 @@ pub(crate) struct GroupNodeOptions {
     /// Number of groups of the name `values`.
     #[arg(long)]
     groups: u32,
-    /// The names of the feeds.
-    #[arg(long = "feed")]
-    feeds: Vec<String>,
     #[arg(long)]
-    zone: Option<String>,
+    listen: String,
 }
 
 /// Three nodes or more. Each group is on three of them.
@@ -58,10 +57,10 @@ pub(crate) struct GroupNodeOptions {
 pub(crate) struct GroupCluster {
     dir: PathBuf,
     groups: u32,
-    feeds: Vec<String>,
-    /// The nodes of each zone.
-    zones: &'static [[NodeId; 2]],
     addresses: Vec<String>,
+    /// Where the nodes listen. This differs from their addresses if relays stand in between.
+    listening: Vec<String>,
+    _relays: JoinSet<()>,
     /// The running nodes.
     nodes: BTreeMap<NodeId, Process>,
 }
@@ -69,45 +68,32 @@ pub(crate) struct GroupCluster {
 impl GroupCluster {
     /// Starts three nodes below `dir`, and waits until each group has its planned leader.
     pub(crate) async fn start(dir: &Path, groups: u32) -> Outcome<Self> {
-        Self::start_with_feeds(dir, groups, &[]).await
+        Self::start_with(dir, groups, FOUNDERS, None).await
     }
 
-    /// Like [`GroupCluster::start`], with this number of nodes.
-    pub(crate) async fn start_with_nodes(dir: &Path, groups: u32, nodes: NodeId) -> Outcome<Self> {
-        Self::start_with(dir, nodes, groups, &[], &[]).await
-    }
-
-    /// Like [`GroupCluster::start`], with the nodes of these zones.
-    pub(crate) async fn start_in_zones(
+    /// Like [`GroupCluster::start`], with this number of nodes. `round_trip` delays all connections to them.
+    pub(crate) async fn start_with(
         dir: &Path,
         groups: u32,
-        zones: &'static [[NodeId; 2]],
-    ) -> Outcome<Self> {
-        Self::start_with(dir, 2 * zones.len() as NodeId, groups, &[], zones).await
-    }
-
-    /// Like [`GroupCluster::start`], with the [`feeds`] of these names on each node.
-    pub(crate) async fn start_with_feeds(dir: &Path, groups: u32, feeds: &[&str]) -> Outcome<Self> {
-        Self::start_with(dir, FOUNDERS, groups, feeds, &[]).await
-    }
-
-    async fn start_with(
-        dir: &Path,
         founders: NodeId,
-        groups: u32,
-        feeds: &[&str],
-        zones: &'static [[NodeId; 2]],
+        round_trip: Option<Duration>,
     ) -> Outcome<Self> {
         fs::create_dir_all(dir)?;
-        let feeds = feeds.iter().map(ToString::to_string).collect();
-        let addresses =
-            (0..founders).map(|_| free_ports().map(|[port]| address(port))).collect::<Outcome<_>>()?;
+        let addresses: Vec<String> = (0..founders).map(|_| free_address()).collect::<Outcome<_>>()?;
+        let mut listening = addresses.clone();
+        let mut relays = JoinSet::new();
+        if let Some(round_trip) = round_trip {
+            for (address, behind) in addresses.iter().zip(&mut listening) {
+                *behind = free_address()?;
+                relays.spawn(relay(TcpListener::bind(address).await?, behind.clone(), round_trip));
+            }
+        }
         let mut cluster = GroupCluster {
             dir: dir.to_owned(),
             groups,
-            feeds,
-            zones,
             addresses,
+            listening,
+            _relays: relays,
             nodes: BTreeMap::new(),
         };
         (1..=founders).try_for_each(|id| cluster.start_node(id))?;
@@ -121,9 +107,7 @@ impl GroupCluster {
         command.args(["group-node", "--id", &id.to_string(), "--groups", &self.groups.to_string()]);
         command.arg("--data").arg(self.dir.join(id.to_string()));
         command.args(self.addresses.iter().flat_map(|address| ["--address", address]));
-        command.args(self.feeds.iter().flat_map(|feed| ["--feed", feed]));
-        command
-            .args(self.zones.iter().position(|zone| zone.contains(&id)).map(|zone| format!("--zone={zone}")));
+        command.args(["--listen", &self.listening[id as usize - 1]]);
         self.nodes.insert(id, Process::start(&format!("node {id}"), command, &self.log(id))?);
         Ok(())
     }
@@ -141,11 +125,6 @@ impl GroupCluster {
     pub(crate) fn operator(&self) -> Operator {
         let running = self.nodes.keys().map(|id| &self.addresses[*id as usize - 1]);
         lovebird::operate(running).with_timeout(WAIT_MAX)
-    }
-
-    /// A new client of the groups of `name`.
-    pub(crate) async fn client<S: Service>(&self, name: &str) -> Outcome<GroupClient<S>> {
-        connect(&self.addresses, name).await
     }
 
     /// The running nodes.
@@ -197,12 +176,8 @@ impl GroupCluster {
     }
 }
 
-async fn connect<S: Service>(addresses: &[String], name: &str) -> Outcome<GroupClient<S>> {
-    Ok(lovebird::connect_groups(CLUSTER, addresses, name).await?.with_timeout(WAIT_MAX))
-}
-
-fn address(port: u16) -> String {
-    format!("127.0.0.1:{port}")
+fn free_address() -> Outcome<String> {
+    free_ports().map(|[port]| format!("127.0.0.1:{port}"))
 }
 
 /// A node's replicas, without that of the directory.
@@ -234,7 +209,8 @@ impl System for GroupCluster {
     type Client = GroupHandle;
 
     fn facts(&self) -> Facts {
-        Facts { name: format!("lovebird-{}-groups", self.groups), acknowledges: "synced by two of three" }
+        let name = format!("lovebird-{}-group{}", self.groups, if self.groups == 1 { "" } else { "s" });
+        Facts { name, acknowledges: "synced by two of three" }
     }
 
     fn processes(&self) -> Vec<u32> {
@@ -243,19 +219,15 @@ impl System for GroupCluster {
 
     /// Ignores the target, because each group has its own leader.
     async fn connect(&self, _: Target) -> Outcome<GroupHandle> {
-        GroupHandle::connect(&self.addresses, VALUES).await
+        Ok(GroupHandle(
+            lovebird::connect_groups(CLUSTER, &self.addresses, VALUES).await?.with_timeout(WAIT_MAX),
+        ))
     }
 }
 
 /// The client of all groups of one name.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupHandle(pub(crate) GroupClient<Values>);
-
-impl GroupHandle {
-    pub(crate) async fn connect(addresses: &[String], name: &str) -> Outcome<Self> {
-        connect(addresses, name).await.map(GroupHandle)
-    }
-}
 
 impl Client for GroupHandle {
     async fn write(&self, key: u32, value: Bytes) -> Outcome<()> {
@@ -276,13 +248,8 @@ pub(crate) async fn run(options: GroupNodeOptions) -> Outcome<()> {
         .replicas(3)
         .cluster(CLUSTER)
         .id(options.id)
-        .listen(options.addresses[usize::try_from(options.id - 1)?].clone())
-        .data_dir(options.data.clone());
-    let dir = options.data.parent().ok_or("the data directory has no parent")?;
-    builder = options.feeds.iter().fold(builder, |builder, name| feeds::add(builder, name, dir, options.id));
-    if let Some(zone) = &options.zone {
-        builder = builder.zone(zone);
-    }
+        .listen(options.listen)
+        .data_dir(options.data);
     builder =
         (1..).zip(&options.addresses).fold(builder, |builder, (id, address)| builder.member(id, address));
     let node = builder.start().await?;

@@ -1,13 +1,13 @@
 //! Lovebird: three nodes in their own processes, and Lovebird's own client.
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use bytes::Bytes;
-use lovebird::{Caller, CallerRole, NodeBuilder, Operator, Read, Role, Tls};
+use futures_util::future::try_join_all;
+use lovebird::{Caller, CallerRole, NodeBuilder, Operator, Read, Role, Status, Tls};
 use lovebird_tool::certificates::Authority;
 use lovebird_transport::{GrpcTransport, Security};
 use tokio::io::AsyncReadExt;
@@ -26,12 +26,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(crate) struct Lovebird {
     nodes: Vec<Process>,
-    /// The arguments of each node, and the file for its output.
-    launches: Vec<(Vec<OsString>, PathBuf)>,
     addresses: Vec<String>,
     /// The security of the clients.
     security: Security,
-    describes: bool,
     /// The name in the tables.
     pub(crate) name: &'static str,
 }
@@ -48,21 +45,9 @@ pub(crate) struct NodeOptions {
     /// Extra data in the state, in MiB.
     #[arg(long, default_value_t = 0)]
     ballast_mib: usize,
-    /// Takes snapshots only on request.
+    /// Takes a snapshot after this many records.
     #[arg(long)]
-    snapshots_by_hand: bool,
-    /// Switches the audit off.
-    #[arg(long)]
-    without_audit: bool,
-    /// Scrubs the files in the background.
-    #[arg(long)]
-    scrub: bool,
-    /// Skips commands that fail.
-    #[arg(long)]
-    skip: bool,
-    /// Uses the self-describing encoding.
-    #[arg(long)]
-    describe: bool,
+    snapshot_records: Option<u64>,
     /// Applies small batches on the async runtime.
     #[arg(long)]
     apply_in_place: bool,
@@ -82,18 +67,10 @@ pub(crate) struct NodeOptions {
 pub(crate) struct Settings {
     /// Extra data in the state, in MiB.
     pub(crate) ballast_mib: usize,
-    /// Whether nodes take snapshots only on request.
-    pub(crate) snapshots_by_hand: bool,
+    /// The records between two snapshots, whatever their size.
+    pub(crate) snapshot_records: Option<u64>,
     /// Whether all connections use TLS.
     pub(crate) uses_tls: bool,
-    /// Whether the audit is off.
-    pub(crate) without_audit: bool,
-    /// Whether nodes call `NodeBuilder::repair_automatically`.
-    pub(crate) scrubs: bool,
-    /// Whether nodes run with `FailedRecords::skip`.
-    pub(crate) skips: bool,
-    /// Whether the service is self-describing.
-    pub(crate) describes: bool,
     /// Whether nodes call `NodeBuilder::apply_in_place`.
     pub(crate) applies_in_place: bool,
     /// Whether nodes call `NodeBuilder::fast_failover`.
@@ -110,24 +87,13 @@ impl Lovebird {
         let security =
             if settings.uses_tls { Security::Tls(create_certificates(dir)?) } else { Security::Plaintext };
         let mut nodes = Vec::new();
-        let mut launches = Vec::new();
         for id in 1..=addresses.len() {
             let mut command = Command::new(std::env::current_exe()?);
             command.arg("node").arg("--id").arg(id.to_string());
             command.arg("--data").arg(dir.join(format!("lovebird-{id}")));
             command.arg("--ballast-mib").arg(settings.ballast_mib.to_string());
-            if settings.snapshots_by_hand {
-                command.arg("--snapshots-by-hand");
-            }
-            if settings.without_audit {
-                command.arg("--without-audit");
-            }
-            command.args(settings.describes.then_some("--describe"));
-            command.args(settings.skips.then_some("--skip"));
+            command.args(settings.snapshot_records.map(|records| format!("--snapshot-records={records}")));
             command.args(settings.has_fast_failover.then_some("--fast-failover"));
-            if settings.scrubs {
-                command.arg("--scrub");
-            }
             if settings.applies_in_place {
                 command.arg("--apply-in-place");
             }
@@ -141,12 +107,10 @@ impl Lovebird {
                 command.arg("--member").arg(address);
             }
             let log = dir.join(format!("lovebird-{id}.log"));
-            launches.push((command.get_args().map(OsString::from).collect(), log.clone()));
             nodes.push(Process::start(&format!("node {id}"), command, &log)?);
         }
         let name = if settings.uses_tls { "lovebird-tls" } else { "lovebird" };
-        let mut started =
-            Lovebird { nodes, launches, addresses, security, describes: settings.describes, name };
+        let mut started = Lovebird { nodes, addresses, security, name };
         let begun = Instant::now();
         while started.leader().await.is_none() {
             for node in &mut started.nodes {
@@ -186,10 +150,7 @@ impl Lovebird {
 
     /// Creates a client with its own connection to the leader.
     pub(crate) async fn client(&self) -> Outcome<lovebird::Client<Values>> {
-        match self.connect(Target::Leader).await? {
-            Handle::Bincode(client) => Ok(client),
-            Handle::Described(_) => Err("this part needs bincode".into()),
-        }
+        self.connect(Target::Leader).await
     }
 
     fn transport(&self) -> GrpcTransport {
@@ -211,15 +172,6 @@ impl Lovebird {
     /// Kills the node at this position.
     pub(crate) fn kill(&mut self, place: usize) -> Outcome<()> {
         self.nodes[place].kill()
-    }
-
-    /// Starts the node at this position again, on its data.
-    pub(crate) fn start_again(&mut self, place: usize) -> Outcome<()> {
-        let (arguments, log) = &self.launches[place];
-        let mut command = Command::new(std::env::current_exe()?);
-        command.args(arguments);
-        self.nodes[place] = Process::start(&format!("node {}", place + 1), command, log)?;
-        Ok(())
     }
 }
 
@@ -243,7 +195,7 @@ fn read_certificate(dir: &Path, owner: &str) -> Outcome<Tls> {
 }
 
 impl System for Lovebird {
-    type Client = Handle;
+    type Client = lovebird::Client<Values>;
 
     fn facts(&self) -> Facts {
         Facts { name: self.name.to_owned(), acknowledges: "synced by two of three" }
@@ -253,57 +205,55 @@ impl System for Lovebird {
         self.nodes.iter().map(Process::id).collect()
     }
 
-    async fn connect(&self, place: Target) -> Outcome<Handle> {
+    async fn connect(&self, place: Target) -> Outcome<Self::Client> {
         let first = place.among(self.addresses.len(), self.await_leader()).await?;
         // The client also gets the addresses of the other nodes, in case the first node dies.
         let mut addresses = self.addresses.clone();
         addresses.rotate_left(first);
-        Ok(match self.describes {
-            false => Handle::Bincode(
-                lovebird::Client::over(&self.transport(), addresses).with_timeout(WAIT_MAX).monotonic(),
-            ),
-            true => Handle::Described(
-                lovebird::Client::over(&self.transport(), addresses).with_timeout(WAIT_MAX).monotonic(),
-            ),
-        })
+        Ok(lovebird::Client::over(&self.transport(), addresses).with_timeout(WAIT_MAX).monotonic())
     }
 }
 
-/// Lovebird's client.
-#[derive(Clone, Debug)]
-pub(crate) enum Handle {
-    Bincode(lovebird::Client<Values>),
-    Described(lovebird::Client<Values<true>>),
-}
-
-impl Client for Handle {
+impl Client for lovebird::Client<Values> {
     async fn write(&self, key: u32, value: Bytes) -> Outcome<()> {
-        match self {
-            Handle::Bincode(client) => client.propose(Put { key, value }).await?,
-            Handle::Described(client) => client.propose(Put { key, value }).await?,
-        };
+        self.propose(Put { key, value }).await?;
         Ok(())
     }
 
     async fn read(&self, key: u32, fresh: Freshness) -> Outcome<Option<Bytes>> {
-        let read = |seen| match fresh {
+        let read = match fresh {
             Freshness::Linearizable => Read::Linearizable,
             Freshness::Lease => Read::Lease,
-            Freshness::OwnWrites => Read::AtLeast(seen),
         };
-        Ok(match self {
-            Handle::Bincode(client) => client.query(key, read(client.seen())).await?.answer,
-            Handle::Described(client) => client.query(key, read(client.seen())).await?.answer,
-        })
+        Ok(self.query(key, read).await?.answer)
     }
+}
+
+/// The status of each of these nodes.
+pub(crate) async fn statuses(addresses: &[String]) -> Outcome<Vec<Status>> {
+    let operator = lovebird::operate(addresses).with_timeout(WAIT_MAX);
+    let begun = Instant::now();
+    loop {
+        // A node that is busy with a large state may miss a request.
+        match operator.statuses().await.into_iter().map(|(_, status)| status).collect() {
+            Ok(statuses) => return Ok(statuses),
+            Err(error) if begun.elapsed() > WAIT_MAX => {
+                return Err(format!("a node has no status: {error}").into());
+            }
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
+/// Lets each of these nodes take a snapshot, all at the same time.
+pub(crate) async fn take_snapshots(addresses: &[String]) -> Outcome<()> {
+    let nodes: Vec<_> = addresses.iter().map(|address| lovebird::operate([address])).collect();
+    try_join_all(nodes.iter().map(Operator::take_snapshot)).await?;
+    Ok(())
 }
 
 /// Runs in a node's process until its standard input ends.
 pub(crate) async fn run(options: NodeOptions) -> Outcome<()> {
-    if options.describe { run_with::<true>(options).await } else { run_with::<false>(options).await }
-}
-
-async fn run_with<const DESCRIBES: bool>(options: NodeOptions) -> Outcome<()> {
     let ballast = (0..options.ballast_mib).map(|piece| {
         let mut bytes = vec![0; 1 << 20];
         lovebird_benchmark::Rng::new(piece as u64).fill(&mut bytes);
@@ -311,7 +261,7 @@ async fn run_with<const DESCRIBES: bool>(options: NodeOptions) -> Outcome<()> {
     });
     let ballast: Vec<Bytes> = ballast.collect();
     let own = usize::try_from(options.id - 1)?;
-    let mut builder = NodeBuilder::new(move || Values::<DESCRIBES>::new(ballast.clone()))
+    let mut builder = NodeBuilder::new(move || Values::new(ballast.clone()))
         .cluster("benchmark")
         .id(options.id)
         .listen(options.members[own].clone())
@@ -319,17 +269,8 @@ async fn run_with<const DESCRIBES: bool>(options: NodeOptions) -> Outcome<()> {
     for (place, address) in options.members.iter().enumerate() {
         builder = builder.member(place as u64 + 1, address.clone());
     }
-    if options.snapshots_by_hand {
-        builder = builder.snapshot_every(u64::MAX, u64::MAX);
-    }
-    if options.without_audit {
-        builder = builder.audit(lovebird::Audit::Off);
-    }
-    if options.skip {
-        builder = builder.failed_records(lovebird::FailedRecords::skip());
-    }
-    if options.scrub {
-        builder = builder.repair_automatically();
+    if let Some(records) = options.snapshot_records {
+        builder = builder.snapshot_every(records, u64::MAX);
     }
     if options.fast_failover {
         builder = builder.fast_failover();

@@ -2,7 +2,8 @@
 
 mod lovebird;
 mod groups;
-pub(crate) mod feeds;
+mod relay;
+pub(crate) mod ledger;
 pub(crate) mod on_disk;
 pub(crate) mod rows;
 pub(crate) mod server;
@@ -25,6 +26,8 @@ mod zookeeper;
 pub(crate) use groups::{
     GroupCluster, GroupHandle, GroupNodeOptions, VALUES, led, replicas, run as run_group_node,
 };
-pub(crate) use lovebird::{Lovebird, NodeOptions, Settings, run as run_node, until_input_ends};
+pub(crate) use lovebird::{
+    Lovebird, NodeOptions, Settings, run as run_node, statuses, take_snapshots, until_input_ends,
+};
 #[cfg(feature = "peers")]
 pub(crate) use peer::PeerKind;

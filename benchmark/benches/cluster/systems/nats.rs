@@ -1,17 +1,13 @@
 //! NATS: three servers that replicate a JetStream stream with raft.
 
-use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use async_nats::ConnectOptions;
 use async_nats::jetstream::context::{Context, ContextBuilder};
-use async_nats::jetstream::stream::{
-    Config, DirectGetErrorKind, LastRawMessageErrorKind, StorageType, Stream,
-};
+use async_nats::jetstream::stream::{Config, LastRawMessageErrorKind, StorageType, Stream};
 use bytes::Bytes;
-use lovebird_benchmark::lock;
 
 use super::nodes::{CALL_MAX, Nodes, Start, bounded, command, find, until_it_serves};
 use crate::process::free_ports;
@@ -98,7 +94,6 @@ impl Start for Nats {
             storage: StorageType::File,
             num_replicas: self.addresses.len(),
             max_messages_per_subject: 1,
-            allow_direct: true,
             ..Config::default()
         };
         context.get_or_create_stream(stream).await?;
@@ -124,7 +119,7 @@ impl System for Nats {
         let place = place.among(self.addresses.len(), self.leader()).await?;
         let context = self.context(place).await?;
         let stream = context.get_stream_no_info(STREAM).await?;
-        Ok(Handle(Arc::new(Connection { context, stream, acknowledged: Mutex::default() })))
+        Ok(Handle(Arc::new(Connection { context, stream })))
     }
 }
 
@@ -135,40 +130,19 @@ pub(crate) struct Handle(Arc<Connection>);
 struct Connection {
     context: Context,
     stream: Stream<()>,
-    /// For each key, the last write that was acknowledged to this client. The number is the write's position in the stream.
-    acknowledged: Mutex<HashMap<u32, u64>>,
 }
 
 impl Client for Handle {
     /// No timeout is needed here, because the context already has a timeout for acknowledgements.
     async fn write(&self, key: u32, value: Bytes) -> Outcome<()> {
-        let acknowledged = self.0.context.publish(subject(key), value).await?.await?;
-        let mut all = lock(&self.0.acknowledged);
-        // Acknowledgements may arrive in a different order than the writes.
-        let last = all.entry(key).or_default();
-        *last = acknowledged.sequence.max(*last);
+        self.0.context.publish(subject(key), value).await?.await?;
         Ok(())
     }
 
     /// The leader answers from its applied state and does not check that it still leads. So such a read is linearizable only while there is
     /// no other leader.
-    ///
-    /// With `Freshness::OwnWrites`, any server may answer, usually the connected server. If the answering server does not have the client's
-    /// last write yet, it returns an older message. The client notices this from the message's lower position in the stream, and asks the
-    /// leader.
-    async fn read(&self, key: u32, fresh: Freshness) -> Outcome<Option<Bytes>> {
+    async fn read(&self, key: u32, _: Freshness) -> Outcome<Option<Bytes>> {
         let subject = subject(key);
-        if fresh == Freshness::OwnWrites {
-            let known = lock(&self.0.acknowledged).get(&key).copied();
-            match self.0.stream.direct_get_last_for_subject(&subject).await {
-                Ok(found) if Some(found.sequence) >= known => return Ok(Some(found.payload)),
-                Err(error) if error.kind() == DirectGetErrorKind::NotFound && known.is_none() => {
-                    return Ok(None);
-                }
-                Err(error) if error.kind() != DirectGetErrorKind::NotFound => return Err(error.into()),
-                _ => {}
-            }
-        }
         match self.0.stream.get_last_raw_message_by_subject(&subject).await {
             Ok(found) => Ok(Some(found.payload)),
             Err(error) if error.kind() == LastRawMessageErrorKind::NoMessageFound => Ok(None),

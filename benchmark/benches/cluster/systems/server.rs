@@ -1,4 +1,4 @@
-//! Lovebird's built-in server, with JSON over HTTP. This program becomes such a server if [`VARIABLE`] is set.
+//! Lovebird's built-in server, with JSON over HTTP. This program becomes such a server if [`VARIABLE`] names a service.
 
 use std::path::Path;
 use std::process::{Command, ExitCode};
@@ -11,19 +11,24 @@ use bytes::Bytes;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use lovebird::serve::{Server, axum};
-use lovebird::{Context, Role, StateMachine};
+use lovebird::{Context, OnDisk, Role, StateMachine};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 
 use super::groups::WAIT_MAX;
+use super::ledger::Accounts;
 use crate::process::{Process, free_ports};
 use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
 
-const VARIABLE: &str = "BENCHMARK_IS_SERVER";
+const VARIABLE: &str = "BENCHMARK_SERVICE";
 
-/// The name of the cluster, and of its groups.
+/// The name of the service [`Texts`], of its cluster, and of its groups.
 pub(crate) const NAME: &str = "texts";
+
+/// The names of the two ledgers.
+pub(super) const SQL: &str = "sql";
+pub(super) const ACCOUNTS: &str = "accounts";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -68,7 +73,19 @@ impl StateMachine for Texts {
 
 /// Runs a server, if this process is meant to.
 pub(crate) fn run_if_asked() -> Option<ExitCode> {
-    env::var_os(VARIABLE).map(|_| Server::new(Texts::default).name(NAME).main())
+    Some(match env::var(VARIABLE).ok()?.as_str() {
+        // The same server as in `examples/sql-service/src/main.rs`.
+        SQL => Server::new(|| OnDisk::new(sql_service::Database))
+            .name(SQL)
+            .recommended()
+            .trusted_origins([])
+            .routes(sql_service::http::routes())
+            .query_path("/db/query")
+            .probe_path("/readyz")
+            .main(),
+        ACCOUNTS => Server::new(|| OnDisk::new(Accounts)).name(ACCOUNTS).recommended().main(),
+        _ => Server::new(Texts::default).name(NAME).main(),
+    })
 }
 
 /// Three servers.
@@ -82,6 +99,7 @@ impl Servers {
     /// Starts the nodes below `dir`, and waits until one leads. `launch` returns the command that runs a program.
     pub(crate) async fn start(
         dir: &Path,
+        service: &str,
         launch: impl Fn(&Path) -> Command,
         flags: &[&str],
     ) -> Outcome<Servers> {
@@ -91,7 +109,7 @@ impl Servers {
         let mut nodes = Vec::new();
         for (id, (grpc, http)) in (1..).zip(grpc_addresses.iter().zip(&http_addresses)) {
             let mut command = launch(&env::current_exe()?);
-            command.env(VARIABLE, "1").env("TOKIO_WORKER_THREADS", crate::worker_threads().to_string());
+            command.env(VARIABLE, service).env("TOKIO_WORKER_THREADS", crate::worker_threads().to_string());
             command.args([
                 "node",
                 "--until-stdin-ends",
@@ -111,6 +129,22 @@ impl Servers {
         let found = servers.await_leader().await;
         servers.nodes.iter_mut().try_for_each(Process::check)?;
         found.map(|_| servers)
+    }
+
+    /// Opens a connection.
+    pub(super) async fn http(&self, place: Target) -> Outcome<HttpClient> {
+        let place = place.among(self.nodes.len(), self.await_leader()).await?;
+        let socket = TcpStream::connect(&self.http_addresses[place]).await?;
+        socket.set_nodelay(true)?;
+        let (sender, connection) = http1::handshake(TokioIo::new(socket)).await?;
+        tokio::spawn(connection);
+        Ok(HttpClient(Arc::new(Mutex::new(sender))))
+    }
+
+    /// The processes of the leader and of one follower.
+    pub(super) async fn leader_and_follower(&self) -> Outcome<[u32; 2]> {
+        let leader = self.await_leader().await?;
+        Ok([leader, (leader + 1) % self.nodes.len()].map(|place| self.nodes[place].id()))
     }
 
     /// The position of the leader.
@@ -140,12 +174,7 @@ impl System for Servers {
     }
 
     async fn connect(&self, place: Target) -> Outcome<HttpClient> {
-        let place = place.among(self.nodes.len(), self.await_leader()).await?;
-        let socket = TcpStream::connect(&self.http_addresses[place]).await?;
-        socket.set_nodelay(true)?;
-        let (sender, connection) = http1::handshake(TokioIo::new(socket)).await?;
-        tokio::spawn(connection);
-        let client = HttpClient(Arc::new(Mutex::new(sender)));
+        let client = self.http(place).await?;
         // A server keeps only a limited number of connections that have sent nothing yet.
         client.read(0, Freshness::Linearizable).await?;
         Ok(client)
@@ -157,7 +186,7 @@ impl System for Servers {
 pub(crate) struct HttpClient(Arc<Mutex<SendRequest<String>>>);
 
 impl HttpClient {
-    async fn post(&self, path: &'static str, json: String) -> Outcome<Bytes> {
+    pub(super) async fn post(&self, path: &'static str, json: String) -> Outcome<Bytes> {
         let request = hyper::Request::post(path).header("host", "127.0.0.1").body(json)?;
         let mut sender = self.0.lock().await;
         sender.ready().await?;

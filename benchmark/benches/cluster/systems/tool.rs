@@ -92,14 +92,12 @@ impl Tool {
         self.read(|line| line["progress"]["pause_seconds"].as_f64()).await
     }
 
-    /// Skips the cuts that the tool has reported so far, and returns their number.
-    pub(crate) async fn skip_cuts(&mut self) -> Outcome<usize> {
-        let mut count = 0;
+    /// Skips the cuts that the tool has reported so far.
+    pub(crate) async fn skip_cuts(&mut self) -> Outcome<()> {
         while let Ok(cut) = timeout(BACKLOG_WAIT, self.next_cut()).await {
             cut?;
-            count += 1;
         }
-        Ok(count)
+        Ok(())
     }
 
     pub(crate) fn peak_bytes(&self) -> Outcome<u64> {

@@ -162,18 +162,13 @@ impl Client for Handle {
     /// A session never goes back to an older state. For a fresher read, the client first asks the server to catch up with the leader
     /// (`sync`). The server answers the read only after it has caught up. ZooKeeper has no fresher read. But this read is not linearizable,
     /// because the leader does not check that it still leads (ZOOKEEPER-1675).
-    async fn read(&self, key: u32, fresh: Freshness) -> Outcome<Option<Bytes>> {
+    async fn read(&self, key: u32, _: Freshness) -> Outcome<Option<Bytes>> {
         let path = path(key);
         let found = bounded(async {
             // Requests are sent in the order of these calls, not in the order of the `await`s.
-            let synced = match fresh {
-                Freshness::Linearizable | Freshness::Lease => Some(self.0.sync(&path)),
-                Freshness::OwnWrites => None,
-            };
+            let synced = self.0.sync(&path);
             let found = self.0.get_data(&path);
-            if let Some(synced) = synced {
-                synced.await?;
-            }
+            synced.await?;
             match found.await {
                 Err(Error::NoNode) => Ok(None),
                 found => found.map(|(bytes, _)| Some(Bytes::from(bytes))),

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use futures_util::future::try_join_all;
 use lovebird::Client;
 use lovebird_benchmark::{Goal, duration, grouped};
-use serde_json::json;
 
 use super::VALUE_BYTES;
 use crate::load::Value;
@@ -57,13 +56,7 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         ),
         met: window.max(longest_gap) <= GOAL,
     };
-    let figures = json!({
-        "lost_s": window.as_secs_f64(),
-        "lost": lost.len(),
-        "restored": restored,
-        "longest_gap_s": longest_gap.as_secs_f64(),
-    });
-    Ok(Part { name: "loss", tables: Vec::new(), goals: vec![goal], figures })
+    Ok(Part { tables: Vec::new(), goals: vec![goal] })
 }
 
 /// Watches some cuts first, and returns the longest time between two of them.

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use lovebird_benchmark::{Goal, Spread, duration, grouped};
-use serde_json::json;
 
 use crate::load::Value;
 use crate::parts::Part;
@@ -58,8 +57,7 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         ),
         met: longest <= GOAL,
     };
-    let figures = json!({ "pauses_s": pauses, "slowest_write_s": slowest.get().as_secs_f64() });
-    Ok(Part { name: "pause", tables: Vec::new(), goals: vec![goal], figures })
+    Ok(Part { tables: Vec::new(), goals: vec![goal] })
 }
 
 async fn keep_writing(client: &GroupHandle, number: u32, slowest: &Cell<Duration>) -> Outcome<()> {

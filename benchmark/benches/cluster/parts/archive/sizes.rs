@@ -5,7 +5,6 @@ use std::{fs, io};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lovebird_benchmark::{Goal, Rng, grouped, mebibytes, times};
-use serde_json::json;
 
 use super::VALUE_BYTES;
 use crate::parts::Part;
@@ -22,10 +21,8 @@ const MEMORY_NOISE: f64 = 1.2;
 
 const CALLERS: usize = 64;
 
-#[derive(serde::Serialize)]
 struct Sizes {
     state_mib: usize,
-    base_bytes: u64,
     growth_bytes: u64,
     peak_bytes: u64,
 }
@@ -57,12 +54,7 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         ),
         met: large.peak_bytes as f64 <= MEMORY_NOISE * small.peak_bytes as f64,
     };
-    Ok(Part {
-        name: "sizes",
-        tables: Vec::new(),
-        goals: vec![growth, memory],
-        figures: json!([small, large]),
-    })
+    Ok(Part { tables: Vec::new(), goals: vec![growth, memory] })
 }
 
 async fn beside_state(dir: &Path, state_mib: usize, scale: &Scale) -> Outcome<Sizes> {
@@ -88,7 +80,7 @@ async fn beside_state(dir: &Path, state_mib: usize, scale: &Scale) -> Outcome<Si
     {
         return Err("the archive is smaller than the random data in it".into());
     }
-    Ok(Sizes { state_mib, base_bytes, growth_bytes, peak_bytes: tool.peak_bytes()? })
+    Ok(Sizes { state_mib, growth_bytes, peak_bytes: tool.peak_bytes()? })
 }
 
 /// The size of all files below `path`, without the tool's hidden temporary files.

@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use lovebird_benchmark::{Goal, Spread};
-use serde_json::json;
 
 use super::VALUE_BYTES;
 use crate::load::{ClosedLoop, Mix};
@@ -18,12 +17,10 @@ use crate::systems::{GroupCluster, Lovebird, Settings};
 const GOAL: f64 = 0.9;
 
 /// The rate of each round.
-#[derive(Default, serde::Serialize)]
+#[derive(Default)]
 struct Rates {
     with: Vec<f64>,
     without: Vec<f64>,
-    /// The cuts during each round. They show whether the archive has kept up.
-    cuts: Vec<usize>,
 }
 
 impl Rates {
@@ -45,7 +42,7 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let more = compare(&RunningSystem::new(cluster, dir), &nodes, own, scale).await?;
 
     let goals = vec![one.goal("1 group"), more.goal(&format!("{} groups", scale.more_groups))];
-    Ok(Part { name: "writes", tables: Vec::new(), goals, figures: json!({ "one": one, "more": more }) })
+    Ok(Part { tables: Vec::new(), goals })
 }
 
 async fn compare(subject: &dyn Subject, nodes: &[String], dir: &Path, scale: &Scale) -> Outcome<Rates> {
@@ -62,7 +59,7 @@ async fn compare(subject: &dyn Subject, nodes: &[String], dir: &Path, scale: &Sc
         let mut tool =
             Tool::follow(&dir.join(format!("archive-{round}")), nodes, scale.archive.every).await?;
         rates.with.push(subject.closed(Clients::Shared, load).await?.rate);
-        rates.cuts.push(tool.skip_cuts().await?);
+        tool.skip_cuts().await?;
         // A tool that has stopped working would cost nothing.
         tool.next_cut().await?;
     }

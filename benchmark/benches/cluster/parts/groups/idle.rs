@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lovebird_benchmark::{Goal, Table, duration, grouped, mebibytes, times};
-use serde_json::json;
 
 use super::write_all;
 use crate::load::Value;
@@ -46,7 +45,6 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         format!("idle groups on three nodes, for {}", duration(scale.idle)),
         &["groups", "CPU of a node", "memory of a node", "TCP packets/s"],
     );
-    let mut figures = json!({ "created_s": created.as_secs_f64() });
     for (count, idle) in [(1, &one), (scale.many_groups, &many)] {
         let Idle { cpu_percent, resident_bytes, packets_per_second } = *idle;
         table.row([
@@ -55,11 +53,6 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
             mebibytes(resident_bytes),
             grouped(packets_per_second),
         ]);
-        figures[count.to_string()] = json!({
-            "cpu_percent": cpu_percent,
-            "resident_bytes": resident_bytes,
-            "packets_per_second": packets_per_second,
-        });
     }
     table.note(format!(
         "Each group received a write before it went idle. Packets are counted for the whole machine. The new cluster had leaders for all \
@@ -81,7 +74,7 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
             met: packets <= PACKETS_NOISE,
         },
     ];
-    Ok(Part { name: "idle", tables: vec![table], goals, figures })
+    Ok(Part { tables: vec![table], goals })
 }
 
 async fn watch(processes: &[u32], time: Duration) -> Outcome<Idle> {

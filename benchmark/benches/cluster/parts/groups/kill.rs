@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use futures_util::future::try_join_all;
 use lovebird::{GroupsReport, NodeId, Options};
 use lovebird_benchmark::{Goal, Spread, Table, duration, grouped};
-use serde_json::json;
 
 use super::{check, write, write_all};
 use crate::load::Value;
@@ -43,18 +42,15 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         ),
         &["what", "median", "min", "max"],
     );
-    let mut figures = json!({});
     let cell = |seconds| duration(Duration::from_secs_f64(seconds));
-    let mut row = |key: &str, what: &str, of: fn(&Trial) -> Duration| {
+    let mut row = |what: &str, of: fn(&Trial) -> Duration| {
         let spread = Spread::of(&trials.iter().map(|trial| of(trial).as_secs_f64()).collect::<Vec<_>>());
         table.row([what.to_owned(), cell(spread.median), cell(spread.min), cell(spread.max)]);
-        figures[key] = json!({ "median": spread.median, "min": spread.min, "max": spread.max });
         spread
     };
-    let writes =
-        row("writes_again_s", "from the kill until all its groups have accepted a write", |t| t.writes_again);
-    let serves = row("serves_s", "from the restart until all its replicas have caught up", |t| t.serves);
-    row("leads_again_s", "from the restart until it leads its groups again", |t| t.leads_again);
+    let writes = row("from the kill until all its groups have accepted a write", |t| t.writes_again);
+    let serves = row("from the restart until all its replicas have caught up", |t| t.serves);
+    row("from the restart until it leads its groups again", |t| t.leads_again);
     let goal = |figure: String, limit: Duration, spread: Spread| Goal {
         figure,
         goal: format!("within {}", duration(limit)),
@@ -66,7 +62,7 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         goal(format!("node killed, until all of {groups} groups take writes"), failover_max, writes),
         goal(format!("node with {groups} groups restarted, until it serves"), RESTART_MAX, serves),
     ];
-    Ok(Part { name: "kill", tables: vec![table], goals, figures })
+    Ok(Part { tables: vec![table], goals })
 }
 
 async fn trial(cluster: &mut GroupCluster, client: &GroupHandle, victim: NodeId) -> Outcome<Trial> {

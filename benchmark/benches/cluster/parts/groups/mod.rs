@@ -1,14 +1,12 @@
-//! Many groups on one cluster. Each row starts its own clusters, so `--only groups --rows idle,kill` measures some rows alone.
+//! Many groups on one cluster.
 
 mod idle;
 mod kill;
-mod writes;
+pub(crate) mod writes;
 
 use std::path::Path;
 
-use clap::ValueEnum;
 use futures_util::future::try_join_all;
-use futures_util::{StreamExt, TryStreamExt, stream};
 use lovebird::Read;
 
 use crate::load::Value;
@@ -21,32 +19,10 @@ use crate::systems::GroupHandle;
 /// Size of a value.
 const VALUE_BYTES: usize = 100;
 
-/// A measurement of the part `groups`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum GroupsRow {
-    /// CPU time, memory and packets of 1,000 idle groups.
-    Idle,
-    /// Kills a node that leads a third of 1,000 groups, and then restarts it.
-    #[value(alias = "restart")]
-    Kill,
-    /// Writes that are spread over 8 and 64 groups.
-    Writes,
-}
-
-/// Measures these rows, or all rows if `rows` is empty.
-pub(crate) async fn measure(dir: &Path, scale: &Scale, rows: &[GroupsRow]) -> Outcome<Part> {
-    let wanted = GroupsRow::value_variants().iter().filter(|row| rows.is_empty() || rows.contains(row));
-    let parts = stream::iter(wanted).then(|row| async move {
-        eprintln!("groups: {row:?}");
-        let dir = dir.join(format!("{row:?}"));
-        let part = match row {
-            GroupsRow::Idle => idle::measure(&dir, scale).await,
-            GroupsRow::Kill => kill::measure(&dir, scale).await,
-            GroupsRow::Writes => writes::measure(&dir, scale).await,
-        };
-        part.map_err(|error| format!("groups, {row:?}: {error}"))
-    });
-    Ok(Part::of_rows("groups", parts.try_collect().await?))
+/// What a thousand groups cost while they are idle, and when a node dies.
+pub(crate) async fn many(dir: &Path, scale: &Scale) -> Outcome<Part> {
+    let idle = idle::measure(&dir.join("idle"), scale).await?;
+    Ok(Part::of_rows([idle, kill::measure(&dir.join("kill"), scale).await?]))
 }
 
 /// Writes `value` to the group with this number. Returns the log index.

@@ -1,35 +1,30 @@
-//! Writes that are spread over groups. These clusters take turns with a cluster of one group.
+//! Writes that are spread over groups. Each group has the same number of callers, so that its batches can be as large as those of a
+//! lone group.
 
 use std::path::Path;
 
 use super::VALUE_BYTES;
 use crate::load::Mix;
 use crate::parts::Part;
-use crate::parts::goals::at_least;
-use crate::parts::writes::{figures, rate, rows, table};
+use crate::parts::writes::{interleaved, table};
 use crate::scale::Scale;
 use crate::subject::{Clients, RunningSystem, Subject};
 use crate::system::Outcome;
-use crate::systems::{GroupCluster, Lovebird, Settings};
+use crate::systems::GroupCluster;
 
-/// With few groups and with more groups, the rate must be at least these ratios times the rate of one group.
-const GOALS: [f64; 2] = [0.75, 0.4];
-
-pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
-    let one = RunningSystem::new(Lovebird::start(&dir.join("one"), Settings::default()).await?, dir);
-    let few = RunningSystem::new(GroupCluster::start(&dir.join("few"), scale.few_groups).await?, dir);
-    let more = RunningSystem::new(GroupCluster::start(&dir.join("more"), scale.more_groups).await?, dir);
-    let subjects: [&dyn Subject; 3] = [&one, &few, &more];
-    let callers = scale.peak_callers;
-    let rows = rows(&subjects, Clients::Shared, Mix::writes(VALUE_BYTES), &[callers], scale).await?;
-    let rate = |subject: &dyn Subject| rate(&rows, &subject.facts().name, callers).ok_or("a rate is missing");
-    let mut goals = Vec::new();
-    for ((subject, groups), goal) in
-        [(&few, scale.few_groups), (&more, scale.more_groups)].into_iter().zip(GOALS)
-    {
-        let figure = format!("writes, {callers} callers over {groups} groups");
-        goals.push(at_least(&figure, "one group", goal, rate(subject)?, rate(&one)?));
-    }
-    let table = table(format!("writes over groups, {callers} callers, {} rounds", scale.rounds), &rows);
-    Ok(Part { name: "writes", tables: vec![table], goals, figures: figures(&rows) })
+pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
+    let start = async |groups: u32| {
+        let cluster = GroupCluster::start(&dir.join(groups.to_string()), groups).await?;
+        Outcome::Ok((RunningSystem::new(cluster, dir), groups as usize * scale.group_callers))
+    };
+    let clusters =
+        futures_util::future::try_join_all([1, scale.few_groups, scale.more_groups].map(start)).await?;
+    let loads: Vec<_> =
+        clusters.iter().map(|(cluster, callers)| (cluster as &dyn Subject, *callers)).collect();
+    // So many callers wait long, and get their replies in waves. A turn must hold many of those.
+    let scale = &Scale { slice: scale.slice * 3, ..scale.clone() };
+    let rows = interleaved(&loads, Clients::Shared, Mix::writes(VALUE_BYTES), scale).await?;
+    let title =
+        format!("writes over groups, {} callers for each, {} rounds", scale.group_callers, scale.rounds);
+    Ok(Part { tables: vec![table(title, &rows)], goals: Vec::new() })
 }

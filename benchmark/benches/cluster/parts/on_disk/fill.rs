@@ -1,78 +1,112 @@
-//! A fourth node gets an image of the store. Inserts arrive at a fixed rate until it has caught up.
+//! A fourth node gets the store, from an idle cluster and under load. The yardstick is a plain copy of the store's file.
 
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::time::Duration;
 
-use lovebird_benchmark::{Goal, Table, duration, grouped, times};
-use serde_json::json;
+use lovebird_benchmark::{Latencies, mebibytes, times};
 
-use super::footprint::Footprint;
+use super::Column;
+use crate::files::remove;
 use crate::load::{Mix, OpenLoop, paced, paced_during};
-use crate::parts::Part;
+use crate::parts::goals::{at_most, seconds};
 use crate::scale::Scale;
-use crate::system::Outcome;
+use crate::system::{Outcome, until};
 use crate::systems::on_disk::{Database, DiskCluster, Inserter, VALUE_BYTES};
+use crate::systems::{statuses, take_snapshots};
 
-/// Goal for the p99 latency during the fill, as a multiple of that before it.
-const GOAL: f64 = 3.0;
+/// The time of a fill from an idle cluster, as a multiple of that of a copy.
+const TIME_GOAL: f64 = 3.0;
 
-/// Goal for the p99 latency before the fill, as a multiple of the median.
-const TAIL_GOAL: f64 = 5.0;
+/// The p99 of writes beside a fill, as a multiple of that beside a copy at the same rate.
+const LATENCY_GOAL: f64 = 1.5;
 
+/// A copy at a fixed rate disturbs the writes evenly, so it ends after this time.
+const SLOW_COPY_MAX: Duration = Duration::from_secs(15);
+
+/// Twice the records that a node keeps after a snapshot. Only a smoke run has fewer, and fills its node from the log.
+const PURGED_FROM: u64 = 20_000;
+
+/// `copy` is a free path on the nodes' disk.
 pub(super) async fn measure<D: Database>(
     cluster: &mut DiskCluster,
-    megabytes: u64,
+    column: &mut Column,
+    copy: &Path,
     scale: &Scale,
-) -> Outcome<Part> {
-    let (name, inserter, mut acknowledged) = (D::NAME, Inserter::<D>::new(cluster), Vec::new());
-    let rate = scale.on_disk.writes_per_second;
-    let load = OpenLoop { rate, mix: Mix::writes(VALUE_BYTES), warm_up: scale.warm_up, time: scale.idle };
-    let before = paced(&inserter, load, &mut acknowledged).await?;
+) -> Outcome<()> {
+    // With a whole log, the leader would send no image.
+    take_snapshots(cluster.addresses()).await?;
+    until("the nodes have purged their logs", async || {
+        Ok(statuses(cluster.addresses())
+            .await?
+            .iter()
+            .all(|status| status.first > 1 || status.last < PURGED_FROM))
+    })
+    .await?;
+    column.add("the store's file by then", mebibytes(cluster.store().await?.bytes as f64));
+    when_idle(cluster, column, copy, scale).await?;
+    under_load::<D>(cluster, column, copy, scale).await
+}
 
-    // With a whole log, the leader needs no image. Only a smoke run is that short.
-    let statuses = lovebird::operate(cluster.addresses()).statuses().await;
-    let is_purged = statuses.iter().all(|(_, status)| status.as_ref().is_ok_and(|status| status.first > 1));
-    eprintln!("{name}: filling a new node");
-    let (begun, endless) =
-        (Instant::now(), OpenLoop { warm_up: Duration::ZERO, time: Duration::MAX, ..load });
-    let fill = async { cluster.add_node().await.map(|()| begun.elapsed()) };
-    let (during, took) = paced_during(&inserter, endless, &mut acknowledged, fill).await?;
-    let [p99_before, p99_during] = [&before, &during].map(|latencies| latencies.percentile(99.0));
-    eprintln!("{name}: filled in {took:.1?}, p99 from {p99_before:.1?} to {p99_during:.1?}");
-    let footprint = Footprint::at_rest(cluster, scale).await?;
-
-    let mut table = Table::new(
-        format!("on disk, {name}: {} inserts a second, while a new node gets {megabytes} MB", grouped(rate)),
-        &["when", "p50", "p99", "p99.9", "max"],
-    );
-    for (when, latencies) in [("before", &before), ("meanwhile", &during)] {
-        let cells = [50.0, 99.0, 99.9, 100.0].map(|percent| duration(latencies.percentile(percent)));
-        table.row([when.to_owned()].into_iter().chain(cells));
+async fn when_idle(
+    cluster: &mut DiskCluster,
+    column: &mut Column,
+    copy: &Path,
+    scale: &Scale,
+) -> Outcome<()> {
+    let store = cluster.store().await?;
+    let mut fills = Vec::new();
+    let mut copies = Vec::new();
+    for _ in 0..scale.long_rounds {
+        // The fill comes first, so that no copy has warmed the page cache for it.
+        fills.push(cluster.add_node().await?.as_secs_f64());
+        cluster.remove_added_node().await?;
+        copies.push(store.copy(copy, store.bytes, None).await?.as_secs_f64());
+        remove(copy)?;
     }
-    let ([memory, ..], source) = (footprint.cells(), if is_purged { "a full snapshot" } else { "the log" });
-    table.note(format!(
-        "The new node caught up from {source} in {}. The highest memory use of any node was {memory}.",
-        duration(took)
-    ));
-    let ratio = p99_during.div_duration_f64(p99_before);
-    let latency = Goal {
-        figure: format!("{name}: p99 of writes while a new node is filled"),
-        goal: format!("at most {} that before", times(GOAL)),
-        measured: format!("{} ({} to {})", times(ratio), duration(p99_during), duration(p99_before)),
-        met: ratio <= GOAL,
-    };
-    let tail_ratio = p99_before.div_duration_f64(before.percentile(50.0));
-    let tail = Goal {
-        figure: format!("{name}: p99 of steady writes"),
-        goal: format!("at most {} the median", times(TAIL_GOAL)),
-        measured: times(tail_ratio),
-        met: tail_ratio <= TAIL_GOAL,
-    };
-    let goals = vec![tail, latency, footprint.disk_goal(format!("{name}: disk at rest after that"))];
-    let figures = json!({
-        "took_s": took.as_secs_f64(),
-        "p99_before_s": p99_before.as_secs_f64(),
-        "p99_during_s": p99_during.as_secs_f64(),
-        "footprint": footprint,
-    });
-    Ok(Part { name: "fill", tables: vec![table], goals, figures })
+    let figure = "filling a replica of an idle cluster";
+    let fill = column.add_time(figure, fills.into_iter());
+    let plain = column.add_time("a synced copy of the file", copies.into_iter());
+    column.add("the fill, to the copy", times(fill / plain));
+    column.goals.push(at_most(figure, "a synced copy", TIME_GOAL, [fill, plain], seconds));
+    Ok(())
+}
+
+async fn under_load<D: Database>(
+    cluster: &mut DiskCluster,
+    column: &mut Column,
+    copy: &Path,
+    scale: &Scale,
+) -> Outcome<()> {
+    let store = cluster.store().await?;
+    let inserter = Inserter::<D>::new(cluster);
+    let mut acknowledged = Vec::new();
+    let rate = scale.on_disk.writes_per_second;
+    let steady =
+        OpenLoop { rate, mix: Mix::writes(VALUE_BYTES), warm_up: scale.warm_up, time: scale.slice * 5 };
+    let endless = OpenLoop { warm_up: Duration::ZERO, time: Duration::MAX, ..steady };
+    let p99 = |latencies: Latencies| latencies.percentile(99.0).as_secs_f64();
+
+    let [mut fills, mut alone, mut beside_fill, mut beside_copy] = [const { Vec::new() }; 4];
+    for _ in 0..scale.long_rounds {
+        alone.push(p99(paced(&inserter, steady, &mut acknowledged).await?));
+
+        let (latencies, took) =
+            paced_during(&inserter, endless, &mut acknowledged, cluster.add_node()).await?;
+        fills.push(took.as_secs_f64());
+        beside_fill.push(p99(latencies));
+        cluster.remove_added_node().await?;
+
+        let time = took.min(SLOW_COPY_MAX);
+        let copying = store.copy(copy, (store.bytes as f64 * time.div_duration_f64(took)) as u64, Some(time));
+        beside_copy.push(p99(paced_during(&inserter, endless, &mut acknowledged, copying).await?.0));
+        remove(copy)?;
+    }
+    column.add_time("filling a replica under load", fills.into_iter());
+    column.add_time("p99 of writes before it", alone.into_iter());
+    let figure = "p99 of writes beside the fill";
+    let fill = column.add_time(figure, beside_fill.into_iter());
+    let plain = column.add_time("p99 beside a plain copy at the same rate", beside_copy.into_iter());
+    column.add("the p99 beside the fill, to that beside the copy", times(fill / plain));
+    column.goals.push(at_most(figure, "that beside a plain copy", LATENCY_GOAL, [fill, plain], seconds));
+    Ok(())
 }

@@ -17,6 +17,9 @@ use crate::system::{Client, Freshness, Outcome};
 /// Rows of one [`Database::generate`].
 const GENERATED_ROWS: u64 = 250;
 
+/// Such commands in flight. The next one is committed while the nodes apply the last.
+const GENERATING: usize = 2;
+
 /// Single inserts in flight in [`Inserter::insert_many`].
 const CALLERS: usize = 64;
 
@@ -37,11 +40,11 @@ impl<D: Database> Inserter<D> {
 
     /// Adds large rows with at least this many bytes.
     pub(crate) async fn generate(&self, bytes: u64) -> Outcome<()> {
-        for _ in 0..bytes.div_ceil(GENERATED_ROWS * LARGE_VALUE_BYTES) {
+        let commands = stream::iter(0..bytes.div_ceil(GENERATED_ROWS * LARGE_VALUE_BYTES)).map(|_| async {
             let first = self.next_id.fetch_add(GENERATED_ROWS, Ordering::Relaxed);
-            D::check(self.client.propose(D::generate(first..first + GENERATED_ROWS)).await?.reply)?;
-        }
-        Ok(())
+            D::check(self.client.propose(D::generate(first..first + GENERATED_ROWS)).await?.reply)
+        });
+        commands.buffered(GENERATING).try_collect().await
     }
 
     /// Adds small rows, with one command for each.

@@ -13,7 +13,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
 use super::{Program, orders};
-use crate::process::{Process, free_ports};
+use crate::files::{LargeFile, largest_file, remove};
+use crate::process::{Process, free_ports, peak_bytes};
 use crate::system::Outcome;
 
 /// Number of nodes at the start.
@@ -25,13 +26,15 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(300);
 /// The run fails if a new node has not caught up by then.
 const FILL_MAX: Duration = Duration::from_secs(1_800);
 
-/// Three nodes or more, with one table.
+/// Three nodes with one table, and at times a fourth.
 #[derive(Debug)]
 pub(crate) struct DiskCluster {
     pub(crate) program: Program,
     dir: PathBuf,
     addresses: Vec<String>,
     nodes: Vec<(Process, BufReader<UnixStream>)>,
+    /// The highest resident memory of any node that has been killed.
+    peak_bytes: u64,
     /// Ids begin at 0 and have no gaps. So this is also the number of rows, while no insert is in flight.
     pub(super) next_id: Arc<AtomicU64>,
 }
@@ -51,6 +54,7 @@ impl DiskCluster {
             dir: dir.to_owned(),
             addresses,
             nodes: Vec::new(),
+            peak_bytes: 0,
             next_id: Arc::default(),
         };
         cluster.nodes = (0..FOUNDERS).map(|place| cluster.spawn(place)).collect::<Outcome<_>>()?;
@@ -71,7 +75,7 @@ impl DiskCluster {
     }
 
     /// A node's data directory.
-    pub(crate) fn data(&self, place: usize) -> PathBuf {
+    fn data(&self, place: usize) -> PathBuf {
         self.dir.join((place + 1).to_string())
     }
 
@@ -79,12 +83,15 @@ impl DiskCluster {
         self.data(place).with_extension("log")
     }
 
+    /// The addresses of the first three nodes.
     pub(crate) fn addresses(&self) -> &[String] {
-        &self.addresses
+        &self.addresses[..FOUNDERS]
     }
 
-    pub(crate) fn processes(&self) -> Vec<u32> {
-        self.nodes.iter().map(|(process, _)| process.id()).collect()
+    /// The file of the leader's store.
+    pub(crate) async fn store(&mut self) -> Outcome<LargeFile> {
+        let leader = self.leader().await?;
+        largest_file(&self.data(leader).join("stores"))
     }
 
     /// Number of rows that were inserted.
@@ -110,7 +117,7 @@ impl DiskCluster {
     /// Waits until a node leads, and returns its place.
     pub(crate) async fn leader(&mut self) -> Outcome<usize> {
         let begun = Instant::now();
-        for place in (0..self.nodes.len()).cycle().take_while(|_| begun.elapsed() < WAIT_MAX) {
+        for place in (0..FOUNDERS).cycle().take_while(|_| begun.elapsed() < WAIT_MAX) {
             if self.ask(place, "leads").await? == [1] {
                 return Ok(place);
             }
@@ -142,24 +149,31 @@ impl DiskCluster {
 
     /// Checks that each node comes to hold exactly as many rows as were acknowledged.
     pub(crate) async fn check_rows(&mut self) -> Outcome<()> {
-        for place in 0..self.nodes.len() {
-            // Concurrent callers may commit the highest id before a lower one. A lone caller's row follows them all.
-            self.insert(1, Duration::ZERO, Duration::ZERO).await?;
-            self.await_last_row(place).await?;
-            let (found, rows) = (self.ask(place, "count").await?, self.rows());
-            if found != [rows] {
-                let (id, name) = (place + 1, self.program.name());
-                return Err(
-                    format!("node {id} of {name} has {found:?} rows, but {rows} were acknowledged").into()
-                );
-            }
+        for place in 0..FOUNDERS {
+            self.check_rows_of(place).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_rows_of(&mut self, place: usize) -> Outcome<()> {
+        // Concurrent callers may commit the highest id before a lower one. A lone caller's row follows them all.
+        self.insert(1, Duration::ZERO, Duration::ZERO).await?;
+        self.await_last_row(place).await?;
+        let (found, rows) = (self.ask(place, "count").await?, self.rows());
+        if found != [rows] {
+            let (id, name) = (place + 1, self.program.name());
+            return Err(
+                format!("node {id} of {name} has {found:?} rows, but {rows} were acknowledged").into()
+            );
         }
         Ok(())
     }
 
     /// Kills a node with SIGKILL.
     pub(crate) fn kill(&mut self, place: usize) -> Outcome<()> {
-        self.nodes[place].0.kill()
+        let process = &mut self.nodes[place].0;
+        self.peak_bytes = self.peak_bytes.max(peak_bytes(process.id())?);
+        process.kill()
     }
 
     /// Starts a killed node, and waits until it has opened its data.
@@ -168,24 +182,37 @@ impl DiskCluster {
         self.ask(place, "leads").await.map(drop)
     }
 
-    /// Starts another node of Lovebird, and waits until it votes and has applied what was committed by then.
-    pub(crate) async fn add_node(&mut self) -> Outcome<()> {
-        let operator = lovebird::operate(&self.addresses).with_timeout(WAIT_MAX);
+    /// Starts another node of Lovebird. Returns the time from its admission until it votes and has applied what was committed by then.
+    pub(crate) async fn add_node(&mut self) -> Outcome<Duration> {
+        let operator = lovebird::operate(self.addresses()).with_timeout(WAIT_MAX);
         let (place, [port]) = (self.nodes.len(), free_ports()?);
         self.addresses.push(address(port));
         self.nodes.push(self.spawn(place)?);
         self.ask(place, "leads").await?;
         let change =
             Change::Add { node: place as u64 + 1, address: address(port), standing: Standing::Voter };
+        let begun = Instant::now();
         let added = tokio::time::timeout(FILL_MAX, operator.change(change, None, |_| {})).await;
         added.map_err(|_| format!("the new node has not caught up within {FILL_MAX:?}"))??;
-        self.await_last_row(place).await
+        self.await_last_row(place).await?;
+        Ok(begun.elapsed())
     }
 
-    /// Kills the nodes, and frees their disk space.
-    pub(crate) fn remove(self) -> Outcome<()> {
-        drop(self.nodes);
-        Ok(fs::remove_dir_all(self.dir)?)
+    /// Checks the rows of the node that was added last, and removes it with its data.
+    pub(crate) async fn remove_added_node(&mut self) -> Outcome<()> {
+        let place = self.nodes.len() - 1;
+        self.check_rows_of(place).await?;
+        self.kill(place)?;
+        let operator = lovebird::operate(self.addresses()).with_timeout(WAIT_MAX);
+        operator.change(Change::Remove { node: place as u64 + 1 }, None, |_| {}).await?;
+        remove(&self.data(place))
+    }
+
+    /// Kills the nodes, and frees their disk space. Returns the highest resident memory that any node has ever had.
+    pub(crate) fn remove(mut self) -> Outcome<u64> {
+        (0..FOUNDERS).try_for_each(|place| self.kill(place))?;
+        remove(&self.dir)?;
+        Ok(self.peak_bytes)
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) use memory::MEMORY;
 pub(crate) use node::{DiskNodeOptions, run};
 pub(crate) use orders::VALUE_BYTES;
 pub(crate) use program::{GO_PACKAGES, Program};
-pub(crate) use sqlite::{Sqlite, WITHOUT_CHECKSUMS};
+pub(crate) use sqlite::Sqlite;
 
 /// Size of a value that [`Database::generate`] makes. Such a row fills one page in both stores.
 pub(crate) const LARGE_VALUE_BYTES: u64 = 4_000;

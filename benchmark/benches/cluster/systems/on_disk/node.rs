@@ -8,7 +8,7 @@ use lovebird::{Client, Node, NodeBuilder, NodeId, OnDisk, Read, Role, Service};
 use super::cluster::{FOUNDERS, WAIT_MAX};
 use super::memory::{InMemory, MEMORY};
 use super::orders::{LocalNode, follow};
-use super::{Database, Redb, Sqlite, WITHOUT_CHECKSUMS};
+use super::{Database, Redb, Sqlite};
 use crate::service::Values;
 use crate::system::Outcome;
 use crate::systems::groups::CLUSTER;
@@ -27,10 +27,6 @@ pub(crate) struct DiskNodeOptions {
 pub(crate) async fn run(options: DiskNodeOptions) -> Outcome<()> {
     match options.database.as_str() {
         Sqlite::NAME => run_with::<Sqlite>(options).await,
-        WITHOUT_CHECKSUMS => {
-            lovebird_sqlite::SqliteStore::omit_checksums_for_benchmark();
-            run_with::<Sqlite>(options).await
-        }
         Redb::NAME => run_with::<Redb>(options).await,
         MEMORY => {
             let node = start(NodeBuilder::new(<Values>::default), options).await?;

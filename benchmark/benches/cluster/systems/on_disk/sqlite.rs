@@ -9,9 +9,6 @@ use super::orders::{COUNT, CREATE, INSERT, SELECT};
 use super::{Database, LARGE_VALUE_BYTES};
 use crate::system::Outcome;
 
-/// The name of the same service in a store that has no checksums.
-pub(crate) const WITHOUT_CHECKSUMS: &str = "sqlite-without-checksums";
-
 const GENERATE: &str =
     "WITH RECURSIVE ids(id) AS (SELECT ? UNION ALL SELECT id + 1 FROM ids WHERE id + 1 < ?)
     INSERT INTO t(id, value) SELECT id, randomblob(?) FROM ids";
