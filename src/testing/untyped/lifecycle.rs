@@ -142,6 +142,7 @@ impl UntypedCluster {
             failed_records: self.failed_records,
             has_fast_failover: self.has_fast_failover,
             scaling: self.scaling,
+            log_bytes: self.log_budget,
             rebalances: self.rebalances,
             admits_nodes: self.joins_automatically,
             auto_join: self

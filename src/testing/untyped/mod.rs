@@ -67,6 +67,8 @@ pub struct UntypedCluster {
     pub has_fast_failover: bool,
     /// The limits of the log that grow with a large state.
     pub scaling: Scaling,
+    /// The budget for the logs of all named groups on a node, if it is not the default.
+    pub log_budget: Option<u64>,
     model: Model,
     /// The names from [`Cluster::with_groups`](super::Cluster::with_groups).
     names: Vec<(String, StateReader)>,
@@ -103,6 +105,7 @@ impl UntypedCluster {
             failed_records: None,
             has_fast_failover: false,
             scaling: Scaling::default(),
+            log_budget: None,
             model,
             names: Vec::new(),
             machines: (1..=size).map(|id| (id, Machine::new(format!("node-{id}"), id))).collect(),

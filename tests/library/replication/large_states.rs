@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lovebird::{Options, Read};
+use lovebird::{Client, GroupId, Options, Read, Status};
 use lovebird_core::history::Scaling;
 use lovebird_tests::in_memory::{
     Cluster, HookedSum, LONG, ServiceCall, SnapshotFormat, operator, steady, until,
@@ -30,7 +30,10 @@ async fn start(size: u64, snapshot_records: u64, format: SnapshotFormat) -> (Clu
 }
 
 async fn write(cluster: &Cluster<HookedSum>, records: usize) {
-    let client = cluster.client_at("writer", &[1]).with_timeout(LONG);
+    write_through(&cluster.client_at("writer", &[1]).with_timeout(LONG), records).await;
+}
+
+async fn write_through(client: &Client<HookedSum>, records: usize) {
     for _ in 0..10 {
         client.propose_all(&vec![1; records / 10]).await.unwrap();
     }
@@ -83,8 +86,8 @@ async fn the_log_of_a_small_state_does_not_wait() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
-async fn the_log_waits_neither_on_a_full_disk_nor_for_more_than_ten_minutes() {
-    let (cluster, _) = without_node_3(SnapshotFormat::Padded).await;
+async fn the_log_waits_neither_on_a_full_disk_nor_for_more_than_ten_minutes_of_one_absence() {
+    let (mut cluster, _) = without_node_3(SnapshotFormat::Padded).await;
     assert_eq!(has_purged(&cluster), [false; 2]);
     cluster.disk(2).leave_free(80 << 20);
     sleep(Duration::from_secs(10)).await;
@@ -94,6 +97,14 @@ async fn the_log_waits_neither_on_a_full_disk_nor_for_more_than_ten_minutes() {
     assert_eq!(has_purged(&cluster), [true; 2]);
     write_and_snapshot(&cluster, 100).await;
     assert!(cluster.node(1).status().first > 150, "the same absence counts again");
+
+    // The member catches up, and leaves again before any purge has seen that.
+    cluster.restart(3).await;
+    cluster.applied(210).await;
+    sleep(Duration::from_secs(15)).await;
+    cluster.shut_down(3).await;
+    write_and_snapshot(&cluster, 100).await;
+    assert!(cluster.node(1).status().first <= 211, "the new absence does not count");
 }
 
 #[tokio::test(start_paused = true)]
@@ -134,4 +145,55 @@ async fn a_snapshot_does_not_wait_until_the_disk_is_too_full_for_it() {
     sleep(Duration::from_secs(2)).await;
     write(&cluster, 20).await;
     assert!(cluster.node(1).status().snapshot > 10_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_short_of_room_neither_keeps_its_log_nor_delays_its_snapshot() {
+    let (mut cluster, _) = start(3, 100, SnapshotFormat::Padded).await;
+    cluster.make_leader(1).await;
+    cluster.shut_down(3).await;
+    write(&cluster, 100).await;
+    write(&cluster, 1000).await;
+    assert_eq!(has_purged(&cluster), [false; 2]);
+
+    cluster.disk(2).leave_free(80 << 20);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(has_purged(&cluster), [false, true]);
+    assert_eq!(cluster.node(1).status().snapshot, 100);
+    let Status { snapshot, first, .. } = cluster.node(2).status();
+    assert_eq!((snapshot, first), (1100, 1001));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_budget_of_the_shards_ends_both_the_wait_for_a_member_and_the_delay_of_a_snapshot() {
+    const SHARD: GroupId = 2;
+    const BUDGET_RECORDS: u64 = 4000;
+    let mut cluster = Cluster::new(3, |_| HookedSum::new(|_| {}))
+        .with_options(Options { snapshot_records: 100, keep_records: 2, ..steady() })
+        .with_groups("large", 1, |_| HookedSum::new(|_| {}).with_format(SnapshotFormat::Padded));
+    cluster.scaling = Scaling { delays_snapshots: true, waits_for_members: true };
+    cluster.log_budget = Some(BUDGET_RECORDS * 21);
+    let mut cluster = cluster.started().await;
+    let shard = cluster.groups::<HookedSum>("large").await.group(0);
+    write_through(&shard, 10).await;
+    cluster.shut_down(3).await;
+    let status = async |id| cluster.node(id).endpoint().status(SHARD).await.unwrap();
+
+    // Within the budget, both wait.
+    write_through(&shard, 90).await;
+    write_through(&shard, 2000).await;
+    sleep(Duration::from_secs(5)).await;
+    for id in [1, 2] {
+        let Status { snapshot, first, .. } = status(id).await;
+        assert_eq!((snapshot, first), (100, 1));
+    }
+
+    // The log is still far smaller than the state.
+    write_through(&shard, 6000).await;
+    sleep(Duration::from_secs(5)).await;
+    for id in [1, 2] {
+        let Status { snapshot, first, applied, .. } = status(id).await;
+        assert!(snapshot > BUDGET_RECORDS, "the snapshot ends at {snapshot}");
+        assert!(applied - first < BUDGET_RECORDS, "the log has the records {first} to {applied}");
+    }
 }

@@ -3,6 +3,7 @@
 //! Each replica does this, because any of them may lead when the member returns. Before a purge, it asks the other members how far they
 //! have come. A silent one may need anything that is left. The answers only delay purges, so a wrong one cannot lose data.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::collections::SmallMap;
 use crate::format::identity::RaftId;
 use crate::history::LivePast;
 use crate::peers::Peers;
-use crate::ports::runtime::{Instant, join_all};
+use crate::ports::runtime::{self, Instant, join_all};
 use crate::raft::Consensus;
 
 /// The log stays for this long for a member that makes no progress.
@@ -19,6 +20,9 @@ const ABSENCE_MAX: Duration = Duration::from_secs(600);
 
 /// While a purge is delayed, the members are asked at this interval.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A member that was behind is asked at this interval whether it has caught up, even if no purge waits for it any more.
+const RETURN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A member that takes longer to answer counts as silent.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -29,11 +33,13 @@ pub(super) struct AbsentMembers {
     past: Arc<LivePast>,
     /// For each member that has delayed the last purge: its last applied record, if it has told that, and since when it has been there.
     behind: SmallMap<RaftId, (Option<u64>, Instant)>,
+    /// When the members were last asked.
+    asked: Instant,
 }
 
 impl AbsentMembers {
     pub(super) fn new(consensus: Consensus, peers: Arc<Peers>, past: Arc<LivePast>) -> Self {
-        AbsentMembers { consensus, peers, past, behind: SmallMap::new() }
+        AbsentMembers { consensus, peers, past, behind: SmallMap::new(), asked: Instant::now() }
     }
 
     /// Returns the last entry that may be purged, if only the other members could need those up to `outdated`.
@@ -58,16 +64,35 @@ impl AbsentMembers {
         if fits { needed.checked_sub(1) } else { room.last_before(bytes_max).min(Some(outdated)) }
     }
 
-    /// The first entry up to `outdated` that a member may still need, and can get from this log.
-    async fn first_needed(&mut self, outdated: u64) -> Option<u64> {
+    /// Forgets each member that has caught up, so that its next absence counts as a new one. The next purge may come too late to see
+    /// that. Never returns, and may be cancelled at any time.
+    pub(super) async fn notice_returns(&mut self) -> Infallible {
+        while !self.behind.is_empty() {
+            runtime::sleep(Instant::now().until(self.asked + RETURN_INTERVAL)).await;
+            let covered = Some(self.past.replica.snapshot_index());
+            let answers = self.ask(self.behind.keys().copied().collect()).await;
+            self.behind
+                .retain(|id, _| answers.iter().any(|(asked, applied)| asked == id && *applied < covered));
+        }
+        std::future::pending().await
+    }
+
+    /// Asks those of `ids` that are other members for their last applied record.
+    async fn ask(&mut self, mut ids: Vec<RaftId>) -> Vec<(RaftId, Option<u64>)> {
+        self.asked = Instant::now();
         let membership = &self.consensus.membership();
         let peers = &self.peers;
-        let others = membership.members.keys().copied().filter(|id| *id != peers.local());
-        let asked = others.map(|id| async move {
+        ids.retain(|id| *id != peers.local() && membership.members.contains_key(id));
+        let asked = ids.into_iter().map(|id| async move {
             (id, peers.status(id, membership, REPLY_TIMEOUT).await.map(|status| status.applied))
         });
         let asked: Vec<_> = asked.collect();
-        let answers = join_all(asked).await;
+        join_all(asked).await
+    }
+
+    /// The first entry up to `outdated` that a member may still need, and can get from this log.
+    async fn first_needed(&mut self, outdated: u64) -> Option<u64> {
+        let answers = self.ask(self.consensus.membership().members.keys().copied().collect()).await;
 
         let earlier = std::mem::take(&mut self.behind);
         let now = Instant::now();

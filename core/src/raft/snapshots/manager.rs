@@ -28,6 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::{mpsc, oneshot};
 
@@ -172,6 +173,7 @@ impl SnapshotManager {
                 biased;
                 Some(request) = self.requests.recv() => requests.push(request),
                 () = wake => {}
+                Some(never) = OptionFuture::from(self.absent.as_mut().map(AbsentMembers::notice_returns)) => match never {},
             }
             while let Ok(request) = self.requests.try_recv() {
                 requests.push(request);
