@@ -250,6 +250,10 @@ bugs! {
     PositionOutsideTransaction = "position-outside-transaction",
     /// A checkpoint does not sync the store. So the log is purged beyond what the store keeps in a power failure.
     PurgeBeyondSyncedStore = "purge-beyond-synced-store",
+    /// After a rollback, a store does not repeat the first record since its last commit, whose reply has left.
+    ForgetPostponedRecord = "forget-postponed-record",
+    /// A query reads the last commit of a store, although later records were acknowledged.
+    ReadBeforeCommit = "read-before-commit",
     /// A new store gets its final name before it is durable. A power failure leaves half of it.
     HalfAnImport = "half-an-import",
     /// A start overlooks that a repair has emptied the data directory. The node does not ask for its place back.

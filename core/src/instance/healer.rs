@@ -124,9 +124,12 @@ impl Healer {
         }
         // The replica stands still from here on, so the image cannot fall behind it.
         let plea = self.halt_replica().await.ok_or("the replica has not asked for a copy")?;
-        let applied = replica.position().last.map_or(0, |last| last.raft_index);
+        let position = replica.position();
+        let applied = position.last.map_or(0, |last| last.raft_index);
+        let is_within_entry = plea.wanted.index > position.numbering.last_index
+            || plea.wanted.version > position.version_entry.versions.service;
         let borrowed =
-            lenders.snapshot(&history.past.snapshots, applied + u64::from(plea.is_within_entry)).await?;
+            lenders.snapshot(&history.past.snapshots, applied + u64::from(is_within_entry)).await?;
         let lender = borrowed.lender;
         let index = borrowed.file.meta().numbering.last_index;
         let unusable = |error| format!("the copy from node {lender} cannot be used: {error}");

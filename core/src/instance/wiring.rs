@@ -234,14 +234,19 @@ impl Foundation {
         })?;
         self.shared_history.migrations.add(replica, self.log.state().last);
         replica.need.raise(store.library_version());
+        let owner = Arc::downgrade(replica);
         store.attach(Setting {
             origin: replica.origin(),
             folders,
             log: self.log.clone(),
             snapshots: self.snapshots.clone(),
             room: room.clone(),
+            load: replica.telemetry().load.clone(),
             readers: self.shared_history.readers.clone(),
             stop: Box::new(move |reason| stop.set(reason)),
+            release: Box::new(move || {
+                owner.upgrade().iter().for_each(|replica| drop(replica.release_machine()))
+            }),
         });
         Ok(())
     }

@@ -195,6 +195,13 @@ impl NodeAccess {
         self.instance(group)?.replica.store().cloned().map(LocalStore)
     }
 
+    /// Like [`NodeAccess::store`], but waits until its views have all applied records.
+    pub async fn committed_store(&self, group: GroupId) -> Option<LocalStore> {
+        let replica = self.instance(group)?.replica.clone();
+        replica.commit_store(replica.reached()).await.ok()?;
+        replica.store().cloned().map(LocalStore)
+    }
+
     /// The address at which the other nodes reach this one.
     pub fn address(&self) -> String {
         self.inner().handler.instance.peers.own_address()

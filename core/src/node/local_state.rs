@@ -179,7 +179,7 @@ impl Handler {
                 Read::AsOf(index) => {
                     queries.look_back(&self.instance.history, &self.account, index, look).await
                 }
-                _ => queries.look(look).await,
+                _ => queries.look(read, look).await,
             }
         };
         let context =

@@ -132,7 +132,7 @@ async fn keep_reporting(first: Arc<Instance>, all: impl Fn() -> Vec<Arc<Servers>
 fn tell_operator(first: &Instance, before: Shortage, shortage: Shortage) {
     let telemetry = first.replica.telemetry();
     telemetry.labels.gauge(metrics::DISK_SHORTAGE).set(shortage as u8);
-    telemetry.labels.gauge(metrics::DISK_RESERVED_BYTES).set(first.room.reserved_bytes() as f64);
+    telemetry.labels.gauge(metrics::DISK_RESERVED_BYTES).set(first.room.job_bytes() as f64);
     let advice = match shortage {
         Shortage::None if before == Shortage::None => return,
         Shortage::None => {

@@ -13,7 +13,7 @@ impl<S: Service> Node<S> {
     /// Writes this node's [store](crate::service::on_disk::Store::export) of a group to `out`, and returns its log index. The first
     /// group is 0. For SQLite, the result is a database file. Commands continue meanwhile, and `out` runs on a thread of its own.
     ///
-    /// The copy has what this node has applied. Ask a linearizable query first if it must have all acknowledged commands.
+    /// The copy has what a stale read on this node sees. Ask it a linearizable query first if the copy must have all acknowledged commands.
     ///
     /// # Errors
     /// Fails if the group does not serve on this node or has its state in memory, or if `out` or the disk fails.

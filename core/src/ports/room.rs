@@ -37,6 +37,9 @@ const LOOKS_PER_FLOOR: u64 = 16;
 /// The same for a command. It looks more often, because it does not book what it writes between two looks.
 const COMMAND_LOOKS_PER_FLOOR: u64 = 64;
 
+/// Stores postpone commits only while all bookings together take at most one part in this many of the spare room.
+const POSTPONED_SHARES: u64 = 16;
+
 /// The disk of a data directory. All methods may wait for it.
 #[doc(hidden)]
 pub trait Volume: Send + Sync + 'static {
@@ -189,6 +192,21 @@ impl Room {
         })
     }
 
+    /// Makes `booking` hold `bytes` bytes for a commit that a store postpones. Returns `false` unless room is plentiful,
+    /// so that these bookings never decide whether the node takes a command.
+    pub(crate) fn book_commit(&self, booking: &mut Option<TransactionRoom>, bytes: u64) -> bool {
+        let more = bytes.saturating_sub(booking.as_ref().map_or(0, |booking| booking.owed));
+        let disk = if booking.is_some() { self.latest() } else { self.measure() };
+        let spare = disk.map_or(u64::MAX, |disk| disk.free.saturating_sub(4 * disk.floor()));
+        let is_plentiful = self.reserved_bytes().saturating_add(more) <= spare / POSTPONED_SHARES;
+        if is_plentiful {
+            let new =
+                || TransactionRoom { room: self.clone(), mark: 0, step: 0, since_look: 0, owed: 0, spare };
+            booking.get_or_insert_with(new).owe(more);
+        }
+        is_plentiful
+    }
+
     /// Notes how many bytes are unused within the files of a group's store. Never waits.
     #[doc(hidden)]
     pub fn set_reusable_bytes(&self, group: GroupId, bytes: u64) {
@@ -203,8 +221,13 @@ impl Room {
         lock(&self.0.reusable).values().sum()
     }
 
+    /// What jobs have reserved, without the commits of stores.
+    pub(crate) fn job_bytes(&self) -> u64 {
+        *lock(&self.0.reserved)
+    }
+
     pub(crate) fn reserved_bytes(&self) -> u64 {
-        *lock(&self.0.reserved) + self.0.owed.load(Ordering::SeqCst)
+        self.job_bytes() + self.0.owed.load(Ordering::SeqCst)
     }
 
     pub(crate) fn measure(&self) -> Option<Measurement> {

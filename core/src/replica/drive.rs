@@ -39,7 +39,7 @@ impl Replica {
             };
             // Run one job. Queries can run between two jobs.
             let changes = self.gate().changes.count();
-            let job = self.run(size, move |machine, applying| {
+            let job = self.run_in_transaction(size, move |machine, applying| {
                 let applied = backlog.apply_some(applying, machine.as_mut());
                 (backlog, applied)
             });

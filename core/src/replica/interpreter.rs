@@ -219,9 +219,22 @@ impl Interpreter {
 
     /// Commits what was applied to a state on disk.
     pub(crate) fn commit(&self, machine: &mut dyn Machine) -> Result<(), Fault> {
+        self.with_store(machine, |machine, version| machine.commit(version))
+    }
+
+    /// Like [`Interpreter::commit`], unless the store can keep its transaction open.
+    pub(crate) fn commit_if_due(&self, machine: &mut dyn Machine) -> Result<(), Fault> {
+        self.with_store(machine, |machine, version| {
+            if !machine.postpone_commit(version) {
+                machine.commit(version);
+            }
+        })
+    }
+
+    fn with_store(&self, machine: &mut dyn Machine, work: fn(&mut dyn Machine, u32)) -> Result<(), Fault> {
         machine.follow_library(self.version_entry.versions.library);
         machine.follow_seed(self.numbering.token.old_seed());
-        contain(|| machine.commit(self.version_entry.versions.service))
+        contain(|| work(machine, self.version_entry.versions.service))
             .map_err(|panic| Fault::Panic { index: self.index, panic })
     }
 

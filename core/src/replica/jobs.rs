@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::{AppliedState, Replica};
+use super::{AppliedState, Replica, or_halt};
 use crate::error::Stopped;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::replica::stop::Stop;
@@ -82,8 +82,20 @@ impl Replica {
         *lock(&self.applying.placement.allowed_from) = Some(Instant::now());
     }
 
-    /// Runs `job` with the state machine. A panic in `job` stops the node.
-    pub(super) async fn run<T, F>(&self, size: JobSize, job: F) -> Result<T, Stopped>
+    /// Runs `job` with the state machine, whose store has committed all applied records. A panic in `job` stops the node.
+    pub(super) fn run<T, F>(&self, size: JobSize, job: F) -> impl Future<Output = Result<T, Stopped>>
+    where
+        T: Send + 'static,
+        F: FnOnce(&mut Box<dyn Machine>, &AppliedState) -> T + Send + 'static,
+    {
+        self.run_in_transaction(size, |machine, applying| {
+            or_halt(applying.commit_postponed(machine.as_mut()));
+            job(machine, applying)
+        })
+    }
+
+    /// Like [`Replica::run`], but a store's transaction may be open. Only applying records needs this.
+    pub(super) async fn run_in_transaction<T, F>(&self, size: JobSize, job: F) -> Result<T, Stopped>
     where
         T: Send + 'static,
         F: FnOnce(&mut Box<dyn Machine>, &AppliedState) -> T + Send + 'static,

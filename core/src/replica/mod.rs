@@ -34,6 +34,7 @@ mod snapshot_policy;
 pub(crate) mod progress;
 mod pace;
 mod on_disk;
+mod commits;
 mod reads;
 mod recent;
 mod key_usage;
@@ -187,7 +188,9 @@ impl AppliedState {
     fn clear(&self) {
         // The lock is released before the user's value is dropped.
         let machine = self.machine.lock().unwrap_or_else(PoisonError::into_inner).take();
-        drop(machine);
+        if let Some(mut machine) = machine {
+            self.commit_at_end(machine.as_mut());
+        }
         let reload = lock(&self.reload).take();
         drop(reload);
         self.awaited.set(None);
@@ -230,6 +233,8 @@ pub(crate) struct Replica {
     applying: Arc<AppliedState>,
     /// Locked while an entry is applied. Also locked while a snapshot is captured, so that a snapshot never contains half an entry.
     whole_entries: tokio::sync::Mutex<()>,
+    /// Locked while a job that commits the store is queued.
+    committing: Arc<tokio::sync::Mutex<()>>,
     /// A rebuild holds this for writing, and each snapshot for reading. So no snapshot of the old state appears after a rebuild.
     pub(crate) rebuilding: tokio::sync::RwLock<()>,
     applied: Progress,
@@ -274,6 +279,7 @@ impl Replica {
             }),
             rebuilding: tokio::sync::RwLock::default(),
             whole_entries: tokio::sync::Mutex::default(),
+            committing: Arc::default(),
             applied: Progress::default(),
             applied_index: Progress::default(),
             reached: Progress::default(),
@@ -485,12 +491,7 @@ impl Replica {
     /// caller drops this future.
     pub(crate) async fn end(&self) {
         self.gate().allowance.set_interrupted(true);
-        let (done, ended) = oneshot::channel::<()>();
-        let applying = self.applying.clone();
-        self.submit(move || {
-            applying.clear();
-            drop(done);
-        });
+        let ended = self.release_machine();
         drop(lock(&self.worker).take());
         // No value is ever sent on this channel: `ended` completes when `done` is dropped. Usually, the job drops `done` at its end. If an
         // earlier panic has ended the thread, the job never runs, and `done` is dropped with the job.
@@ -498,6 +499,17 @@ impl Replica {
         let applying = self.applying.clone();
         // `clear` drops the user's state. This may block the current thread for a while (see `UserValue`).
         runtime::blocking(move || applying.clear()).await;
+    }
+
+    /// Queues the job that drops the state machine and the sessions.
+    pub(crate) fn release_machine(&self) -> oneshot::Receiver<()> {
+        let (done, ended) = oneshot::channel();
+        let applying = self.applying.clone();
+        self.submit(move || {
+            applying.clear();
+            drop(done);
+        });
+        ended
     }
 
     /// Wakes the tasks that wait for an entry or record that is now applied.

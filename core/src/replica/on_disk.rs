@@ -1,30 +1,17 @@
-//! What a replica does beside its thread if its state is [on disk](crate::service::on_disk): syncs and images.
+//! What a replica does beside its thread if its state is [on disk](crate::service::on_disk): images and other copies.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::pace::Paced;
 use super::{JobSize, Replica};
-use crate::monitoring::metrics;
 use crate::ports::room::Purpose;
 use crate::ports::runtime::{self, Worker};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, write_sessions};
 use crate::service::on_disk::healing::Wanted;
 use crate::service::on_disk::live::{LiveStore, View};
-
-/// A store is synced this long after a commit. A restart applies again what was not synced.
-const SYNC_DELAY: Duration = Duration::from_secs(1);
-
-/// The same during an export. Its view keeps the store from reusing pages, so far more of them wait for each sync.
-const SYNC_DELAY_IN_EXPORT: Duration = Duration::from_millis(100);
-
-/// Under load, an image rests this many times as long as it works. That is less than a snapshot does, because a store grows while a view
-/// is open.
-const IMAGE_REST_FACTOR: u32 = 1;
+use crate::service::on_disk::pace::Yielding;
 
 impl Replica {
     /// `None` if the state is in memory.
@@ -39,33 +26,10 @@ impl Replica {
             let context = applying.context();
             let index = context.index();
             if let Some(store) = machine.store().filter(|store| store.damage().is_some()) {
-                store.plead(Wanted {
-                    applied: index,
-                    index,
-                    version: context.version(),
-                    is_within_entry: false,
-                });
+                store.plead(Wanted { applied: index, index, version: context.version() });
             }
         });
         drop(pleading.await);
-    }
-
-    /// Syncs and measures the store after its commits, until that stops the replica.
-    pub(crate) async fn keep_syncing(self: Arc<Self>, store: Arc<LiveStore>) {
-        let size = StoreSize(&self, &store);
-        loop {
-            let (measured, synced) = (store.clone(), store.clone());
-            if let (Ok(bytes), Ok(unused)) =
-                runtime::blocking(move || (measured.bytes(), measured.unused_bytes())).await
-            {
-                size.set(bytes, unused);
-            }
-            store.committed.notified().await;
-            runtime::sleep(if store.is_exporting() { SYNC_DELAY_IN_EXPORT } else { SYNC_DELAY }).await;
-            if runtime::blocking(move || synced.sync()).await.is_err() && self.has_stopped() {
-                return;
-            }
-        }
     }
 
     /// Adds an image of the store to a checkpoint. The snapshot of a state in memory is whole already.
@@ -118,6 +82,7 @@ impl Replica {
         copy: fn(View, &mut dyn Write) -> io::Result<()>,
     ) -> io::Result<(u64, W)> {
         let store = self.store().ok_or_else(in_memory)?.clone();
+        self.committed_context(&store, 0).await.map_err(io::Error::other)?;
         let view = runtime::blocking(move || store.view()).await?;
         Ok((view.head.last.index, self.copy_slowly(out, move |out| copy(view, out)).await?))
     }
@@ -128,32 +93,14 @@ impl Replica {
         mut out: W,
         copy: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
     ) -> io::Result<W> {
-        let ((done, copied), replica) = (oneshot::channel(), Arc::downgrade(self));
+        let (done, copied) = oneshot::channel();
+        let load = self.telemetry().load.clone();
         let worker = Worker::try_start("lovebird-snapshot")?;
         worker.submit(move || {
-            let reached = || replica.upgrade().map_or(0, |replica| replica.reached());
-            let result =
-                copy(&mut Paced::new(WhileAwaited(&mut out, &done), &reached).resting(IMAGE_REST_FACTOR));
+            let result = copy(&mut Yielding::new(WhileAwaited(&mut out, &done), &load));
             drop(done.send(result.and_then(|()| out.flush()).map(|()| out)));
         });
         copied.await.map_err(io::Error::other)?
-    }
-}
-
-/// A group's part in the size of all stores of its node.
-struct StoreSize<'a>(&'a Replica, &'a LiveStore);
-
-impl StoreSize<'_> {
-    fn set(&self, bytes: u64, unused_bytes: u64) {
-        self.1.setting().room.set_reusable_bytes(self.0.group, unused_bytes);
-        let before = self.0.telemetry().store_bytes.swap(bytes, Ordering::Relaxed);
-        self.0.telemetry().labels.gauge(metrics::STORE_BYTES).increment(bytes as f64 - before as f64);
-    }
-}
-
-impl Drop for StoreSize<'_> {
-    fn drop(&mut self) {
-        self.set(0, 0);
     }
 }
 

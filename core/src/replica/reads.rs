@@ -7,13 +7,16 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio::sync::oneshot;
 
+use super::commits::is_commit_overdue;
 use super::{JobSize, Replica};
 use crate::error::Stopped;
+use crate::planted::{self, Bug};
 use crate::ports::room::Room;
 use crate::ports::runtime;
 use crate::service::allowance::Allowance;
 use crate::service::context::Context;
 use crate::service::machine::Machine;
+use crate::service::on_disk::healing::Extent;
 use crate::service::on_disk::live::{LiveStore, Unanswered, View};
 use crate::service::panics::contain;
 
@@ -64,9 +67,12 @@ impl Readable<'_> {
 
 impl Replica {
     /// Lets `job` read one state. On disk, dropping the future interrupts it.
+    ///
+    /// The state has all applied records. Only while a slow command holds up a store's commit, it may end at `at_least`.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         size: JobSize,
+        at_least: u64,
         mut job: impl FnOnce(Readable<'_>, &Context) -> T + Send + 'static,
     ) -> Result<T, Stopped> {
         let Some(store) = self.store() else {
@@ -76,8 +82,8 @@ impl Replica {
         awaited.0.set_memory_bytes(QUERY_MEMORY_BYTES);
         loop {
             let allowance = awaited.0.clone();
-            let ((done, result), live, applied) =
-                (oneshot::channel(), store.clone(), self.applying.context());
+            let applied = self.committed_context(store, at_least).await?;
+            let ((done, result), live) = (oneshot::channel(), store.clone());
             store.setting().readers.worker().submit(move || {
                 let answered = match view_from(&live, applied.clone()) {
                     Some((mut view, context)) => {
@@ -98,6 +104,34 @@ impl Replica {
                 Err(unused) => job = unused,
             }
             runtime::sleep(VIEW_PAUSE).await;
+        }
+    }
+
+    /// Waits for the commit of the applied records. Returns the context of the oldest state that the query may see.
+    pub(super) async fn committed_context(
+        &self,
+        store: &LiveStore,
+        at_least: u64,
+    ) -> Result<Context, Stopped> {
+        let applied = self.applying.context();
+        let last_commit = || store.head().context(self.origin());
+        if planted::is(Bug::ReadBeforeCommit) {
+            return Ok(last_commit());
+        }
+        store.postponed.note_query();
+        crate::sometimes!(store.postponed.since().is_some(), "a query makes its store commit");
+        loop {
+            match runtime::timeout(VIEW_PAUSE, self.commit_store(applied.index())).await {
+                Ok(committed) => return committed.map(|()| applied),
+                // The replica may be waiting for a new store. The query then goes to another node.
+                Err(_) if store.damage().is_some_and(|damage| damage.extent == Extent::Writes) => {
+                    return Ok(applied);
+                }
+                Err(_) if is_commit_overdue(store) && store.head().last.index >= at_least => {
+                    return Ok(last_commit());
+                }
+                Err(_) => {}
+            }
         }
     }
 }

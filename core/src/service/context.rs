@@ -103,6 +103,11 @@ impl Context {
         Context { events: None, ..self }
     }
 
+    /// The context in which a store repeats this call. The record has passed, so no limit may fail it, and its events are known.
+    pub(super) fn for_repeat(&self) -> Self {
+        Context { allowance: None, events: None, has_read_time: None, ..*self }
+    }
+
     /// Gives this context another index and time. For a service that wraps another one.
     #[doc(hidden)]
     pub fn move_to(&mut self, index: u64, time: Duration) {

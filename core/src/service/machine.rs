@@ -162,6 +162,14 @@ pub(crate) trait Machine: Send {
     /// Panics if the user's code or the store fails.
     fn commit(&mut self, _version: u32) {}
 
+    /// Keeps a store's transaction open, although its records will be shown. Returns `false` if it needs [`Machine::commit`] now.
+    ///
+    /// # Panics
+    /// Panics if the user's code or the store fails.
+    fn postpone_commit(&mut self, _version: u32) -> bool {
+        false
+    }
+
     /// Whether a store should commit before its next record.
     fn wants_commit(&self) -> bool {
         false
@@ -180,8 +188,8 @@ pub(crate) trait Machine: Send {
         Some(FailureKind::Panic)
     }
 
-    /// Drops a store's open transaction, which has begun after the record `committed`.
-    fn roll_back(&mut self, _committed: u64) {}
+    /// Undoes the records after `last` in a store's open transaction. [`Machine::commit`] must follow.
+    fn roll_back(&mut self, _last: u64) {}
 
     /// Says which version of the library's rules holds for the migrations of the next [`Machine::commit`].
     fn follow_library(&mut self, _library: u32) {}

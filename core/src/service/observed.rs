@@ -34,6 +34,11 @@ pub trait Observer: Send + Sync {
     /// The state after this record can be read. A store offers it only after a commit.
     fn on_state(&self, context: &Context, read: &dyn Fn() -> Option<StateOutline>);
 
+    /// Whether a store should commit after this record, so that it can offer its state.
+    fn wants_state(&self, _index: u64) -> bool {
+        false
+    }
+
     /// This version of the service is in force. A store has not migrated yet.
     fn on_version(&self, version: u32);
 
@@ -141,9 +146,14 @@ impl Machine for Observed {
         }
     }
 
-    fn roll_back(&mut self, committed: u64) {
-        self.uncommitted = None;
-        self.machine.roll_back(committed);
+    fn postpone_commit(&mut self, version: u32) -> bool {
+        !self.uncommitted.as_ref().is_some_and(|last| self.observer.wants_state(last.index()))
+            && self.machine.postpone_commit(version)
+    }
+
+    fn roll_back(&mut self, last: u64) {
+        self.uncommitted.take_if(|context| context.index() > last);
+        self.machine.roll_back(last);
     }
 
     fn query(&self, context: &Context, query: &[u8], answers: &mut BytesMut) -> Result<(), String> {

@@ -116,6 +116,11 @@ impl Store for RedbStore {
         self.files.run(|| Ok(transaction.inner.commit()?))
     }
 
+    /// A commit writes at most the cache. It must not wait if a sync waits for it.
+    fn commit_bytes(&self, _: &Transaction) -> Option<u64> {
+        self.next_writer.try_lock().is_ok().then_some(CACHE_BYTES as u64)
+    }
+
     fn sync(&self) -> io::Result<()> {
         self.files.run(|| {
             let mut transaction = self.begin_write()?;

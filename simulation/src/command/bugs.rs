@@ -64,6 +64,8 @@ const WITH_FEEDS: &[Bug] = &[
 const IN_PRESETS: &[(Bug, &str)] = &[
     (Bug::PositionOutsideTransaction, "world-stores"),
     (Bug::PurgeBeyondSyncedStore, "world-stores"),
+    (Bug::ForgetPostponedRecord, "world-stores"),
+    (Bug::ReadBeforeCommit, "world-stores"),
     (Bug::SkipByMajority, "world-poison"),
     (Bug::HalfAnImport, "world-stores"),
     (Bug::CutInOneRound, "world-archives"),

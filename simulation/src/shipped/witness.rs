@@ -175,14 +175,18 @@ impl Observer for Witness {
         }
     }
 
+    fn wants_state(&self, index: u64) -> bool {
+        let may_spin = self.ends_series_of_wakes(index);
+        !self.is_previous && (may_spin || index >= lock(&self.progress).next_state_index)
+    }
+
     fn on_state(&self, context: &Context, read: &dyn Fn() -> Option<StateOutline>) {
         let index = context.index();
-        let may_spin = self.ends_series_of_wakes(index);
-        if self.is_previous || (index < lock(&self.progress).next_state_index && !may_spin) {
+        if !self.wants_state(index) {
             return;
         }
         let Some(state) = unobserved(read) else { return };
-        if may_spin {
+        if self.ends_series_of_wakes(index) {
             self.check_progress_of_wakes(index, &state);
         }
         // A state may grow with its log. So the distance grows, too.

@@ -30,7 +30,7 @@ impl SnapshotStore for MeteredSnapshots {
         let purpose = if self.has_store { Purpose::Checkpoint } else { Purpose::Upkeep };
         let reservation = match self.room.reserve_for(purpose, expected) {
             // Waiting helps only while other jobs hold room. The state may have shrunk, and only an attempt shows that.
-            Err(_) if self.room.reserved_bytes() == 0 => {
+            Err(_) if self.room.job_bytes() == 0 => {
                 // The attempt will probably fail. So it must not cost commands while the node has room for them.
                 self.room.reserve(0).or_else(|_| self.room.reserve_for(purpose, 0))?
             }

@@ -39,13 +39,18 @@ impl QueryServer {
     }
 
     /// Calls `look` with the present state, and returns the context that it got.
-    pub(crate) async fn look(&self, look: Look) -> Result<Context, QueryError> {
+    pub(crate) async fn look(&self, read: Read, look: Look) -> Result<Context, QueryError> {
+        let at_least = match read {
+            Read::Stale => 0,
+            Read::AtLeast(index) => index,
+            _ => self.replica.reached(),
+        };
         let permit = self.jobs.clone().acquire_owned().await;
         let job = move |state: Readable<'_>, context: &Context| {
             let _permit = permit;
             run(state, context, look)
         };
-        let looked = self.replica.read(JobSize::Small, job).await;
+        let looked = self.replica.read(JobSize::Small, at_least, job).await;
         looked.map_err(|stopped| self.unavailable(stopped.summary(), Cause::Temporary))?
     }
 

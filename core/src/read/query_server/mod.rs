@@ -269,7 +269,10 @@ impl Message {
         }
         loop {
             let reached = if planted::is(Bug::IgnoreAtLeast) { u64::MAX } else { replica.reached() };
-            let ready = waiting.take_ready(reached);
+            let mut ready = waiting.take_ready(reached);
+            if confirm.is_some() {
+                ready.iter_mut().for_each(|part| part.at_least = reached);
+            }
             crate::sometimes!(
                 !ready.is_empty() && waiting.lowest_index().is_some(),
                 "some queries of a message are answered early"
@@ -355,6 +358,7 @@ impl Message {
         let mut cursor = Cursor::default();
         let queries = parts.iter().map(|part| u64::from(part.count)).sum();
         let size = JobSize::of(queries, parts.iter().map(|part| part.batch.len() as u64).sum());
+        let at_least = parts.iter().map(|part| part.at_least).max().unwrap_or(0);
         while cursor.part < parts.len() {
             let room = self.replies.reserve().await.map_err(|_| ClientGone)?;
             let job_parts = parts.clone();
@@ -365,7 +369,11 @@ impl Message {
                     let ask: Ask<'_> = &mut |query, answers| state.query(context, query, answers);
                     answer_queries(ask, context.index(), &job_parts, cursor)
                 };
-                self.server.replica.read(size, job).await.map_err(|stopped| (stopped.summary(), false))
+                self.server
+                    .replica
+                    .read(size, at_least, job)
+                    .await
+                    .map_err(|stopped| (stopped.summary(), false))
             };
             let Part { deadline, is_cut_short, .. } = parts[cursor.part];
             let result = match self.server.replica.store() {

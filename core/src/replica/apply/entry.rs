@@ -111,7 +111,7 @@ impl Step {
 
     /// Moves the position to the end of the entry.
     #[inline]
-    pub(super) fn finish(self, applying: &AppliedState, machine: &dyn Machine) -> AppliedEntry {
+    pub(super) fn finish(self, applying: &AppliedState, machine: &mut dyn Machine) -> AppliedEntry {
         let Step { entry, interpreter, effect, replies, digest, .. } = self;
         let Interpreter { numbering: after, version_entry, .. } = interpreter;
         assert_eq!(interpreter.index, after.last_index, "an entry ends only after its last record");
@@ -121,6 +121,7 @@ impl Step {
         if let Some((digests, digest)) = applying.digests.as_ref().zip(digest) {
             // The mark comes first. Otherwise another replica could ask between the two steps, and hear that there is none.
             if digests.has_mark(entry.header.first_index - 1, after.last_index) {
+                or_halt(interpreter.commit(machine));
                 digests.mark(after.last_index, machine, version_entry.versions.service);
             }
             digests.add(after.last_index, digest);

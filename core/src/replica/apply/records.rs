@@ -4,7 +4,7 @@
 //! |---|---|
 //! | skips | [`Guarded`] |
 //! | the audit, the sessions, the subscribers | one step each in [`Outputs`] |
-//! | a store | [`Machine::wants_commit`], and the commit at the end |
+//! | a store | [`Machine::wants_commit`], and the commit at the end, if it is [due](crate::replica::commits) |
 
 use super::outputs::Outputs;
 use super::{Job, Step, StepEnd};
@@ -45,7 +45,7 @@ impl Step {
                 break;
             };
             outputs.collect(interpreter.index, record, reply_start);
-            // Pause if the job has had its share of commands or time, or if the store's transaction is large.
+            // Pause if the job has had its share of commands or time, or if the store has rolled back.
             job.steps += u32::from(is_command);
             if job.is_over() || (has_store && machine.wants_commit()) {
                 break;
@@ -56,14 +56,18 @@ impl Step {
                 outputs.publish(guarded.release(interpreter.index));
             }
         }
-        // If the very first record must wait, there is nothing to commit.
+        // If the very first record must wait, there is nothing to show. The wait may be long, so the store catches up.
         if end == StepEnd::Stalled && interpreter.index == before {
+            or_halt(applying.commit_postponed(machine));
             return end;
         }
 
         // Commit. A query can see a store from its commit on, so the records are released first.
         let released = guarded.release(interpreter.index);
-        or_halt(interpreter.commit(machine));
+        or_halt(match end {
+            StepEnd::Stalled => interpreter.commit(machine),
+            _ => interpreter.commit_if_due(machine),
+        });
 
         // Publish. Whoever waits for this log index then finds the state, the replies and the events.
         outputs.publish(released);

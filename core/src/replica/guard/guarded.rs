@@ -13,17 +13,17 @@ use crate::service::allowance::DiskShare;
 use crate::service::context::Context;
 use crate::service::machine::Machine;
 
-/// Takes records of one entry through the gate, from one commit to the next.
+/// Takes records of one entry through the gate, within one job.
 pub(in crate::replica) struct Guarded<'a> {
     applying: &'a AppliedState,
     gate: &'a Gate,
     entry: &'a Entry,
     standpoint: Standpoint,
-    /// The place to which a store falls back when it rolls its transaction back.
-    committed: Interpreter,
+    /// The place at which the job has begun in this entry.
+    begun: Interpreter,
     context: Context,
     has_spans: bool,
-    /// The room on the disk that this transaction may use.
+    /// The room on the disk that these records may use.
     _disk_share: Option<DiskShare<'a>>,
 }
 
@@ -42,18 +42,18 @@ impl<'a> Guarded<'a> {
         applying: &'a AppliedState,
         machine: &dyn Machine,
         entry: &'a Entry,
-        committed: Interpreter,
+        begun: Interpreter,
         standpoint: Standpoint,
     ) -> Self {
         let gate = &*applying.gate;
         // The former cluster has applied a restored entry, so no limit may fail it here.
-        if committed.numbering.token.is_restored() {
-            gate.settle(committed.numbering.last_index);
+        if begun.numbering.token.is_restored() {
+            gate.settle(begun.numbering.last_index);
         }
         // A store gets limits only if the replica survives a record that exceeds them.
         let limited = machine.store().filter(|_| gate.settings.is_some());
         let disk_share = limited.map(|store| gate.allowance.share_disk(&store.setting().room));
-        let mut context = committed.context(applying.origin).emitting_to(&applying.events);
+        let mut context = begun.context(applying.origin).emitting_to(&applying.events);
         if disk_share.is_some() {
             context = context.with_allowance(gate.allowance.clone());
         }
@@ -62,7 +62,7 @@ impl<'a> Guarded<'a> {
             gate,
             entry,
             standpoint,
-            committed,
+            begun,
             context,
             has_spans: spans::are_enabled(),
             _disk_share: disk_share,
@@ -91,7 +91,7 @@ impl<'a> Guarded<'a> {
                     // The record has failed, or this replica has promised meanwhile not to apply it.
                     undone => {
                         replies.truncate(reply_start);
-                        *place = applying.park(machine, entry, self.committed, id.index, undone.err());
+                        *place = applying.park(machine, entry, self.begun, id.index, undone.err());
                     }
                 }
             }

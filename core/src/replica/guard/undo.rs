@@ -51,14 +51,14 @@ impl AppliedState {
         }
     }
 
-    /// Goes back to before the record `index`, which has met `fault` or was held back. Returns that place. `committed` is the
+    /// Goes back to before the record `index`, which has met `fault` or was held back. Returns that place. `begun` is the
     /// place in the entry at which the current job has begun. Stops the replica if it cannot survive the fault.
     #[cold]
     pub(in crate::replica) fn park(
         &self,
         machine: &mut dyn Machine,
         entry: &Entry,
-        committed: Interpreter,
+        begun: Interpreter,
         index: u64,
         fault: Option<Fault>,
     ) -> Interpreter {
@@ -72,14 +72,12 @@ impl AppliedState {
             (None, _) => {}
         }
         drop(self.events.take());
-        let mut place = committed;
-        if machine.store().is_some() {
-            machine.roll_back(committed.index);
-            self.apply_again(machine, &mut place, entry, index);
-            return place;
+        match machine.store() {
+            Some(_) => machine.roll_back(index - 1),
+            // A reload may take long, and this job may be running on the async runtime.
+            None => *lock(&self.undo) = Some(Undo { entry: entry.clone(), index }),
         }
-        // A reload may take long, and this job may be running on the async runtime.
-        *lock(&self.undo) = Some(Undo { entry: entry.clone(), index });
+        let mut place = begun;
         while place.index + 1 < index {
             or_halt(place.take_next(entry));
         }
@@ -154,7 +152,6 @@ impl AppliedState {
 
     /// Applies the rest of an entry, up to the record before `end`.
     fn apply_again(&self, machine: &mut dyn Machine, interpreter: &mut Interpreter, entry: &Entry, end: u64) {
-        // A store keeps the events of each record, so they must be collected again.
         let mut context = interpreter.context(self.origin).emitting_to(&self.events);
         let mut reply = BytesMut::new();
         while interpreter.has_records() && interpreter.index + 1 < end {

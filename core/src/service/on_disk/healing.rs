@@ -52,8 +52,7 @@ pub(crate) enum Message {
 
 /// The replica's thread waits for an image. Dropping this value refuses the plea.
 pub(crate) struct Plea {
-    /// Whether the image must also have the entry after the last one that the replica has applied completely.
-    pub(crate) is_within_entry: bool,
+    pub(crate) wanted: Wanted,
     image: oneshot::Sender<Arc<dyn SnapshotFile>>,
     imported: oneshot::Receiver<io::Result<()>>,
 }
@@ -75,7 +74,6 @@ pub(crate) struct Wanted {
     pub(crate) index: u64,
     /// The store must have this version of the service.
     pub(crate) version: u32,
-    pub(crate) is_within_entry: bool,
 }
 
 impl Wanted {
@@ -169,7 +167,7 @@ impl LiveStore {
         let Some(healer) = self.healer.get() else { return false };
         let (image, mut answer) = oneshot::channel();
         let (done, imported) = oneshot::channel();
-        drop(healer.send(Message::Plea(Plea { is_within_entry: wanted.is_within_entry, image, imported })));
+        drop(healer.send(Message::Plea(Plea { wanted, image, imported })));
         let image = loop {
             match answer.try_recv() {
                 Ok(image) => break image,

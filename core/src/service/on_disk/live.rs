@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::io::{self, Read, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
@@ -13,9 +14,13 @@ use tokio::sync::{Notify, mpsc};
 use super::healing::{Extent, Message};
 use super::notes::{Checkpoint, Head, damaged, open_state};
 use super::opened::Opened;
+use super::pace::Yielding;
+use super::postponed::Postponed;
+use super::streamed::Incoming;
 use super::untyped::{AnyService, AnyView, Failure};
 use crate::error::Stopped;
 use crate::format::identity::ClusterId;
+use crate::monitoring::load::Load;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
 use crate::ports::room::{Purpose, Reservation, Room};
@@ -37,9 +42,12 @@ pub(crate) struct Setting {
     pub(crate) log: Arc<dyn LogStore>,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) room: Room,
+    pub(crate) load: Arc<Load>,
     /// The threads for queries.
     pub(crate) readers: WorkerPool,
     pub(crate) stop: Box<dyn Fn(Stopped) + Send + Sync>,
+    /// Makes the replica drop its state machine, which may hold a transaction. Does not wait for that.
+    pub(crate) release: Box<dyn Fn() + Send + Sync>,
 }
 
 /// See the module.
@@ -48,6 +56,8 @@ pub(crate) struct LiveStore {
     setting: OnceLock<Setting>,
     /// The store, and its head after the last commit.
     pub(super) current: Mutex<Option<(Arc<Opened>, Head)>>,
+    /// Locked while unfinished folders are removed, so that this one is spared.
+    pub(super) incoming: Mutex<Option<Incoming>>,
     /// Held for reading during each change of the files, except a sync.
     changing: RwLock<()>,
     is_closed: AtomicBool,
@@ -57,8 +67,9 @@ pub(crate) struct LiveStore {
     pub(super) output_bytes: AtomicU64,
     /// The number of running exports.
     exports: AtomicU64,
-    /// Notified after each commit.
-    pub(crate) committed: Notify,
+    pub(crate) postponed: Postponed,
+    /// Notified when the store has records that need a commit or a sync.
+    pub(crate) changed: Notify,
     /// Is told of each query.
     #[cfg(madsim)]
     pub(crate) observer: OnceLock<Arc<dyn crate::service::observed::Observer>>,
@@ -70,13 +81,15 @@ impl LiveStore {
             service,
             setting: OnceLock::new(),
             current: Mutex::default(),
+            incoming: Mutex::default(),
             changing: RwLock::default(),
             is_closed: AtomicBool::new(false),
             has_disk_failed: AtomicBool::new(false),
             healer: OnceLock::new(),
             output_bytes: AtomicU64::new(0),
             exports: AtomicU64::new(0),
-            committed: Notify::new(),
+            postponed: Postponed::default(),
+            changed: Notify::new(),
             #[cfg(madsim)]
             observer: OnceLock::new(),
         }
@@ -104,7 +117,7 @@ impl LiveStore {
         self.setting.get().expect("only a replica uses a store")
     }
 
-    /// Never waits.
+    /// The head of the last commit. Never waits.
     pub(crate) fn head(&self) -> Head {
         lock(&self.current).as_ref().map(|(_, head)| *head).unwrap_or_default()
     }
@@ -113,7 +126,7 @@ impl LiveStore {
         lock(&self.current).as_ref().map(|(opened, _)| opened.clone()).ok_or_else(closed)
     }
 
-    fn check_open(&self) -> io::Result<()> {
+    pub(super) fn check_open(&self) -> io::Result<()> {
         if self.is_closed.load(Ordering::SeqCst) { Err(closed()) } else { Ok(()) }
     }
 
@@ -184,6 +197,11 @@ impl LiveStore {
         without_panic(|| self.opened()?.store.unused_bytes())
     }
 
+    /// The room that a copy of the store needs, roughly.
+    pub(super) fn copy_bytes(&self) -> u64 {
+        self.bytes().unwrap_or(0) + self.unused_bytes().unwrap_or(0)
+    }
+
     pub(crate) fn view(self: &Arc<Self>) -> io::Result<View> {
         let opened = self.opened()?;
         let open = || {
@@ -211,6 +229,10 @@ impl LiveStore {
                 live.sync()?;
             }
             live.check_folder()?;
+            live.discard_overtaken(&checkpoint);
+            if checkpoint.head.last.index < index {
+                return Err(io::Error::other("the store has not committed the records of its checkpoint"));
+            }
             checkpoint.write(out).map(|()| 0)
         })
     }
@@ -255,7 +277,8 @@ impl LiveStore {
     ) -> io::Result<()> {
         let folders = &self.setting().folders;
         let build = || {
-            let (unfinished, mut image) = (folders.begin()?, image.map(|image| UntilClosed(image, self)));
+            let unfinished = folders.begin()?;
+            let mut image = image.map(|image| Yielding::new(UntilClosed(image, self), &self.setting().load));
             let new = Opened::new(
                 &self.service,
                 folders.clone(),
@@ -265,18 +288,24 @@ impl LiveStore {
             fill(&new)?;
             new.sync()?;
             drop(new);
-            let opened = Opened::new(
-                &self.service,
-                folders.clone(),
-                folders.publish(&unfinished, self.service.format)?,
-                None,
-            )?;
-            let head = Head::read(&*opened.store.view()?)?;
-            let old = lock(&self.current).replace((Arc::new(opened), head));
-            drop(old);
-            Ok(())
+            self.publish(&unfinished)
         };
-        self.change(|| build().and(folders.tidy()))
+        self.change(|| build().and(self.tidy()))
+    }
+
+    /// Continues with the synced store in an unfinished folder.
+    pub(super) fn publish(&self, unfinished: &Path) -> io::Result<()> {
+        let folders = &self.setting().folders;
+        let opened = Opened::new(
+            &self.service,
+            folders.clone(),
+            folders.publish(unfinished, self.service.format)?,
+            None,
+        )?;
+        let head = Head::read(&*opened.store.view()?)?;
+        let old = lock(&self.current).replace((Arc::new(opened), head));
+        drop(old);
+        Ok(())
     }
 
     /// Replaces the store by an image that must have this head.
@@ -311,6 +340,7 @@ impl LiveStore {
         self.is_closed.store(true, Ordering::SeqCst);
         drop(self.changing.write());
         let Some((opened, _)) = lock(&self.current).take() else { return };
+        (self.setting().release)();
         (0..CLOSE_CHECKS)
             .take_while(|_| Arc::strong_count(&opened) > 1)
             .for_each(|_| runtime::rest(CLOSE_INTERVAL));
@@ -422,7 +452,7 @@ impl View {
         out: &mut dyn Write,
         export: fn(Box<dyn AnyView>, &mut dyn Write) -> io::Result<()>,
     ) -> io::Result<()> {
-        let copy_bytes = self.live.bytes().unwrap_or(0) + self.live.unused_bytes().unwrap_or(0);
+        let copy_bytes = self.live.copy_bytes();
         let out = self.live.setting().room.reserve_for(purpose, copy_bytes)?.meter(out);
         self.live.exports.fetch_add(1, Ordering::Relaxed);
         let exported = without_panic(|| export(self.inner, &mut UntilClosed(out, &self.live)));
@@ -437,14 +467,24 @@ impl View {
 
     /// Like [`View::write_image`]. An image that another replica needs may take more of the disk than a backup.
     pub(crate) fn write_image_for(self, purpose: Purpose, index: u64, out: &mut dyn Write) -> io::Result<()> {
+        self.write_checkpoint(index, out)?;
+        self.export_for(purpose, out, |view, out| view.export_to_disk(out))
+    }
+
+    /// Like [`View::write_image`], for a receiver that checks its import.
+    pub(super) fn write_unchecked_image(self, index: u64, out: &mut dyn Write) -> io::Result<()> {
+        self.write_checkpoint(index, out)?;
+        self.export_for(Purpose::Upkeep, out, |view, out| view.export_unchecked(out))
+    }
+
+    fn write_checkpoint(&self, index: u64, out: &mut dyn Write) -> io::Result<()> {
         if !(self.head.outputs_after..=self.head.last.index).contains(&index) {
             return Err(io::Error::other(format!(
                 "the store does not continue the checkpoint at log index {index}"
             )));
         }
         Checkpoint { format: self.live.service.format.to_owned(), index, head: self.head, has_image: true }
-            .write(out)?;
-        self.export_for(purpose, out, |view, out| view.export_to_disk(out))
+            .write(out)
     }
 }
 

@@ -11,8 +11,8 @@ use bytes::{Bytes, BytesMut};
 
 use super::healing::Wanted;
 use super::live::{LiveStore, without_panic};
-use super::notes::{Head, Stamp, damaged, outputs_from, write_note};
-use super::opened::Opened;
+use super::notes::{Head, Stamp, damaged, outputs_from};
+use super::pending::Pending;
 use super::untyped::{AnyTransaction, Call, Failure};
 use super::{CallEnd, NO_PAST};
 use crate::format::codec::CodecError;
@@ -20,8 +20,6 @@ use crate::format::identity::ClusterId;
 use crate::format::output::{RawOutput, take_output};
 use crate::format::skip::FailureKind;
 use crate::format::versions::Versions;
-use crate::planted::{self, Bug};
-use crate::ports::runtime::lock;
 use crate::service::allowance::Allowance;
 use crate::service::context::Context;
 use crate::service::machine::{Capture, Describer, Machine, StateCheck, Validator, WorkingCopy};
@@ -30,9 +28,6 @@ use crate::service::{Erased, Model};
 
 /// Stored outputs are read about this many bytes at a time.
 const READ_BYTES: usize = 64 << 10;
-
-/// A commit removes the outputs of this many purged records, plus twice as many as it adds. So no commit pays for a whole purge.
-const REMOVED_RECORDS: u64 = 64;
 
 pub(super) struct DiskMachine {
     live: Arc<LiveStore>,
@@ -52,18 +47,6 @@ pub(super) struct DiskMachine {
     /// Whether the replica survives a failure of the current call.
     is_guarded: bool,
     last_failure: Option<FailureKind>,
-    /// Whether the open transaction has repeated its calls. A commit keeps it from repeating them again.
-    wants_commit: bool,
-}
-
-/// The open transaction.
-struct Pending {
-    transaction: Box<dyn AnyTransaction>,
-    opened: Arc<Opened>,
-    head: Head,
-    outputs: BytesMut,
-    /// The calls so far, in case a later one rolls them back.
-    calls: Vec<(Context, Call)>,
 }
 
 impl LiveStore {
@@ -86,7 +69,6 @@ impl DiskMachine {
             stored: VecDeque::new(),
             is_guarded: false,
             last_failure: None,
-            wants_commit: false,
         }
     }
 
@@ -121,6 +103,7 @@ impl DiskMachine {
                 if self.is_replay {
                     self.live.fail_if_damaged(&error)
                 } else {
+                    self.pending = None;
                     self.live.fail(&error)
                 }
                 error.to_string()
@@ -140,7 +123,9 @@ impl DiskMachine {
         self.or_stop(|this| {
             let result = match this.repeats() {
                 true => this.repeat(context, replies).map_err(Failure::Store),
-                false => this.execute(context, call, replies),
+                false => {
+                    this.pending.get_or_insert_with(|| Pending::new(&this.live)).apply(context, call, replies)
+                }
             };
             if !this.has_healed(&result, context.index(), context.version()) {
                 return result;
@@ -162,15 +147,23 @@ impl DiskMachine {
     fn has_healed(&mut self, result: &Result<(), Failure>, index: u64, version: u32) -> bool {
         let Err(Failure::Store(error)) = result else { return false };
         self.stored.clear();
-        let wanted = Wanted { applied: self.index, index, version, is_within_entry: true };
-        !self.is_replay && self.live.heal_after(error, wanted)
+        let wanted = Wanted { applied: self.index, index, version };
+        let has_healed = !self.is_replay && self.live.heal_after(error, wanted);
+        if has_healed {
+            self.pending = None;
+            self.live.postponed.end();
+        }
+        has_healed
     }
 
-    fn migrate_and_finish(&mut self, service: u32) -> Result<(), Failure> {
-        let mut pending = self.take_pending()?;
-        let versions = Versions { library: self.library, service };
-        migrate(&mut *pending.transaction, &mut pending.head, self.seed(), versions, None)?;
-        self.finish(pending)
+    /// Does work that no record is to blame for, such as a commit.
+    fn between_records(&mut self, version: u32, work: impl FnOnce(&mut Self) -> Result<(), Failure>) {
+        self.is_guarded = false;
+        let done = self.or_stop(|this| {
+            let result = work(this);
+            if this.has_healed(&result, this.index, version) { Ok(()) } else { result }
+        });
+        done.expect("each pending command has been decoded before");
     }
 
     fn repeat(&mut self, context: &Context, replies: &mut BytesMut) -> io::Result<()> {
@@ -193,89 +186,31 @@ impl DiskMachine {
     }
 
     fn read_outputs(&mut self, first: u64) -> io::Result<()> {
+        // A commit moves outputs from here into the store, so the store comes second.
+        if first > self.live.head().last.index {
+            self.queue_outputs(self.live.postponed.outputs(), first);
+            if self.stored.front().is_some_and(|output| output.index == first) {
+                crate::sometimes!("a replay reads outputs that its store has not committed");
+                return Ok(());
+            }
+            self.stored.clear();
+        }
         let (view, mut next, mut bytes) = (self.live.view()?, first, 0);
         if !(view.head.outputs_after + 1..=view.head.last.index).contains(&first) {
             return Err(io::Error::other(format!("it does not keep the reply to record {first}")));
         }
         while bytes < READ_BYTES
-            && let Some((last, mut note)) = outputs_from(&*view.inner, next)?
+            && let Some((last, note)) = outputs_from(&*view.inner, next)?
         {
             (next, bytes) = (last + 1, bytes + note.len());
-            self.stored
-                .extend(std::iter::from_fn(|| take_output(&mut note)).filter(|output| output.index >= first));
+            self.queue_outputs(note, first);
         }
         Ok(())
     }
 
-    /// Takes the open transaction, or begins one. So each early return undoes it.
-    fn take_pending(&mut self) -> io::Result<Pending> {
-        if let Some(pending) = self.pending.take() {
-            return Ok(pending);
-        }
-        let (opened, head) = (self.live.opened()?, self.live.head());
-        Ok(Pending {
-            transaction: opened.store.begin()?,
-            opened,
-            head,
-            outputs: BytesMut::new(),
-            calls: Vec::new(),
-        })
-    }
-
-    fn execute(&mut self, context: &Context, call: Call, replies: &mut BytesMut) -> Result<(), Failure> {
-        let (mut pending, start, stamp) = (self.take_pending()?, replies.len(), Stamp::of(context));
-        assert_eq!(stamp.index, pending.head.last.index + 1, "a store gets each record once, in order");
-        let end = pending.transaction.call(context, &call, replies)?;
-        pending.head.last = stamp;
-        context.with_events(|events| {
-            if end == CallEnd::RolledBack {
-                events.clear();
-            }
-            let Stamp { index, term, time } = stamp;
-            RawOutput::<&[u8]> { index, term, time, command: &[], reply: &replies[start..], events }
-                .push_whole(&mut pending.outputs);
-        });
-        if end == CallEnd::Kept {
-            pending.calls.push((context.clone().without_events(), call));
-            self.pending = Some(pending);
-            return Ok(());
-        }
-        drop(pending.transaction);
-        pending.transaction = pending.opened.store.begin()?;
-        for (context, call) in &pending.calls {
-            if pending.transaction.call(context, call, &mut BytesMut::new())? != CallEnd::Kept {
-                return Err(Failure::Service(format!("record {} is not deterministic", context.index())));
-            }
-        }
-        self.pending = Some(pending);
-        self.wants_commit = true;
-        Ok(())
-    }
-
-    /// Adds the notes, and commits.
-    fn finish(
-        &self,
-        Pending { mut transaction, opened, mut head, outputs, calls }: Pending,
-    ) -> Result<(), Failure> {
-        let (live, setting) = (&self.live, self.live.setting());
-        head.next_wake = transaction.next_wake(&head.context(self.seed()))?;
-        if planted::is(Bug::PositionOutsideTransaction) {
-            opened.commit(transaction)?;
-            transaction = opened.store.begin()?;
-        }
-        if !outputs.is_empty() {
-            write_note(&mut *transaction, head.last.index, outputs.into())?;
-        }
-        let purged = setting.log.state().first_index.saturating_sub(1).min(head.last.index);
-        if purged > head.outputs_after {
-            let last = purged.min(head.outputs_after + REMOVED_RECORDS + 2 * calls.len() as u64);
-            transaction.remove_notes(head.outputs_after + 1..last + 1)?;
-            head.outputs_after = last;
-        }
-        head.write(&mut *transaction)?;
-        live.change(|| opened.commit(transaction).map(|()| *lock(&live.current) = Some((opened, head))))?;
-        live.committed.notify_one();
-        Ok(())
+    fn queue_outputs(&mut self, mut outputs: Bytes, first: u64) {
+        self.stored
+            .extend(std::iter::from_fn(|| take_output(&mut outputs)).filter(|output| output.index >= first));
     }
 }
 
@@ -348,7 +283,11 @@ impl Machine for DiskMachine {
 
     /// The timers of an earlier state are unknown. But the store has followed each of their wakes.
     fn next_wake(&self, _: u32) -> Option<u64> {
-        if self.repeats() { Some(0) } else { self.live.head().next_wake }
+        match &self.pending {
+            Some(pending) => pending.head.next_wake,
+            None if self.repeats() => Some(0),
+            None => self.live.head().next_wake,
+        }
     }
 
     fn skip(&mut self, context: &Context, replies: &mut BytesMut) {
@@ -359,14 +298,14 @@ impl Machine for DiskMachine {
         self.last_failure
     }
 
-    fn roll_back(&mut self, committed: u64) {
-        self.pending = None;
-        self.index = committed;
+    fn roll_back(&mut self, last: u64) {
+        self.pending = self.pending.take().and_then(|pending| pending.up_to(last));
+        self.index = self.index.min(last);
         self.stored.clear();
     }
 
     fn wants_commit(&self) -> bool {
-        self.wants_commit
+        self.pending.as_ref().is_some_and(Pending::is_rolled_back)
     }
 
     fn follow_library(&mut self, library: u32) {
@@ -377,16 +316,28 @@ impl Machine for DiskMachine {
         self.old_seed = old_seed;
     }
 
-    fn commit(&mut self, version: u32) {
-        self.is_guarded = false;
-        self.wants_commit = false;
-        if self.pending.is_some() || self.live.head().version < version {
-            let committed = self.or_stop(|this| {
-                let result = this.migrate_and_finish(version);
-                if this.has_healed(&result, this.index, version) { Ok(()) } else { result }
+    fn postpone_commit(&mut self, version: u32) -> bool {
+        let (seed, mut is_postponed) = (self.seed(), false);
+        if !self.live.postponed.take_query() && self.live.head().version >= version {
+            self.between_records(version, |this| {
+                is_postponed = this.pending.as_mut().map_or(Ok(false), |pending| pending.postpone(seed))?;
+                Ok(())
             });
-            committed.expect("a commit decodes no command");
         }
+        is_postponed
+    }
+
+    fn commit(&mut self, version: u32) {
+        let (seed, versions) = (self.seed(), Versions { library: self.library, service: version });
+        self.between_records(version, |this| {
+            this.pending.take().map_or(Ok(()), |pending| pending.commit(seed))?;
+            if this.live.head().version < version {
+                let mut migration = Pending::new(&this.live);
+                migration.migrate(seed, versions)?;
+                migration.commit(seed)?;
+            }
+            Ok(())
+        });
     }
 
     /// Queries use views.
@@ -423,6 +374,8 @@ impl Machine for DiskMachine {
                     self.live.fail(error);
                 }
             })?;
+        } else {
+            self.live.adopt_incoming(&checkpoint).inspect_err(|error| self.live.fail(error))?;
         }
         match self.live.head().last.index >= checkpoint.index {
             true => Ok(()),

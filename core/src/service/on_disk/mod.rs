@@ -11,7 +11,8 @@
 //! | from 171 | the service applies them |
 //!
 //! Feeds get old events in the same way. An *image* is a checkpoint followed by an export of the store, which may be newer. It is made on
-//! demand. Its receiver imports it into a new folder, and then replaces the file by the bare checkpoint.
+//! demand. Its receiver imports it into a new folder, and then replaces the file by the bare checkpoint. A leader first tries
+//! to stream it, without a file.
 //!
 //! | module | task |
 //! |---|---|
@@ -22,7 +23,10 @@
 //! | `opened` | one open store, on a real or on a simulated disk |
 //! | `start` | decides whether a store continues its log |
 //! | `healing` | replaces a damaged store while its replica runs |
+//! | `pace` | makes a copy give way to the log |
+//! | `blocks`, `pipe`, `streamed` | a streamed image: its bytes, its way between threads, and its export and import |
 //! | `machine` | applies records, or repeats their stored outputs |
+//! | `pending`, `postponed` | the records since the last commit, and what other threads know of them |
 //! | `reshaped` | builds the store of a new group in a reshape |
 //! | `viewing` | lets a feed read a whole store |
 //!
@@ -33,6 +37,7 @@
 //! 3. The outputs of a record stay for as long as the log has the record.
 //! 4. A folder with a final name holds a whole store.
 //! 5. Only the live replica opens a store. A service that `make` has created for a replay has none.
+//! 6. A record whose reply has left may wait for its commit, but no rollback removes it.
 
 mod store;
 mod untyped;
@@ -41,7 +46,13 @@ pub(crate) mod live;
 mod opened;
 mod start;
 pub(crate) mod healing;
+pub(crate) mod pace;
+mod blocks;
+pub(crate) mod pipe;
+pub(crate) mod streamed;
 mod machine;
+mod pending;
+mod postponed;
 mod dry_run;
 pub(crate) mod reshaped;
 mod viewing;
@@ -131,8 +142,8 @@ pub trait DiskStateMachine: Send + Sync + 'static {
         query: Self::Query,
     ) -> Result<Self::Answer>;
 
-    /// The log time at which the service next wants a call of [`DiskStateMachine::wake`]. Called before each commit, so read it from an
-    /// index. Change nothing here: replicas do not commit at the same records.
+    /// The log time at which the service next wants a call of [`DiskStateMachine::wake`]. Called after each batch of records, so read it
+    /// from an index. Change nothing here: the batches differ between replicas.
     fn next_wake(&self, _transaction: &<Self::Store as Store>::Transaction) -> Result<Option<SystemTime>> {
         Ok(None)
     }

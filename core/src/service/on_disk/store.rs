@@ -49,11 +49,26 @@ pub trait Store: Sized + Send + Sync + 'static {
     /// Creates a store in an empty folder from the result of [`Store::export`], with bounded memory. Reads `image` to its end.
     fn import(folder: &Path, image: &mut dyn Read) -> io::Result<Self>;
 
+    /// Like [`Store::import`], for a store that gets one transaction and [`Store::export_compacted`], and is then
+    /// deleted. None of it needs to reach the disk.
+    #[doc(hidden)]
+    fn import_temporary(folder: &Path, image: &mut dyn Read) -> io::Result<Self> {
+        Self::import(folder, image)
+    }
+
     /// Begins a transaction.
     fn begin(&self) -> io::Result<Self::Transaction>;
 
     /// Makes a transaction visible.
     fn commit(&self, transaction: Self::Transaction) -> io::Result<()>;
+
+    /// The room on the disk that a commit of this transaction would take at most, or `None` if that commit should not wait.
+    ///
+    /// The library asks after each batch of calls. With a number, it may keep the transaction open for about a second,
+    /// until a query or a snapshot needs it. That pays if a commit writes whole pages. By default, each batch is committed.
+    fn commit_bytes(&self, _transaction: &Self::Transaction) -> Option<u64> {
+        None
+    }
 
     /// Makes all earlier commits durable. The library calls this once a second while it writes, and more often during an export.
     /// It runs on a thread beside the transaction's, and may wait for the open transaction.
@@ -79,6 +94,19 @@ pub trait Store: Sized + Send + Sync + 'static {
     /// shields its view from a slow `out` with a temporary copy can do without that copy here.
     fn export_to_disk(&self, view: Self::View, out: &mut dyn Write) -> io::Result<()> {
         self.export(view, out)
+    }
+
+    /// Like [`Store::export`], but may leave checks to the receiver's [`Store::check_import`]. `out` fails if it is slow.
+    #[doc(hidden)]
+    fn export_unchecked(&self, view: Self::View, out: &mut dyn Write) -> io::Result<()> {
+        self.export(view, out)
+    }
+
+    /// Makes the checks that [`Store::export_unchecked`] has left out. Calls `pause` every few milliseconds, and ends
+    /// with its error.
+    #[doc(hidden)]
+    fn check_import(&self, _pause: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
+        Ok(())
     }
 
     /// Like [`Store::export`] of the last commit, but leaves out the room of deleted data. Only a reshape calls it,

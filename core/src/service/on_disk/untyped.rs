@@ -70,6 +70,8 @@ pub(super) struct AnyService {
     pub(super) validator: Validator,
     pub(super) describer: Describer,
     pub(super) open: Box<Open>,
+    /// The same for a reshape, which deletes the store afterwards.
+    pub(super) open_temporary: Box<Open>,
 }
 
 /// A [`Store`] with its service.
@@ -81,6 +83,7 @@ pub(super) trait AnyStore: Send + Sync {
     fn unused_bytes(&self) -> io::Result<u64>;
     fn scrub(&self, position: u64) -> io::Result<Option<u64>>;
     fn check(&mut self) -> io::Result<()>;
+    fn check_import(&self, pause: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()>;
     fn export_compacted(&self, out: &mut dyn Write) -> io::Result<()>;
 }
 
@@ -91,6 +94,7 @@ pub(super) trait AnyTransaction: Send {
     fn reshape(&mut self, context: &Context, step: ReshapeStep<'_>) -> Result<CallEnd, Failure>;
     fn put_note(&mut self, key: u64, note: &[u8]) -> io::Result<()>;
     fn remove_notes(&mut self, keys: Range<u64>) -> io::Result<()>;
+    fn commit_bytes(&self) -> Option<u64>;
     fn commit(self: Box<Self>) -> io::Result<()>;
 }
 
@@ -104,6 +108,7 @@ pub(super) trait AnyView: Send {
     fn describe(&self, out: &mut dyn Write) -> io::Result<()>;
     fn export(self: Box<Self>, out: &mut dyn Write) -> io::Result<()>;
     fn export_to_disk(self: Box<Self>, out: &mut dyn Write) -> io::Result<()>;
+    fn export_unchecked(self: Box<Self>, out: &mut dyn Write) -> io::Result<()>;
 }
 
 pub(super) fn erase<S: DiskStateMachine>(service: S) -> AnyService {
@@ -114,12 +119,19 @@ pub(super) fn erase<S: DiskStateMachine>(service: S) -> AnyService {
         library_version: S::Store::LIBRARY_VERSION,
         validator: validate::<OnDisk<S>>,
         describer: Describer::of::<OnDisk<S>>(),
-        open: Box::new(move |folder, image| {
-            let store =
-                image.map_or_else(|| S::Store::open(folder), |image| S::Store::import(folder, image))?;
-            Ok(Box::new(Arc::new(Typed { service: service.clone(), store })))
-        }),
+        open: opener(service.clone(), S::Store::import),
+        open_temporary: opener(service, S::Store::import_temporary),
     }
+}
+
+fn opener<S: DiskStateMachine>(
+    service: Arc<S>,
+    import: fn(&Path, &mut dyn Read) -> io::Result<S::Store>,
+) -> Box<Open> {
+    Box::new(move |folder, image| {
+        let store = image.map_or_else(|| S::Store::open(folder), |image| import(folder, image))?;
+        Ok(Box::new(Arc::new(Typed { service: service.clone(), store })))
+    })
 }
 
 struct Typed<S: DiskStateMachine> {
@@ -162,6 +174,10 @@ impl<S: DiskStateMachine> AnyStore for Arc<Typed<S>> {
 
     fn export_compacted(&self, out: &mut dyn Write) -> io::Result<()> {
         self.store.export_compacted(out)
+    }
+
+    fn check_import(&self, pause: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
+        self.store.check_import(pause)
     }
 
     fn check(&mut self) -> io::Result<()> {
@@ -235,6 +251,10 @@ impl<S: DiskStateMachine> AnyTransaction for Handle<S, <S::Store as Store>::Tran
         S::Store::remove_notes(&mut self.0, keys)
     }
 
+    fn commit_bytes(&self) -> Option<u64> {
+        self.1.store.commit_bytes(&self.0)
+    }
+
     fn commit(self: Box<Self>) -> io::Result<()> {
         self.1.store.commit(self.0)
     }
@@ -278,6 +298,10 @@ impl<S: DiskStateMachine> AnyView for Handle<S, <S::Store as Store>::View> {
 
     fn export(self: Box<Self>, out: &mut dyn Write) -> io::Result<()> {
         self.1.store.export(self.0, out)
+    }
+
+    fn export_unchecked(self: Box<Self>, out: &mut dyn Write) -> io::Result<()> {
+        self.1.store.export_unchecked(self.0, out)
     }
 
     fn export_to_disk(self: Box<Self>, out: &mut dyn Write) -> io::Result<()> {

@@ -35,8 +35,11 @@ impl Pump {
     }
 
     async fn read_store(&mut self, read: ReadStore) -> Result<(Input, Position), Failure> {
-        let replica = self.task.place.node().zip(self.task.replica);
-        let store = replica.and_then(|(node, (group, _))| node.store(group)).ok_or_else(|| {
+        let store = match self.task.place.node().zip(self.task.replica) {
+            Some((node, (group, _))) => node.committed_store(group).await,
+            None => None,
+        };
+        let store = store.ok_or_else(|| {
             Failure::Unreadable(
                 "it begins with a store, so it must run on a node that holds this group".to_owned(),
             )

@@ -10,11 +10,12 @@ use lovebird_core::service::allowance::DiskUse;
 use lovebird_sqlite_vfs::{Observer, Role};
 use lovebird_storage::disk::system::FileExt;
 use lovebird_storage::sqlite_wal::{INCOMPLETE, STATE_OFFSET};
+use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags};
 
-use super::MAGIC;
 use super::checksums::{Checksums, FRAME, FRAME_HEADER, PAGE, frame_at, page_of};
 use super::writeback::Writeback;
+use super::{Lifetime, MAGIC};
 use crate::failure::FirstFailure;
 use crate::limits::Limits;
 use crate::lock;
@@ -27,6 +28,7 @@ pub(super) static OMITS_CHECKSUMS: AtomicBool = AtomicBool::new(false);
 #[derive(Clone)]
 pub(super) struct Database {
     pub(super) path: PathBuf,
+    pub(super) lifetime: Lifetime,
     /// The note on the WAL.
     pub(super) note: Arc<File>,
     pub(super) writeback: Arc<Writeback>,
@@ -47,6 +49,7 @@ impl Database {
             writeback: self.writeback.clone(),
             first_page: Mutex::new([0; PAGE]),
             has_noted_incomplete: AtomicBool::new(false),
+            has_written: AtomicBool::new(false),
             limits,
             failure: FirstFailure::default(),
             pages: AtomicU64::new(0),
@@ -54,6 +57,7 @@ impl Database {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let raw = lovebird_sqlite_vfs::open(&self.path, flags, guard.clone())?;
         raw.execute_batch("PRAGMA synchronous = NORMAL; PRAGMA fullfsync = ON; PRAGMA wal_autocheckpoint = 0; PRAGMA cell_size_check = ON")?;
+        raw.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, self.lifetime == Lifetime::Temporary)?;
         Ok((raw, guard))
     }
 }
@@ -66,6 +70,8 @@ pub(crate) struct Guard {
     /// The first page of the database, as this connection has last read it from either file.
     pub(crate) first_page: Mutex<[u8; PAGE]>,
     has_noted_incomplete: AtomicBool,
+    /// Whether the writer's open transaction has outgrown the cache, or has needed a temporary file.
+    pub(super) has_written: AtomicBool,
     pub(crate) limits: Limits,
     /// SQLite ignores some failed reads, such as those of its statistics. So damage is kept here at once.
     pub(crate) failure: FirstFailure,
@@ -133,6 +139,7 @@ impl Observer for Guard {
     }
 
     fn resize_temporary(&self, bytes: i64) -> io::Result<()> {
+        self.has_written.store(true, Ordering::Relaxed);
         let result = self.limits.use_disk(bytes, DiskUse::Now);
         if bytes > 0 { result } else { Ok(()) }
     }
@@ -164,6 +171,7 @@ impl Observer for Guard {
     }
 
     fn after_write(&self, role: Role, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.has_written.store(true, Ordering::Relaxed);
         self.writeback.count(role, bytes.len());
         match (role, &self.checksums, frame_at(offset)) {
             (Role::Database, Some(checksums), _) => checksums.record(offset, bytes)?,

@@ -27,6 +27,7 @@ impl Transaction {
             .ok_or_else(|| io::Error::other("the store has a transaction already"))?;
         let transaction = Transaction { connection: Some(connection), files: files.clone() };
         transaction.0.begin()?;
+        files.writer_guard.has_written.store(false, Ordering::Relaxed);
         Ok(transaction)
     }
 
@@ -70,7 +71,7 @@ impl Transaction {
     }
 
     /// Undoes all changes and events of this call, and refuses its later statements. Unlike [`Transaction::atomically`], this costs
-    /// nothing until it is used. Then it costs a commit.
+    /// nothing until it is used. Then the library repeats the calls since the last commit, and commits.
     pub fn roll_back(&self) {
         self.0.roll_back();
     }

@@ -9,7 +9,6 @@ mod growth;
 mod writeback;
 mod pages;
 mod image;
-mod pace;
 mod inspect;
 mod retain;
 
@@ -65,6 +64,13 @@ const SCRUBBED_PAGES: u64 = 256;
 ///   of the database: a write by another program counts as damage.
 pub struct SqliteStore(Arc<Files>);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lifetime {
+    Lasting,
+    /// A reshape deletes the store soon. So its files are not synced, and its pages stay in the WAL.
+    Temporary,
+}
+
 struct Files {
     database: Database,
     evictions: Evictions,
@@ -73,6 +79,7 @@ struct Files {
     is_disk_tight: AtomicBool,
     /// Empty during a transaction.
     writer: Mutex<Option<Connection>>,
+    writer_guard: Arc<Guard>,
     readers: Mutex<Vec<Connection>>,
     /// The system reports a lost write only once, so a later sync must not succeed.
     sync_failure: FirstFailure,
@@ -96,7 +103,7 @@ impl Files {
     }
 }
 
-fn connect_writer(database: &Database) -> rusqlite::Result<Connection> {
+fn connect_writer(database: &Database) -> rusqlite::Result<(Connection, Arc<Guard>)> {
     let (raw, guard) = database.connect(Limits::default())?;
     raw.pragma_update(None, "page_size", PAGE_BYTES)?;
     raw.pragma_update(None, "journal_mode", "WAL")?;
@@ -107,10 +114,50 @@ fn connect_writer(database: &Database) -> rusqlite::Result<Connection> {
     // A foreign database fails here.
     notes::first_from(&raw, u64::MAX)?;
     guard.count_pages(&raw)?;
-    Ok(Connection(Box::new(Session::new(raw, guard, true)?)))
+    Ok((Connection(Box::new(Session::new(raw, guard.clone(), true)?)), guard))
 }
 
 impl SqliteStore {
+    fn open_for(folder: &Path, lifetime: Lifetime) -> io::Result<Self> {
+        let folder = std::path::absolute(folder)?;
+        temporary::remove_all(&folder, &[checksums::FILE, sqlite_wal::NOTE_FILE])?;
+        let note = Arc::new(wal::open_note(&folder)?);
+        let path = folder.join(DATABASE);
+        if !path.try_exists()? {
+            File::create_new(&path)?;
+        }
+        let database = Database {
+            path,
+            lifetime,
+            note: note.clone(),
+            writeback: Arc::default(),
+            checksums: Arc::new(Checksums::open(&folder)?),
+        };
+        let (writer, writer_guard) = connect_writer(&database).map_err(to_io)?;
+        let descriptors = Arc::new(Descriptors::open(&folder)?);
+        if lifetime == Lifetime::Lasting {
+            database.writeback.attach(&descriptors);
+        }
+        let evictions = Evictions::default();
+        let wal = Mutex::new(Wal::open(&database, note, descriptors.clone(), evictions.clone())?);
+        lovebird_storage::disk::system::open_dir(&folder)?.sync_all()?;
+        let store = SqliteStore(Arc::new(Files {
+            database,
+            evictions,
+            is_disk_tight: AtomicBool::new(false),
+            growth: Growth::of(&descriptors.database)?,
+            descriptors,
+            writer: Mutex::new(Some(writer)),
+            writer_guard,
+            readers: Mutex::default(),
+            sync_failure: FirstFailure::default(),
+            wal,
+        }));
+        // The pool keeps this reader, which works even after the folder has moved.
+        store.view()?;
+        Ok(store)
+    }
+
     fn end_export(&self, view: View) -> io::Result<()> {
         view.0.check()?;
         drop(view);
@@ -147,44 +194,17 @@ impl Store for SqliteStore {
     const LIBRARY_VERSION: u32 = SURVIVAL_VERSION;
 
     fn open(folder: &Path) -> io::Result<Self> {
-        let folder = std::path::absolute(folder)?;
-        temporary::remove_all(&folder, &[checksums::FILE, sqlite_wal::NOTE_FILE])?;
-        let note = Arc::new(wal::open_note(&folder)?);
-        let path = folder.join(DATABASE);
-        if !path.try_exists()? {
-            File::create_new(&path)?;
-        }
-        let database = Database {
-            path,
-            note: note.clone(),
-            writeback: Arc::default(),
-            checksums: Arc::new(Checksums::open(&folder)?),
-        };
-        let writer = Mutex::new(Some(connect_writer(&database).map_err(to_io)?));
-        let descriptors = Arc::new(Descriptors::open(&folder)?);
-        database.writeback.attach(&descriptors);
-        let evictions = Evictions::default();
-        let wal = Mutex::new(Wal::open(&database, note, descriptors.clone(), evictions.clone())?);
-        lovebird_storage::disk::system::open_dir(&folder)?.sync_all()?;
-        let store = SqliteStore(Arc::new(Files {
-            database,
-            evictions,
-            is_disk_tight: AtomicBool::new(false),
-            growth: Growth::of(&descriptors.database)?,
-            descriptors,
-            writer,
-            readers: Mutex::default(),
-            sync_failure: FirstFailure::default(),
-            wal,
-        }));
-        // The pool keeps this reader, which works even after the folder has moved.
-        store.view()?;
-        Ok(store)
+        Self::open_for(folder, Lifetime::Lasting)
     }
 
     fn import(folder: &Path, image: &mut dyn Read) -> io::Result<Self> {
-        image::receive(image, folder)?;
+        image::receive(image, folder, Lifetime::Lasting)?;
         Self::open(folder)
+    }
+
+    fn import_temporary(folder: &Path, image: &mut dyn Read) -> io::Result<Self> {
+        image::receive(image, folder, Lifetime::Temporary)?;
+        Self::open_for(folder, Lifetime::Temporary)
     }
 
     fn begin(&self) -> io::Result<Transaction> {
@@ -195,6 +215,13 @@ impl Store for SqliteStore {
         transaction.0.commit()?;
         self.0.growth.prepare_for(&self.0.descriptors.database, transaction.0.database_bytes());
         self.0.wal.try_lock().map_or(Ok(()), |mut wal| self.0.remember(wal.restart()))
+    }
+
+    /// A commit waits only while its changes are all in the cache, and while the WAL does not need it to start again.
+    fn commit_bytes(&self, _: &Transaction) -> Option<u64> {
+        let is_due = self.0.writer_guard.has_written.load(Ordering::Relaxed)
+            || self.0.wal.try_lock().is_ok_and(|wal| wal.is_restart_due());
+        (!is_due).then_some(Session::CACHED_ROOM_BYTES)
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -231,9 +258,19 @@ impl Store for SqliteStore {
         self.end_export(view).and(exported)
     }
 
+    fn export_unchecked(&self, view: View, out: &mut dyn Write) -> io::Result<()> {
+        let exported = pages::write(&view, self.0.database.folder(), out);
+        self.end_export(view).and(exported)
+    }
+
+    fn check_import(&self, pause: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
+        let mut view = self.view()?;
+        let checked = view.session_mut().lend(|raw| inspect::check_image(raw, pause));
+        view.0.check().and(checked)
+    }
+
     fn export_compacted(&self, out: &mut dyn Write) -> io::Result<()> {
-        // The copy reads without checksums, so all pages are verified first.
-        self.sync()?;
+        // The copy reads without checksums, so all pages are verified first, in both files.
         self.scrub_all()?;
         image::send_compacted(&self.0.database, out)
     }

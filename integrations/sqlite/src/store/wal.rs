@@ -189,6 +189,10 @@ impl Wal {
         Ok(())
     }
 
+    pub(super) fn is_restart_due(&self) -> bool {
+        self.restart.is_some()
+    }
+
     /// Finishes the work of the last sync, if there is any. No transaction may be open.
     pub(super) fn restart(&mut self) -> io::Result<()> {
         let Some((mode, urgency)) = self.restart.take() else { return Ok(()) };

@@ -84,6 +84,10 @@ impl Store for ModelStore {
         Ok(())
     }
 
+    fn commit_bytes(&self, _: &Transaction) -> Option<u64> {
+        Some(0)
+    }
+
     fn sync(&self) -> io::Result<()> {
         Err(io::Error::other("the model store needs a simulated disk"))
     }

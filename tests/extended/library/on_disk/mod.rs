@@ -1,5 +1,6 @@
 //! States on disk: what the library does for any store.
 
+mod commits;
 mod contract;
 mod files;
 mod healing;

@@ -34,6 +34,7 @@ pub enum Command {
     /// Sells, and then rolls the whole transaction back.
     Ruin,
     Fail,
+    WaitAtGate,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -105,6 +106,7 @@ impl DiskStateMachine for Till {
                 transaction.execute("INSERT OR ROLLBACK INTO sales (amount) VALUES (NULL)", []).unwrap_err();
             }
             Command::Fail => return Err("out of paper".into()),
+            Command::WaitAtGate => self.gate.pass(),
         }
         Ok(0)
     }
