@@ -7,6 +7,7 @@ mod durability;
 mod fetched_snapshots;
 mod former_leaders;
 mod large_states;
+mod lazy_followers;
 mod log_purge;
 mod lost_stream_end;
 mod snapshot_catch_up;
