@@ -116,7 +116,7 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
-    /// Limits the rate at which this node sends the snapshots of its named groups, all together. By default 64 MiB a second; at least 1 MiB.
+    /// Limits the rate at which this node sends the snapshots of its named groups, all together. At least 1 MiB a second; by default there is no limit.
     /// A first group with its state on disk gets the same rate again.
     ///
     /// A group sends a snapshot when it moves to another node, and when a replica has fallen far behind. A low rate leaves more of the

@@ -3,7 +3,7 @@
 //! | name | content |
 //! |---|---|
 //! | `NUMBER-RANDOM/` | a whole store. The one with the highest number counts |
-//! | `NUMBER-RANDOM.partial/` | a store that is being created or imported |
+//! | `NUMBER-RANDOM.partial/` | a store that is being created or imported. With `format-NAME`, it is whole, or *sealed* |
 //! | `format-NAME`, in a store | an empty file that names the kind of database |
 //! | `unchecked`, `rescued` or `unusable`, in a store | an empty file for a [`Doubt`] |
 //! | `only-copy`, in a store | an empty file from an operator: starts and rescues use this store in spite of its damage |
@@ -67,6 +67,19 @@ fn current(disk: &dyn Disk, dir: &Path) -> io::Result<Option<PathBuf>> {
     Ok(folders(disk, dir)?.into_iter().map(|(_, folder)| folder).rfind(|folder| folder.extension().is_none()))
 }
 
+/// The unfinished folders with a whole store. After a crash, the newest snapshot may need one of them.
+pub(crate) fn sealed(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut sealed = Vec::new();
+    for (_, folder) in folders(disk, dir)? {
+        if folder.extension().is_some()
+            && disk.list(&folder)?.iter().any(|name| name.starts_with(FORMAT_PREFIX))
+        {
+            sealed.push(folder);
+        }
+    }
+    Ok(sealed)
+}
+
 fn doubt(disk: &dyn Disk, folder: &Path) -> io::Result<Doubt> {
     let names = disk.list(folder)?;
     Ok(MARKS
@@ -96,11 +109,14 @@ fn set_doubt(disk: &dyn Disk, folder: &Path, doubt: Doubt) -> io::Result<()> {
 pub(crate) fn doubt_all(disk: &dyn Disk, data: &Path, least: Doubt) -> io::Result<()> {
     let stores = data.join(STORES);
     for group in if disk.exists(&stores)? { list_own(disk, &stores)? } else { Vec::new() } {
-        if group.starts_with("group-")
-            && let Some(folder) = current(disk, &stores.join(group))?
-            && (doubt(disk, &folder)? < least || least == Doubt::Rescued && is_only_copy(disk, &folder))
-        {
-            set_doubt(disk, &folder, least)?;
+        if !group.starts_with("group-") {
+            continue;
+        }
+        let dir = stores.join(group);
+        for folder in current(disk, &dir)?.into_iter().chain(sealed(disk, &dir)?) {
+            if doubt(disk, &folder)? < least || least == Doubt::Rescued && is_only_copy(disk, &folder) {
+                set_doubt(disk, &folder, least)?;
+            }
         }
     }
     Ok(())
@@ -139,10 +155,15 @@ impl StoreCheck {
         let Some(folder) = needed_by(disk, snapshot)?.filter(|folder| !is_only_copy(disk, folder)) else {
             return Ok(());
         };
-        match self.0.entry(folder).or_insert_with_key(|folder| verify::verify(disk, folder)) {
-            Ok(()) => Ok(()),
-            Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
+        // Only the service's own program can tell whether the snapshot belongs to a sealed store instead.
+        let sealed = sealed(disk, folder.parent().unwrap_or(&folder))?;
+        for folder in sealed.into_iter().chain([folder]) {
+            if let Err(error) = self.0.entry(folder).or_insert_with_key(|folder| verify::verify(disk, folder))
+            {
+                return Err(io::Error::new(error.kind(), error.to_string()));
+            }
         }
+        Ok(())
     }
 }
 
@@ -183,32 +204,15 @@ pub(crate) fn erase(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-impl StoreFolders for GroupStore {
-    fn current(&self) -> io::Result<Option<PathBuf>> {
-        current(&*self.disk, &self.dir)
-    }
-
-    fn begin(&self) -> io::Result<PathBuf> {
+impl GroupStore {
+    /// A final name after those of all other folders.
+    fn next_folder(&self) -> io::Result<PathBuf> {
         let number =
             folders(&*self.disk, &self.dir)?.last().map_or(1, |(number, _)| number.saturating_add(1));
-        let folder = self.dir.join(format!("{number:06}-{:08x}.{PARTIAL}", runtime::random_u64() as u32));
-        aside::create(&*self.disk, &self.dir)?;
-        self.disk.create_dir(&folder).map(|()| folder)
+        Ok(self.dir.join(format!("{number:06}-{:08x}", runtime::random_u64() as u32)))
     }
 
-    fn format(&self, folder: &Path) -> io::Result<Option<String>> {
-        let names = if self.disk.exists(folder)? { self.disk.list(folder)? } else { Vec::new() };
-        Ok(names.iter().find_map(|name| name.strip_prefix(FORMAT_PREFIX)).map(str::to_owned))
-    }
-
-    fn publish(&self, unfinished: &Path, format: &str) -> io::Result<PathBuf> {
-        let folder = unfinished.with_extension("");
-        self.disk.create(&unfinished.join(format!("{FORMAT_PREFIX}{format}")))?;
-        self.disk.sync_dir(unfinished)?;
-        self.disk.relocate(unfinished, &folder).map(|()| folder)
-    }
-
-    fn tidy(&self) -> io::Result<()> {
+    fn remove_unused(&self, spared: Option<&Path>) -> io::Result<()> {
         let (disk, current) = (&*self.disk, self.current()?);
         if current.is_some() {
             // An earlier process may have ended between the rename and its sync.
@@ -219,10 +223,12 @@ impl StoreFolders for GroupStore {
                 drop(disk.remove(&self.dir.join(name)));
             }
         }
-        for (_, folder) in
-            folders(disk, &self.dir)?.iter().filter(|(_, folder)| Some(folder) != current.as_ref())
+        for (_, folder) in folders(disk, &self.dir)?
+            .iter()
+            .filter(|(_, folder)| ![current.as_deref(), spared].contains(&Some(folder)))
         {
             let tidied = match doubt(disk, folder)? {
+                Doubt::None if folder.extension().is_some() => self.discard(folder),
                 Doubt::None => disk.remove_dir(folder),
                 _ => aside::set_file_aside(disk, data_of(&self.dir), folder),
             };
@@ -235,6 +241,64 @@ impl StoreFolders for GroupStore {
             }
         }
         Ok(())
+    }
+}
+
+impl StoreFolders for GroupStore {
+    fn current(&self) -> io::Result<Option<PathBuf>> {
+        current(&*self.disk, &self.dir)
+    }
+
+    fn begin(&self) -> io::Result<PathBuf> {
+        let folder = self.next_folder()?.with_extension(PARTIAL);
+        aside::create(&*self.disk, &self.dir)?;
+        self.disk.create_dir(&folder).map(|()| folder)
+    }
+
+    fn format(&self, folder: &Path) -> io::Result<Option<String>> {
+        let names = if self.disk.exists(folder)? { self.disk.list(folder)? } else { Vec::new() };
+        Ok(names.iter().find_map(|name| name.strip_prefix(FORMAT_PREFIX)).map(str::to_owned))
+    }
+
+    fn seal(&self, unfinished: &Path, format: &str) -> io::Result<()> {
+        let mark = unfinished.join(format!("{FORMAT_PREFIX}{format}"));
+        if !self.disk.exists(&mark)? {
+            // The mark must not become durable before the names of the store's own files.
+            self.disk.sync_dir(unfinished)?;
+            self.disk.create(&mark)?;
+        }
+        self.disk.sync_dir(unfinished)
+    }
+
+    fn sealed(&self) -> io::Result<Vec<PathBuf>> {
+        sealed(&*self.disk, &self.dir)
+    }
+
+    fn publish(&self, unfinished: &Path, format: &str) -> io::Result<PathBuf> {
+        self.seal(unfinished, format)?;
+        let mut folder = unfinished.with_extension("");
+        // A repair may have published a store that was begun after this one.
+        if self.current()?.is_some_and(|current| current > folder) {
+            folder = self.next_folder()?;
+        }
+        self.disk.relocate(unfinished, &folder).map(|()| folder)
+    }
+
+    fn discard(&self, unfinished: &Path) -> io::Result<()> {
+        // After a crash, the remains must not count as a whole store.
+        if let Some(format) = self.format(unfinished)? {
+            self.disk.remove(&unfinished.join(format!("{FORMAT_PREFIX}{format}")))?;
+            self.disk.sync_dir(unfinished)?;
+        }
+        self.disk.remove_dir(unfinished)
+    }
+
+    fn tidy(&self) -> io::Result<()> {
+        self.remove_unused(None)
+    }
+
+    fn tidy_except(&self, unfinished: &Path) -> io::Result<()> {
+        self.remove_unused(Some(unfinished))
     }
 
     fn doubt(&self, folder: &Path) -> io::Result<Doubt> {
@@ -286,5 +350,25 @@ impl StoreFolders for GroupStore {
             true => Ok(Some(image)),
             false => Err(io::Error::new(io::ErrorKind::InvalidData, "it does not match its checksum")),
         }
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+    use crate::MemoryDisk;
+
+    #[test]
+    fn a_sealed_store_outlasts_a_repair_and_then_replaces_its_store() {
+        let folders = GroupStore { disk: Arc::new(MemoryDisk::new()), dir: "stores/group-0".into() };
+        let streamed = folders.begin().unwrap();
+        folders.seal(&streamed, "test").unwrap();
+        let repaired = folders.begin().unwrap();
+        assert_eq!(folders.sealed().unwrap(), [&*streamed]);
+        folders.publish(&repaired, "test").unwrap();
+        folders.tidy_except(&streamed).unwrap();
+
+        let published = folders.publish(&streamed, "test").unwrap();
+        assert_eq!(folders.current().unwrap(), Some(published));
     }
 }

@@ -20,10 +20,18 @@ pub(crate) struct Load {
     pub(crate) further_queued_commands: AtomicU64,
     /// The start times of the writes that are not durable yet, oldest first.
     unsynced: Mutex<VecDeque<Instant>>,
+    busy: Mutex<BusyTime>,
     /// The length and the start of the longest write since [`Load::take_longest_sync`].
     longest_sync: Mutex<Option<(Duration, Instant)>>,
     /// How long a write takes at present, as the node tells the others.
     pub(crate) disk_delay: Mutex<Duration>,
+}
+
+/// Adds up the periods in which at least one write has waited for the disk.
+#[derive(Debug, Default)]
+struct BusyTime {
+    ended: Duration,
+    since: Option<Instant>,
 }
 
 /// A write that waits for the disk until this value is dropped. So a group that ends leaves no write behind.
@@ -37,7 +45,7 @@ pub(crate) struct Timer {
 }
 
 impl Load {
-    pub(super) fn new(labels: &Labels) -> Self {
+    pub(crate) fn new(labels: &Labels) -> Self {
         let timer = |metric| Timer { histogram: labels.histogram(metric), recent: Mutex::default() };
         let (replies, syncs) = (timer(metrics::REPLY_SECONDS), timer(metrics::SYNC_SECONDS));
         Load {
@@ -46,6 +54,7 @@ impl Load {
             in_flight_commands: AtomicU64::new(0),
             further_queued_commands: AtomicU64::new(0),
             unsynced: Mutex::default(),
+            busy: Mutex::default(),
             longest_sync: Mutex::default(),
             disk_delay: Mutex::default(),
         }
@@ -55,12 +64,19 @@ impl Load {
     pub(crate) fn begin_sync(self: &Arc<Self>) -> Unsynced {
         let (mut unsynced, now) = (lock(&self.unsynced), Instant::now());
         unsynced.push_back(now);
+        lock(&self.busy).since.get_or_insert(now);
         Unsynced(self.clone(), now)
     }
 
     /// The start and the length of the longest write that has become durable since the last call.
     pub(crate) fn take_longest_sync(&self) -> Option<(Instant, Duration)> {
         lock(&self.longest_sync).take().map(|(length, begun)| (begun, length))
+    }
+
+    /// For how long the log has waited for the disk since the node's start. Writes that overlap count once.
+    pub(crate) fn busy_time(&self) -> Duration {
+        let busy = lock(&self.busy);
+        busy.ended + busy.since.map_or(Duration::ZERO, |since| since.until(Instant::now()))
     }
 
     /// Age of the oldest write that is not durable yet. A disk that hangs shows only here.
@@ -84,6 +100,10 @@ impl Drop for Unsynced {
         let mut unsynced = lock(&self.0.unsynced);
         if let Some(place) = unsynced.iter().position(|began| *began == self.1) {
             unsynced.remove(place);
+        }
+        let mut busy = lock(&self.0.busy);
+        if let Some(since) = busy.since.take_if(|_| unsynced.is_empty()) {
+            busy.ended += since.until(Instant::now());
         }
     }
 }

@@ -10,9 +10,9 @@
 //! | the program | [`NodeWatch`] |
 //! | the dashboard | [`Report`](crate::ports::transport::Report) |
 //!
-//! `spans` follows single commands. Nothing in this folder influences what a node does.
+//! `spans` follows single commands. Only the times of the log's syncs in `load` influence what a node does.
 
-mod load;
+pub(crate) mod load;
 mod telemetry;
 pub(crate) mod metrics;
 pub(crate) mod troubles;

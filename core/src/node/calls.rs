@@ -300,6 +300,11 @@ impl Handler {
         Ok(self.gateway.get().map(|(host, port)| (host.clone(), *port, has_leader)))
     }
 
+    async fn takes_streamed_image(&self, _: Route) -> TransportResult<bool> {
+        self.check_takes_part()?;
+        Ok(self.instance.replica.store().is_some())
+    }
+
     async fn http_url(&self, _: Route) -> TransportResult<Option<String>> {
         Ok(self.url.get().cloned())
     }

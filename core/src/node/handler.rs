@@ -93,7 +93,7 @@ impl Handler {
         Ok(())
     }
 
-    fn check_takes_part(&self) -> TransportResult<()> {
+    pub(super) fn check_takes_part(&self) -> TransportResult<()> {
         if !self.instance.formation.takes_part() {
             crate::sometimes!("a request arrives before a starting node has asked its peers");
             return Err(TransportError::Refused(

@@ -37,6 +37,30 @@ pub trait StoreFolders: Send + Sync + 'static {
     /// Removes all folders but the current one. Those in doubt move aside instead.
     fn tidy(&self) -> io::Result<()>;
 
+    /// Like [`StoreFolders::tidy`], but spares an unfinished folder. Folders that can be sealed need this.
+    #[doc(hidden)]
+    fn tidy_except(&self, _unfinished: &Path) -> io::Result<()> {
+        self.tidy()
+    }
+
+    /// Notes durably that an unfinished folder holds a whole store.
+    #[doc(hidden)]
+    fn seal(&self, _unfinished: &Path, _format: &str) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// The unfinished folders that hold a whole store.
+    #[doc(hidden)]
+    fn sealed(&self) -> io::Result<Vec<PathBuf>> {
+        Ok(Vec::new())
+    }
+
+    /// Removes an unfinished folder. By default, it stays until the next [`StoreFolders::tidy`].
+    #[doc(hidden)]
+    fn discard(&self, _unfinished: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
     /// The last argument of [`StoreFolders::set_doubt`].
     fn doubt(&self, folder: &Path) -> io::Result<Doubt>;
 

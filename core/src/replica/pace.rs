@@ -22,7 +22,6 @@ pub(super) struct Paced<'a, T> {
     inner: T,
     /// Returns the log index of the last applied record.
     reached: &'a dyn Fn() -> u64,
-    rest_factor: u32,
     seen: u64,
     busy_until: Instant,
     slice_begun: Instant,
@@ -32,20 +31,7 @@ pub(super) struct Paced<'a, T> {
 impl<'a, T> Paced<'a, T> {
     pub(super) fn new(inner: T, reached: &'a dyn Fn() -> u64) -> Self {
         let now = Instant::now();
-        Paced {
-            inner,
-            reached,
-            rest_factor: REST_FACTOR,
-            seen: reached(),
-            busy_until: now,
-            slice_begun: now,
-            slice_left: SLICE_BYTES,
-        }
-    }
-
-    /// Replaces [`REST_FACTOR`].
-    pub(super) fn resting(self, rest_factor: u32) -> Self {
-        Paced { rest_factor, ..self }
+        Paced { inner, reached, seen: reached(), busy_until: now, slice_begun: now, slice_left: SLICE_BYTES }
     }
 
     /// Returns how many of the `wanted` bytes belong to the current slice. If the slice is complete, rests first.
@@ -63,7 +49,7 @@ impl<'a, T> Paced<'a, T> {
             (self.seen, self.busy_until) = (reached, now + BUSY_FOR);
         }
         match now < self.busy_until {
-            true => (self.slice_begun.until(now) * self.rest_factor).min(REST_MAX),
+            true => (self.slice_begun.until(now) * REST_FACTOR).min(REST_MAX),
             false => Duration::ZERO,
         }
     }

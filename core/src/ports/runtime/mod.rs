@@ -107,6 +107,14 @@ pub fn rest(duration: Duration) {
     chosen::rest(duration);
 }
 
+/// Whether tasks run while a [`Worker`] is in a job. In a simulation and in virtual time, a job must not wait for a task.
+pub(crate) fn jobs_run_beside_tasks() -> bool {
+    cfg_select! {
+        madsim => { false }
+        _ => { !is_virtual() }
+    }
+}
+
 /// Makes the thread of a [`Worker`] give way to the other threads, for good. Works only on Linux.
 pub(crate) fn give_way() {
     // In virtual time, the whole test waits for this thread.

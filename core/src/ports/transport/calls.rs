@@ -263,6 +263,9 @@ macro_rules! table_of_calls {
                 /// The host and the port of a member's gateway for another protocol, if any, and whether the member has a leader.
                 kafka_port(route: Route) -> Reply<Option<(String, u16, bool)>>,
                     Replicate, REPEATABLE, "kafka port";
+                /// Whether the member's replica takes a streamed image in the method `snapshot`, and checks it itself.
+                takes_streamed_image(route: Route) -> Reply<bool>,
+                    Replicate, REPEATABLE, "takes streamed image";
                 /// The URL of a member's HTTP server, if it has one.
                 http_url(route: Route) -> Reply<Option<String>>,
                     Replicate, REPEATABLE, "http url";

@@ -1,4 +1,8 @@
-//! Sends a snapshot file to a follower.
+//! Sends a snapshot to a follower.
+//!
+//! The image of a store is [streamed](crate::service::on_disk::streamed) if the follower can take that. If the stream fails
+//! for any reason, the follower gets a file. A file keeps no view open for a slow follower, and its transfer can resume.
+//! And this node checks its own store while it writes the file, so it finds the damage that a follower has refused.
 
 use std::io;
 use std::sync::Arc;
@@ -9,19 +13,23 @@ use openraft::RPCTypes;
 use openraft::alias::VoteOf;
 use openraft::errors::{NetworkError, RPCError};
 use openraft::raft::SnapshotResponse;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::{CONGESTED_BYTES_PER_SECOND, Connection};
 use crate::ports::log_store::Vote;
 use crate::ports::past::Base;
 use crate::ports::runtime::{self, Instant};
+use crate::ports::snapshot_store::SnapshotId;
 use crate::ports::transport::{
-    Hello, Route, SnapshotChunk, SnapshotOffer, SnapshotProgress, SnapshotReply, TransportError, refusal,
+    Hello, Route, SnapshotChunk, SnapshotOffer, SnapshotProgress, SnapshotReply, TransportError, calls,
+    refusal,
 };
 use crate::raft::machine::SnapshotHandle;
-use crate::raft::snapshots::images::Image;
+use crate::raft::snapshots::images::{Image, STREAMED};
 use crate::raft::types::{Types, from_raft_vote, to_raft_vote};
+use crate::service::on_disk::live::LiveStore;
+use crate::service::on_disk::streamed::Outgoing;
 
 /// Maximum number of bytes of a snapshot file in one message. The simulator uses small messages, so that even a small state needs several
 /// messages.
@@ -47,14 +55,46 @@ fn grace(bytes: usize) -> Duration {
     CHUNK_GRACE_MAX.min(Duration::from_secs((bytes / CONGESTED_BYTES_PER_SECOND) as u64))
 }
 
+/// Where the bytes of a transfer come from.
+enum Source {
+    File(SnapshotHandle),
+    Export(Outgoing),
+}
+
+impl Source {
+    fn ends_at(&self, sent: u64) -> bool {
+        match self {
+            Source::File(file) => sent >= file.id().length,
+            Source::Export(export) => export.has_ended(),
+        }
+    }
+
+    fn progress(&self, received: u64) -> SnapshotProgress {
+        match self {
+            Source::File(file) => SnapshotProgress { sent: received, length: file.id().length },
+            Source::Export(export) => export.progress(),
+        }
+    }
+}
+
+/// The turn of a transfer among those to the same node.
+type Turn = [OwnedSemaphorePermit; 2];
+
 impl Connection {
-    /// Reads the chunk of a snapshot file that begins at `offset`.
+    /// Reads the chunk that begins at `offset`.
     async fn read_chunk(
         &self,
-        file: &SnapshotHandle,
+        source: &mut Source,
         offset: u64,
         bytes: usize,
     ) -> Result<SnapshotChunk, RPCError<Types>> {
+        let file = match source {
+            Source::File(file) => file,
+            Source::Export(export) => {
+                let bytes = export.next(bytes).await.map_err(|error| NetworkError::new(&error))?;
+                return Ok(SnapshotChunk { offset, bytes });
+            }
+        };
         let reader = file.clone();
         match runtime::blocking(move || reader.read_raw(offset, bytes)).await {
             Ok(bytes) if bytes.is_empty() => {
@@ -164,13 +204,76 @@ impl Connection {
         {
             return Err(self.error(TransportError::Refused("the snapshot falls short".to_owned())));
         }
-        let (mut turn, mut reports) = (Some(self.peers.shares().transfer_turn(self.target.node).await), 0);
+        let turn = self.peers.shares().transfer_turn(self.target.node).await;
         // If newer snapshots have replaced the file meanwhile, consensus tries again with the newest.
         let file = self.machine.reopen(file.id()).await.map_err(|error| NetworkError::new(&error))?;
-        let (file, kept) = self.image_of(file).await?;
-        let offer = SnapshotOffer { vote: from_raft_vote(&vote), id: file.id() };
-        let (chunks, outgoing) = mpsc::channel::<SnapshotChunk>(CHUNKS_AHEAD);
-        let outgoing = ReceiverStream::new(outgoing);
+        let own = from_raft_vote(&vote);
+        let reached = (own.term, self.follower.acknowledged(own.term));
+        let images = &self.machine.images;
+        let vote = match self.machine.replica.store() {
+            Some(store) if !images.needs_file(self.target, reached) && self.takes_streamed_image().await? => {
+                self.stream_image(store, own, file, turn).await.inspect_err(|error| {
+                    crate::sometimes!("a streamed image fails, so its follower gets a file");
+                    tracing::info!(%error, "cannot stream the store to node {}, so it gets a file", self.target.node);
+                    images.note_failed_stream(self.target, reached);
+                })?
+            }
+            _ => {
+                let (file, _kept) = self.image_of(file).await?;
+                let offer = SnapshotOffer { vote: own, id: file.id() };
+                self.transfer(offer, Source::File(file), turn).await.inspect(|_| images.forget())?
+            }
+        };
+        self.to_snapshot_response(own, vote)
+    }
+
+    async fn takes_streamed_image(&self) -> Result<bool, RPCError<Types>> {
+        let endpoint = self.endpoint();
+        let asking = async {
+            match calls::takes_streamed_image(&*endpoint, self.peers.route(self.target)).await {
+                Err(error) if calls::is_unknown(&error) => Ok(false),
+                answer => answer,
+            }
+        };
+        self.call(RPCTypes::InstallSnapshot, self.stall, asking).await
+    }
+
+    async fn stream_image(
+        &self,
+        store: &Arc<LiveStore>,
+        vote: Vote,
+        checkpoint: SnapshotHandle,
+        turn: Turn,
+    ) -> Result<Vote, RPCError<Types>> {
+        let id = SnapshotId { last: checkpoint.id().last, length: STREAMED, checksum: 0 };
+        let export = store.export_stream(checkpoint).await.map_err(|error| NetworkError::new(&error))?;
+        self.transfer(SnapshotOffer { vote, id }, Source::Export(export), turn).await
+    }
+
+    /// Draws the conclusions from an error with which the peer has ended a transfer.
+    async fn note_failure(&self, source: Source, sent: u64, error: &TransportError) {
+        let Source::File(file) = source else { return };
+        if sent >= file.id().length {
+            // The peer has received the whole file, but cannot use it.
+            self.machine.replace_damaged_snapshot().await;
+        }
+        if self.machine.replica.store().is_some() && matches!(error, TransportError::Refused(_)) {
+            self.pause_after_refusal(file, error).await;
+        }
+    }
+
+    /// Returns the peer's vote at the end of the transfer.
+    async fn transfer(
+        &self,
+        offer: SnapshotOffer,
+        mut source: Source,
+        turn: Turn,
+    ) -> Result<Vote, RPCError<Types>> {
+        let mut turn = Some(turn);
+        let mut reports = 0;
+        // The bytes in flight are limited below.
+        let (chunks, outgoing) = mpsc::unbounded_channel::<SnapshotChunk>();
+        let outgoing = UnboundedReceiverStream::new(outgoing);
         let route = self.peers.route(self.target);
         let action = RPCTypes::InstallSnapshot;
         let endpoint = self.endpoint();
@@ -186,37 +289,19 @@ impl Connection {
                 Err(_) => self.reply_to(awaited_bytes, replies.next()).await,
                 reply => reply,
             };
-            let reply = match reply {
-                Err(_) => return Err(self.timeout(action, self.stall)),
-                Ok(None) => {
-                    return Err(RPCError::Network(NetworkError::from_string(
-                        "the snapshot stream ended early",
-                    )));
-                }
-                Ok(Some(Ok(reply))) => reply,
-                Ok(Some(Err(error))) => {
-                    if chunks.is_none() {
-                        // The peer has received the whole file, but cannot use it.
-                        self.machine.replace_damaged_snapshot().await;
-                    }
-                    if kept.is_some() && matches!(error, TransportError::Refused(_)) {
-                        drop(turn);
-                        self.pause_after_refusal(file, &error).await;
-                    }
+            let received = match reply.map_err(|_| self.timeout(action, self.stall))? {
+                None => return Err(NetworkError::from_string("the snapshot stream ended early").into()),
+                Some(Err(error)) => {
+                    drop(turn);
+                    self.note_failure(source, sent, &error).await;
                     return Err(self.error(error));
                 }
+                Some(Ok(SnapshotReply::Done(vote))) => return Ok(vote),
+                Some(Ok(SnapshotReply::Received(offset))) => offset,
             };
-            let received = match reply {
-                SnapshotReply::Done(vote) => {
-                    self.machine.images.forget();
-                    return self.to_snapshot_response(offer.vote, vote);
-                }
-                SnapshotReply::Received(offset) => offset,
-            };
-            reports += u32::from(received == offer.id.length);
+            reports += u32::from(received == sent && source.ends_at(sent));
             turn.take_if(|_| reports > RESTORE_REPORTS_MAX);
-            let progress = SnapshotProgress { sent: received, length: offer.id.length };
-            self.peers.set_snapshot_progress(self.target, Some(progress));
+            self.peers.set_snapshot_progress(self.target, Some(source.progress(received)));
             if begun.is_none() {
                 sent = received;
                 crate::sometimes!(
@@ -228,15 +313,13 @@ impl Connection {
             let bytes_per_second =
                 received.saturating_sub(first) as f64 / since.until(Instant::now()).as_secs_f64().max(0.5);
             let chunk_bytes = (bytes_per_second as usize).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES);
-            while sent < offer.id.length
-                && sent.saturating_sub(received) < (CHUNKS_AHEAD * chunk_bytes) as u64
+            while !source.ends_at(sent) && sent.saturating_sub(received) < (CHUNKS_AHEAD * chunk_bytes) as u64
             {
-                let bytes = (offer.id.length - sent).min(chunk_bytes as u64);
-                self.peers.shares().wait_to_send(bytes as usize).await;
-                let chunk = self.read_chunk(&file, sent, chunk_bytes).await?;
+                let chunk = self.read_chunk(&mut source, sent, chunk_bytes).await?;
+                self.peers.shares().wait_to_send(chunk.bytes.len()).await;
                 let next = sent + chunk.bytes.len() as u64;
                 if let Some(chunks) = &chunks
-                    && chunks.send(chunk).await.is_err()
+                    && chunks.send(chunk).is_err()
                 {
                     // The peer has ended the transfer. The last reply from the peer contains the reason.
                     break;
@@ -244,7 +327,7 @@ impl Connection {
                 sent = next;
             }
             awaited_bytes = chunk_bytes.min(sent.saturating_sub(received) as usize);
-            if sent >= offer.id.length {
+            if source.ends_at(sent) {
                 // The end of the stream tells the receiver that the file is complete.
                 chunks = None;
             }

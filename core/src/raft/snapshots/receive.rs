@@ -1,24 +1,36 @@
 //! Receives a snapshot from the leader.
 
+use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::images::STREAMED;
 use super::provenance::Provenance;
-use crate::ports::runtime;
+use crate::ports::log_store::Vote;
+use crate::ports::runtime::{self, Worker};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotReceiver, SnapshotStore};
 use crate::ports::transport::{
     Replies, SnapshotChunk, SnapshotOffer, SnapshotReply, TransportError, TransportResult,
 };
 use crate::raft::Consensus;
+use crate::service::on_disk::live::LiveStore;
+use crate::service::on_disk::pace::Slice;
+use crate::service::on_disk::pipe;
 
 /// While a follower verifies and restores a snapshot, it tells the leader at this interval that the work continues.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+const SUPERSEDED: &str = "a later transfer has begun";
+
+type ReplySender = mpsc::Sender<TransportResult<SnapshotReply>>;
 
 /// Receives snapshots from a leader, one at a time. A new transfer cancels the current one.
 pub(crate) struct SnapshotInstaller {
@@ -57,19 +69,28 @@ impl SnapshotInstaller {
     }
 
     async fn take(
-        &self,
+        self: &Arc<Self>,
         consensus: &Consensus,
         offer: SnapshotOffer,
         mut chunks: BoxStream<'static, SnapshotChunk>,
-        replies: &mpsc::Sender<TransportResult<SnapshotReply>>,
+        replies: &ReplySender,
     ) -> TransportResult<()> {
         // Consensus checks the vote only after the file is stored. That is too late: the node would use the file at its next start.
         if let Some(own) = consensus.overruling_vote(offer.vote) {
             return send_reply(replies, SnapshotReply::Done(own)).await;
         }
+        // A store that has arrived during a change of the leader would take the room that this offer needs.
+        if let Some(store) = self.provenance.replica.store().cloned()
+            && let Some(earlier) = runtime::blocking(move || store.uninstalled_checkpoint()).await
+        {
+            consensus.install(offer.vote, earlier).await.map_err(TransportError::Refused)?;
+        }
         if let Some(own) = self.in_place_of(offer).await {
             let vote = consensus.install(offer.vote, own).await.map_err(TransportError::Refused)?;
             return send_reply(replies, SnapshotReply::Done(vote)).await;
+        }
+        if let Some(store) = self.provenance.replica.store().filter(|_| offer.id.length == STREAMED) {
+            return self.take_streamed(store.clone(), consensus, offer, chunks, replies).await;
         }
         let turn = self.transfers.fetch_add(1, Ordering::SeqCst) + 1;
         let snapshots = self.snapshots.clone();
@@ -84,9 +105,13 @@ impl SnapshotInstaller {
             };
             if self.transfers.load(Ordering::SeqCst) != turn {
                 crate::sometimes!("a snapshot transfer is superseded by a later one");
-                return Err(TransportError::Refused("a later transfer has begun".to_owned()));
+                return Err(TransportError::Refused(SUPERSEDED.to_owned()));
             }
+            let slice = Slice::begin(&self.provenance.replica.telemetry().load);
             receiver = write(receiver, chunk).await?;
+            if let Some(rest) = slice.due_rest() {
+                runtime::sleep(rest).await;
+            }
             send_reply(replies, SnapshotReply::Received(receiver.offset())).await?;
         }
         let finishing = async {
@@ -96,26 +121,113 @@ impl SnapshotInstaller {
             // The note comes first, because a visible file is used at the next start.
             self.provenance.note_received(index).await.map_err(storage)?;
             let file = runtime::blocking(move || receiver.finish()).await.map_err(storage)?;
-            crate::sometimes!("a received snapshot is durable, but not installed yet");
-            consensus.install(offer.vote, file).await.map_err(TransportError::Refused)
+            install(consensus, offer.vote, file).await
         };
-        let mut finishing = std::pin::pin!(finishing);
-        let vote = loop {
-            match runtime::timeout(PROGRESS_INTERVAL, &mut finishing).await {
-                Ok(vote) => break vote?,
-                // The snapshot is not installed yet. This reply only prevents a timeout at the leader.
-                Err(_) => send_reply(replies, SnapshotReply::Received(offer.id.length)).await?,
-            }
+        let vote = with_reports(finishing, offer.id.length, replies).await??;
+        send_reply(replies, SnapshotReply::Done(vote)).await
+    }
+
+    /// Passes the chunks to an import on another thread. The replica keeps its old store until consensus installs the new one.
+    async fn take_streamed(
+        self: &Arc<Self>,
+        store: Arc<LiveStore>,
+        consensus: &Consensus,
+        offer: SnapshotOffer,
+        chunks: BoxStream<'static, SnapshotChunk>,
+        replies: &ReplySender,
+    ) -> TransportResult<()> {
+        let turn = self.transfers.fetch_add(1, Ordering::SeqCst) + 1;
+        let (queue, queued) = pipe::queue();
+        let (done, imported) = oneshot::channel();
+        let this = self.clone();
+        let import = move || {
+            let is_wanted = || match this.transfers.load(Ordering::SeqCst) == turn && !done.is_closed() {
+                true => Ok(()),
+                false => Err(io::Error::other(SUPERSEDED)),
+            };
+            let result = store.import_stream(offer.id.last, queued, &is_wanted);
+            drop(done.send(result));
         };
-        crate::sometimes!("a snapshot is installed from a leader");
+        let worker = Worker::try_start("lovebird-snapshot").map_err(storage)?;
+        let received = if runtime::jobs_run_beside_tasks() {
+            worker.submit(import);
+            forward(chunks, queue, replies).await?
+        } else {
+            forward(chunks, queue, replies).await.inspect(|_| worker.submit(import))?
+        };
+        let imported = with_reports(imported, received, replies).await?;
+        let imported = imported.map_err(io::Error::other).flatten().map_err(storage)?;
+        if let Some(own) = consensus.overruling_vote(offer.vote) {
+            runtime::blocking(|| drop(imported)).await;
+            return send_reply(replies, SnapshotReply::Done(own)).await;
+        }
+
+        let mut finishing = pin!(async {
+            // The note comes first, because a visible checkpoint is used at the next start.
+            let noted = self.provenance.note_received(imported.index()).await;
+            let publish = move || noted.and_then(|()| imported.publish_checkpoint());
+            let file = runtime::blocking(publish).await.map_err(storage)?;
+            install(consensus, offer.vote, file).await
+        });
+        let vote = match with_reports(&mut finishing, received, replies).await {
+            Ok(vote) => vote?,
+            // The leader no longer listens, but all the work is done.
+            Err(_) => finishing.await?,
+        };
         send_reply(replies, SnapshotReply::Done(vote)).await
     }
 }
 
-async fn send_reply(
-    replies: &mpsc::Sender<TransportResult<SnapshotReply>>,
-    reply: SnapshotReply,
-) -> TransportResult<()> {
+async fn install(consensus: &Consensus, vote: Vote, file: Arc<dyn SnapshotFile>) -> TransportResult<Vote> {
+    crate::sometimes!("a received snapshot is durable, but not installed yet");
+    let own = consensus.install(vote, file).await.map_err(TransportError::Refused)?;
+    crate::sometimes!("a snapshot is installed from a leader");
+    Ok(own)
+}
+
+/// Fills the queue until the chunks or the import end. Returns the number of received bytes.
+async fn forward(
+    chunks: BoxStream<'static, SnapshotChunk>,
+    queue: mpsc::Sender<Bytes>,
+    replies: &ReplySender,
+) -> TransportResult<u64> {
+    let mut chunks = pin!(chunks.take_until(queue.closed()));
+    let mut received = 0;
+    loop {
+        send_reply(replies, SnapshotReply::Received(received)).await?;
+        let Some(chunk) = chunks.next().await else { return Ok(received) };
+        check_offset(&chunk, received)?;
+        let bytes = chunk.bytes.len() as u64;
+        // If the import has ended, its result says why.
+        drop(with_reports(queue.send(chunk.bytes), received, replies).await?);
+        received += bytes;
+    }
+}
+
+/// Repeats the last reply during `work`, so that the leader does not time out. Fails if the leader no longer listens.
+async fn with_reports<T>(
+    work: impl Future<Output = T>,
+    received: u64,
+    replies: &ReplySender,
+) -> TransportResult<T> {
+    let mut work = pin!(work);
+    loop {
+        match runtime::timeout(PROGRESS_INTERVAL, &mut work).await {
+            Ok(result) => return Ok(result),
+            Err(_) => send_reply(replies, SnapshotReply::Received(received)).await?,
+        }
+    }
+}
+
+fn check_offset(chunk: &SnapshotChunk, expected: u64) -> TransportResult<()> {
+    if chunk.offset == expected {
+        return Ok(());
+    }
+    let text = format!("expected the chunk at byte {expected}, received the one at byte {}", chunk.offset);
+    Err(TransportError::Malformed(text))
+}
+
+async fn send_reply(replies: &ReplySender, reply: SnapshotReply) -> TransportResult<()> {
     let gone = |_| TransportError::Refused("the sender has closed the stream".to_owned());
     replies.send(Ok(reply)).await.map_err(gone)
 }
@@ -124,16 +236,10 @@ async fn write(
     mut receiver: Box<dyn SnapshotReceiver>,
     chunk: SnapshotChunk,
 ) -> TransportResult<Box<dyn SnapshotReceiver>> {
-    if chunk.offset != receiver.offset() {
-        return Err(TransportError::Malformed(format!(
-            "expected the chunk at byte {}, received the one at byte {}",
-            receiver.offset(),
-            chunk.offset
-        )));
-    }
+    check_offset(&chunk, receiver.offset())?;
     runtime::blocking(move || receiver.write(&chunk.bytes).map(|()| receiver)).await.map_err(storage)
 }
 
-fn storage(error: std::io::Error) -> TransportError {
+fn storage(error: io::Error) -> TransportError {
     TransportError::refused("the snapshot cannot be stored", &error)
 }

@@ -96,7 +96,7 @@ fn read_note(view: &dyn AnyView, key: u64) -> io::Result<Option<(u64, Bytes)>> {
 }
 
 /// Stands in a snapshot file in place of the state.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     pub(super) format: String,
     /// The log index of the snapshot.

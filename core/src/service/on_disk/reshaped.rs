@@ -46,7 +46,7 @@ impl LiveStore {
             Origin::Image(image) => (Some(image), None),
         };
         let is_new = image.is_none();
-        let store = (self.service.open)(folder, image).map_err(as_text)?;
+        let store = (self.service.open_temporary)(folder, image).map_err(as_text)?;
         let old = if is_new {
             Head::default()
         } else {

@@ -44,6 +44,9 @@ impl LiveStore {
             })
             .transpose()?;
         let covered = newest.map(|file| file.meta().numbering).unwrap_or_default();
+        if let Some(checkpoint) = checkpoint.as_ref().filter(|checkpoint| !checkpoint.has_image) {
+            self.change(|| self.adopt_sealed(checkpoint))?;
+        }
         let folder = self.change(|| folders.tidy().and_then(|()| folders.current()))?;
         let folder = match (folder, &checkpoint) {
             // The replica will import it.

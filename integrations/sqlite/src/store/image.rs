@@ -1,43 +1,54 @@
 //! Writes and reads images. An image is an ordinary database file with the same pages as its store.
 //!
 //! A page is verified whenever it comes from a disk: from the store, and again from the copy. On its way to another
-//! store, the checksums of the snapshot file protect it.
+//! store, the checksums of the snapshot file or of the stream protect it.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
 
+use lovebird_sqlite_vfs::start_writeback;
 use lovebird_storage::disk::system::FileExt;
 use rusqlite::{Connection, OpenFlags};
 use tempfile::NamedTempFile;
 
 use super::checksums::{Checksums, PAGE};
 use super::guard::Database;
-use super::pace::Pace;
-use super::{DATABASE, MAGIC, inspect};
+use super::{DATABASE, Lifetime, MAGIC, inspect};
 use crate::failure::{damaged, to_io};
 use crate::temporary;
 
-/// A new file is synced in pieces of this size. One large sync would delay those of the log.
-const PIECE_BYTES: u32 = 1 << 20;
+/// The disk writes one piece of a new file while the next one is made.
+const PIECE_BYTES: u32 = 512 << 10;
+
+/// At most this much of a new file waits for the disk. The syncs of the log would wait behind it.
+const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 
 const HEADER_BYTES: usize = 100;
 const PAGE_SIZE_OFFSET: usize = 16;
 const PAGE_COUNT_OFFSET: usize = 28;
+
+/// Called after each piece of a new file, with the file's length.
+fn write_behind(file: &File, length: u64) -> io::Result<()> {
+    if length.is_multiple_of(UNSYNCED_BYTES_MAX) {
+        return file.sync_data();
+    }
+    start_writeback(file);
+    Ok(())
+}
 
 /// A temporary file that takes an image page by page, and then passes it to a receiver that may be slow.
 pub(super) struct Spool<'a> {
     file: NamedTempFile,
     length: u64,
     checksums: Checksums,
-    pace: Pace,
     receiver: &'a mut dyn Write,
 }
 
 impl<'a> Spool<'a> {
     pub(super) fn create(folder: &Path, receiver: &'a mut dyn Write) -> io::Result<Self> {
         let checksums = Checksums::new(temporary::file_near(folder)?.into_file());
-        Ok(Spool { file: temporary::file_near(folder)?, length: 0, checksums, pace: Pace::new(), receiver })
+        Ok(Spool { file: temporary::file_near(folder)?, length: 0, checksums, receiver })
     }
 
     pub(super) fn send(self) -> io::Result<()> {
@@ -64,10 +75,9 @@ impl Write for Spool<'_> {
         self.checksums.record(self.length, page)?;
         self.length += page.len() as u64;
         if self.length.is_multiple_of(PIECE_BYTES.into()) {
-            self.flush()?;
-            // An empty write fails if the receiver has given up, or if the disk is nearly full.
+            write_behind(self.file.as_file(), self.length)?;
+            // An empty write lets the receiver rest. It fails if that has given up, or if the disk is nearly full.
             let _written = self.receiver.write(&[])?;
-            self.pace.rest();
         }
         Ok(page.len())
     }
@@ -96,7 +106,7 @@ pub(super) fn send_compacted(database: &Database, out: &mut dyn Write) -> io::Re
     }
 }
 
-pub(super) fn receive(image: &mut dyn Read, folder: &Path) -> io::Result<()> {
+pub(super) fn receive(image: &mut dyn Read, folder: &Path, lifetime: Lifetime) -> io::Result<()> {
     let mut header = Vec::new();
     image.take(HEADER_BYTES as u64).read_to_end(&mut header)?;
     if header.len() < HEADER_BYTES || !header.starts_with(MAGIC) {
@@ -107,16 +117,19 @@ pub(super) fn receive(image: &mut dyn Read, folder: &Path) -> io::Result<()> {
     let mut image = header.as_slice().chain(image);
     let mut piece = Vec::new();
     let mut found = 0;
-    let mut pace = Pace::new();
     while image.by_ref().take(PIECE_BYTES.into()).read_to_end(&mut piece)? > 0 {
         file.write_all(&piece)?;
-        file.sync_data()?;
         checksums.record(found, &piece)?;
         found += piece.len() as u64;
         piece.clear();
-        pace.rest();
+        if lifetime == Lifetime::Lasting {
+            write_behind(&file, found)?;
+        }
     }
-    checksums.sync()?;
+    if lifetime == Lifetime::Lasting {
+        file.sync_data()?;
+        checksums.sync()?;
+    }
     let number = |at: usize, bytes: usize| {
         header[at..at + bytes].iter().fold(0, |sum, &byte| (sum << 8) | u64::from(byte))
     };

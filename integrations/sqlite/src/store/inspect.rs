@@ -9,7 +9,6 @@ use rusqlite::limits::Limit;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Params};
 
-use super::pace::Pace;
 use crate::failure::{damaged, kind_of, to_io};
 use crate::sql::quoted;
 
@@ -19,21 +18,24 @@ const STRUCTURAL: [&str; 5] = ["*** ", "wrong # ", "row ", "rowid ", "non-unique
 
 const STEPS_PER_REPORT: u16 = 100;
 
-/// The check of an export asks its receiver at this interval whether it may go on.
-const ASKING_INTERVAL: Duration = Duration::from_millis(20);
+/// The check of an image works for this long between two pauses.
+const SLICE: Duration = Duration::from_millis(1);
 
-/// Runs `quick_check` with rests. It ends early if the receiver has given up, or if the disk is nearly full.
+/// Like [`check_image`]. An empty write lets the receiver rest. It fails if that has given up, or if the disk is nearly full.
 pub(super) fn check_for_export(raw: &mut Connection, receiver: &mut dyn Write) -> io::Result<()> {
-    let mut pace = Pace::new();
-    let mut next_question = Instant::now();
-    let mut answer = Ok(0);
+    check_image(raw, &mut || receiver.write(&[]).map(drop))
+}
+
+/// Runs `quick_check`, unless `pause` fails first.
+pub(super) fn check_image(raw: &mut Connection, pause: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
+    let mut next_pause = Instant::now();
+    let mut answer = Ok(());
     let mut goes_on = || {
-        pace.rest();
-        if answer.is_ok() && Instant::now() >= next_question {
-            next_question = Instant::now() + ASKING_INTERVAL;
+        if answer.is_ok() && Instant::now() >= next_pause {
             // A panic must not reach SQLite.
-            answer = catch_unwind(AssertUnwindSafe(|| receiver.write(&[])))
+            answer = catch_unwind(AssertUnwindSafe(&mut *pause))
                 .unwrap_or_else(|_| Err(io::Error::other("the receiver of the image has panicked")));
+            next_pause = Instant::now() + SLICE;
         }
         answer.is_ok()
     };

@@ -203,7 +203,10 @@ impl Join {
                 .transpose()?
                 .flatten()
             {
-                copy_folder(&**disk, &store, &new.join(STORES).join(directory_of(*group)))?;
+                let sealed = stores::sealed(&**disk, store.parent().unwrap_or(&store))?;
+                for folder in sealed.iter().chain([&store]) {
+                    copy_folder(&**disk, folder, &new.join(STORES).join(directory_of(*group)))?;
+                }
             }
             for snapshot in &chain.snapshots {
                 copy(&**disk, &snapshot.path, &new.join(SNAPSHOTS).join(directory_of(*group)))?;

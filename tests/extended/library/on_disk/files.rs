@@ -284,3 +284,30 @@ async fn a_damaged_checkpoint_comes_with_advice() {
         assert!(refusal.contains("`lovebird repair --data"), "byte {at}: {refusal}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_follower_refuses_a_broken_tree_and_its_leader_finds_the_damage() {
+    let mut cluster = started(3).await;
+    cluster.shut_down(3).await;
+    sell(&cluster.node(1).client(), 0..20).await;
+    purge(&cluster, 20).await;
+    cluster.shut_down(1).await;
+    damage(&store(&cluster, 1), |database| {
+        database
+            .query_row("SELECT rootpage FROM sqlite_schema WHERE name = 'sales'", [], |row| row.get(0))
+            .unwrap()
+    });
+    // Without checksums, only a walk through the trees shows the damage.
+    fs::remove_file(store(&cluster, 1).join("export-checksums")).unwrap();
+    cluster.restart(1).await;
+    cluster.make_leader(1).await;
+
+    cluster.restart(3).await;
+    let reason = stop_reason(cluster.node(1)).await;
+    assert!(matches!(reason, Stopped::Storage(text) if text.starts_with("the store is damaged")));
+    cluster.kill(1).await;
+    cluster.assert_equal_states().await;
+    assert_eq!(files(cluster.data_dir(3).join("stores/group-0")).len(), 1);
+    cluster.kill_all().await;
+}

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -15,6 +15,7 @@ use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::snapshot_store::SnapshotId;
 use lovebird_core::ports::transport::{Route, SnapshotOffer, SnapshotReply};
 use lovebird_storage::Disk;
+use lovebird_storage::disk::Call;
 use lovebird_tests::in_memory::{ALL, Cluster, restart_all, until};
 use lovebird_tests::network::{Fault, faulty_network};
 use tokio::time::sleep;
@@ -162,4 +163,47 @@ async fn a_starting_node_asks_again_if_its_request_for_a_store_is_lost() {
     tokio::time::timeout(Duration::from_secs(120), cluster.restart(2)).await.unwrap();
     assert!(requests.load(Ordering::SeqCst) > 1);
     cluster.assert_equal_states().await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn a_start_takes_a_sealed_store_only_if_its_checkpoint_was_published() {
+    // The power fails before the checkpoint gets its final name, or before the store does.
+    for (dir, is_taken) in [("snapshots/group-0", false), ("stores/group-0", true)] {
+        let mut cluster = tills(3, &Till::default()).started().await;
+        cluster.leader().await;
+        cluster.kill(3).await;
+        sell(&cluster.client_at("client", &[1, 2]), 0..25).await;
+        until_purged(&cluster, 5).await;
+
+        let disk = cluster.disk(3).clone();
+        let has_failed = Arc::new(AtomicBool::new(false));
+        disk.on_call({
+            let disk = disk.clone();
+            let has_failed = has_failed.clone();
+            move |call| {
+                if matches!(call, Call::Rename(from, _) if from.parent() == Some(Path::new(dir))) {
+                    disk.on_call(|_| {});
+                    disk.crash();
+                    has_failed.store(true, Ordering::SeqCst);
+                }
+            }
+        });
+        drop(cluster.start_again(3, IfEmpty::Wait).await);
+        until("the power fails", || has_failed.load(Ordering::SeqCst).then_some(())).await;
+        if cluster.nodes.contains_key(&3) {
+            cluster.kill(3).await;
+        }
+        let stores = || disk.list(Path::new("stores/group-0")).unwrap();
+        let left = stores();
+        assert_eq!(left.len(), 2, "{left:?}");
+
+        cluster.restart(3).await;
+        cluster.assert_equal_states().await;
+        assert!(!disk.exists(Path::new("aside")).unwrap(), "the node has needed a repair");
+        let kept = stores();
+        assert_eq!(kept.len(), 1, "{kept:?}");
+        assert_eq!(left.contains(&format!("{}.partial", kept[0])), is_taken);
+        cluster.kill_all().await;
+    }
 }
