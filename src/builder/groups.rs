@@ -116,13 +116,15 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
-    /// Limits the rate at which this node sends the snapshots of its named groups, all together. At least 1 MiB a second; by default there is no limit.
+    /// Limits the rate at which this node sends the snapshots of its named groups, all together. By default 64 MiB a second; at least 1 MiB.
+    /// A store that is streamed into a new replica has no limit unless you set one.
     /// A first group with its state on disk gets the same rate again.
     ///
     /// A group sends a snapshot when it moves to another node, and when a replica has fallen far behind. A low rate leaves more of the
     /// network and the disks to the commands. But after a lost disk, the groups then lack a replica for longer.
     pub fn move_bytes_per_second(mut self, bytes: u64) -> Self {
         self.settings.config.options.move_bytes_per_second = bytes;
+        self.settings.config.scaling.streams_freely = false;
         self
     }
 

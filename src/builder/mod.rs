@@ -88,7 +88,7 @@ impl<S: Service> NodeBuilder<S> {
     /// Pass a function that returns a [`StateMachine`](crate::StateMachine), for example `Counter::default`. For the primary-backup model,
     /// the function must wrap your service: `Primary(service)`, see [`Primary`](crate::Primary).
     pub fn new(make: impl Fn() -> S + Send + Sync + 'static) -> Self {
-        let scaling = Scaling { delays_snapshots: true, waits_for_members: true };
+        let scaling = Scaling { delays_snapshots: true, waits_for_members: true, streams_freely: true };
         let config = Config { scaling, ..Config::default() };
         let settings = Settings::new(config, Program::of(make), Values::<S>::check_types().err());
         NodeBuilder { settings, service: PhantomData }

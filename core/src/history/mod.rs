@@ -92,7 +92,7 @@ pub(crate) fn origin_of(origin: ClusterId, group: GroupId) -> ClusterId {
     ClusterId(origin.0 ^ mix(group.into()))
 }
 
-/// Says which limits of the log grow with a large state. A limit that a program has set stays exact.
+/// Says which limits grow with a large state. A limit that a program has set stays exact.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Scaling {
@@ -100,6 +100,8 @@ pub struct Scaling {
     pub delays_snapshots: bool,
     /// Whether the log stays for a member that is away.
     pub waits_for_members: bool,
+    /// Whether the streamed image of a store may exceed the node's rate for snapshots.
+    pub streams_freely: bool,
 }
 
 /// The simulator's states are tiny, so each of their bytes counts for this many.

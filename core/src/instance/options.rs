@@ -84,7 +84,7 @@ impl Default for Options {
             keep_records: 10_000,
             keep_bytes: 256 << 20,
             catch_up_bytes: 4 << 30,
-            move_bytes_per_second: u64::MAX,
+            move_bytes_per_second: 64 << 20,
             keep: None,
             history_log_bytes: u64::MAX,
             replays: ReplayLimits::default(),

@@ -242,6 +242,7 @@ impl Foundation {
             snapshots: self.snapshots.clone(),
             room: room.clone(),
             load: replica.telemetry().load.clone(),
+            streams_freely: self.shared_history.scaling.streams_freely,
             readers: self.shared_history.readers.clone(),
             stop: Box::new(move |reason| stop.set(reason)),
             release: Box::new(move || {

@@ -24,7 +24,7 @@ async fn start(size: u64, snapshot_records: u64, format: SnapshotFormat) -> (Clu
     });
     let options = Options { snapshot_records, keep_records: 2, ..steady() };
     let mut cluster = Cluster::new(size, move |id| make(id).with_format(format)).with_options(options);
-    cluster.scaling = Scaling { delays_snapshots: true, waits_for_members: true };
+    cluster.scaling = Scaling { delays_snapshots: true, waits_for_members: true, streams_freely: true };
     (1..=size).for_each(|id| cluster.disk(id).set_size(Some(1 << 30)));
     (cluster.started().await, restores)
 }
@@ -171,7 +171,7 @@ async fn the_budget_of_the_shards_ends_both_the_wait_for_a_member_and_the_delay_
     let mut cluster = Cluster::new(3, |_| HookedSum::new(|_| {}))
         .with_options(Options { snapshot_records: 100, keep_records: 2, ..steady() })
         .with_groups("large", 1, |_| HookedSum::new(|_| {}).with_format(SnapshotFormat::Padded));
-    cluster.scaling = Scaling { delays_snapshots: true, waits_for_members: true };
+    cluster.scaling = Scaling { delays_snapshots: true, waits_for_members: true, streams_freely: true };
     cluster.log_budget = Some(BUDGET_RECORDS * 21);
     let mut cluster = cluster.started().await;
     let shard = cluster.groups::<HookedSum>("large").await.group(0);

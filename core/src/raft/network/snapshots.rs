@@ -271,6 +271,8 @@ impl Connection {
     ) -> Result<Vote, RPCError<Types>> {
         let mut turn = Some(turn);
         let mut reports = 0;
+        let is_unlimited = matches!(source, Source::Export(_))
+            && self.machine.replica.store().is_some_and(|store| store.setting().streams_freely);
         // The bytes in flight are limited below.
         let (chunks, outgoing) = mpsc::unbounded_channel::<SnapshotChunk>();
         let outgoing = UnboundedReceiverStream::new(outgoing);
@@ -316,7 +318,9 @@ impl Connection {
             while !source.ends_at(sent) && sent.saturating_sub(received) < (CHUNKS_AHEAD * chunk_bytes) as u64
             {
                 let chunk = self.read_chunk(&mut source, sent, chunk_bytes).await?;
-                self.peers.shares().wait_to_send(chunk.bytes.len()).await;
+                if !is_unlimited {
+                    self.peers.shares().wait_to_send(chunk.bytes.len()).await;
+                }
                 let next = sent + chunk.bytes.len() as u64;
                 if let Some(chunks) = &chunks
                     && chunks.send(chunk).is_err()

@@ -43,6 +43,8 @@ pub(crate) struct Setting {
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) room: Room,
     pub(crate) load: Arc<Load>,
+    /// Whether a streamed image may exceed the node's rate for snapshots.
+    pub(crate) streams_freely: bool,
     /// The threads for queries.
     pub(crate) readers: WorkerPool,
     pub(crate) stop: Box<dyn Fn(Stopped) + Send + Sync>,
