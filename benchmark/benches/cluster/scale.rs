@@ -24,6 +24,8 @@ pub(crate) struct Scale {
     pub(crate) fixed_rates: [f64; 2],
     /// Writes per second to nodes that are far apart.
     pub(crate) distant_rate: f64,
+    /// Larger values are cut to this size.
+    pub(crate) value_bytes_max: usize,
     /// Number of accounts in the ledger.
     pub(crate) accounts: i32,
     /// Batches are faster without a session, but then an election on a busy machine fails them.
@@ -108,6 +110,7 @@ impl Scale {
             group_callers: 256,
             fixed_rates: [500.0, 20_000.0],
             distant_rate: 2_000.0,
+            value_bytes_max: usize::MAX,
             accounts: 100_000,
             batches_have_session: false,
             snapshot_records: None,
@@ -158,6 +161,7 @@ impl Scale {
             group_callers: 4,
             fixed_rates: [100.0, 200.0],
             distant_rate: 100.0,
+            value_bytes_max: 16 << 10,
             accounts: 1_000,
             batches_have_session: true,
             snapshot_records: Some(200),
@@ -185,7 +189,7 @@ impl Scale {
                 records: 100,
             },
             on_disk: DiskScale {
-                sizes_mb: vec![1, 2],
+                sizes_mb: vec![1],
                 tail_rows: 50,
                 absence: Duration::from_millis(200),
                 missed_rows: 50,

@@ -112,7 +112,7 @@ fn goals_of(load: &Load, sql: &Row, postgres_rate: Option<f64>) -> impl Iterator
 async fn rounds(ledgers: &[CheckedLedger], load: &Load, dir: &Path, scale: &Scale) -> Outcome<Vec<Row>> {
     let mut clients = Vec::new();
     for ledger in ledgers {
-        clients.push(ledger.connect(load).await?);
+        clients.push(ledger.connect(load, scale).await?);
     }
     let mut rows = vec![Row::default(); ledgers.len()];
     for round in 0..scale.rounds {
@@ -150,9 +150,9 @@ impl CheckedLedger {
     }
 
     /// Each caller makes one transfer, so that no turn includes a handshake or the planning of a statement.
-    async fn connect(&self, load: &Load) -> Outcome<Vec<Box<dyn LedgerClient>>> {
+    async fn connect(&self, load: &Load, scale: &Scale) -> Outcome<Vec<Box<dyn LedgerClient>>> {
         let mut clients = Vec::new();
-        for _ in 0..load.callers {
+        for _ in 0..load.callers.min(scale.peak_callers) {
             let client = self.ledger.connect().await?;
             self.transfer(&*client, load).await?;
             clients.push(client);

@@ -204,7 +204,8 @@ pub(crate) async fn large_values(subjects: &[&dyn Subject], scale: &Scale) -> Ou
     let subjects = named(subjects, &["lovebird", "probe", "etcd"]);
     let mut part = Part::default();
     for (size, bytes, callers) in [("4 KiB", 4 << 10, 64), ("1 MiB", 1 << 20, 4)] {
-        let rows = rows(&subjects, Clients::Shared, Mix::writes(bytes), &[callers], scale).await?;
+        let mix = Mix::writes(scale.value_bytes_max.min(bytes));
+        let rows = rows(&subjects, Clients::Shared, mix, &[scale.peak_callers.min(callers)], scale).await?;
         part.tables.push(table(
             format!("large values: {size}, callers share one client, {} rounds", scale.rounds),
             &rows,
