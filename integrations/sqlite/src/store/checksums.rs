@@ -12,6 +12,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Mutex;
 
@@ -27,6 +28,9 @@ pub(super) const FILE: &str = "export-checksums";
 pub(super) const PAGE: usize = super::PAGE_BYTES as usize;
 const UNKNOWN: u32 = 0;
 const CHECKSUM_BYTES: u64 = 4;
+
+/// A writer may wait while the scrub reads this many pages.
+const RUN_PAGES: usize = 16;
 
 /// SQLite reads parts of the first page's header to get started, and then reads that page again as a whole.
 const DATABASE_HEADER_BYTES: u64 = 100;
@@ -51,16 +55,22 @@ fn checksum(page: &[u8]) -> u32 {
 }
 
 /// Like SQLite, takes what lies beyond the end of the file for zeros.
-fn read_padded<const BYTES: usize>(file: &File, offset: u64) -> io::Result<[u8; BYTES]> {
-    let mut bytes = [0; BYTES];
+fn read_padded(file: &File, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
     let mut filled = 0;
-    while filled < BYTES {
+    while filled < bytes.len() {
         match file.read_at(&mut bytes[filled..], offset + filled as u64)? {
             0 => break,
             count => filled += count,
         }
     }
-    Ok(bytes)
+    bytes[filled..].fill(0);
+    Ok(())
+}
+
+/// Splits the numbers of pages or frames into runs that the scrub reads in one call.
+fn runs(numbers: Range<u64>) -> impl Iterator<Item = (u64, usize)> {
+    let end = numbers.end;
+    numbers.step_by(RUN_PAGES).map(move |first| (first, RUN_PAGES.min((end - first) as usize)))
 }
 
 fn place_of(offset: u64) -> u64 {
@@ -95,11 +105,9 @@ impl Checksums {
         if offset + bytes.len() as u64 <= DATABASE_HEADER_BYTES {
             return Ok(false);
         }
-        match u32::from_le_bytes(read_padded(&self.file, place_of(offset))?) {
-            UNKNOWN => Ok(false),
-            expected if expected == checksum(bytes) => Ok(true),
-            _ => Err(damaged(format!("the page at offset {offset} does not match its checksum"))),
-        }
+        let mut expected = [0; CHECKSUM_BYTES as usize];
+        read_padded(&self.file, place_of(offset), &mut expected)?;
+        verify_page(offset, bytes, expected)
     }
 
     /// Called before a page is written.
@@ -132,15 +140,23 @@ impl Checksums {
         self.file.sync_data()
     }
 
-    /// Verifies a page of the database file, or gives it its first checksum.
-    pub(super) fn scrub_page(&self, database: &File, offset: u64) -> io::Result<()> {
-        // The lock keeps a checkpoint from beginning to write this page.
-        let unsettled = lock(&self.unsettled);
-        if unsettled.contains(&offset) {
-            return Ok(());
+    /// Verifies pages of the database file, or gives them their first checksums. The numbers count from 0.
+    pub(super) fn scrub_pages(&self, database: &File, numbers: Range<u64>) -> io::Result<()> {
+        let mut pages = vec![[0; PAGE]; RUN_PAGES];
+        let mut checksums = [[0; CHECKSUM_BYTES as usize]; RUN_PAGES];
+        for (first, count) in runs(numbers) {
+            let start = first * PAGE as u64;
+            // The lock keeps a checkpoint from beginning to write these pages.
+            let unsettled = lock(&self.unsettled);
+            read_padded(database, start, pages[..count].as_flattened_mut())?;
+            read_padded(&self.file, place_of(start), checksums[..count].as_flattened_mut())?;
+            for ((offset, page), expected) in (start..).step_by(PAGE).zip(&pages[..count]).zip(checksums) {
+                if !unsettled.contains(&offset) && !verify_page(offset, page, expected)? {
+                    self.write(offset, page)?;
+                }
+            }
         }
-        let page = read_padded::<PAGE>(database, offset)?;
-        if self.verify(offset, &page)? { Ok(()) } else { self.write(offset, &page) }
+        Ok(())
     }
 
     /// The WAL's file has at least this many frames.
@@ -178,11 +194,26 @@ impl Checksums {
         verify_frame(frame, page, expected)
     }
 
-    pub(super) fn scrub_frame(&self, wal: &File, frame: usize) -> io::Result<()> {
-        // The lock keeps the writer from beginning to overwrite this frame.
-        let frames = lock(&self.frames);
-        let bytes = read_padded::<FRAME>(wal, WAL_HEADER_BYTES + frame as u64 * FRAME as u64)?;
-        verify_frame(frame, &bytes[FRAME_HEADER..], frames.get(frame).copied().unwrap_or(UNKNOWN))
+    pub(super) fn scrub_frames(&self, wal: &File, numbers: Range<u64>) -> io::Result<()> {
+        let mut frames = vec![[0; FRAME]; RUN_PAGES];
+        for (first, count) in runs(numbers) {
+            // The lock keeps the writer from beginning to overwrite these frames.
+            let expected = lock(&self.frames);
+            read_padded(wal, WAL_HEADER_BYTES + first * FRAME as u64, frames[..count].as_flattened_mut())?;
+            for (frame, bytes) in (first as usize..).zip(&frames[..count]) {
+                verify_frame(frame, &bytes[FRAME_HEADER..], expected.get(frame).copied().unwrap_or(UNKNOWN))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether the page has a checksum.
+fn verify_page(offset: u64, page: &[u8], expected: [u8; CHECKSUM_BYTES as usize]) -> io::Result<bool> {
+    match u32::from_le_bytes(expected) {
+        UNKNOWN => Ok(false),
+        expected if expected == checksum(page) => Ok(true),
+        _ => Err(damaged(format!("the page at offset {offset} does not match its checksum"))),
     }
 }
 

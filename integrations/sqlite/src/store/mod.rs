@@ -298,12 +298,8 @@ impl Store for SqliteStore {
         let pages = database.metadata()?.len().max(checksums.covered_bytes()?) / page_bytes;
         let first = position / page_bytes;
         let end = (first + SCRUBBED_PAGES).min(pages + checksums.frame_count() as u64);
-        for number in first..end {
-            match number.checked_sub(pages) {
-                None => checksums.scrub_page(database, number * page_bytes)?,
-                Some(frame) => checksums.scrub_frame(wal, frame as usize)?,
-            }
-        }
+        checksums.scrub_pages(database, first..end.min(pages))?;
+        checksums.scrub_frames(wal, first.saturating_sub(pages)..end.saturating_sub(pages))?;
         Ok((first < end).then_some(end * page_bytes))
     }
 

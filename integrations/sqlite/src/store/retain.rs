@@ -71,9 +71,14 @@ impl Transaction {
                     self.prepare(&later)?.for_each([value], &mut note)?
                 }
             };
-            for key in found.iter().filter(|key| !keys.contains(&key.bytes)) {
-                let Parameter { placeholder, value } = key.parameter();
-                self.execute(&format!("DELETE FROM {table} WHERE {column} = {placeholder}"), [value])?;
+            let foreign: Vec<Parameter> =
+                found.iter().filter(|key| !keys.contains(&key.bytes)).map(Key::parameter).collect();
+            for alike in foreign.chunk_by(|one, other| one.placeholder == other.placeholder) {
+                let sql = format!("DELETE FROM {table} WHERE {column} = {}", alike[0].placeholder);
+                let mut delete = self.prepare_cached(&sql)?;
+                for key in alike {
+                    delete.execute([&key.value])?;
+                }
             }
             last = found.pop();
             if last.is_none() {
