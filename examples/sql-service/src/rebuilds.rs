@@ -27,7 +27,7 @@ pub(crate) type Orphans = BTreeMap<String, Result<i64>>;
 
 /// Calls `judge` with the first words of a statement, in lower case, and without any `main.`.
 pub(crate) fn with_words<T>(sql: &str, judge: impl FnOnce(&[&str]) -> T) -> T {
-    // Each statement of each command comes here, so all words share one allocation.
+    // Each insert comes here, so all words share one allocation.
     let mut words = [""; 9];
     let mut count = 0;
     for (place, word) in words.iter_mut().zip(split_words(sql)) {

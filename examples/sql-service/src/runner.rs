@@ -87,6 +87,7 @@ impl<'a> Runner<'a> {
             match Control::of(sql) {
                 Some(Control::ForeignKeys(is_on)) => self.foreign_keys = is_on,
                 Some(_) => {}
+                None if is_plain(sql) => outcome = self.run(sql, statement)?,
                 None => {
                     outcome = with_words(sql, |words| self.part(sql, words, statement))?.unwrap_or(outcome)
                 }
@@ -125,6 +126,13 @@ impl<'a> Runner<'a> {
         let mut work = || run(transaction, sql, statement, &mut self.room);
         if self.foreign_keys { work() } else { transaction.without_foreign_keys(work) }
     }
+}
+
+/// Whether the first word shows that [`Runner::part`] has no rule for the statement.
+fn is_plain(sql: &str) -> bool {
+    sql.get(..7).is_some_and(|start| {
+        ["update ", "delete ", "select "].iter().any(|it| start.eq_ignore_ascii_case(it))
+    })
 }
 
 fn is_from_foreign_key(error: &Error) -> bool {
