@@ -72,7 +72,7 @@ impl Replica {
     pub(crate) async fn keep_syncing(self: Arc<Self>, store: Arc<LiveStore>) {
         let size = StoreSize(&self, &store);
         loop {
-            let (measured, synced) = (store.clone(), store.clone());
+            let measured = store.clone();
             if let (Ok(bytes), Ok(unused)) =
                 runtime::blocking(move || (measured.bytes(), measured.unused_bytes())).await
             {
@@ -81,6 +81,7 @@ impl Replica {
             store.changed.notified().await;
             runtime::sleep(if store.is_exporting() { SYNC_DELAY_IN_EXPORT } else { SYNC_DELAY }).await;
             drop(self.commit_store(u64::MAX).await);
+            let synced = store.clone();
             // A sync may wait for a transaction that has begun since. So the commits go on meanwhile.
             let mut syncing = pin!(runtime::blocking(move || synced.sync()));
             let result = loop {

@@ -28,6 +28,7 @@ use crate::service::on_disk::pipe;
 /// While a follower verifies and restores a snapshot, it tells the leader at this interval that the work continues.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
+const INCOMPLETE: &str = "the transfer ended before the snapshot was complete";
 const SUPERSEDED: &str = "a later transfer has begun";
 
 type ReplySender = mpsc::Sender<TransportResult<SnapshotReply>>;
@@ -99,9 +100,7 @@ impl SnapshotInstaller {
         while receiver.offset() < offer.id.length {
             let Some(chunk) = chunks.next().await else {
                 crate::sometimes!("a snapshot transfer ends before the snapshot does");
-                return Err(TransportError::Refused(
-                    "the transfer ended before the snapshot was complete".to_owned(),
-                ));
+                return Err(TransportError::Refused(INCOMPLETE.to_owned()));
             };
             if self.transfers.load(Ordering::SeqCst) != turn {
                 crate::sometimes!("a snapshot transfer is superseded by a later one");
@@ -156,7 +155,11 @@ impl SnapshotInstaller {
             forward(chunks, queue, replies).await.inspect(|_| worker.submit(import))?
         };
         let imported = with_reports(imported, received, replies).await?;
-        let imported = imported.map_err(io::Error::other).flatten().map_err(storage)?;
+        let imported = imported.map_err(io::Error::other).flatten().map_err(|error| match error.kind() {
+            io::ErrorKind::ConnectionAborted => TransportError::Refused(INCOMPLETE.to_owned()),
+            _ => storage(error),
+        })?;
+        tracing::info!(snapshot = %offer.id.last, bytes = received, "has received a store as a stream");
         if let Some(own) = consensus.overruling_vote(offer.vote) {
             runtime::blocking(|| drop(imported)).await;
             return send_reply(replies, SnapshotReply::Done(own)).await;

@@ -144,7 +144,7 @@ impl Read for Reader<'_> {
 }
 
 fn ended() -> io::Error {
-    io::Error::other("the transfer ended before the image was complete")
+    io::Error::new(io::ErrorKind::ConnectionAborted, "the transfer ended before the image was complete")
 }
 
 #[cfg(all(test, not(madsim)))]
