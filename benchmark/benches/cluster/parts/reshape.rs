@@ -84,14 +84,17 @@ async fn trial(dir: &Path, megabytes: u64) -> Outcome<Trial> {
     let old = RowsNode::start(&dir.join("old"), 2)?;
     old.add_rows(0..rows).await?;
 
-    let (backup, restored, began) = (dir.join("backup"), dir.join("restored"), Instant::now());
+    let backup = dir.join("backup");
+    let restored = dir.join("restored");
+    let began = Instant::now();
     Tool::back_up_and_restore(&old.address, &backup, &restored).await?;
     let backup_and_restore_s = began.elapsed().as_secs_f64();
     [backup, restored].iter().try_for_each(|path| remove(path))?;
 
     // With new rows, the reshape cannot reuse the snapshots of that backup.
     old.add_rows(rows..rows + 100).await?;
-    let (new, began) = (dir.join("new"), Instant::now());
+    let new = dir.join("new");
+    let began = Instant::now();
     let cost = old.reshape(&new, 8).await?;
     let reshape_s = began.elapsed().as_secs_f64();
 

@@ -131,7 +131,8 @@ impl RowsNode {
     }
 
     pub(crate) async fn count_rows(&self) -> Outcome<u64> {
-        let (client, mut rows) = (self.client().await?, 0);
+        let client = self.client().await?;
+        let mut rows = 0;
         for group in 0..client.count() {
             rows += client.group(group).query((), Read::Linearizable).await?.answer as u64;
         }
@@ -139,7 +140,8 @@ impl RowsNode {
     }
 
     pub(crate) async fn reshape(&self, data: &Path, groups: u32) -> Outcome<Cost> {
-        let (mut command, log) = (command(data, &self.address, groups)?, data.with_extension("reshape.log"));
+        let log = data.with_extension("reshape.log");
+        let mut command = command(data, &self.address, groups)?;
         command.arg("--reshape");
         let (mut process, output) = Process::start_connected("the reshape", command, &log)?;
         let Some(line) = BufReader::new(output).lines().next_line().await? else {

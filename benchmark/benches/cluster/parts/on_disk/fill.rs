@@ -43,70 +43,89 @@ pub(super) async fn measure<D: Database>(
     })
     .await?;
     column.add("the store's file by then", mebibytes(cluster.store().await?.bytes as f64));
-    when_idle(cluster, column, copy, scale).await?;
-    under_load::<D>(cluster, column, copy, scale).await
+    let mut fills = Fills { cluster, column, copy, scale };
+    // This comes first, because a disk can stay slow for seconds after a large file was deleted.
+    fills.writes_alone::<D>().await?;
+    fills.when_idle().await?;
+    fills.under_load::<D>().await
 }
 
-async fn when_idle(
-    cluster: &mut DiskCluster,
-    column: &mut Column,
-    copy: &Path,
-    scale: &Scale,
-) -> Outcome<()> {
-    let store = cluster.store().await?;
-    let mut fills = Vec::new();
-    let mut copies = Vec::new();
-    for _ in 0..scale.long_rounds {
-        // The fill comes first, so that no copy has warmed the page cache for it.
-        fills.push(cluster.add_node().await?.as_secs_f64());
-        cluster.remove_added_node().await?;
-        copies.push(store.copy(copy, store.bytes, None).await?.as_secs_f64());
-        remove(copy)?;
-    }
-    let figure = "filling a replica of an idle cluster";
-    let fill = column.add_time(figure, fills.into_iter());
-    let plain = column.add_time("a synced copy of the file", copies.into_iter());
-    column.add("the fill, to the copy", times(fill / plain));
-    column.goals.push(at_most(figure, "a synced copy", TIME_GOAL, [fill, plain], seconds));
-    Ok(())
+fn p99(latencies: Latencies) -> f64 {
+    latencies.percentile(99.0).as_secs_f64()
 }
 
-async fn under_load<D: Database>(
-    cluster: &mut DiskCluster,
-    column: &mut Column,
-    copy: &Path,
-    scale: &Scale,
-) -> Outcome<()> {
-    let store = cluster.store().await?;
-    let inserter = Inserter::<D>::new(cluster);
-    let mut acknowledged = Vec::new();
-    let rate = scale.on_disk.writes_per_second;
-    let steady =
-        OpenLoop { rate, mix: Mix::writes(VALUE_BYTES), warm_up: scale.warm_up, time: scale.slice * 5 };
-    let endless = OpenLoop { warm_up: Duration::ZERO, time: Duration::MAX, ..steady };
-    let p99 = |latencies: Latencies| latencies.percentile(99.0).as_secs_f64();
+struct Fills<'a> {
+    cluster: &'a mut DiskCluster,
+    column: &'a mut Column,
+    copy: &'a Path,
+    scale: &'a Scale,
+}
 
-    let [mut fills, mut alone, mut beside_fill, mut beside_copy] = [const { Vec::new() }; 4];
-    for _ in 0..scale.long_rounds {
-        alone.push(p99(paced(&inserter, steady, &mut acknowledged).await?));
-
-        let (latencies, took) =
-            paced_during(&inserter, endless, &mut acknowledged, cluster.add_node()).await?;
-        fills.push(took.as_secs_f64());
-        beside_fill.push(p99(latencies));
-        cluster.remove_added_node().await?;
-
-        let time = took.min(SLOW_COPY_MAX);
-        let copying = store.copy(copy, (store.bytes as f64 * time.div_duration_f64(took)) as u64, Some(time));
-        beside_copy.push(p99(paced_during(&inserter, endless, &mut acknowledged, copying).await?.0));
-        remove(copy)?;
+impl Fills<'_> {
+    fn load(&self, warm_up: Duration, time: Duration) -> OpenLoop {
+        OpenLoop { rate: self.scale.on_disk.writes_per_second, mix: Mix::writes(VALUE_BYTES), warm_up, time }
     }
-    column.add_time("filling a replica under load", fills.into_iter());
-    column.add_time("p99 of writes before it", alone.into_iter());
-    let figure = "p99 of writes beside the fill";
-    let fill = column.add_time(figure, beside_fill.into_iter());
-    let plain = column.add_time("p99 beside a plain copy at the same rate", beside_copy.into_iter());
-    column.add("the p99 beside the fill, to that beside the copy", times(fill / plain));
-    column.goals.push(at_most(figure, "that beside a plain copy", LATENCY_GOAL, [fill, plain], seconds));
-    Ok(())
+
+    async fn writes_alone<D: Database>(&mut self) -> Outcome<()> {
+        let inserter = Inserter::<D>::new(self.cluster);
+        let steady = self.load(self.scale.warm_up, self.scale.slice * 5);
+        let mut acknowledged = Vec::new();
+        let mut alone = Vec::new();
+        for _ in 0..self.scale.rounds {
+            alone.push(p99(paced(&inserter, steady, &mut acknowledged).await?));
+        }
+        self.column.add_time("p99 of writes without a fill", alone.into_iter());
+        Ok(())
+    }
+
+    async fn when_idle(&mut self) -> Outcome<()> {
+        let Fills { cluster, column, copy, scale } = self;
+        let store = cluster.store().await?;
+        let mut fills = Vec::new();
+        let mut copies = Vec::new();
+        for _ in 0..scale.long_rounds {
+            // The fill comes first, so that no copy has warmed the page cache for it.
+            fills.push(cluster.add_node().await?.as_secs_f64());
+            cluster.remove_added_node().await?;
+            copies.push(store.copy(copy, store.bytes, None).await?.as_secs_f64());
+            remove(copy)?;
+        }
+        let figure = "filling a replica of an idle cluster";
+        let fill = column.add_time(figure, fills.into_iter());
+        let plain = column.add_time("a synced copy of the file", copies.into_iter());
+        column.add("the fill, to the copy", times(fill / plain));
+        column.goals.push(at_most(figure, "a synced copy", TIME_GOAL, [fill, plain], seconds));
+        Ok(())
+    }
+
+    async fn under_load<D: Database>(&mut self) -> Outcome<()> {
+        let endless = self.load(Duration::ZERO, Duration::MAX);
+        let Fills { cluster, column, copy, scale } = self;
+        let store = cluster.store().await?;
+        let inserter = Inserter::<D>::new(cluster);
+        let mut acknowledged = Vec::new();
+        let mut fills = Vec::new();
+        let mut beside_fill = Vec::new();
+        let mut beside_copy = Vec::new();
+        for _ in 0..scale.long_rounds {
+            let (latencies, took) =
+                paced_during(&inserter, endless, &mut acknowledged, cluster.add_node()).await?;
+            fills.push(took.as_secs_f64());
+            beside_fill.push(p99(latencies));
+            cluster.remove_added_node().await?;
+
+            let time = took.min(SLOW_COPY_MAX);
+            let copying =
+                store.copy(copy, (store.bytes as f64 * time.div_duration_f64(took)) as u64, Some(time));
+            beside_copy.push(p99(paced_during(&inserter, endless, &mut acknowledged, copying).await?.0));
+            remove(copy)?;
+        }
+        column.add_time("filling a replica under load", fills.into_iter());
+        let figure = "p99 of writes beside the fill";
+        let fill = column.add_time(figure, beside_fill.into_iter());
+        let plain = column.add_time("p99 beside a plain copy at the same rate", beside_copy.into_iter());
+        column.add("the p99 beside the fill, to that beside the copy", times(fill / plain));
+        column.goals.push(at_most(figure, "that beside a plain copy", LATENCY_GOAL, [fill, plain], seconds));
+        Ok(())
+    }
 }
