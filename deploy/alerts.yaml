@@ -153,6 +153,14 @@ groups:
         annotations:
           summary: "The feed {{ $labels.feed }} of {{ $labels.cluster }} has stopped, or is far behind."
           manual: docs/guide/feeds.md#operate
+      # Choose a limit well below the database's free disk space, and below PostgreSQL's max_slot_wal_keep_size.
+      - alert: LovebirdSourceRetainsMuch
+        expr: max by (cluster, feed) (lovebird_source_retained_bytes) > 2^30
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The source {{ $labels.feed }} of {{ $labels.cluster }} makes its database retain over 1 GiB."
+          manual: docs/guide/sources.md#retained-bytes
       - alert: LovebirdJobResultsWrong
         expr: max by (cluster, name) (lovebird_job_missed_records + lovebird_job_reset_inputs) > 0
         labels: { severity: warning }

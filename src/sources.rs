@@ -2,5 +2,5 @@
 //! [The guide](crate::guide::sources) explains them.
 
 pub use lovebird_feeds::sources::{
-    Changes, Connector, Incoming, Lost, RowChange, SourceError, SourceFeed, connect,
+    Changes, Connector, Incoming, KeyedChange, Lost, Patch, RowChange, SourceError, SourceFeed, connect,
 };

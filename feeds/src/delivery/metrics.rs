@@ -44,3 +44,12 @@ impl FeedFigures {
         node.set_alarm(&format!("feed {feed}"), self.trouble);
     }
 }
+
+pub(crate) fn publish_retained_bytes(node: &NodeAccess, source: &str, bytes: u64) {
+    node.set_gauge(
+        "lovebird_source_retained_bytes",
+        "Bytes that the outside system retains for a source that this node runs",
+        ("feed", source),
+        bytes as f64,
+    );
+}

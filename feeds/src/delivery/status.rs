@@ -56,7 +56,7 @@ pub struct GroupProgress {
     pub lag_records: Option<u64>,
     /// The age of the oldest one.
     pub lag: Duration,
-    /// Their size in the log.
+    /// Their size in the log. For a source: what its outside system retains for it, or 0 if that is unknown.
     pub held_bytes: u64,
     /// Whether the last error still stops the feed.
     pub is_stopped: bool,

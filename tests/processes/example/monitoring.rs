@@ -49,11 +49,9 @@ fn the_metrics_are_those_of_the_table_and_of_the_grafana_dashboard() {
     let mut defined = metric_names(include_str!("../../../core/src/monitoring/metrics.rs"));
     defined.extend(metric_names(include_str!("../../../feeds/src/delivery/metrics.rs")));
     defined.extend(metric_names(include_str!("../../../feeds/src/streams/jobs/metrics.rs")));
-    served.extend(
-        defined
-            .into_iter()
-            .filter(|name| ["_group", "_limited_", "_feed_", "_job_"].iter().any(|part| name.contains(part))),
-    );
+    served.extend(defined.into_iter().filter(|name| {
+        ["_group", "_limited_", "_feed_", "_source_", "_job_"].iter().any(|part| name.contains(part))
+    }));
     let of_kafka = metric_names(include_str!("../../../integrations/kafka/src/groups/lag.rs"));
     served.extend(of_kafka.into_iter().filter(|name| name.contains("kafka_")));
     assert_eq!(served, metric_names(include_str!("../../../docs/monitoring.md")));

@@ -15,6 +15,7 @@ CASES = [
     ("LovebirdGroupStopped", 'lovebird_groups{name="a",state="stopped"}', 0, 1),
     ("LovebirdFeedStopped", 'lovebird_feed_stopped{feed="a"}', 0, 1),
     ("LovebirdFeedStopped", 'lovebird_feed_lag_seconds{feed="a"}', 200, 400),
+    ("LovebirdSourceRetainsMuch", 'lovebird_source_retained_bytes{feed="a"}', 2**29, 2**31),
     ("LovebirdJobResultsWrong", 'lovebird_job_missed_records{name="a"}', 0, 1),
     ("LovebirdJobResultsWrong", 'lovebird_job_reset_inputs{name="a"}', 0, 1),
     ("LovebirdJobWatermarkStuck", 'lovebird_job_timer_delay_seconds{name="a"}', 800, 1000),

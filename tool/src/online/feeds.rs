@@ -157,7 +157,7 @@ async fn of_each_member(cluster: &Cluster) -> Vec<FeedStatus> {
     join_all(answers).await.into_iter().flatten().flatten().collect()
 }
 
-/// Adds what only one node knows: its views, and why it cannot start a feed.
+/// Adds what only one node knows: its views, why it cannot start a feed, and what a slow outside system retains.
 fn merge(feeds: &mut Vec<FeedStatus>, others: Vec<FeedStatus>) {
     for other in others {
         let Some(feed) = feeds.iter_mut().find(|feed| feed.name == other.name) else {
@@ -165,6 +165,12 @@ fn merge(feeds: &mut Vec<FeedStatus>, others: Vec<FeedStatus>) {
             continue;
         };
         feed.error = feed.error.take().or(other.error);
+        if feed.is_source()
+            && let ([progress], [measured]) = (&mut feed.groups[..], &other.groups[..])
+            && progress.held_bytes == 0
+        {
+            progress.held_bytes = measured.held_bytes;
+        }
         if other.kind == Kind::View {
             feed.groups.extend(other.groups);
             feed.groups.sort_by_key(|at| (at.group, at.node));

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use bytes::Bytes;
 use lovebird_core::client::Keyed;
 use lovebird_core::format::codec::{CodecError, Data};
 use lovebird_core::format::directory::group_of;
@@ -176,6 +177,14 @@ impl<K: TableKey, V: Data> Step<K, V> {
 
     pub(crate) fn first_key(&self) -> Option<K> {
         self.parts().next()?.0.packed.unpack().ok()
+    }
+
+    /// The value of the last change in CBOR, unless that is a delete.
+    pub(crate) fn into_packed_value(mut self) -> Option<Bytes> {
+        match self.writes.pop()? {
+            Write::Put { value, .. } => Some(value.0),
+            Write::Delete { .. } => None,
+        }
     }
 
     pub(super) fn check(&self) -> Result<(), CodecError> {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::{Bound, RangeBounds};
 
+use bytes::Bytes;
 use lovebird_core::client::Keyed;
 use lovebird_core::format::codec::{CodecError, Data};
 use lovebird_core::service::text::describe;
@@ -150,6 +151,11 @@ impl<K: TableKey, V: Data> Answer<K, V> {
 
     pub(crate) fn keys(&self) -> Result<Vec<K>, CodecError> {
         self.rows.iter().map(|row| row.key.unpack()).collect()
+    }
+
+    /// The value of the last row in CBOR.
+    pub(crate) fn into_packed_value(mut self) -> Option<Bytes> {
+        self.rows.pop().map(|row| row.value.0)
     }
 
     /// Whether more rows follow. Ask again, after the last row.

@@ -38,7 +38,8 @@ pub trait Connector: Send + 'static {
         async { Ok(()) }
     }
 
-    /// The item that tells the target of a reset, before all changes come again. By default, there is none.
+    /// The item that tells the target of a reset, before all changes come again. By default, there is none. A table
+    /// needs none, and ignores a truncate here.
     fn reset_item() -> Option<Self::Item> {
         None
     }
@@ -56,12 +57,14 @@ pub struct Changes<T, P> {
     pub time: Option<SystemTime>,
     /// See [`Changes::with_more`].
     pub has_more: bool,
+    /// See [`Changes::after_copy`].
+    pub is_after_copy: bool,
 }
 
 impl<T, P> Changes<T, P> {
     /// Creates a batch that ends at `position`.
     pub fn new(items: Vec<T>, position: P) -> Self {
-        Changes { items, position, time: None, has_more: false }
+        Changes { items, position, time: None, has_more: false, is_after_copy: false }
     }
 
     /// Says that the source is not up to date, although this batch may have no items. Use it while you prepare the
@@ -69,6 +72,15 @@ impl<T, P> Changes<T, P> {
     #[must_use]
     pub fn with_more(self) -> Self {
         Changes { has_more: true, ..self }
+    }
+
+    /// Says that all rows of the outside table have come by the end of this batch. After a reset, a table then deletes
+    /// the rows that have not come again. Without this call, it does so when the source is first up to date.
+    ///
+    /// Call this for **every** batch from the end of the copy on, because another node may take over at any time.
+    #[must_use]
+    pub fn after_copy(self) -> Self {
+        Changes { is_after_copy: true, ..self }
     }
 
     /// Says when the outside system was at this position. Status and metrics show the time since then as the lag.
@@ -80,13 +92,24 @@ impl<T, P> Changes<T, P> {
 
 /// An error of a [`Connector`]: it cannot continue without a gap. The source then waits for an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{0}")]
-pub struct Lost(String);
+#[error("{cause}")]
+pub struct Lost {
+    cause: String,
+    pub(super) asks_for_copy: bool,
+}
 
 impl Lost {
     /// `cause` says what has happened. The cluster adds the command that resets the source.
     pub fn new(cause: impl Into<String>) -> Lost {
-        Lost(cause.into())
+        Lost { cause: cause.into(), asks_for_copy: false }
+    }
+
+    /// Lets a source into a table reset itself. Use this only if the outside table is certainly still the right one.
+    ///
+    /// Any other target would get all changes a second time, so its source still waits for an operator.
+    #[must_use]
+    pub fn with_fresh_copy(self) -> Lost {
+        Lost { asks_for_copy: true, ..self }
     }
 }
 

@@ -4,17 +4,18 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures_util::FutureExt;
 use lovebird_core::client::{Keyed, group_of_command};
 use lovebird_core::format::codec::Data;
 use lovebird_core::format::directory::check_name;
 use lovebird_core::service::Service;
-use lovebird_core::service::text::describe;
 
-use super::reader::{MakeReader, Output, erase};
-use super::target::Target;
-use super::{Connector, RowChange};
+use super::reader::{MakeReader, Output, decode_position, erase};
+use super::retained::{Measure, Meter};
+use super::target::{Target, encode_step};
+use super::{Connector, KeyedChange, RowChange, SourceError};
 use crate::services::table::key::encoded;
-use crate::services::table::{AnyTable, Step, Table, TableKey};
+use crate::services::table::{AnyTable, Step, TableKey};
 use crate::{FIRST, Topic};
 
 /// Declares a source. `make` creates a connector whenever a node takes the source over, and after each error.
@@ -24,7 +25,7 @@ pub fn connect<C: Connector>(
     name: impl Into<String>,
     make: impl Fn() -> C + Send + Sync + 'static,
 ) -> Incoming<C> {
-    Incoming { name: name.into(), make: Arc::new(make) }
+    Incoming { name: name.into(), make: Arc::new(make), meter: None }
 }
 
 /// A source that has no target yet.
@@ -35,6 +36,7 @@ pub fn connect<C: Connector>(
 pub struct Incoming<C> {
     name: String,
     make: Arc<dyn Fn() -> C + Send + Sync>,
+    meter: Option<Arc<Meter>>,
 }
 
 /// A source with its target. Pass it to `NodeBuilder::source` on all nodes.
@@ -44,10 +46,27 @@ pub struct SourceFeed {
     pub(crate) name: String,
     pub(super) target: Target,
     pub(super) make_reader: MakeReader,
+    pub(super) meter: Option<Arc<Meter>>,
     pub(super) idle_reads: Arc<AtomicU64>,
 }
 
 impl<C: Connector> Incoming<C> {
+    /// Shows operators how many bytes the outside system retains for this source, such as a database's log.
+    ///
+    /// `measure` gets the stored position, which may be slightly outdated. One node calls it every 10 s, also while the
+    /// source is paused, failing or lost. Any node may call it when an operator asks for the status. An error is logged,
+    /// and does not stop the source.
+    pub fn with_retained_bytes<F>(self, measure: impl Fn(C::Position) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<u64, SourceError>> + Send + 'static,
+    {
+        let measure: Measure = Arc::new(move |position| {
+            let measuring = decode_position(&position).map(&measure);
+            async move { measuring?.await }.boxed()
+        });
+        Incoming { meter: Some(Arc::new(Meter::new(measure))), ..self }
+    }
+
     /// Proposes the commands that `map` returns to the groups of `target`, each to the group of its key.
     pub fn into_groups<G: Service<Proposal: Keyed>, I: IntoIterator<Item = G::Proposal>>(
         self,
@@ -89,7 +108,7 @@ impl<C: Connector> Incoming<C> {
         map: impl Fn(C::Item, &mut Output) -> Result<(), String> + Send + Sync + 'static,
     ) -> SourceFeed {
         let make_reader = erase(self.make, Arc::new(map));
-        SourceFeed { name: self.name, target, make_reader, idle_reads: Arc::default() }
+        SourceFeed { name: self.name, target, make_reader, meter: self.meter, idle_reads: Arc::default() }
     }
 }
 
@@ -97,7 +116,7 @@ impl<R, C: Connector<Item = RowChange<R>>> Incoming<C> {
     /// Keeps a table equal to the outside one. `split` returns the key and the value of a row. No two rows may have
     /// the same key.
     ///
-    /// Let nothing else write to this table: **a truncate and a reset delete all its rows**.
+    /// Let nothing else write to this table: **a truncate and a reset delete all rows that the outside table lacks**.
     pub fn into_table<T: AnyTable>(
         self,
         table: impl Into<String>,
@@ -128,19 +147,22 @@ impl<R, C: Connector<Item = RowChange<R>>> Incoming<C> {
     }
 }
 
+impl<K: TableKey, V: Data, P: Data, C: Connector<Item = KeyedChange<K, V, P>, Position = P>> Incoming<C> {
+    /// Like [`Incoming::into_table`], for an outside table that reports only the key of an old row. An
+    /// [incomplete update](KeyedChange::patch) is completed from the stored row, so the table gets only whole rows.
+    pub fn into_mirror<T: AnyTable<Key = K, Value = V>>(self, table: impl Into<String>) -> SourceFeed {
+        self.feed(Target::table::<K, V>(table.into()), KeyedChange::add_to)
+    }
+}
+
 fn push_keyed<G: Service<Proposal: Keyed>>(output: &mut Output, command: &G::Proposal) -> Result<(), String> {
     let group = group_of_command(command, output.groups).map_err(|error| error.to_string())?;
     output.push::<G>(group, command)
 }
 
 fn push_step<K: TableKey, V: Data>(output: &mut Output, step: &Step<K, V>) -> Result<(), String> {
-    push_keyed::<Table<K, V>>(output, step).map_err(|reason| {
-        let key = step.first_key().map(|key| describe(&key)).unwrap_or_default();
-        format!(
-            "the table cannot take the row {key:.200}: {reason}. Deploy a program that keeps less of it, or correct the \
-             row and reset the source"
-        )
-    })
+    output.commands.push(encode_step(step, output.groups)?);
+    Ok(())
 }
 
 impl SourceFeed {

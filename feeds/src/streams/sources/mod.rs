@@ -11,13 +11,21 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `connector`, `feed` | what a program implements and declares |
+//! | `connector`, `mirror`, `feed` | what a program implements and declares |
 //! | `reader` | hides the connector's types, and runs it on a thread of its own |
+//! | `completion` | completes updates from the stored rows, between steps 1 and 2 |
 //! | `staging` | the state machine with the positions, the last batches and the operators' orders |
 //! | `target` | step 3 |
-//! | `worker` | the loop, its retries, resets and removal |
+//! | `rows` | reads a target that is a table |
+//! | `worker` | the loop, its retries, resets and removal. `worker::table` has the steps that only a table needs |
 //! | `plugin` | how the sources join the runner of the feeds |
-//! | `operators` | status, metrics and orders |
+//! | `operators`, `retained` | status, metrics and orders |
+//!
+//! # A reset into a table
+//!
+//! The table keeps its rows, because readers and joins need them. The worker stores the last log index of each group,
+//! and the new copy overwrites the rows. When the copy is complete, a row whose version is not above that index is
+//! *stale*: the outside table no longer has it. The worker then deletes the stale rows, a page at a time.
 //!
 //! # Invariants
 //!
@@ -25,10 +33,14 @@
 //! - Only a reset replaces a batch that the target does not have whole.
 //! - A connector is only ever given a position that is committed.
 
+mod completion;
 mod connector;
 mod feed;
+mod mirror;
 pub(crate) mod operators;
 mod reader;
+mod retained;
+mod rows;
 pub(crate) mod staging;
 mod target;
 mod worker;
@@ -36,5 +48,6 @@ pub(crate) mod plugin;
 
 pub use connector::{Changes, Connector, Lost, RowChange, SourceError};
 pub use feed::{Incoming, SourceFeed, connect};
+pub use mirror::{KeyedChange, Patch};
 #[doc(hidden)]
 pub use staging::SOURCES_NAME;

@@ -9,7 +9,7 @@ use lovebird_core::ports::transport::Read;
 
 use super::SourceFeed;
 use super::staging::{self, Change, Condition, Entry, Order, Query, Refusal, SOURCES_NAME};
-use crate::delivery::metrics::FeedFigures;
+use crate::delivery::metrics::{FeedFigures, publish_retained_bytes};
 use crate::delivery::place::Place;
 use crate::delivery::registry;
 use crate::delivery::status::OUTSIDE;
@@ -36,6 +36,9 @@ pub(crate) async fn list(place: &Place, own: &[SourceFeed], is_fresh: bool) -> V
         // Without a majority, old figures are better than none.
         Err(error) => (entries(place, Read::Stale).await.unwrap_or_default(), Some(error)),
     };
+    if is_fresh && error.is_none() {
+        measure_retained(own, &known).await;
+    }
     for source in own {
         known.entry(source.name.clone()).or_insert_with(|| Entry {
             target: source.target.name.clone(),
@@ -43,8 +46,12 @@ pub(crate) async fn list(place: &Place, own: &[SourceFeed], is_fresh: bool) -> V
             ..Entry::default()
         });
     }
+    let runs_sources = place.node().is_some_and(|node| node.leading_term().is_some());
     let describe = |(name, entry): (String, Entry)| {
-        let is_missing = entry.mode != Mode::Removed && own.iter().all(|source| source.name != name);
+        let source = own.iter().find(|source| source.name == name);
+        let meter = source.and_then(|source| source.meter.as_ref()).filter(|_| entry.position.is_some());
+        let retained_bytes = meter.map_or(0, |meter| meter.bytes(runs_sources));
+        let is_missing = entry.mode != Mode::Removed && source.is_none();
         let missing = is_missing.then(|| {
             format!(
                 "the program of node {} lacks the source: deploy it there. To end it for good, run \
@@ -59,18 +66,28 @@ pub(crate) async fn list(place: &Place, own: &[SourceFeed], is_fresh: bool) -> V
             mode: entry.mode,
             hold_bytes: 0,
             error: missing.or(error.clone()),
-            groups: progress(entry).into_iter().collect(),
+            groups: progress(entry, retained_bytes).into_iter().collect(),
         }
     };
     known.into_iter().map(describe).collect()
 }
 
+/// An outside system that is slow must not keep operators from the rest of the status.
+async fn measure_retained(own: &[SourceFeed], entries: &BTreeMap<String, Entry>) {
+    let measuring = runtime::join_all(own.iter().filter_map(|source| {
+        let position = entries.get(&source.name)?.position.clone()?;
+        Some(source.meter.as_ref()?.measure_for_operator(&source.name, position))
+    }));
+    drop(runtime::timeout(ASK_TIMEOUT, measuring).await);
+}
+
 /// Returns `None` once a removal is complete.
-fn progress(entry: Entry) -> Option<GroupProgress> {
+fn progress(entry: Entry, retained_bytes: u64) -> Option<GroupProgress> {
     let is_stopped = matches!(entry.condition, Condition::Failing | Condition::Lost);
     let mut progress = GroupProgress {
         node: entry.node,
         cursor: entry.batch.earlier + entry.batch.count,
+        held_bytes: retained_bytes,
         is_stopped,
         is_lost: entry.condition == Condition::Lost,
         last_error: entry.last_error,
@@ -82,7 +99,7 @@ fn progress(entry: Entry) -> Option<GroupProgress> {
         let cause = cause.as_deref().unwrap_or("only a node whose program has the source can do that");
         progress.last_error =
             Some(format!("what the outside system keeps for it is not released yet: {cause}"));
-    } else if entry.condition == Condition::Idle {
+    } else if entry.condition == Condition::Idle && entry.stale_through.is_empty() {
         progress.lag_records = Some(0);
     } else if entry.node.is_some() {
         progress.lag = Duration::from_nanos(runtime::unix_time().saturating_sub(entry.as_of_ns));
@@ -95,13 +112,16 @@ pub(crate) async fn publish_figures(node: &NodeAccess, place: &Place, own: &[Sou
     loop {
         for FeedStatus { name, error, mut groups, .. } in list(place, own, false).await {
             let mut figures = FeedFigures::default();
+            let mut retained_bytes = 0;
             if let Some(progress) = groups.pop().filter(|_| node.leading_term().is_some()) {
                 let error = error.or(progress.last_error.filter(|_| progress.is_stopped));
+                retained_bytes = progress.held_bytes;
                 figures.lag = progress.lag;
                 figures.stopped = error.is_some().into();
                 figures.trouble = error.map(|error| format!("the source {name} has stopped: {error}"));
             }
             figures.publish(node, &name);
+            publish_retained_bytes(node, &name, retained_bytes);
         }
         runtime::sleep(PUBLISH_INTERVAL).await;
     }

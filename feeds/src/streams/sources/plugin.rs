@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use futures_util::future::join;
+use futures_util::future::join3;
 use lovebird_core::ports::runtime::join_all;
 
-use super::{SOURCES_NAME, SourceFeed, operators, worker};
+use super::{SOURCES_NAME, SourceFeed, operators, retained, worker};
 use crate::delivery::board::Board;
 use crate::delivery::place::Place;
 use crate::delivery::runner::Plugin;
@@ -24,12 +24,14 @@ impl Plugin for Sources {
         let workers = join_all(
             self.declared.iter().map(|source| worker::supervise(source.clone(), node.clone(), place.clone())),
         );
+        let meters =
+            join_all(self.declared.iter().map(|source| retained::measure_at_intervals(source, node, place)));
         // A node shows the sources of its cluster even if its own program lacks them.
         let figures = async {
             if self.has_staging || place.ids(SOURCES_NAME).is_some() {
                 operators::publish_figures(node, place, &self.declared).await;
             }
         };
-        join(workers, figures).await;
+        join3(workers, meters, figures).await;
     }
 }

@@ -1,6 +1,7 @@
 //! Calls a connector and the user's function on the source's own thread, and hides their types.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use lovebird_core::service::Service;
 use lovebird_core::service::encoding::Values;
 use tokio::sync::Mutex;
 
+use super::completion::{Completion, Edit, Next};
 use super::staging::{Advance, Commands};
 use super::{Connector, Lost, SourceError};
 use crate::delivery::isolation::Isolation;
@@ -28,12 +30,18 @@ pub(super) struct Output {
     pub(super) groups: u32,
     /// Whether a table loses all its rows before the commands.
     pub(super) clears_table: bool,
+    /// The position before the truncate, if the connector names it.
+    pub(super) before_clearing: Option<Bytes>,
     pub(super) commands: Commands,
+    /// A batch with incomplete updates has these in place of `commands`.
+    pub(super) edits: Vec<Edit>,
 }
 
 /// The result of one read.
 pub(super) struct Read {
     pub(super) found: Found,
+    /// Whether all rows of the outside system have come by the end of this read.
+    pub(super) is_after_copy: bool,
     /// `None` if the position has not moved.
     pub(super) batch: Option<(Output, Advance)>,
 }
@@ -48,8 +56,14 @@ pub(super) enum Found {
 }
 
 impl Output {
-    fn new(groups: u32) -> Output {
-        Output { groups, clears_table: false, commands: Commands::new() }
+    pub(super) fn new(groups: u32) -> Output {
+        Output {
+            groups,
+            clears_table: false,
+            before_clearing: None,
+            commands: Commands::new(),
+            edits: Vec::new(),
+        }
     }
 
     pub(super) fn push<G: Service>(&mut self, group: u32, command: &G::Proposal) -> Result<(), String> {
@@ -60,6 +74,19 @@ impl Output {
     pub(super) fn clear_table(&mut self) {
         self.clears_table = true;
         self.commands.clear();
+        self.edits.clear();
+    }
+
+    /// Most batches need no stored row. Their edits are commands already.
+    fn skip_needless_completion(&mut self) {
+        if self.edits.iter().any(|edit| edit.needed_row().is_some()) {
+            return;
+        }
+        for edit in self.edits.drain(..) {
+            if let Edit::Write(write) = edit {
+                self.commands.push((write.group, write.command));
+            }
+        }
     }
 }
 
@@ -67,7 +94,7 @@ impl Output {
 pub(super) trait AnyConnector: Send {
     async fn read(&mut self, after: Option<Bytes>, groups: u32) -> Result<Read, SourceError>;
     async fn release(&mut self, last: Bytes) -> Result<(), SourceError>;
-    fn announce_reset(&self, groups: u32) -> Result<Output, SourceError>;
+    fn announce_reset(&self, groups: u32) -> Result<Commands, SourceError>;
 }
 
 struct Typed<C: Connector> {
@@ -79,7 +106,17 @@ pub(super) fn erase<C: Connector>(make: Arc<dyn Fn() -> C + Send + Sync>, map: M
     Arc::new(move || Box::new(Typed { connector: make(), map: map.clone() }))
 }
 
-fn decode<P: Data>(position: &[u8]) -> Result<P, String> {
+pub(super) fn encode_position<P: Data>(position: &P) -> Result<Bytes, String> {
+    let position = to_cbor(position).map_err(|error| error.0)?;
+    if position.len() > POSITION_BYTES_MAX {
+        return Err(format!("a position may have {POSITION_BYTES_MAX} bytes, not {}", position.len()));
+    }
+    from_cbor::<P>(&position)
+        .map_err(|error| format!("the connector's position cannot be read back: {error}"))?;
+    Ok(position.into())
+}
+
+pub(super) fn decode_position<P: Data>(position: &[u8]) -> Result<P, String> {
     from_cbor(position).map_err(|error| {
         format!(
             "the stored position does not fit this connector ({error}): deploy the earlier one, or choose a new name"
@@ -87,12 +124,23 @@ fn decode<P: Data>(position: &[u8]) -> Result<P, String> {
     })
 }
 
+impl<C: Connector> Typed<C> {
+    fn output_of(&self, items: Vec<C::Item>, groups: u32) -> Result<Output, String> {
+        let mut output = Output::new(groups);
+        for item in items {
+            (self.map)(item, &mut output)?;
+        }
+        output.skip_needless_completion();
+        Ok(output)
+    }
+}
+
 #[async_trait]
 impl<C: Connector> AnyConnector for Typed<C> {
     async fn read(&mut self, after: Option<Bytes>, groups: u32) -> Result<Read, SourceError> {
-        let typed = after.as_deref().map(decode).transpose()?;
+        let typed = after.as_deref().map(decode_position).transpose()?;
         let Some(changes) = self.connector.read(typed).await? else {
-            return Ok(Read { found: Found::Nothing, batch: None });
+            return Ok(Read { found: Found::Nothing, is_after_copy: true, batch: None });
         };
         let found = match (changes.items.is_empty(), changes.has_more) {
             (false, _) => Found::Items,
@@ -100,49 +148,34 @@ impl<C: Connector> AnyConnector for Typed<C> {
             (true, true) => Found::NothingYet,
         };
 
-        let position = to_cbor(&changes.position)?;
-        if position.len() > POSITION_BYTES_MAX {
-            return Err(
-                format!("a position may have {POSITION_BYTES_MAX} bytes, not {}", position.len()).into()
-            );
-        }
-        from_cbor::<C::Position>(&position)
-            .map_err(|error| format!("the connector's position cannot be read back: {error}"))?;
+        let is_after_copy = changes.is_after_copy || found == Found::Nothing;
+
+        let position = encode_position(&changes.position)?;
         if after.is_some_and(|after| is_same_cbor(&after, &position)) {
             if changes.items.is_empty() {
-                return Ok(Read { found, batch: None });
+                return Ok(Read { found, is_after_copy, batch: None });
             }
             return Err(
                 "the connector has returned items without a new position, so they would repeat".into()
             );
         }
 
-        let mut output = Output::new(groups);
-        for item in changes.items {
-            (self.map)(item, &mut output)?;
-        }
-        let advance = Advance::To {
-            position: position.into(),
-            time_ns: changes.time.map(nanos_of),
-            is_idle: found == Found::Nothing,
-        };
-        Ok(Read { found, batch: Some((output, advance)) })
+        let output = self.output_of(changes.items, groups)?;
+        let advance =
+            Advance::To { position, time_ns: changes.time.map(nanos_of), is_idle: found == Found::Nothing };
+        Ok(Read { found, is_after_copy, batch: Some((output, advance)) })
     }
 
     async fn release(&mut self, last: Bytes) -> Result<(), SourceError> {
-        let last = decode(&last)?;
+        let last = decode_position(&last)?;
         match self.connector.release(last).await {
             Err(error) if error.is::<Lost>() => Ok(()),
             released => released,
         }
     }
 
-    fn announce_reset(&self, groups: u32) -> Result<Output, SourceError> {
-        let mut output = Output::new(groups);
-        if let Some(item) = C::reset_item() {
-            (self.map)(item, &mut output)?;
-        }
-        Ok(output)
+    fn announce_reset(&self, groups: u32) -> Result<Commands, SourceError> {
+        Ok(self.output_of(Vec::from_iter(C::reset_item()), groups)?.commands)
     }
 }
 
@@ -150,12 +183,13 @@ impl<C: Connector> AnyConnector for Typed<C> {
 pub(super) struct Reader<'a> {
     connector: Arc<Mutex<Box<dyn AnyConnector>>>,
     isolation: &'a Isolation,
+    asks_for_copy: AtomicBool,
 }
 
 impl<'a> Reader<'a> {
     pub(super) async fn new(make: MakeReader, isolation: &'a Isolation) -> Result<Reader<'a>, Failure> {
         let connector = isolation.run(async move { Ok(make()) }.boxed()).await?;
-        Ok(Reader { connector: Arc::new(Mutex::new(connector)), isolation })
+        Ok(Reader { connector: Arc::new(Mutex::new(connector)), isolation, asks_for_copy: false.into() })
     }
 
     pub(super) async fn read(&self, after: Option<Bytes>, groups: u32) -> Result<Read, Failure> {
@@ -168,19 +202,35 @@ impl<'a> Reader<'a> {
         self.call(async move { connector.release(last).await }).await
     }
 
-    pub(super) async fn announce_reset(&self, groups: u32) -> Result<Output, Failure> {
+    pub(super) async fn announce_reset(&self, groups: u32) -> Result<Commands, Failure> {
         let connector = self.connector.clone().lock_owned().await;
         self.call(async move { connector.announce_reset(groups) }).await
+    }
+
+    pub(super) async fn complete(&self, completion: &mut Completion) -> Result<Next, Failure> {
+        let mut moved = std::mem::take(completion);
+        let (next, moved) = self.call(async move { Ok((moved.advance()?, moved)) }).await?;
+        *completion = moved;
+        Ok(next)
+    }
+
+    /// Whether a call has failed with [`Lost::with_fresh_copy`].
+    pub(super) fn asks_for_copy(&self) -> bool {
+        self.asks_for_copy.load(Ordering::Relaxed)
     }
 
     async fn call<T: Send + 'static>(
         &self,
         call: impl Future<Output = Result<T, SourceError>> + Send + 'static,
     ) -> Result<T, Failure> {
-        let failure = |error: SourceError| match error.downcast::<Lost>() {
-            Ok(lost) => Failure::Lost(lost.to_string()),
-            Err(other) => other.into(),
-        };
-        self.isolation.run(call.map(move |result| result.map_err(failure)).boxed()).await
+        // Even the text of an error comes from the connector's code, so it is made on the connector's thread.
+        let call = call.map(|result| match result {
+            Ok(value) => Ok(Ok(value)),
+            Err(error) => error.downcast::<Lost>().map(Err).map_err(Failure::from),
+        });
+        self.isolation.run(call.boxed()).await?.map_err(|lost| {
+            self.asks_for_copy.store(lost.asks_for_copy, Ordering::Relaxed);
+            Failure::Lost(lost.to_string())
+        })
     }
 }

@@ -1,6 +1,6 @@
 //! The state machine of the group `lovebird.sources`. Only a cluster with a source has this group.
 //!
-//! **These types are a data format.** Rename nothing.
+//! **These types are a data format.** Rename nothing. Version 2 adds the reset that leaves the rows of a table in place.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -39,6 +39,9 @@ pub(crate) struct Entry {
     pub(super) must_reset: bool,
     /// The target has not heard of the last reset yet.
     pub(super) must_announce: bool,
+    /// During a reset into a table: the last log index that each of its groups had before the new copy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) stale_through: Vec<u64>,
     /// The connector's position after `batch`.
     pub(super) position: Option<Bytes>,
     pub(super) batch: Batch,
@@ -91,6 +94,12 @@ pub(crate) enum Advance {
     ToBeginning,
     /// The position stays, and the batch tells the target of a reset.
     Announce,
+    /// Like `Announce`, for a table that keeps its rows.
+    MarkStale {
+        through: Vec<u64>,
+    },
+    /// The position stays, and the table has no stale rows left.
+    Swept,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -123,6 +132,11 @@ pub(crate) enum Change {
         id: u64,
         order: Order,
     },
+    /// The connector asks for a reset. Unlike an order, this cannot undo a removal that the worker has not seen.
+    CopyAgain {
+        expected: Expected,
+        cause: String,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,6 +154,14 @@ pub(crate) enum Query {
     Whole(String),
 }
 
+impl Advance {
+    /// The advance for a first part of this batch.
+    pub(super) fn only_to(&self, position: Bytes) -> Advance {
+        let time_ns = if let Advance::To { time_ns, .. } = self { *time_ns } else { None };
+        Advance::To { position, time_ns, is_idle: false }
+    }
+}
+
 impl Entry {
     pub(super) fn expected(&self) -> Expected {
         Expected { last_order: self.last_order, batch: self.batch.number }
@@ -151,7 +173,9 @@ impl Entry {
             self.as_of_ns = nanos_of(now);
         }
         match change {
-            Change::Stage { expected, .. } | Change::Report { expected, .. }
+            Change::Stage { expected, .. }
+            | Change::Report { expected, .. }
+            | Change::CopyAgain { expected, .. }
                 if expected != self.expected() =>
             {
                 return Err(Refusal::Overtaken);
@@ -164,6 +188,11 @@ impl Entry {
             Change::Report { condition, error, .. } => {
                 self.condition = condition;
                 self.last_error = error.or(self.last_error.take());
+            }
+            Change::CopyAgain { cause, .. } => {
+                self.must_reset = true;
+                self.condition = Condition::Reading;
+                self.last_error = Some(cause);
             }
             Change::Order { id, .. } if id == self.last_order => {}
             Change::Order { id, order } => {
@@ -191,7 +220,15 @@ impl Entry {
                 self.must_announce |= self.must_reset;
                 self.must_reset = false;
             }
-            Advance::Announce => self.must_announce = false,
+            Advance::Announce => {
+                self.must_announce = false;
+                self.stale_through.clear();
+            }
+            Advance::MarkStale { through } => {
+                self.must_announce = false;
+                self.stale_through = through;
+            }
+            Advance::Swept => self.stale_through.clear(),
         }
     }
 
@@ -219,6 +256,15 @@ impl StateMachine for Staging {
     type Snapshot = Staging;
 
     const ENCODING: Encoding = Encoding::SelfDescribing;
+    const VERSION: u32 = 2;
+
+    fn version_needed((_, change): &Self::Command) -> u32 {
+        match change {
+            Change::Stage { advance: Advance::MarkStale { .. } | Advance::Swept, .. }
+            | Change::CopyAgain { .. } => 2,
+            _ => 1,
+        }
+    }
 
     fn apply(&mut self, context: &Context, (name, change): Self::Command) -> Self::Reply {
         let entry = match change {
@@ -282,6 +328,26 @@ mod tests {
         assert_eq!(entry.change(late_batch, NOW), Err(Refusal::Overtaken));
         assert_eq!(entry.change(late_report, NOW), Err(Refusal::Overtaken));
         assert_eq!((entry.position.unwrap(), entry.condition), ("first".into(), Condition::Reading));
+    }
+
+    #[test]
+    fn a_snapshot_names_the_stale_rows_only_during_a_reset() {
+        let has_marks = |entry: &Entry| {
+            let bytes = lovebird_core::format::codec::to_cbor(entry).unwrap();
+            String::from_utf8_lossy(&bytes).contains("stale_through")
+        };
+        let mut entry = Entry::default();
+        assert!(!has_marks(&entry), "the states of old and new nodes would differ");
+        entry.stage(Batch::default(), Advance::MarkStale { through: vec![0] }, NOW);
+        assert!(has_marks(&entry));
+    }
+
+    #[test]
+    fn a_late_request_for_a_copy_does_not_follow_a_removal() {
+        let mut entry = Entry::default();
+        let late = Change::CopyAgain { expected: entry.expected(), cause: String::new() };
+        entry.change(Change::Order { id: 7, order: Order::Remove }, NOW).unwrap();
+        assert_eq!(entry.change(late, NOW), Err(Refusal::Overtaken));
     }
 
     #[test]

@@ -1,31 +1,26 @@
 //! Sends staged batches to the groups of a source's target. Each group stores a cursor, as it does for a link.
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use lovebird_core::client::{Keyed, group_of_command};
 use lovebird_core::collections::SmallMap;
 use lovebird_core::format::codec::{Bincode, Codec, Data};
 use lovebird_core::format::link::{LinkCursor, LinkId};
 use lovebird_core::ports::runtime::try_join_all;
-use lovebird_core::ports::transport::Read;
 use lovebird_core::service::Service;
 use lovebird_core::service::encoding::Values;
+use lovebird_core::service::text::describe;
 
+use super::rows::{RowQueries, StoredRows};
 use super::staging::{Batch, Commands};
 use crate::delivery::outlets::Failure;
 use crate::delivery::outlets::link::{self, Adapt};
-use crate::delivery::place::{AnyClient, Groups, Place};
-use crate::services::table::{Query, Step, Table, TableKey};
+use crate::delivery::place::{Groups, Place};
+use crate::services::table::{Step, Table, TableKey};
 use crate::{FIRST, SourceId};
 
-/// The cursors of so many groups are read at the same time.
-const GROUPS_AT_ONCE: usize = 16;
-
-/// One batch deletes at most so many rows of a table.
-const DELETED_ROWS_MAX: u32 = 8192;
-
-type FindDeletes = fn(AnyClient) -> BoxFuture<'static, Result<Vec<Bytes>, String>>;
+/// So many groups are asked at the same time.
+pub(super) const GROUPS_AT_ONCE: usize = 16;
 
 /// The groups into which a source writes, without their types.
 #[derive(Clone)]
@@ -35,7 +30,7 @@ pub(super) struct Target {
     /// Finds the group of an encoded command among so many.
     group_of: fn(&[u8], u32) -> Result<u32, String>,
     /// Only a table has this.
-    find_deletes: Option<FindDeletes>,
+    rows: Option<RowQueries>,
 }
 
 impl Target {
@@ -44,7 +39,7 @@ impl Target {
             name: FIRST.to_owned(),
             adapt: |group, commands| link::adapt::<G>(group, commands).boxed(),
             group_of: |_, _| Ok(0),
-            find_deletes: None,
+            rows: None,
         }
     }
 
@@ -57,19 +52,23 @@ impl Target {
     }
 
     pub(super) fn table<K: TableKey, V: Data>(name: String) -> Target {
-        let find_deletes: FindDeletes = |group| first_deletes::<K>(group).boxed();
-        Target { find_deletes: Some(find_deletes), ..Target::keyed::<Table<K, V>>(name) }
+        Target { rows: Some(RowQueries::new::<K>()), ..Target::keyed::<Table<K, V>>(name) }
     }
 }
 
-/// The commands that delete the first rows of a group. The values stay packed, so they may have an older type.
-async fn first_deletes<K: TableKey>(group: AnyClient) -> Result<Vec<Bytes>, String> {
-    let group = group.retyped::<Table<K, ()>>();
-    let answered = group.query(Query::range(.., DELETED_ROWS_MAX), Read::Linearizable).await;
-    let keys = answered.map_err(|error| error.to_string())?.answer.keys().map_err(|error| error.0)?;
-    let delete =
-        |key| link::encode::<Table<K, ()>>(Values::<Table<K, ()>>::NEWEST, &Step::of_change(key, None));
-    keys.into_iter().map(|key| delete(key).map(Bytes::from)).collect()
+/// Returns the group and the command for the change of one row.
+pub(super) fn encode_step<K: TableKey, V: Data>(
+    step: &Step<K, V>,
+    groups: u32,
+) -> Result<(u32, Bytes), String> {
+    let command = link::encode::<Table<K, V>>(Values::<Table<K, V>>::NEWEST, step).map_err(|reason| {
+        let key = step.first_key().map(|key| describe(&key)).unwrap_or_default();
+        format!(
+            "the table cannot take the row {key:.200}: {reason}. Deploy a program that keeps less of it, or correct the \
+             row and reset the source"
+        )
+    })?;
+    Ok((group_of_command(step, groups).map_err(|error| error.to_string())?, command.into()))
 }
 
 /// One worker's connection to the target.
@@ -160,16 +159,13 @@ impl Writer {
         Ok(())
     }
 
-    /// The commands that delete the next rows of a group. There are none if it is empty, or is no table.
-    pub(super) async fn next_deletes(&self, group: u32) -> Result<Commands, Failure> {
-        let Some(find_deletes) = self.target.find_deletes else { return Ok(Commands::new()) };
-        let deletes =
-            find_deletes(self.groups.client(group).map_err(unavailable)?).await.map_err(unavailable)?;
-        Ok(deletes.into_iter().map(|command| (group, command)).collect())
+    /// Reads the rows with all that is delivered by now. Returns `None` if the target is no table.
+    pub(super) fn rows(&self) -> Option<StoredRows> {
+        Some(StoredRows::new(self.target.rows?, self.groups.clone()))
     }
 }
 
-fn unavailable(reason: String) -> Failure {
+pub(super) fn unavailable(reason: String) -> Failure {
     Failure::Unreadable(format!("cannot read the target: {reason}"))
 }
 

@@ -1,12 +1,15 @@
 //! Runs one source on the node that leads the first group.
 
+mod table;
+
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::join;
-use lovebird_core::client::Client;
+use lovebird_core::client::{Client, Committed};
+use lovebird_core::error::{Cause, ProposeError};
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::node::access::NodeAccess;
 use lovebird_core::ports::runtime::{self, Instant};
@@ -15,7 +18,7 @@ use lovebird_core::ports::transport;
 use super::SourceFeed;
 use super::reader::{Found, Output, Reader};
 use super::staging::{
-    self, Advance, Batch, Change, Commands, Condition, Entry, Query, SOURCES_NAME, Staging,
+    self, Advance, Batch, Change, Commands, Condition, Entry, Query, Refusal, SOURCES_NAME, Staging,
 };
 use super::target::Writer;
 use crate::Mode;
@@ -155,26 +158,33 @@ impl<'a> Worker<'a> {
             self.release().await?;
             self.stage(&writer, &Commands::new(), Advance::ToBeginning).await?;
         }
-        self.follow(&mut writer).await
+        self.check_stale_marks(&writer).await?;
+        let reader = Reader::new(self.source.make_reader.clone(), self.isolation).await?;
+        match self.follow(&reader, &mut writer).await {
+            Err(Failure::Lost(cause)) if reader.asks_for_copy() => self.copy_again(&writer, cause).await,
+            ended => ended,
+        }
     }
 
-    async fn follow(&mut self, writer: &mut Writer) -> Result<(), Failure> {
-        let reader = Reader::new(self.source.make_reader.clone(), self.isolation).await?;
+    async fn follow(&mut self, reader: &Reader<'_>, writer: &mut Writer) -> Result<(), Failure> {
         let groups = writer.groups();
         let mut read_at = Instant::now();
         let mut read = reader.read(self.entry.position.clone(), groups).await?;
         loop {
-            // A table loses its rows only when their replacements come.
-            if self.entry.must_announce && read.found != Found::NothingYet {
-                let output = Output { clears_table: true, ..reader.announce_reset(groups).await? };
-                let commands = self.stage_output(writer, output, Advance::Announce).await?;
-                writer.deliver(self.entry.batch.number, commands).await?;
+            // The target hears of a reset only when the outside system can be read again.
+            if self.entry.must_announce && (read.found != Found::NothingYet || read.is_after_copy) {
+                self.announce_reset(reader, writer).await?;
             }
             let rests = read.found == Found::Nothing || read.batch.is_none();
-            let commands = match read.batch {
-                Some((output, advance)) => self.stage_output(writer, output, advance).await?,
+            let mut commands = match read.batch {
+                Some((output, advance)) => self.stage_output(reader, writer, output, advance).await?,
                 None => Commands::new(),
             };
+            if read.is_after_copy && !self.entry.stale_through.is_empty() {
+                // The last rows of the copy count as stale until the table has them.
+                writer.deliver(self.entry.batch.number, std::mem::take(&mut commands)).await?;
+                self.delete_stale_rows(writer).await?;
+            }
             if rests {
                 self.note_no_changes(read.found == Found::Nothing).await?;
                 runtime::sleep(Instant::now().until(read_at + IDLE_INTERVAL)).await;
@@ -186,6 +196,15 @@ impl<'a> Worker<'a> {
             read = next?;
             self.has_worked |= read.found != Found::NothingYet;
         }
+    }
+
+    async fn announce_reset(&mut self, reader: &Reader<'_>, writer: &mut Writer) -> Result<(), Failure> {
+        let commands = reader.announce_reset(writer.groups()).await?;
+        if !self.mark_rows_stale(writer, &commands).await? {
+            self.delete_all_rows(writer).await?;
+            self.stage(writer, &commands, Advance::Announce).await?;
+        }
+        writer.deliver(self.entry.batch.number, commands).await
     }
 
     async fn note_no_changes(&mut self, is_idle: bool) -> Result<(), Failure> {
@@ -221,32 +240,32 @@ impl<'a> Worker<'a> {
     /// Returns the commands that are now staged.
     async fn stage_output(
         &mut self,
+        reader: &Reader<'_>,
         writer: &mut Writer,
         output: Output,
         advance: Advance,
     ) -> Result<Commands, Failure> {
+        if let Some(position) = output.before_clearing {
+            // An incomplete update from before the truncate must not come again once its row is gone.
+            self.stage(writer, &Commands::new(), advance.only_to(position)).await?;
+        }
         if output.clears_table {
-            for group in 0..writer.groups() {
-                self.delete_rows(writer, group).await?;
-            }
+            self.delete_all_rows(writer).await?;
         }
-        self.stage(writer, &output.commands, advance).await?;
-        Ok(output.commands)
-    }
-
-    /// The position stays. So after a crash, the next worker reads the truncate again, and deletes the rest.
-    async fn delete_rows(&mut self, writer: &mut Writer, group: u32) -> Result<(), Failure> {
-        loop {
-            let deletes = writer.next_deletes(group).await?;
-            if deletes.is_empty() {
-                return Ok(());
-            }
-            self.stage(writer, &deletes, Advance::Stay).await?;
-            writer.deliver(self.entry.batch.number, deletes).await?;
-        }
+        let commands = if output.edits.is_empty() {
+            output.commands
+        } else {
+            self.complete(reader, writer, output.edits, &advance).await?
+        };
+        self.stage(writer, &commands, advance).await?;
+        Ok(commands)
     }
 
     async fn stage(&mut self, writer: &Writer, commands: &Commands, advance: Advance) -> Result<(), Failure> {
+        self.change(self.next_batch(writer, commands, advance)?).await
+    }
+
+    fn next_batch(&self, writer: &Writer, commands: &Commands, advance: Advance) -> Result<Change, Failure> {
         let encoded = Bincode::encode(commands).map_err(|error| Failure::Refused(error.0))?;
         if encoded.len() > BATCH_BYTES_MAX {
             return Err(Failure::Refused(format!(
@@ -262,7 +281,7 @@ impl<'a> Worker<'a> {
             groups: writer.groups(),
             commands: encoded.into(),
         };
-        self.change(Change::Stage { expected: self.entry.expected(), batch, advance }).await
+        Ok(Change::Stage { expected: self.entry.expected(), batch, advance })
     }
 
     async fn remove(&mut self) -> Result<(), Failure> {
@@ -284,6 +303,22 @@ impl<'a> Worker<'a> {
 
     async fn change(&mut self, change: Change) -> Result<(), Failure> {
         let committed = self.staging.propose((self.source.name.clone(), change.clone())).await;
+        self.note_outcome(change, committed)
+    }
+
+    /// Returns `false` if the change needs a version that is not in force, because of an older node or a version pin.
+    async fn change_if_supported(&mut self, change: Change) -> Result<bool, Failure> {
+        match self.staging.propose((self.source.name.clone(), change.clone())).await {
+            Err(ProposeError::NotCommitted { cause: Cause::Refused, .. }) => Ok(false),
+            committed => self.note_outcome(change, committed).map(|()| true),
+        }
+    }
+
+    fn note_outcome(
+        &mut self,
+        change: Change,
+        committed: Result<Committed<Result<(), Refusal>>, ProposeError>,
+    ) -> Result<(), Failure> {
         let reply = committed.map_err(|error| Failure::Unreadable(format!("{SOURCES_NAME}: {error}")))?.reply;
         reply.and_then(|()| self.entry.change(change, SystemTime::UNIX_EPOCH)).map_err(|_| Failure::Moved)
     }
