@@ -17,8 +17,8 @@ enum Anything {
 }
 
 pub(crate) fn run(input: &[u8]) {
-    if let Ok(Message::Change(TableChange::Row { before, after })) = message(input, TABLE) {
-        before.into_iter().chain(after).flatten().for_each(read_as_each_type);
+    if let Ok(Message::Change(TableChange::Row(_, edit))) = message(input, Some(TABLE)) {
+        edit.before.into_iter().chain(edit.after).flatten().for_each(read_as_each_type);
     }
     if let Ok(text) = str::from_utf8(input) {
         read_as_each_type(Some(text));

@@ -1,156 +1,190 @@
-//! Opens a connection, with TLS as libpq's `sslmode` defines it.
+//! Finds the primary among the hosts of a connection string, and connects to it.
 
-use std::path::Path;
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::io;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use lovebird_feeds::SinkError;
-use lovebird_transport::{crypto_provider, read_certificates, read_key};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use tokio::task::AbortHandle;
 use tokio_postgres::config::SslMode;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
+use crate::hosts::Endpoint;
 use crate::settings::{Mode, TlsSettings};
+use crate::tls;
 
-/// As `sslrootcert`, this stands for the public authorities.
-const PUBLIC_ROOTS: &str = "system";
+/// The time for each of several hosts, unless `connect_timeout` is set. A silent one must not hide the others.
+const HOST_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) fn parse(config: &str) -> Result<(Config, Mode, TlsSettings), SinkError> {
-    let (settings, rest) = TlsSettings::take_from(config)?;
-    let has_public_roots = settings.roots.as_deref() == Some(Path::new(PUBLIC_ROOTS));
-    // Anybody can get a certificate from a public authority, so the name must count.
-    let mode = if has_public_roots { Mode::VerifyFull } else { settings.mode.unwrap_or_default() };
-    Ok((rest.parse()?, mode, settings))
+pub(crate) const NO_POOL: &str = "connect to PostgreSQL itself, and not to a pool";
+
+/// The servers whose last connection fell back to plain text. Each gets one warning, and not one for each connection.
+static IN_PLAIN_TEXT: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+/// A parsed connection string.
+pub(crate) struct Database {
+    pub(crate) config: Config,
+    tls: TlsSettings,
+    /// By default, only among several hosts. A single one may be a proxy that lets a standby answer our question.
+    pub(crate) refuses_standbys: bool,
 }
 
-pub(crate) async fn connect(config: String) -> Result<Client, SinkError> {
-    let (config, mode, settings) = parse(&config)?;
-    connect_to(config, mode, settings).await
+/// The way to one server. Further connections take it too, so none of them has less encryption than the first.
+#[derive(Clone)]
+pub(crate) struct Route {
+    pub(crate) endpoint: Endpoint,
+    pub(crate) config: Config,
+    pub(crate) tls: Option<MakeRustlsConnect>,
 }
 
-pub(crate) async fn connect_to(
-    config: Config,
-    mode: Mode,
-    settings: TlsSettings,
-) -> Result<Client, SinkError> {
-    match mode {
-        Mode::Disable => without_tls(config).await,
-        Mode::Prefer => match with_tls(config.clone(), Mode::Prefer, &settings).await {
-            Ok(client) => Ok(client),
-            Err(first) => without_tls(config).await.map_err(|_| first),
-        },
-        mode => with_tls(config, mode, &settings).await,
+pub(crate) struct Connection {
+    pub(crate) client: Client,
+    pub(crate) route: Route,
+    task: AbortHandle,
+}
+
+impl Database {
+    pub(crate) fn parse(config: &str) -> Result<Database, SinkError> {
+        let (tls, rest) = TlsSettings::take_from(config)?;
+        let config = rest.parse()?;
+        Ok(Database { refuses_standbys: Endpoint::all_of(&config)?.len() > 1, config, tls })
     }
-}
 
-async fn without_tls(config: Config) -> Result<Client, SinkError> {
-    let (client, connection) = config.connect(NoTls).await?;
-    // The client's calls report the connection's errors.
-    tokio::spawn(connection);
-    Ok(client)
-}
-
-async fn with_tls(mut config: Config, mode: Mode, settings: &TlsSettings) -> Result<Client, SinkError> {
-    config.ssl_mode(if mode == Mode::Prefer { SslMode::Prefer } else { SslMode::Require });
-    let tls = MakeRustlsConnect::new(client_config(mode, settings)?);
-    let (client, connection) = config.connect(tls).await?;
-    tokio::spawn(connection);
-    Ok(client)
-}
-
-pub(crate) fn client_config(mode: Mode, settings: &TlsSettings) -> Result<ClientConfig, SinkError> {
-    let provider = crypto_provider();
-    let verifier = Verifier {
-        roots: roots(mode, settings)?,
-        checks_name: mode == Mode::VerifyFull,
-        algorithms: provider.signature_verification_algorithms,
-    };
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
-    match (&settings.certificate, &settings.key) {
-        (Some(chain), Some(key)) => {
-            Ok(builder.with_client_auth_cert(read_certificates(chain)?, read_key(key)?)?)
+    /// Tries the hosts in their order, but that of `known` first. The error has the cause for each.
+    pub(crate) async fn connect(&self, known: Option<&Endpoint>) -> Result<Connection, SinkError> {
+        let mut hosts = Endpoint::all_of(&self.config)?;
+        hosts.sort_by_key(|it| known.is_none_or(|known| known.host != it.host || known.port != it.port));
+        let timeout = match hosts.len() {
+            1 => Duration::MAX,
+            _ => self.config.get_connect_timeout().copied().unwrap_or(HOST_TIMEOUT),
+        };
+        let mut causes = Vec::new();
+        for host in hosts {
+            let mut endpoints = host.resolve().await.unwrap_or_else(|error| {
+                causes.push(format!("{host}: {error}"));
+                Vec::new()
+            });
+            endpoints.sort_by_key(|endpoint| Some(endpoint) != known);
+            for endpoint in endpoints {
+                let cause = match tokio::time::timeout(timeout, self.connect_if_primary(&endpoint)).await {
+                    Ok(Ok(connection)) => return Ok(connection),
+                    Ok(Err(error)) => explain(&*error),
+                    Err(_) => format!("no answer within the connect_timeout of {timeout:?}"),
+                };
+                causes.push(format!("{endpoint}: {cause}"));
+            }
         }
-        (None, None) => Ok(builder.with_no_client_auth()),
-        _ => Err("give both sslcert and sslkey, or neither".into()),
+        Err(format!("cannot connect to PostgreSQL at {}", causes.join("; at ")).into())
+    }
+
+    async fn connect_if_primary(&self, endpoint: &Endpoint) -> Result<Connection, SinkError> {
+        let connection = self.negotiate(endpoint).await?;
+        let is_standby = "SELECT pg_is_in_recovery()";
+        if self.refuses_standbys && connection.client.query_typed_one(is_standby, &[]).await?.try_get(0)? {
+            return Err("this server is a standby: the URL must also name the primary".into());
+        }
+        Ok(connection)
+    }
+
+    async fn negotiate(&self, endpoint: &Endpoint) -> Result<Connection, SinkError> {
+        let plain = Route { endpoint: endpoint.clone(), config: endpoint.config(&self.config), tls: None };
+        // PostgreSQL has no TLS on a Unix socket, and libpq asks for none there.
+        if self.tls.mode() == Mode::Disable || endpoint.address.is_none() {
+            return plain.connect().await;
+        }
+        let encrypted =
+            async { Route { tls: Some(tls::connector(&self.tls)?), ..plain.clone() }.connect().await };
+        let in_plain_text = || IN_PLAIN_TEXT.lock().unwrap_or_else(PoisonError::into_inner);
+        let cause = match encrypted.await {
+            Ok(connection) => {
+                in_plain_text().remove(&endpoint.to_string());
+                return Ok(connection);
+            }
+            Err(error) if self.tls.mode() == Mode::Prefer && may_be_due_to_tls(&*error) => explain(&*error),
+            Err(error) => return Err(error),
+        };
+        let connection =
+            plain.connect().await.map_err(|error| format!("{} (with TLS: {cause})", explain(&*error)))?;
+        if in_plain_text().insert(endpoint.to_string()) {
+            tracing::warn!(
+                "the connection to PostgreSQL at {endpoint} is in plain text: {cause}. Set sslmode=verify-full to \
+                 forbid that, or sslmode=disable if you intend it"
+            );
+        }
+        Ok(connection)
     }
 }
 
-fn roots(mode: Mode, settings: &TlsSettings) -> Result<Option<RootCertStore>, SinkError> {
-    match (settings.roots.as_deref().filter(|file| *file != Path::new(PUBLIC_ROOTS)), mode) {
-        (Some(file), _) => {
-            let mut roots = RootCertStore::empty();
-            read_certificates(file)?.into_iter().try_for_each(|certificate| roots.add(certificate))?;
-            Ok(Some(roots))
-        }
-        (None, Mode::VerifyFull) => {
-            Ok(Some(RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() }))
-        }
-        (None, Mode::VerifyCa) => Err("sslmode=verify-ca needs sslrootcert=FILE".into()),
-        (None, _) => Ok(None),
+impl Route {
+    pub(crate) async fn connect(mut self) -> Result<Connection, SinkError> {
+        // The client's calls report the errors of the connection's task.
+        Ok(match self.tls.clone() {
+            Some(tls) => {
+                let (client, task) = self.config.ssl_mode(SslMode::Require).connect(tls).await?;
+                Connection { client, route: self, task: tokio::spawn(task).abort_handle() }
+            }
+            None => {
+                let (client, task) = self.config.connect(NoTls).await?;
+                Connection { client, route: self, task: tokio::spawn(task).abort_handle() }
+            }
+        })
     }
 }
 
-/// rustls's own verifier always checks both the authority and the name.
-#[derive(Debug)]
-struct Verifier {
-    /// Without these, the connection is encrypted, but the server may be anybody.
-    roots: Option<RootCertStore>,
-    checks_name: bool,
-    algorithms: WebPkiSupportedAlgorithms,
+/// Keeps all connections of a sink on one primary, even while two of the hosts claim to be it.
+#[derive(Default)]
+pub(crate) struct Primary {
+    endpoint: Option<Endpoint>,
+    tasks: Vec<AbortHandle>,
 }
 
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let certificate = ParsedCertificate::try_from(certificate)?;
-        if let Some(roots) = &self.roots {
-            verify_server_cert_signed_by_trust_anchor(
-                &certificate,
-                roots,
-                intermediates,
-                now,
-                self.algorithms.all,
-            )?;
+impl Primary {
+    pub(crate) async fn connect(&mut self, config: &str) -> Result<Client, SinkError> {
+        let Connection { client, route, task } =
+            Database::parse(config)?.connect(self.endpoint.as_ref()).await?;
+        if self.endpoint.as_ref() != Some(&route.endpoint) {
+            self.tasks.iter().for_each(AbortHandle::abort);
+            self.endpoint = Some(route.endpoint);
         }
-        if self.checks_name {
-            verify_server_name(&certificate, name)?;
+        self.tasks.retain(|task| !task.is_finished());
+        self.tasks.push(task);
+        Ok(client)
+    }
+}
+
+fn tls_error(error: &tokio_postgres::Error) -> Option<&rustls::Error> {
+    error.source()?.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref()
+}
+
+/// A server that is down, starting or full is no reason for plain text, although a second attempt might succeed.
+fn may_be_due_to_tls(error: &(dyn Error + 'static)) -> bool {
+    let Some(error) = error.downcast_ref::<tokio_postgres::Error>() else { return true };
+    match (error.code(), error.source().and_then(|cause| cause.downcast_ref::<io::Error>())) {
+        // `pg_hba.conf` can have other rules for logins without TLS.
+        (Some(state), _) => state.code().starts_with("28"),
+        (None, Some(cause)) => {
+            matches!(cause.kind(), io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput)
         }
-        Ok(ServerCertVerified::assertion())
+        (None, None) => !error.is_closed(),
     }
+}
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+/// tokio-postgres itself says only "db error", and has the rest as the error's source.
+fn explain(error: &(dyn Error + 'static)) -> String {
+    let Some(error) = error.downcast_ref::<tokio_postgres::Error>() else { return error.to_string() };
+    let cause = error.source().unwrap_or(error);
+    match tls_error(error).and_then(tls::remedy) {
+        Some(remedy) => format!("{cause}. {remedy}"),
+        // That is how a pool refuses the settings in a login.
+        None if error.code() == Some(&SqlState::PROTOCOL_VIOLATION)
+            && cause.to_string().contains("startup") =>
+        {
+            format!("{cause}: {NO_POOL}")
+        }
+        None => cause.to_string(),
     }
 }

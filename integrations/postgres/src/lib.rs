@@ -1,18 +1,21 @@
 //! PostgreSQL for Lovebird.
 //!
 //! - [`Postgres`] is a sink. It writes each item of a feed into PostgreSQL, exactly once.
-//! - [`rows`] declares a source. It brings the rows and the changes of a table into a log, exactly once.
+//! - [`mirror`] declares a source that keeps a replicated table equal to one of PostgreSQL.
+//! - [`rows`] declares a source that brings the rows and the changes of a table into a log, exactly once.
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod connect;
 mod failures;
+mod hosts;
 mod settings;
 mod sink;
 mod source;
+mod tls;
 
 pub use sink::{Params, Postgres, Writes};
 #[doc(hidden)]
 pub use source::decode;
-pub use source::{TablePosition, TableRows, rows};
+pub use source::{Mirror, TablePosition, TableRows, mirror, rows};
 pub use tokio_postgres;

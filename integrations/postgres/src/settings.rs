@@ -1,8 +1,11 @@
 //! Takes libpq's settings for TLS out of a connection string. tokio-postgres reads the rest.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use percent_encoding::percent_decode_str;
+
+/// As `sslrootcert`, this stands for the public authorities.
+const PUBLIC_ROOTS: &str = "system";
 
 /// libpq's `sslmode`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,8 +20,8 @@ pub(crate) enum Mode {
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct TlsSettings {
-    pub(crate) mode: Option<Mode>,
-    pub(crate) roots: Option<PathBuf>,
+    mode: Option<Mode>,
+    roots: Option<PathBuf>,
     pub(crate) certificate: Option<PathBuf>,
     pub(crate) key: Option<PathBuf>,
 }
@@ -38,6 +41,17 @@ impl TlsSettings {
         }
         let rest = if is_url { settings.take_from_url(config)? } else { settings.take_from_pairs(config)? };
         Ok((settings, rest))
+    }
+
+    pub(crate) fn mode(&self) -> Mode {
+        // Anybody can get a certificate from a public authority, so the name must count.
+        let has_public_roots = self.roots.as_deref() == Some(Path::new(PUBLIC_ROOTS));
+        if has_public_roots { Mode::VerifyFull } else { self.mode.unwrap_or_default() }
+    }
+
+    /// The file with the user's own authorities.
+    pub(crate) fn private_roots(&self) -> Option<&Path> {
+        self.roots.as_deref().filter(|file| *file != Path::new(PUBLIC_ROOTS))
     }
 
     fn take_from_url(&mut self, url: &str) -> Result<String, String> {
@@ -66,13 +80,15 @@ impl TlsSettings {
         Ok(others + pairs)
     }
 
-    /// Returns whether the setting is one for TLS.
+    /// Returns whether the setting is taken.
     fn set(&mut self, name: &str, value: &str) -> Result<bool, String> {
         match name {
             "sslmode" => self.mode = Some(mode(value)?),
             "sslrootcert" => self.roots = Some(value.into()),
             "sslcert" => self.certificate = Some(value.into()),
             "sslkey" => self.key = Some(value.into()),
+            // Each connection goes to the primary anyway, and tokio-postgres does not know this value.
+            "target_session_attrs" if value == "primary" => {}
             _ => return Ok(false),
         }
         Ok(true)

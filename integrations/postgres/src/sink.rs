@@ -13,7 +13,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error};
 
-use crate::connect;
+use crate::connect::Primary;
 use crate::failures::{of_items, of_server};
 
 const CONNECTIONS_MAX: usize = 4;
@@ -96,7 +96,7 @@ impl Drop for Connection {
 
 impl<T> Postgres<T> {
     /// `config` is a URL such as `postgres://user:password@host/database`, or has the form `host=… user=…`.
-    /// `apply` adds the statements for one item.
+    /// Of several hosts, the sink uses the primary. `apply` adds the statements for one item.
     ///
     /// `sslmode`, `sslrootcert`, `sslcert` and `sslkey` work as in libpq. So **only `sslmode=verify-full` makes sure
     /// that the server is the right one**. Without `sslrootcert`, that mode trusts Mozilla's authorities.
@@ -104,8 +104,14 @@ impl<T> Postgres<T> {
         config: impl Into<String>,
         apply: impl Fn(&mut Writes, ItemId, T) + Send + Sync + 'static,
     ) -> Self {
-        let config = config.into();
-        Postgres::with_connections(move || connect::connect(config.clone()), apply)
+        let config: Arc<str> = config.into().into();
+        let primary = Arc::new(tokio::sync::Mutex::new(Primary::default()));
+        let connect = move || {
+            let config = config.clone();
+            let primary = primary.clone();
+            async move { primary.lock().await.connect(&config).await }
+        };
+        Postgres::with_connections(connect, apply)
     }
 
     /// Like [`Postgres::new`], but `connect` opens each connection, for example with a fresh token. It must spawn the connection's task.

@@ -3,6 +3,8 @@
 //! | `--with` | what the nodes keep | route |
 //! |---|---|---|
 //! | `accounts` | `pgbench_accounts`, in a table on disk | `/tables/accounts/rows` |
+//! | `mirror` | the same, through a source that needs only keys | `/tables/accounts/rows` |
+//! | `items` | each table of `--mirrors` and `--rows`, in memory. It has the columns of [`Item`] | `/tables/NAME/rows` |
 //! | `changes` | each change of `pgbench_accounts`, in a topic | `/topics/changes/events` |
 //! | `others` | the three other tables, in memory. The history needs a primary key `hid` | `/tables/tellers/rows` |
 //! | `job` | the table `accounts` once more, as the join of a job on disk | `/jobs/lookup/queries` |
@@ -14,10 +16,10 @@ use lovebird::jobs::{DiskJob, DiskJoin, JobVersion};
 use lovebird::serve::{CommandLine, Server, clap};
 use lovebird::sources::RowChange;
 use lovebird::store::Result;
-use lovebird::tables::{Change, DiskTable, Table, changes};
+use lovebird::tables::{Change, DiskTable, Table, TableKey, changes};
 use lovebird::topics::Retention;
 use lovebird::{Context, DiskStateMachine, Keyed, NoService};
-use lovebird_postgres::rows;
+use lovebird_postgres::{mirror, rows};
 use lovebird_redb::{RedbStore, Transaction, View};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -30,11 +32,19 @@ struct Flags {
     /// What the nodes keep.
     #[arg(long, value_delimiter = ',', default_value = "accounts")]
     with: Vec<Part>,
+    /// The tables of items whose sources need only keys.
+    #[arg(long, value_delimiter = ',')]
+    mirrors: Vec<String>,
+    /// The tables of items whose sources need whole old rows.
+    #[arg(long, value_delimiter = ',')]
+    rows: Vec<String>,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Part {
     Accounts,
+    Mirror,
+    Items,
     Changes,
     Others,
     Job,
@@ -49,6 +59,34 @@ struct Account {
 }
 
 type Accounts = DiskTable<i32, Account, RedbStore>;
+
+/// The primary key is `id`, which has any type, and perhaps `part`.
+#[derive(Serialize, Deserialize)]
+struct Item {
+    id: String,
+    part: i32,
+    count: i32,
+    #[serde(alias = "body")]
+    text: Option<String>,
+    document: Option<Value>,
+    doubled: Option<i32>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ItemKey {
+    id: String,
+    #[serde(default)]
+    part: i32,
+}
+
+impl TableKey for ItemKey {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.id.encode(out);
+        self.part.encode(out);
+    }
+}
+
+type Items = Table<ItemKey, Item>;
 
 /// A row with any columns.
 type AnyRow = BTreeMap<String, Value>;
@@ -96,13 +134,32 @@ fn add_other(server: Server<NoService>, url: &str, name: &str, key: &'static str
     server.other_groups(name, 1, |_| AnyRows::default()).table_routes::<AnyRows>(name).source(source)
 }
 
-fn add(server: Server<NoService>, url: &str, part: Part) -> Server<NoService> {
+fn add_items(server: Server<NoService>, flags: &Flags) -> Server<NoService> {
+    let url = &flags.postgres;
+    let split = |item: Item| (ItemKey { id: item.id.clone(), part: item.part }, item);
+    let mirrors = flags.mirrors.iter().map(|name| mirror::<Item>(name, url, name).into_table::<Items>(name));
+    let others = flags.rows.iter().map(|name| rows::<Item>(name, url, name).into_table::<Items>(name, split));
+    mirrors.chain(others).fold(server, |server, source| {
+        let name = source.name();
+        server.other_groups(name, 2, |_| Items::default()).table_routes::<Items>(name).source(source)
+    })
+}
+
+fn add(server: Server<NoService>, flags: &Flags, part: Part) -> Server<NoService> {
+    let url = flags.postgres.as_str();
     let accounts = |source: &str| rows::<Account>(source, url, "pgbench_accounts");
     match part {
         Part::Accounts => server
             .other_groups("accounts", 2, |_| Accounts::default())
             .table_routes::<Accounts>("accounts")
             .source(accounts("accounts").into_table::<Accounts>("accounts", |row| (row.aid, row))),
+        Part::Mirror => server
+            .other_groups("accounts", 2, |_| Accounts::default())
+            .table_routes::<Accounts>("accounts")
+            .source(
+                mirror::<Account>("accounts", url, "pgbench_accounts").into_table::<Accounts>("accounts"),
+            ),
+        Part::Items => add_items(server, flags),
         Part::Changes => server
             .topic::<Unkeyed<RowChange<Account>>>("changes", 1, Retention::forever())
             .topic_routes::<Unkeyed<RowChange<Account>>>("changes")
@@ -121,5 +178,5 @@ fn add(server: Server<NoService>, url: &str, part: Part) -> Server<NoService> {
 pub fn main() -> ExitCode {
     let (command_line, flags) = CommandLine::parse::<Flags>("pgbench");
     let server = Server::new(NoService::default).trusted_origins([]);
-    flags.with.iter().fold(server, |server, part| add(server, &flags.postgres, *part)).run(command_line)
+    flags.with.iter().fold(server, |server, part| add(server, &flags, *part)).run(command_line)
 }

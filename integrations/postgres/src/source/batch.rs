@@ -1,19 +1,38 @@
 //! Collects the result of one read.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use lovebird_feeds::sources::{Changes, RowChange};
+use lovebird_feeds::sources::{Changes, Lost, SourceError};
 
-use super::position::TablePosition;
+use super::decode::RowEdit;
+use super::layout::Layout;
+use super::position::{Stage, TablePosition};
 
 /// A batch ends with the row that reaches one of these limits.
 const BYTES_MAX: usize = 256 << 10;
 const ROWS_MAX: usize = 8192;
 const TIME_MAX: Duration = Duration::from_secs(1);
 
+/// What a source makes of a change. Each position here is the one before that change.
+pub(super) trait Item: Sized {
+    fn truncate(position: TablePosition) -> Self;
+
+    /// Fails if PostgreSQL has logged too little of the change.
+    fn check(edit: &RowEdit<'_>, layout: &Layout) -> Result<(), Lost>;
+
+    /// Appends nothing if it fails.
+    fn append(
+        edit: &RowEdit<'_>,
+        layout: &Arc<Layout>,
+        position: &TablePosition,
+        items: &mut Vec<Self>,
+    ) -> Result<(), SourceError>;
+}
+
 /// Invariant: `position` is the one after the last item, even after an error.
-pub(super) struct Batch<R> {
-    items: Vec<RowChange<R>>,
+pub(super) struct Batch<T> {
+    items: Vec<T>,
     bytes: usize,
     pub(super) position: TablePosition,
     pub(super) deadline: Instant,
@@ -22,15 +41,20 @@ pub(super) struct Batch<R> {
     pub(super) is_idle: bool,
 }
 
-impl<R> Batch<R> {
+impl<T: Item> Batch<T> {
     pub(super) fn after(position: TablePosition) -> Self {
         let deadline = Instant::now() + TIME_MAX;
         Batch { items: Vec::new(), bytes: 0, position, deadline, as_of: None, is_idle: false }
     }
 
-    pub(super) fn push(&mut self, change: RowChange<R>, bytes: usize) {
-        self.items.push(change);
-        self.bytes += bytes;
+    pub(super) fn push(&mut self, edit: &RowEdit<'_>, layout: &Arc<Layout>) -> Result<(), SourceError> {
+        self.bytes +=
+            edit.before.iter().chain(&edit.after).map(|values| layout.bytes_of(values)).sum::<usize>();
+        T::append(edit, layout, &self.position, &mut self.items)
+    }
+
+    pub(super) fn push_truncate(&mut self, before: TablePosition) {
+        self.items.push(T::truncate(before));
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -41,8 +65,9 @@ impl<R> Batch<R> {
         self.bytes >= BYTES_MAX || self.items.len() >= ROWS_MAX || Instant::now() >= self.deadline
     }
 
-    pub(super) fn finish(self) -> Option<Changes<RowChange<R>, TablePosition>> {
+    pub(super) fn finish(self) -> Option<Changes<T, TablePosition>> {
         let mut changes = Changes::new(self.items, self.position).with_more();
+        changes.is_after_copy = changes.position.stage == Stage::Following;
         changes.time = self.as_of;
         (!self.is_idle).then_some(changes)
     }

@@ -1,18 +1,20 @@
 //! Turns the slot's stream into changes. A batch may end within a transaction, so no transaction is too large.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use lovebird_feeds::sources::{Lost, RowChange, SourceError};
-use serde::de::DeserializeOwned;
+use lovebird_feeds::sources::{Lost, SourceError};
 
-use super::Settings;
-use super::batch::Batch;
-use super::decode::{self, Message, TableChange, Transaction, Values};
+use super::batch::{Batch, Item};
+use super::decode::{self, Message, RowEdit, SentColumn, TableChange, Transaction};
+use super::layout::Layout;
 use super::position::{Copied, Key, Lsn, TablePosition, restored};
 use super::replication::Replication;
 use super::server::Server;
-use super::table::{Layout, Table};
+use super::shutdown::{self, Drain};
+use super::table::Table;
+use super::{Settings, partitions};
 
 /// The position is always a transaction. So after this time without one, the source commits a marker. Otherwise the
 /// slot of a quiet table would keep all WAL.
@@ -23,7 +25,11 @@ const COMPARED_MAX: usize = 500;
 
 pub(super) struct Follow {
     stream: Replication,
-    layout: Option<Layout>,
+    drain: Drain,
+    /// For the OID of each leaf.
+    layouts: BTreeMap<u32, Arc<Layout>>,
+    /// The OID and the columns of a leaf that may be newer than our knowledge of the catalog.
+    unexplained: Option<(u32, Vec<SentColumn>)>,
     /// The transaction with which the stream must begin.
     awaited: Option<Transaction>,
     /// The number of the next changes that an earlier stream has brought.
@@ -44,7 +50,9 @@ impl Follow {
     ) -> Result<Follow, SourceError> {
         let slot = settings.slot(position);
         slot.wait_until_unused(server).await?;
-        let mut stream = Replication::connect(&settings.config, server).await?;
+        let mut stream = Replication::connect(server).await?;
+        let drain = Drain::prepare(&mut stream).await?;
+        slot.enable_failover(server, &mut stream).await?;
         stream.start(&slot.name, &settings.publication.name, position.needed_from()).await?;
         // If the slot has moved meanwhile, the server begins later without a word. From now on, nobody else can move it.
         slot.check(server, table, position).await?;
@@ -52,7 +60,9 @@ impl Follow {
         let marker = server.write_marker().await?;
         Ok(Follow {
             stream,
-            layout: None,
+            drain,
+            layouts: BTreeMap::new(),
+            unexplained: None,
             awaited: position.transaction,
             repeats: position.changes,
             idle_at: marker.before,
@@ -61,32 +71,52 @@ impl Follow {
         })
     }
 
+    /// Whether the next call of `fill` needs the catalog as of the present transaction, or later.
+    pub(super) fn needs_catalog(&self) -> bool {
+        self.unexplained.is_some()
+    }
+
     /// Takes what has arrived. Waits only while the position has not moved.
-    pub(super) async fn fill<R: DeserializeOwned>(
+    pub(super) async fn fill<T: Item>(
         &mut self,
         server: &Server,
         table: &Table,
-        batch: &mut Batch<R>,
+        batch: &mut Batch<T>,
     ) -> Result<(), SourceError> {
+        self.drain.check(server, &mut self.stream, &batch.position).await?;
         self.stream.confirm(batch.position.needed_from()).await?;
+        if let Some((oid, columns)) = self.unexplained.take() {
+            self.layouts.insert(oid, Arc::new(Layout::new(server, table, &columns).await?));
+        }
         let start = batch.position.clone();
-        while !batch.is_full() {
+        while !batch.is_full() && !self.needs_catalog() {
             if let Some(bytes) = self.stream.next_arrived()? {
-                self.take(decode::message(&bytes, table.oid)?, server, table, batch).await?;
-            } else if batch.position == start {
-                self.stream.wait_until(batch.deadline).await?;
+                self.take(decode::message(&bytes, table.streamed_oid())?, server, table, batch).await?;
+            } else if batch.position == start && !self.stream.is_asked() {
+                self.stream.wait_until(server, batch.deadline).await?;
             } else {
                 break;
             }
         }
         batch.as_of = batch.position.transaction.map(Transaction::time);
-        if batch.position != start {
+        if batch.position != start || self.needs_catalog() {
             return Ok(());
         }
 
+        if let Err(error) = self.rest(server, &mut batch.is_idle).await {
+            shutdown::excuse(error, server).await?;
+        }
+        if self.awaited.is_none() && self.repeats == 0 && !batch.is_idle {
+            self.drain.note_end(&self.stream, &mut batch.position);
+        }
+        Ok(())
+    }
+
+    /// The work of a read that has found nothing.
+    async fn rest(&mut self, server: &Server, is_idle: &mut bool) -> Result<(), SourceError> {
         if self.stream.sent_until() >= self.idle_at {
             self.idle_at = server.wal_end().await?;
-            batch.is_idle = true;
+            *is_idle = true;
         }
         if self.last_transaction.elapsed() >= MARKER_INTERVAL {
             server.write_marker().await?;
@@ -95,21 +125,29 @@ impl Follow {
         Ok(())
     }
 
-    async fn take<R: DeserializeOwned>(
+    async fn take<T: Item>(
         &mut self,
         message: Message<'_>,
         server: &Server,
         table: &Table,
-        batch: &mut Batch<R>,
+        batch: &mut Batch<T>,
     ) -> Result<(), SourceError> {
         match message {
             Message::Begin(transaction) => self.begin_transaction(transaction, &mut batch.position)?,
             Message::Logical(content) => batch.position.pass_message(content),
-            Message::Columns(columns) => self.layout = Some(table.layout(server, &columns).await?),
+            Message::Columns(oid, columns) => {
+                if is_known(oid, table, &batch.position) && table.places_of_key(&columns).is_some() {
+                    self.layouts.insert(oid, Arc::new(Layout::new(server, table, &columns).await?));
+                } else {
+                    self.unexplained = Some((oid, columns));
+                }
+            }
             Message::Change(_) if self.repeats > 0 => self.repeats -= 1,
             Message::Change(change) => {
-                if let Some(change) = self.without_copied(change, server, table, &batch.position).await? {
-                    self.push(change, table, batch)?;
+                match change {
+                    _ if batch.position.copied() == Copied::All => {}
+                    TableChange::Row(oid, edit) => self.take_row(oid, edit, server, table, batch).await?,
+                    TableChange::Truncate(oids) => take_truncate(&oids, table, batch)?,
                 }
                 batch.position.changes += 1;
             }
@@ -131,35 +169,44 @@ impl Follow {
         }
     }
 
-    fn layout(&self) -> Result<&Layout, SourceError> {
-        Ok(self.layout.as_ref().ok_or("PostgreSQL has sent a row before its columns")?)
+    fn layout(&self, oid: u32) -> Result<&Arc<Layout>, SourceError> {
+        Ok(self.layouts.get(&oid).ok_or("PostgreSQL has sent a row before its columns")?)
     }
 
-    /// What is left of a change without the part that the copy has seen.
-    async fn without_copied<'a>(
+    async fn take_row<T: Item>(
         &mut self,
-        mut change: TableChange<'a>,
+        oid: u32,
+        mut edit: RowEdit<'_>,
         server: &Server,
         table: &Table,
-        position: &TablePosition,
-    ) -> Result<Option<TableChange<'a>>, SourceError> {
-        match (position.copied(), &mut change) {
-            (Copied::All, _) => return Ok(None),
-            // An update of the key can move a row from one part into another.
-            (Copied::After(boundary), TableChange::Row { before, after }) => {
-                for row in [before, after] {
-                    let Some(values) = row else { continue };
-                    let key = self.layout()?.key_of(values);
-                    let key =
-                        key.ok_or_else(|| Lost::new("the primary key has changed during the first copy"))?;
-                    if self.is_after(server, table, key, boundary).await? {
-                        *row = None;
-                    }
+        batch: &mut Batch<T>,
+    ) -> Result<(), SourceError> {
+        if !is_known(oid, table, &batch.position) {
+            return Err(partitions::departed(table).into());
+        }
+        T::check(&edit, self.layout(oid)?)?;
+        let added_rows = i64::from(edit.after.is_some()) - i64::from(edit.before.is_some());
+
+        // Leave out what the copy has seen. An update of the key can move a row from one part into another.
+        if let Copied::After(boundary) = batch.position.copied() {
+            for row in [&mut edit.before, &mut edit.after] {
+                let Some(values) = row else { continue };
+                let key = self.layout(oid)?.key_of(values).ok_or_else(|| {
+                    let cause =
+                        format!("a column of the primary key of {} was renamed during the copy", table.name);
+                    Lost::new(cause).with_fresh_copy()
+                })?;
+                if self.is_after(server, table, key, boundary).await? {
+                    *row = None;
                 }
             }
-            _ => {}
         }
-        Ok(Some(change))
+        if edit.before.is_some() || edit.after.is_some() {
+            batch.push(&edit, self.layout(oid)?)?;
+        }
+        let xid = present_xid(&batch.position)?;
+        batch.position.partitions.add_rows(oid, xid, added_rows);
+        Ok(())
     }
 
     /// A round trip for each change would be slow. So the server also compares the keys that come next.
@@ -181,54 +228,40 @@ impl Follow {
         Ok(*self.compared.get(&pair).ok_or("PostgreSQL has not compared all keys")?)
     }
 
-    /// The keys of the changes that have arrived, as far as they have the present layout.
+    /// The keys of the changes that have arrived, as far as they have the present layouts.
     fn next_keys(&self, table: &Table) -> Result<Vec<Key>, SourceError> {
-        let layout = self.layout()?;
         let mut keys = Vec::new();
         for bytes in self.stream.peek().take(COMPARED_MAX) {
-            match decode::message(bytes, table.oid) {
-                Ok(Message::Change(TableChange::Row { before, after })) => {
-                    keys.extend(before.iter().chain(&after).filter_map(|values| layout.key_of(values)));
+            match decode::message(bytes, table.streamed_oid()) {
+                Ok(Message::Change(TableChange::Row(oid, edit))) => {
+                    let layout = self.layout(oid)?;
+                    keys.extend(
+                        edit.before.iter().chain(&edit.after).filter_map(|values| layout.key_of(values)),
+                    );
                 }
-                Ok(Message::Columns(_)) | Err(_) => break,
+                Ok(Message::Columns(..)) | Err(_) => break,
                 Ok(_) => {}
             }
         }
         Ok(keys)
     }
+}
 
-    fn push<R: DeserializeOwned>(
-        &self,
-        change: TableChange<'_>,
-        table: &Table,
-        batch: &mut Batch<R>,
-    ) -> Result<(), SourceError> {
-        match change {
-            TableChange::Row { before, after } => {
-                let layout = self.layout()?;
-                let decode =
-                    |row: &Option<Values<'_>>| row.as_ref().map(|values| layout.decode(values)).transpose();
-                let change = match (decode(&before)?, decode(&after)?) {
-                    (None, None) => return Ok(()),
-                    (None, Some(row)) => RowChange::Insert(row),
-                    (Some(before), Some(after)) => RowChange::Update { before, after },
-                    (Some(row), None) => RowChange::Delete(row),
-                };
-                batch.push(change, before.iter().chain(&after).map(|values| layout.bytes_of(values)).sum());
-            }
-            TableChange::Truncate => {
-                // This also removes the parts that were copied later. So all further changes count.
-                batch.position.parts.clear();
-                batch.push(RowChange::Truncate, 0);
-            }
-            TableChange::Incomplete => {
-                let cause = format!(
-                    "a row of {} has changed while the table had no REPLICA IDENTITY FULL",
-                    table.name
-                );
-                return Err(Lost::new(cause).into());
-            }
-        }
-        Ok(())
+fn is_known(oid: u32, table: &Table, position: &TablePosition) -> bool {
+    !table.is_partitioned || position.partitions.contains(oid)
+}
+
+pub(super) fn present_xid(position: &TablePosition) -> Result<u32, SourceError> {
+    Ok(position.transaction.ok_or("PostgreSQL has sent a change outside of a transaction")?.xid)
+}
+
+fn take_truncate<T: Item>(oids: &[u32], table: &Table, batch: &mut Batch<T>) -> Result<(), SourceError> {
+    let before = batch.position.clone();
+    if !batch.position.partitions.truncate_all(oids, present_xid(&before)?) {
+        return Err(partitions::truncated(table, oids).into());
     }
+    // This also removes the parts that were copied later. So all further changes count.
+    batch.position.parts.clear();
+    batch.push_truncate(before);
+    Ok(())
 }

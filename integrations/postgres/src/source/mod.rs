@@ -9,11 +9,13 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `position` | what the cluster stores, and the rules that find a repeat or a gap |
-//! | `server`, `table`, `key_order`, `publication`, `slot` | the SQL for each of these |
+//! | `mirror`, `rows` | the two kinds of source, and their items |
+//! | `position`, `partitions` | what the cluster stores, and the rules that find a repeat or a gap |
+//! | `server`, `table`, `identity`, `key_order`, `publication`, `slot`, `visibility` | the SQL for each of these |
 //! | `copy`, `follow`, `batch` | the two last stages, and their result |
 //! | `replication` | the connection for the stream |
-//! | `decode` | the stream's messages, and rows as serde values |
+//! | `shutdown`, `hosting` | the way through `pg_upgrade`; advice for managed services |
+//! | `decode`, `layout` | the stream's messages, and rows as serde values |
 
 mod batch;
 mod copy;
@@ -24,23 +26,31 @@ mod position;
 mod publication;
 mod replication;
 mod server;
+mod shutdown;
 mod slot;
 mod table;
+mod hosting;
+mod identity;
+mod layout;
+mod mirror;
+mod partitions;
+mod rows;
+mod visibility;
 
-use std::fmt;
-use std::marker::PhantomData;
 use std::time::{Duration, Instant};
 
-use lovebird_feeds::sources::{self, Changes, Connector, Incoming, RowChange, SourceError};
-use serde::de::DeserializeOwned;
+use lovebird_feeds::sources::{self, Changes, Connector, Incoming, Lost, SourceError};
 
-use batch::Batch;
+use batch::{Batch, Item};
 use copy::Copy;
 use follow::Follow;
+use identity::Identity;
+pub use mirror::{Mirror, mirror};
 use position::Stage;
 pub use position::TablePosition;
 use publication::Publication;
 use replication::Replication;
+pub use rows::{TableRows, rows};
 use server::Server;
 use slot::Slot;
 use table::Table;
@@ -48,40 +58,35 @@ use table::Table;
 /// The stream does not say that its table was dropped, or has left the publication. So the catalog is read this often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Declares a source that copies the rows of a table, and then follows its changes. The fields of `R` are the columns
-/// that you need. `lovebird::guide::postgres` says how to prepare the server.
-///
-/// `config` is as for [`Postgres::new`](crate::Postgres::new), with one host. `table` is written as in SQL, such as
-/// `shop."Orders"`. The source creates the publication `lovebird_NAME`, and a replication slot whose name begins likewise.
-///
-/// During the first copy, the network must bring each row within a minute.
-#[doc(alias("cdc", "logical_replication", "source"))]
-pub fn rows<R: DeserializeOwned + Send + 'static>(
-    name: impl Into<String>,
-    config: impl Into<String>,
-    table: impl Into<String>,
-) -> Incoming<TableRows<R>> {
-    let name = name.into();
-    let settings =
-        Settings { config: config.into(), table: table.into(), publication: Publication::of_source(&name) };
-    sources::connect(name, move || TableRows { settings: settings.clone(), session: None, rows: PhantomData })
-}
-
-/// The connector that [`rows`] uses.
-pub struct TableRows<R> {
+/// What both kinds of connector do.
+struct Reader {
     settings: Settings,
     session: Option<Session>,
-    rows: PhantomData<fn() -> R>,
 }
 
 #[derive(Clone)]
 struct Settings {
+    name: String,
     config: String,
     table: String,
     publication: Publication,
+    identity: Identity,
 }
 
 impl Settings {
+    fn new(name: String, config: String, table: String, identity: Identity) -> Settings {
+        Settings { publication: Publication::of_source(&name), name, config, table, identity }
+    }
+
+    fn declare<C: Connector<Position = TablePosition>>(self, connector: fn(Reader) -> C) -> Incoming<C> {
+        let settings = self.clone();
+        let make = move || connector(Reader { settings: settings.clone(), session: None });
+        sources::connect(self.name.clone(), make).with_retained_bytes(move |position| {
+            let settings = self.clone();
+            async move { slot::retained_bytes(&settings.config, &settings.publication, &position).await }
+        })
+    }
+
     fn slot(&self, position: &TablePosition) -> Slot<'_> {
         Slot::new(&self.publication, position)
     }
@@ -105,18 +110,18 @@ enum Reading {
     Failed(SourceError),
 }
 
-impl<R: DeserializeOwned + Send + 'static> Connector for TableRows<R> {
-    type Item = RowChange<R>;
-    type Position = TablePosition;
-
-    async fn read(
+impl Reader {
+    async fn read<T: Item>(
         &mut self,
         after: Option<TablePosition>,
-    ) -> Result<Option<Changes<RowChange<R>, TablePosition>>, SourceError> {
+    ) -> Result<Option<Changes<T, TablePosition>>, SourceError> {
         // A call that fails, or is dropped, leaves no session behind.
         let mut session = match self.session.take().filter(|session| session.position == after) {
             Some(session) => session,
-            None => Session::open(&self.settings, after).await?,
+            None => match shutdown::resume(&self.settings, after.as_ref()).await? {
+                Some(resumed) => return Ok(Batch::after(resumed).finish()),
+                None => Session::open(&self.settings, after).await?,
+            },
         };
         let changes = session.read(&self.settings).await?;
         if let Some(changes) = &changes {
@@ -130,10 +135,6 @@ impl<R: DeserializeOwned + Send + 'static> Connector for TableRows<R> {
         self.session = None;
         self.settings.slot(&last).release(&Server::connect(&self.settings.config).await?, &last).await
     }
-
-    fn reset_item() -> Option<RowChange<R>> {
-        Some(RowChange::Truncate)
-    }
 }
 
 /// Checks that the source can continue without a gap, and describes its table.
@@ -143,9 +144,14 @@ async fn check(
     position: Option<&TablePosition>,
 ) -> Result<Table, SourceError> {
     server.check().await?;
-    let table = Table::find(server, &settings.table).await?;
+    let table = Table::find(server, settings).await?;
     settings.publication.withdraw_if_harmful(server, &table, position).await?;
-    table.check(server).await?;
+    // PostgreSQL keeps a published table logged, but not its partitions.
+    if let Some(cause) = table.unlogged().filter(|_| position.is_some_and(TablePosition::has_slot)) {
+        return Err(Lost::new(cause).into());
+    }
+    table.check(server)?;
+    settings.identity.check(server, &table).await?;
     if let Some(position) = position.filter(|position| position.has_slot()) {
         settings.slot(position).check(server, &table, position).await?;
     }
@@ -159,13 +165,13 @@ impl Session {
         Ok(Session { server, table, checked_at: Instant::now(), reading: Reading::Nothing, position })
     }
 
-    async fn read<R: DeserializeOwned>(
+    async fn read<T: Item>(
         &mut self,
         settings: &Settings,
-    ) -> Result<Option<Changes<RowChange<R>, TablePosition>>, SourceError> {
+    ) -> Result<Option<Changes<T, TablePosition>>, SourceError> {
         let position = match self.position.clone() {
             None => {
-                Replication::connect(&settings.config, &self.server).await?.close().await;
+                Replication::connect(&self.server).await?.close().await;
                 slot::plan(&self.server, &settings.publication).await?
             }
             Some(position) => match position.stage {
@@ -188,17 +194,23 @@ impl Session {
         Ok(Some(Changes::new(Vec::new(), position).with_more()))
     }
 
-    async fn read_rows<R: DeserializeOwned>(
+    async fn read_rows<T: Item>(
         &mut self,
         settings: &Settings,
         position: TablePosition,
-    ) -> Result<Option<Changes<RowChange<R>, TablePosition>>, SourceError> {
+    ) -> Result<Option<Changes<T, TablePosition>>, SourceError> {
+        self.check_if_due(settings, &position).await?;
+        if let Some(next) = partitions::reconcile(&self.server, &self.table, &position).await? {
+            return Ok(Batch::after(next).finish());
+        }
         self.prepare(settings, &position).await?;
         let mut batch = Batch::after(position);
         let filled = match &mut self.reading {
             Reading::Copy(copy) => copy.fill(&mut batch).await,
             Reading::Follow(follow) => follow.fill(&self.server, &self.table, &mut batch).await,
-            Reading::Nothing | Reading::Failed(_) => unreachable!("`prepare` has begun to read"),
+            // The table has changed while the copy began.
+            Reading::Nothing => self.check(settings, &batch.position).await,
+            Reading::Failed(_) => unreachable!("`prepare` has returned the failure"),
         };
         match filled {
             Ok(()) => {}
@@ -208,16 +220,41 @@ impl Session {
         Ok(batch.finish())
     }
 
+    async fn check_if_due(
+        &mut self,
+        settings: &Settings,
+        position: &TablePosition,
+    ) -> Result<(), SourceError> {
+        if matches!(&self.reading, Reading::Follow(follow) if follow.needs_catalog()) {
+            visibility::wait_until_seen(&self.server, follow::present_xid(position)?).await?;
+        } else if self.checked_at.elapsed() < CHECK_INTERVAL {
+            return Ok(());
+        }
+        let is_following = matches!(&self.reading, Reading::Follow(follow) if !follow.needs_catalog());
+        match self.check(settings, position).await {
+            Err(error) if is_following => shutdown::excuse(error, &self.server).await,
+            checked => checked,
+        }
+    }
+
+    async fn check(&mut self, settings: &Settings, position: &TablePosition) -> Result<(), SourceError> {
+        self.table = check(&self.server, settings, Some(position)).await?;
+        self.checked_at = Instant::now();
+        Ok(())
+    }
+
     /// Opens the connection that this stage needs.
     async fn prepare(&mut self, settings: &Settings, position: &TablePosition) -> Result<(), SourceError> {
-        if self.checked_at.elapsed() >= CHECK_INTERVAL {
-            self.table = check(&self.server, settings, Some(position)).await?;
-            self.checked_at = Instant::now();
+        if let Reading::Copy(copy) = &mut self.reading
+            && copy.make_way(&self.server).await?
+        {
+            self.reading = Reading::Nothing;
         }
         self.reading = match (std::mem::replace(&mut self.reading, Reading::Nothing), position.stage) {
             (Reading::Failed(error), _) => return Err(error),
             (Reading::Nothing, Stage::Copying) => {
-                Reading::Copy(Box::new(Copy::begin(settings, &self.server, &self.table, position).await?))
+                let copy = Copy::begin(settings, &self.server, &self.table, position).await?;
+                copy.map_or(Reading::Nothing, |copy| Reading::Copy(Box::new(copy)))
             }
             (Reading::Nothing | Reading::Copy(_), Stage::Following) => {
                 Reading::Follow(Box::new(Follow::begin(settings, &self.server, &self.table, position).await?))
@@ -225,11 +262,5 @@ impl Session {
             (open, _) => open,
         };
         Ok(())
-    }
-}
-
-impl<R> fmt::Debug for TableRows<R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TableRows").field("table", &self.settings.table).finish_non_exhaustive()
     }
 }

@@ -10,11 +10,15 @@
 //! A server that was restored from its files still has the slot, and uses the same LSNs again. So an LSN proves
 //! nothing. Instead, the slot stays *before* the last transaction that was read, and each new stream must begin with
 //! that very transaction. For the copy, each snapshot is followed by a [`Marker`], which the stream must contain.
+//!
+//! The same holds for a promoted standby. Only at a [`Shutdown`] does the slot pass the last transaction. Its exact place
+//! is then the proof, because no older copy of the slot has it.
 
 use lovebird_feeds::sources::Lost;
 use serde::{Deserialize, Serialize};
 
 use super::decode::Transaction;
+use super::partitions::Partitions;
 
 /// A place in the WAL.
 pub(super) type Lsn = u64;
@@ -42,6 +46,12 @@ pub struct TablePosition {
     pub(super) transaction: Option<Transaction>,
     /// The number of the table's changes that were read of `transaction`.
     pub(super) changes: u64,
+    /// Release 0.2.2 ignores this, and then refuses the slot as being ahead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) shutdown: Option<Shutdown>,
+    /// Releases that lack this field refuse partitioned tables, so they never store such a position without it.
+    #[serde(default, skip_serializing_if = "Partitions::is_empty")]
+    pub(super) partitions: Partitions,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +89,14 @@ pub(super) struct Marker {
     pub(super) before: Lsn,
 }
 
+/// The source has read all that the server sent before it [shut down](super::shutdown).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Shutdown {
+    /// The server's system identifier.
+    pub(super) system: u64,
+    pub(super) wal_end: Lsn,
+}
+
 /// The rows in which the copy has the changes of a transaction already.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Copied<'a> {
@@ -92,7 +110,7 @@ pub(super) fn restored() -> Lost {
 }
 
 impl Snapshot {
-    fn has_seen(&self, xid: u32) -> bool {
+    pub(super) fn has_seen(&self, xid: u32) -> bool {
         xid.wrapping_sub(self.first_unseen).cast_signed() < 0 && !self.running.contains(&xid)
     }
 }
@@ -119,6 +137,28 @@ impl TablePosition {
         self.transaction = Some(transaction);
         self.changes = 0;
         Ok(())
+    }
+
+    /// Does nothing unless the stream has passed the copy and the whole last transaction.
+    pub(super) fn note_shutdown(&mut self, shutdown: Shutdown) {
+        if self.awaited_markers.is_empty()
+            && self.transaction.is_some_and(|it| it.commit_lsn < shutdown.wal_end)
+        {
+            self.shutdown = Some(shutdown);
+        }
+    }
+
+    /// `confirmed` is the place of the slot. Unless that is the end which the source has confirmed, as on a standby,
+    /// the stream must begin with the last transaction as usual.
+    pub(super) fn after_restart(mut self, confirmed: Lsn) -> TablePosition {
+        match self.shutdown.take() {
+            Some(shutdown) if shutdown.wal_end == confirmed => self.starting_at(confirmed),
+            _ => self,
+        }
+    }
+
+    pub(super) fn starting_at(self, slot_start: Lsn) -> TablePosition {
+        TablePosition { slot_start, transaction: None, changes: 0, shutdown: None, ..self }
     }
 
     pub(super) fn pass_message(&mut self, content: &[u8]) {
@@ -175,6 +215,19 @@ mod tests {
             position.begin(transaction(xid, 50)).unwrap();
             assert_eq!(position.copied(), expected, "{xid}");
         }
+    }
+
+    #[test]
+    fn after_a_shutdown_only_a_slot_at_its_very_end_replaces_the_last_transaction() {
+        let running = TablePosition { transaction: Some(transaction(1, 50)), ..TablePosition::default() };
+        let mut stopped = running.clone();
+        stopped.note_shutdown(Shutdown { system: 1, wal_end: 50 });
+        assert_eq!(stopped, running);
+        stopped.note_shutdown(Shutdown { system: 1, wal_end: 90 });
+        for confirmed in [40, 50, 70, 91] {
+            assert_eq!(stopped.clone().after_restart(confirmed), running);
+        }
+        assert_eq!(stopped.after_restart(90).needed_from(), 90);
     }
 
     #[test]

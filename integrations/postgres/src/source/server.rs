@@ -2,11 +2,11 @@
 
 use lovebird_feeds::sources::SourceError;
 use tokio_postgres::Client;
-use tokio_postgres::error::SqlState;
-use tokio_postgres::types::PgLsn;
+use tokio_postgres::types::{PgLsn, Type};
 
+use super::hosting::Hosting;
 use super::position::{Lsn, Marker};
-use crate::connect::{connect_to, parse};
+use crate::connect::{Connection, Database, NO_POOL, Route};
 
 /// These settings decide the text of values. The copy and the stream must agree on them.
 pub(super) const TEXT_FORMS: [(&str, &str); 5] = [
@@ -31,10 +31,19 @@ const SETTINGS: [(&str, &str); 6] = [
 /// The `application_name` of the stream, by which the server chooses its synchronous standbys.
 pub(super) const STREAM_NAME: &str = "lovebird_source";
 
-const NO_POOL: &str = "connect to PostgreSQL itself, and not to a pool";
+/// Tells one running server from all others, also from its standbys.
+pub(super) const STARTED_AT: &str = "extract(epoch FROM pg_postmaster_start_time())::text";
+
+/// The first slot in `synchronized_standby_slots` that no standby uses.
+const ABSENT_STANDBY: &str = "
+    SELECT name FROM regexp_split_to_table(lower(current_setting('synchronized_standby_slots')), '[^a-z0-9_]+') name
+    WHERE name <> '' AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = name AND active) LIMIT 1";
 
 /// `pgoutput` sends markers from this version on.
 const VERSION_MIN: i32 = 14_00_00;
+
+/// From this version on, standbys can synchronize logical slots, and `pg_upgrade` carries them over.
+const LASTING_SLOTS_VERSION: i32 = 17_00_00;
 
 /// From this version on, a publication can have stored generated columns.
 const GENERATED_COLUMNS_VERSION: i32 = 18_00_00;
@@ -44,30 +53,65 @@ pub(super) struct Server {
     version: i32,
     pub(super) user: String,
     pub(super) database: String,
-}
-
-fn cannot_connect(error: &SourceError) -> String {
-    // tokio-postgres itself says only "db error".
-    let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-    match error.downcast_ref().and_then(tokio_postgres::Error::code) {
-        Some(&SqlState::PROTOCOL_VIOLATION) => format!("{NO_POOL}{cause}"),
-        _ => format!("cannot connect to PostgreSQL: {error}{cause}"),
-    }
+    pub(super) route: Route,
+    /// The `options` of the connection string, without those of the source.
+    pub(super) options: String,
+    /// The result of [`STARTED_AT`].
+    started_at: String,
 }
 
 impl Server {
+    /// Connects to the primary.
     pub(super) async fn connect(config: &str) -> Result<Server, SourceError> {
         // The settings are part of the login. Behind a pool, a `SET` would change the sessions of other programs.
-        let (mut config, mode, tls) = parse(config)?;
-        let mut options = config.get_options().unwrap_or_default().to_owned();
-        options.extend(TEXT_FORMS.iter().chain(&SETTINGS).map(|(name, value)| format!(" -c {name}={value}")));
-        config.options(options);
-        let client = connect_to(config, mode, tls).await.map_err(|error| cannot_connect(&error))?;
+        let mut database = Database::parse(config)?;
+        let options = database.config.get_options().unwrap_or_default().to_owned();
+        let mut all = options.clone();
+        all.extend(TEXT_FORMS.iter().chain(&SETTINGS).map(|(name, value)| format!(" -c {name}={value}")));
+        database.config.options(all);
+        database.refuses_standbys = true;
+        Server::describe(database.connect(None).await?, options).await
+    }
 
-        let sql = "SELECT session_user, current_database(), current_setting('server_version_num')::int
-            FROM pg_settings WHERE name = 'row_security' AND source = 'client'";
-        let row = client.query_typed(sql, &[]).await?.pop().ok_or(NO_POOL)?;
-        Ok(Server { client, user: row.try_get(0)?, database: row.try_get(1)?, version: row.try_get(2)? })
+    /// Opens a further connection to this very server.
+    pub(super) async fn connect_again(&self) -> Result<Server, SourceError> {
+        let other = Server::describe(self.route.clone().connect().await?, self.options.clone()).await?;
+        self.check_is_same(&other.started_at)?;
+        Ok(other)
+    }
+
+    async fn describe(connection: Connection, options: String) -> Result<Server, SourceError> {
+        let sql = format!(
+            "SELECT session_user, current_database(), current_setting('server_version_num')::int, {STARTED_AT}
+            FROM pg_settings WHERE name = 'row_security' AND source = 'client'"
+        );
+        let row = connection.client.query_typed(&sql, &[]).await?.pop().ok_or(NO_POOL)?;
+        Ok(Server {
+            client: connection.client,
+            route: connection.route,
+            options,
+            user: row.try_get(0)?,
+            database: row.try_get(1)?,
+            version: row.try_get(2)?,
+            started_at: row.try_get(3)?,
+        })
+    }
+
+    /// Behind a proxy, one address can lead to several servers.
+    pub(super) fn check_is_same(&self, started_at: &str) -> Result<(), SourceError> {
+        if started_at == self.started_at {
+            return Ok(());
+        }
+        Err(format!(
+            "two connections to {} have reached different servers. Unless PostgreSQL has just restarted or switched \
+             over, give the source an address that leads only to the primary",
+            self.route.endpoint
+        )
+        .into())
+    }
+
+    pub(super) fn has_lasting_slots(&self) -> bool {
+        self.version >= LASTING_SLOTS_VERSION
     }
 
     /// Such a server also counts all generated columns as part of `REPLICA IDENTITY FULL`.
@@ -76,27 +120,44 @@ impl Server {
     }
 
     pub(super) async fn check(&self) -> Result<(), SourceError> {
-        let sql = "SELECT current_setting('wal_level'), pg_is_in_recovery(), current_setting('synchronous_standby_names')";
+        let sql = "SELECT current_setting('wal_level'), current_setting('synchronous_standby_names')";
         let row = self.client.query_typed_one(sql, &[]).await?;
         if self.version < VERSION_MIN {
             return Err("a source needs PostgreSQL 14 or later: upgrade the server".into());
         }
         let wal_level: &str = row.try_get(0)?;
         if wal_level != "logical" {
-            let remedy = "run `ALTER SYSTEM SET wal_level = logical`, and restart PostgreSQL";
+            let remedy = Hosting::of(self).await?.way_to_logical_wal();
             return Err(format!("PostgreSQL's wal_level is {wal_level}: {remedy}").into());
         }
-        if row.try_get(1)? {
-            return Err(
-                "this PostgreSQL server is a standby: give the source the address of the primary".into()
-            );
-        }
-        let standbys: &str = row.try_get(2)?;
+        let standbys: &str = row.try_get(1)?;
         if standbys.contains('*') || standbys.to_lowercase().contains(STREAM_NAME) {
             return Err("PostgreSQL would count the source as a synchronous standby, and acknowledge commits that no \
                         replica has: list only the real standbys in synchronous_standby_names, and no *".into());
         }
         Ok(())
+    }
+
+    /// PostgreSQL streams from a failover slot only what all synchronized standbys have, and waits without a word.
+    pub(super) async fn check_standbys(&self) -> Result<(), SourceError> {
+        let Some(row) = self.client.query_typed_opt(ABSENT_STANDBY, &[]).await? else { return Ok(()) };
+        let slot: &str = row.try_get(0)?;
+        Err(format!(
+            "PostgreSQL holds back all changes until the standby with the slot {slot} has them: start that standby, or \
+             take its slot out of synchronized_standby_slots"
+        )
+        .into())
+    }
+
+    /// Whether a process of the server exists, and does not wait for its client or for work.
+    pub(super) async fn is_busy(&self, process: i32) -> Result<bool, SourceError> {
+        let sql = "SELECT FROM pg_stat_activity WHERE pid = $1 AND coalesce(wait_event_type, '') NOT IN ('Client', 'Activity')";
+        Ok(self.client.query_typed_opt(sql, &[(&process, Type::INT4)]).await?.is_some())
+    }
+
+    /// Whether the server has ended this connection. Just after a failed query, the client may not know that yet.
+    pub(super) async fn has_hung_up(&self) -> bool {
+        self.client.batch_execute("").await.is_err()
     }
 
     /// The end of the durable WAL.

@@ -15,6 +15,7 @@ use tokio_postgres::types::{PgLsn, Type};
 
 use super::position::{Lsn, Stage, TablePosition, restored};
 use super::publication::{NAME_BYTES_MAX, Publication};
+use super::replication::Replication;
 use super::server::Server;
 use super::table::Table;
 
@@ -35,9 +36,16 @@ const OPEN_TRANSACTION: &str = "the source begins when the open transactions tha
 
 const NO_ROOM: &str = "all replication slots are in use: raise max_replication_slots, and restart PostgreSQL";
 
+/// Only version 17 and later have `invalidation_reason` and `failover`.
 const SLOT: &str = "
-    SELECT coalesce(database, '(none)'), coalesce(wal_status = 'lost', false), confirmed_flush_lsn, active_pid
-    FROM pg_replication_slots WHERE slot_name = $1";
+    SELECT coalesce(database, '(none)'),
+        coalesce(to_jsonb(s) ->> 'invalidation_reason', CASE wal_status WHEN 'lost' THEN 'wal_removed' END),
+        confirmed_flush_lsn, active_pid, to_jsonb(s) @> '{\"failover\": true}'
+    FROM pg_replication_slots s WHERE slot_name = $1";
+
+const RETAINED_BYTES: &str = "
+    SELECT greatest(max(pg_current_wal_lsn() - restart_lsn), 0)::bigint
+    FROM pg_replication_slots WHERE slot_name = $1 AND wal_status <> 'lost'";
 
 pub(super) struct Slot<'a> {
     /// It needs no quotes in SQL.
@@ -49,10 +57,13 @@ pub(super) struct Slot<'a> {
 
 struct SlotState {
     database: String,
-    has_lost_wal: bool,
+    /// Why the server has given up the slot.
+    invalidation: Option<String>,
     /// `None` while the server creates the slot.
     confirmed: Option<Lsn>,
     reader: Option<i32>,
+    /// Whether standbys may synchronize the slot.
+    fails_over: bool,
 }
 
 struct Namesake {
@@ -83,6 +94,18 @@ pub(super) async fn plan(server: &Server, publication: &Publication) -> Result<T
     Ok(position)
 }
 
+/// The size of the WAL that the server keeps for the source's slot.
+pub(super) async fn retained_bytes(
+    config: &str,
+    publication: &Publication,
+    position: &TablePosition,
+) -> Result<u64, SourceError> {
+    let server = Server::connect(config).await?;
+    let name = Slot::new(publication, position).name;
+    let row = server.client.query_typed_one(RETAINED_BYTES, &[(&name, Type::TEXT)]).await?;
+    Ok(row.try_get::<_, i64>(0)?.try_into()?)
+}
+
 impl<'a> Slot<'a> {
     pub(super) fn new(publication: &'a Publication, position: &TablePosition) -> Slot<'a> {
         let suffix = &position.slot_suffix;
@@ -97,9 +120,10 @@ impl<'a> Slot<'a> {
         };
         Ok(Some(SlotState {
             database: row.try_get(0)?,
-            has_lost_wal: row.try_get(1)?,
+            invalidation: row.try_get(1)?,
             confirmed: row.try_get::<_, Option<PgLsn>>(2)?.map(Lsn::from),
             reader: row.try_get(3)?,
+            fails_over: row.try_get(4)?,
         }))
     }
 
@@ -113,6 +137,48 @@ impl<'a> Slot<'a> {
             .into()),
             state => Ok(state),
         }
+    }
+
+    /// The place from which the slot would send. Fails with [`Lost`] if it is gone.
+    pub(super) async fn confirmed(&self, server: &Server) -> Result<Lsn, SourceError> {
+        let confirmed = self.own_state(server).await?.and_then(|slot| slot.confirmed);
+        Ok(confirmed.ok_or_else(|| Lost::new(self.why_missing(server)))?)
+    }
+
+    fn why_missing(&self, server: &Server) -> String {
+        format!(
+            "the database {} at {} has no slot {}, as after a restore of either side, an upgrade from PostgreSQL 16 or \
+             older, or a failover to a standby that has not synchronized it. Patroni also drops slots that it does not know",
+            server.database, server.route.endpoint, self.name
+        )
+    }
+
+    fn why_invalid(&self, reason: &str) -> String {
+        let name = &self.name;
+        match reason {
+            "wal_removed" => {
+                format!("PostgreSQL has deleted WAL that the slot {name} needs: raise max_slot_wal_keep_size")
+            }
+            "idle_timeout" => {
+                format!("PostgreSQL has given up the unused slot {name}: raise idle_replication_slot_timeout")
+            }
+            "rows_removed" => format!(
+                "as a standby, this server has removed rows that the slot {name} needs: turn on hot_standby_feedback"
+            ),
+            _ => format!("PostgreSQL has invalidated the slot {name}, for the reason {reason}"),
+        }
+    }
+
+    /// Release 0.2.2 creates its slots without this property.
+    pub(super) async fn enable_failover(
+        &self,
+        server: &Server,
+        stream: &mut Replication,
+    ) -> Result<(), SourceError> {
+        if server.has_lasting_slots() && self.state(server).await?.is_some_and(|slot| !slot.fails_over) {
+            stream.enable_failover(&self.name).await?;
+        }
+        Ok(())
     }
 
     /// Prefers one that is not in use.
@@ -144,9 +210,10 @@ impl<'a> Slot<'a> {
                 let owns_publication = published.owns_publication || !self.publication.exists(server).await?;
                 return Ok(TablePosition { stage: Stage::Planned, owns_publication, ..published });
             }
+            let failover = if server.has_lasting_slots() { ", failover => true" } else { "" };
             let sql = format!(
                 "SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = 0;
-                SELECT FROM pg_create_logical_replication_slot('{}', 'pgoutput')",
+                SELECT FROM pg_create_logical_replication_slot('{}', 'pgoutput'{failover})",
                 self.name
             );
             match tokio::time::timeout(WRITERS_TIMEOUT, client.batch_execute(&sql)).await {
@@ -182,18 +249,15 @@ impl<'a> Slot<'a> {
         )
         .await?;
         let cause = match state {
-            None => format!(
-                "the database {} has no slot {name}, as after a restore of either side, or an upgrade or a failover \
-                 of PostgreSQL",
-                server.database
-            ),
-            Some(slot) if slot.has_lost_wal => {
-                format!("PostgreSQL has deleted WAL that the slot {name} needs: raise max_slot_wal_keep_size")
-            }
+            None => self.why_missing(server),
+            Some(SlotState { invalidation: Some(reason), .. }) => self.why_invalid(&reason),
             Some(slot) if slot.confirmed > Some(position.needed_from()) => format!(
                 "the slot {name} is ahead of this cluster, because the cluster was restored, or another program has \
                  read the slot"
             ),
+            Some(slot) if position.transaction.is_none() && slot.confirmed < Some(position.slot_start) => {
+                return Err(restored().into());
+            }
             _ if wal_end < position.seen_until() => return Err(restored().into()),
             _ if version.as_ref() != Some(&position.publication) => {
                 format!(
@@ -203,6 +267,9 @@ impl<'a> Slot<'a> {
             }
             _ if position.primary_key != table.primary_key => {
                 format!("the primary key of {} was replaced, or has another type", table.name)
+            }
+            Some(slot) if slot.fails_over && position.stage == Stage::Following && namesake.is_none() => {
+                return server.check_standbys().await;
             }
             _ => return namesake.map_or(Ok(()), |namesake| Err(namesake.refusal())),
         };

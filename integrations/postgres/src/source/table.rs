@@ -1,32 +1,60 @@
 //! What the catalog says about the source's table.
 
-use futures_util::future::try_join_all;
-use lovebird_feeds::sources::SourceError;
+use std::collections::BTreeSet;
+
+use futures_util::future::try_join;
+use lovebird_feeds::sources::{Lost, SourceError};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
-use serde::de::DeserializeOwned;
 use tokio_postgres::Row;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 
-use super::decode::{self, Column, Kind};
+use super::Settings;
+use super::decode::SentColumn;
 use super::key_order::{self, Operators};
 use super::position::Key;
 use super::server::Server;
 
+/// Stands before each `ALTER TABLE` that an error advises. While one waits for its lock, all queries wait behind it.
+pub(super) const BRIEF_LOCK: &str = "SET lock_timeout = '2s'";
+
 const TABLE: &str = "
     SELECT c.oid, format('%I.%I', nspname, relname) AS name, relkind = 'p' AS is_partitioned,
-        relkind = 'r' AND relpersistence = 'p' AS is_logged, relreplident = 'f' AS has_old_rows,
+        relkind IN ('r', 'p') AS is_table,
         has_table_privilege(c.oid, 'SELECT') AS may_read, row_security_active(c.oid) AS hides_rows,
-        EXISTS (SELECT FROM pg_inherits WHERE inhparent = c.oid) AS has_children,
-        (SELECT min(quote_ident(attname)) FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 'v') AS virtual_column,
-        coalesce((SELECT oid FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p'), 0) AS primary_key
-    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)";
+        relkind = 'r' AND EXISTS (SELECT FROM pg_inherits WHERE inhparent = c.oid) AS has_children,
+        coalesce(k.oid, 0) AS primary_key, condeferrable IS TRUE AS has_deferrable_key,
+        EXISTS (SELECT FROM pg_index WHERE indexrelid = conindid AND NOT indisvalid) AS has_partial_key,
+        EXISTS (SELECT FROM pg_publication p WHERE pubname = $2 AND to_jsonb(p) ->> 'pubgencols' = 'n') AS omits_stored
+    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+        LEFT JOIN pg_constraint k ON conrelid = c.oid AND contype = 'p'
+    WHERE c.oid = to_regclass($1)";
+
+/// The table `$1` and its partitions at all levels. `pg_partition_tree` would lock each of them.
+pub(super) const TREE: &str = "
+    WITH RECURSIVE tree(relid, attachment) AS (
+        SELECT $1, 0::int8
+        UNION ALL SELECT inhrelid, attachment + i.xmin::text::int8
+        FROM tree JOIN pg_inherits i ON inhparent = relid JOIN pg_class child ON child.oid = inhrelid
+        WHERE relispartition AND NOT inhdetachpending)";
+
+/// Follows [`TREE`]. The columns that an index only includes are no part of an identity.
+const LEAVES: &str = "
+    SELECT c.oid, format('%s.%I', relnamespace::regnamespace, relname) AS name, attachment,
+        relpersistence = 'p' AS is_logged, relreplident = 'f' AS logs_whole_rows,
+        EXISTS (SELECT FROM pg_index JOIN pg_constraint ON conrelid = indrelid AND contype = 'p'
+            WHERE indrelid = c.oid AND indisvalid AND indimmediate AND conkey <@ (indkey::int2[])[0:indnkeyatts - 1]
+                AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END) AS logs_keys,
+        ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 's') AS stored_columns,
+        ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 'v') AS virtual_columns
+    FROM tree JOIN pg_class c ON c.oid = relid WHERE relkind <> 'p' ORDER BY 1";
 
 /// A deferrable key can be the same in two rows for a moment. So it does not count. In a B-tree, the strategies 4 and 5
 /// are "at least" and "after".
 ///
 /// A domain is compared as its base type. The operators of enums take no domain, and an old key may break a newer constraint.
 const COLUMNS: &str = "
-    SELECT attname, atttypid, attgenerated <> '' AS is_generated, array_position(conkey, attnum) AS place_in_key,
+    SELECT attname, atttypid, array_position(conkey, attnum) AS place_in_key,
         (WITH RECURSIVE types(type, base) AS (
                 SELECT oid, typbasetype FROM pg_type WHERE oid = atttypid
                 UNION ALL SELECT pg_type.oid, typbasetype FROM pg_type JOIN types ON pg_type.oid = base)
@@ -43,35 +71,18 @@ const COLUMNS: &str = "
     FROM pg_attribute LEFT JOIN pg_constraint ON conrelid = attrelid AND contype = 'p' AND NOT condeferrable
     WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY place_in_key, attnum";
 
-/// A publication that leaves out columns of the table: by a list, or from version 18 on because they are generated. A
-/// partition can be published through its ancestors.
-const NARROW_PUBLICATION: &str = "
-    WITH lineage AS (SELECT $1 AS relid UNION SELECT relid::oid FROM pg_partition_ancestors($1))
-    SELECT quote_ident(pubname) FROM pg_publication p WHERE (pubupdate OR pubdelete) AND (
-        EXISTS (SELECT FROM pg_publication_rel r JOIN lineage ON relid = prrelid
-            WHERE prpubid = p.oid AND to_jsonb(r) ->> 'prattrs' IS NOT NULL)
-        OR to_jsonb(p) ->> 'pubgencols' = 'n'
-            AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = $1 AND attgenerated <> '')
-            AND EXISTS (SELECT FROM pg_get_publication_tables(pubname::text) JOIN lineage USING (relid)))
-    ORDER BY 1 LIMIT 1";
-
-const TYPE: &str =
-    "SELECT typbasetype, typelem, typoutput = 'array_out'::regproc, typdelim FROM pg_type WHERE oid = $1";
-
-/// An error shows at most so much of a value.
-const SHOWN_BYTES_MAX: usize = 300;
-
-#[derive(Clone)]
 pub(super) struct Table {
     pub(super) oid: u32,
     /// The OID of the constraint.
     pub(super) primary_key: u32,
     /// With its schema, and quoted for SQL.
     pub(super) name: String,
-    /// The name and the type's OID of each column that the stream has.
-    pub(super) columns: Vec<(String, u32)>,
+    pub(super) is_partitioned: bool,
+    pub(super) leaves: Vec<Leaf>,
+    /// The columns that the stream has.
+    pub(super) columns: Vec<SentColumn>,
     /// The generated columns that the stream lacks.
-    generated: Vec<String>,
+    pub(super) generated: BTreeSet<String>,
     /// The result of [`TABLE`].
     facts: Row,
     /// The name of each column of the primary key, and the SQL type as which it is compared.
@@ -80,24 +91,37 @@ pub(super) struct Table {
     operators: Vec<Operators>,
 }
 
-/// The columns of some rows, in their order. It changes with `ALTER TABLE`.
-pub(super) struct Layout {
-    table: String,
-    columns: Vec<Column>,
-    key: Vec<String>,
+/// Holds rows: it is a partition of the lowest level, or an ordinary table itself.
+#[derive(PartialEq, Eq)]
+pub(super) struct Leaf {
+    pub(super) oid: u32,
+    /// With its schema, and quoted for SQL.
+    pub(super) name: String,
+    /// The sum of the ids of the transactions that have attached it and its ancestors. It changes if one is attached again.
+    pub(super) attachment: i64,
+    is_logged: bool,
+    pub(super) logs_whole_rows: bool,
+    /// Whether its replica identity is an index with all columns of the primary key.
+    pub(super) logs_keys: bool,
+    pub(super) virtual_column: Option<String>,
 }
 
 impl Table {
-    pub(super) async fn find(server: &Server, name: &str) -> Result<Table, SourceError> {
-        let found = server.client.query_typed_opt(TABLE, &[(&name, Type::TEXT)]).await;
+    pub(super) async fn find(server: &Server, settings: &Settings) -> Result<Table, SourceError> {
+        let name = &settings.table;
+        let found = server
+            .client
+            .query_typed_opt(TABLE, &[(name, Type::TEXT), (&settings.publication.name, Type::TEXT)])
+            .await;
         let found = found.map_err(|error| match error.as_db_error() {
-            Some(refusal) => format!(
+            // These classes are those of bad names and of missing rights.
+            Some(refusal) if ["42", "0A"].iter().any(|class| refusal.code().code().starts_with(class)) => format!(
                 "cannot look up the table {name}: {}. Write its name as in SQL, and `GRANT USAGE ON SCHEMA` to {}",
                 refusal.message(),
                 server.user
             )
             .into(),
-            None => SourceError::from(error),
+            _ => SourceError::from(error),
         })?;
         let row = found.ok_or_else(|| {
             format!(
@@ -109,19 +133,43 @@ impl Table {
             oid: row.try_get("oid")?,
             primary_key: row.try_get("primary_key")?,
             name: row.try_get("name")?,
+            is_partitioned: row.try_get("is_partitioned")?,
+            leaves: Vec::new(),
             columns: Vec::new(),
-            generated: Vec::new(),
+            generated: BTreeSet::new(),
             key: Vec::new(),
             operators: Vec::new(),
             facts: row,
         };
-        for column in server.client.query_typed(COLUMNS, &[(&table.oid, Type::OID)]).await? {
-            table.add_column(server, &column)?;
-        }
+        let (leaves, columns) = try_join(
+            server.client.query_typed(&format!("{TREE}{LEAVES}"), &[(&table.oid, Type::OID)]),
+            server.client.query_typed(COLUMNS, &[(&table.oid, Type::OID)]),
+        )
+        .await?;
+        leaves.iter().try_for_each(|leaf| table.add_leaf(server, leaf))?;
+        columns.iter().try_for_each(|column| table.add_column(column))?;
         Ok(table)
     }
 
-    fn add_column(&mut self, server: &Server, column: &Row) -> Result<(), SourceError> {
+    fn add_leaf(&mut self, server: &Server, leaf: &Row) -> Result<(), SourceError> {
+        let virtual_columns: Vec<String> = leaf.try_get("virtual_columns")?;
+        self.leaves.push(Leaf {
+            oid: leaf.try_get("oid")?,
+            name: leaf.try_get("name")?,
+            attachment: leaf.try_get("attachment")?,
+            is_logged: leaf.try_get("is_logged")?,
+            logs_whole_rows: leaf.try_get("logs_whole_rows")?,
+            logs_keys: leaf.try_get("logs_keys")?,
+            virtual_column: virtual_columns.iter().min().cloned(),
+        });
+        self.generated.extend(virtual_columns);
+        if !server.publishes_generated_columns() || self.facts.try_get("omits_stored")? {
+            self.generated.extend(leaf.try_get::<_, Vec<String>>("stored_columns")?);
+        }
+        Ok(())
+    }
+
+    fn add_column(&mut self, column: &Row) -> Result<(), SourceError> {
         let name: String = column.try_get("attname")?;
         if column.try_get::<_, Option<i32>>("place_in_key")?.is_some() {
             let operators: Vec<String> = column.try_get("operators")?;
@@ -134,70 +182,102 @@ impl Table {
             self.operators.push(Operators { at_least, after });
             self.key.push((name.clone(), column.try_get("sql_type")?));
         }
-        if column.try_get::<_, bool>("is_generated")? && !server.publishes_generated_columns() {
-            self.generated.push(name);
-        } else {
-            self.columns.push((name, column.try_get("atttypid")?));
+        if !self.generated.contains(&name) {
+            self.columns.push(SentColumn {
+                name,
+                type_oid: column.try_get("atttypid")?,
+                is_in_identity: false,
+            });
         }
         Ok(())
     }
 
-    /// Fails with the remedy if a source cannot read this table, or would harm it.
-    pub(super) async fn check(&self, server: &Server) -> Result<(), SourceError> {
+    /// Fails with the remedy if a source cannot read this table.
+    pub(super) fn check(&self, server: &Server) -> Result<(), SourceError> {
         let is_set = |flag: &str| self.facts.try_get::<_, bool>(flag);
-        let virtual_column: Option<&str> = self.facts.try_get("virtual_column")?;
         let user = escape_identifier(&server.user);
         let name = &self.name;
-        let fault = if is_set("is_partitioned")? {
-            "is partitioned, and PostgreSQL does not report the rows of attached or dropped partitions: give each \
-             partition a source"
-                .to_owned()
+        let fault = if !is_set("is_table")? {
+            "is a view, or another relation whose changes are not in the WAL: name an ordinary or a partitioned table".to_owned()
         } else if is_set("has_children")? {
             "has child tables, whose rows the source would miss: give each child a source".to_owned()
-        } else if !is_set("is_logged")? {
-            "is a view, or is not in the WAL: name an ordinary table that is logged".to_owned()
-        } else if let Some(column) = virtual_column {
-            format!(
-                "has the virtual generated column {column}, so PostgreSQL would refuse each UPDATE and DELETE once a \
-                 source publishes it: replace that column by a STORED one"
-            )
+        } else if let Some(fault) = self.unlogged() {
+            return Err(fault.into());
         } else if !is_set("may_read")? {
             format!("cannot be read: run `GRANT SELECT ON {name} TO {user}`")
         } else if is_set("hides_rows")? {
             format!("has row security, so the copy would miss rows: run `ALTER ROLE {user} BYPASSRLS`")
-        } else if self.key.is_empty() || self.key.iter().any(|(column, _)| self.generated.contains(column)) {
+        } else if is_set("has_deferrable_key")? {
+            "has a deferrable primary key, which two rows can share for a moment: if the application does not rely on \
+             that, replace it by one that is NOT DEFERRABLE".to_owned()
+        } else if is_set("has_partial_key")? {
+            "has a primary key that some partitions lack: attach their indexes to it with ALTER INDEX"
+                .to_owned()
+        } else if let Some((column, _)) = self.key.iter().find(|(column, _)| self.generated.contains(column))
+        {
             format!(
-                "needs a primary key that is neither deferrable nor computed: run `ALTER TABLE {name} ADD PRIMARY KEY (…)`"
+                "has the generated column {column} in its primary key: that needs PostgreSQL 18, and a \
+                 publication with publish_generated_columns = stored"
             )
-        } else if !is_set("has_old_rows")? {
-            format!("does not log whole rows: {}", self.way_to_whole_rows(server).await?)
+        } else if self.key.is_empty() {
+            format!(
+                "needs a primary key. The table is locked while its index is built, so for a large one, use CREATE UNIQUE \
+                 INDEX CONCURRENTLY and ADD PRIMARY KEY USING INDEX. For a small one, run \
+                 `{BRIEF_LOCK}; ALTER TABLE {name} ADD PRIMARY KEY (…)`"
+            )
         } else {
             return Ok(());
         };
         Err(format!("the table {name} {fault}").into())
     }
 
-    /// Each publication must have all columns of the replica identity. So the identity cannot always grow.
-    async fn way_to_whole_rows(&self, server: &Server) -> Result<String, SourceError> {
-        Ok(match server.client.query_typed_opt(NARROW_PUBLICATION, &[(&self.oid, Type::OID)]).await? {
-            None => format!("run `ALTER TABLE {} REPLICA IDENTITY FULL`", self.name),
-            Some(row) => format!(
-                "do not change that yet, because the publication {} has a column list, or lacks a generated column. \
-                 PostgreSQL would refuse each UPDATE and DELETE. First let it publish all columns, if its subscribers allow that",
-                row.try_get::<_, &str>(0)?
-            ),
-        })
+    /// The error if some rows change without a trace in the WAL.
+    pub(super) fn unlogged(&self) -> Option<String> {
+        let leaf = self.leaves.iter().find(|leaf| !leaf.is_logged)?;
+        Some(format!(
+            "{} is unlogged: at a time when it may be locked for a rewrite, run `{BRIEF_LOCK}; ALTER TABLE {} SET LOGGED`",
+            self.name_leaf(leaf),
+            leaf.name
+        ))
+    }
+
+    /// Names a leaf for an error.
+    pub(super) fn name_leaf(&self, leaf: &Leaf) -> String {
+        if self.is_partitioned {
+            format!("the partition {} of the table {}", leaf.name, self.name)
+        } else {
+            format!("the table {}", self.name)
+        }
+    }
+
+    /// Whether a copy would read the same of both.
+    pub(super) fn is_like(&self, other: &Table) -> bool {
+        self.primary_key == other.primary_key && self.columns == other.columns && self.leaves == other.leaves
+    }
+
+    /// The OID that the table's changes have in the stream. Those of a partitioned one have the OIDs of its leaves.
+    pub(super) fn streamed_oid(&self) -> Option<u32> {
+        (!self.is_partitioned).then_some(self.oid)
+    }
+
+    /// The table as a query names it: with its partitions, but without other children.
+    pub(super) fn scope(&self) -> String {
+        if self.is_partitioned { self.name.clone() } else { format!("ONLY {}", self.name) }
+    }
+
+    pub(super) fn places_of_key(&self, sent: &[SentColumn]) -> Option<Vec<usize>> {
+        self.key.iter().map(|(name, _)| sent.iter().position(|column| column.name == *name)).collect()
     }
 
     /// The query for the rows after a key, in their order.
     pub(super) fn select_after(&self, key: Option<&Key>) -> String {
-        let columns = list(self.columns.iter().map(|(name, _)| escape_identifier(name)));
+        let columns = list(self.columns.iter().map(|column| escape_identifier(&column.name)));
         let names: Vec<String> = self.key.iter().map(|(name, _)| escape_identifier(name)).collect();
         let order = names.join(", ");
         let condition = key.map_or("true".to_owned(), |key| {
             key_order::is_after(&self.operators, &self.typed(names.into_iter()), &self.literals(key))
         });
-        format!("SELECT {columns} FROM ONLY {} WHERE {condition} ORDER BY {order}", self.name)
+        format!("SELECT {columns} FROM {} WHERE {condition} ORDER BY {order}", self.scope())
     }
 
     /// Tells for each key whether it is after `other`. Only the server knows how types and collations sort.
@@ -210,7 +290,26 @@ impl Table {
         let other = self.literals(other);
         let comparisons =
             list(keys.iter().map(|key| key_order::is_after(&self.operators, &self.literals(key), &other)));
-        Ok(server.client.query_typed_one(&format!("SELECT ARRAY[{comparisons}]"), &[]).await?.try_get(0)?)
+        let answers = server.client.query_typed_one(&format!("SELECT ARRAY[{comparisons}]"), &[]).await;
+        Ok(answers.map_err(|error| self.explain_comparison(server, error))?.try_get(0)?)
+    }
+
+    /// For the error of a query that has keys as text.
+    pub(super) fn explain_comparison(&self, server: &Server, error: tokio_postgres::Error) -> SourceError {
+        let Some(refusal) = error.as_db_error() else { return error.into() };
+        let cause = format!(
+            "PostgreSQL cannot compare the keys of the interrupted copy of {}: {}",
+            self.name,
+            refusal.message()
+        );
+        match *refusal.code() {
+            SqlState::INSUFFICIENT_PRIVILEGE => {
+                format!("{cause}. Grant USAGE on the schema of the key's type to {}", server.user).into()
+            }
+            // As after the renaming of an enum's label.
+            SqlState::INVALID_TEXT_REPRESENTATION => Lost::new(cause).with_fresh_copy().into(),
+            _ => error.into(),
+        }
     }
 
     fn literals(&self, key: &Key) -> Vec<String> {
@@ -221,81 +320,8 @@ impl Table {
     fn typed(&self, values: impl Iterator<Item = String>) -> Vec<String> {
         values.zip(&self.key).map(|(value, (_, sql_type))| format!("{value}::{sql_type}")).collect()
     }
-
-    /// `sent` has the name and the type's OID of each value in a row.
-    pub(super) async fn layout(
-        &self,
-        server: &Server,
-        sent: &[(String, u32)],
-    ) -> Result<Layout, SourceError> {
-        let kinds = try_join_all(sent.iter().map(|(_, oid)| kind_of(server, *oid))).await?;
-        let mut columns: Vec<Column> =
-            sent.iter().zip(kinds).map(|((name, _), kind)| Column { name: name.clone(), kind }).collect();
-        let unsent = self.generated.iter().filter(|name| sent.iter().all(|(sent, _)| sent != *name));
-        columns.extend(unsent.map(|name| Column { name: name.clone(), kind: Kind::Generated }));
-        Ok(Layout {
-            table: self.name.clone(),
-            columns,
-            key: self.key.iter().map(|(name, _)| name.clone()).collect(),
-        })
-    }
 }
 
 fn list(parts: impl Iterator<Item = String>) -> String {
     parts.collect::<Vec<_>>().join(", ")
-}
-
-/// Looks through domains and arrays. A type that was dropped since counts as text.
-async fn kind_of(server: &Server, mut oid: u32) -> Result<Kind, SourceError> {
-    let mut delimiters = Vec::new();
-    while let Some(row) = server.client.query_typed_opt(TYPE, &[(&oid, Type::OID)]).await? {
-        let base_of_domain: u32 = row.try_get(0)?;
-        let is_array: bool = row.try_get(2)?;
-        if base_of_domain != 0 {
-            oid = base_of_domain;
-        } else if is_array {
-            oid = row.try_get(1)?;
-            delimiters.push(row.try_get::<_, i8>(3)?.cast_unsigned());
-        } else {
-            break;
-        }
-    }
-    let array_of =
-        |element, delimiter: u8| Kind::Array { element: Box::new(element), delimiter: delimiter.into() };
-    Ok(delimiters.into_iter().rfold(Kind::of_scalar(oid), array_of))
-}
-
-impl Layout {
-    /// Returns `None` for a row from before the table had its present key.
-    pub(super) fn key_of(&self, values: &[Option<&str>]) -> Option<Key> {
-        let value_of =
-            |name: &String| *values.get(self.columns.iter().position(|column| column.name == *name)?)?;
-        self.key.iter().map(|name| value_of(name).map(str::to_owned)).collect()
-    }
-
-    /// The size that a row adds to a batch.
-    pub(super) fn bytes_of(&self, values: &[Option<&str>]) -> usize {
-        self.columns
-            .iter()
-            .zip(values)
-            .map(|(column, value)| column.name.len() + value.map_or(0, str::len))
-            .sum()
-    }
-
-    pub(super) fn decode<R: DeserializeOwned>(&self, values: &[Option<&str>]) -> Result<R, SourceError> {
-        decode::row(&self.columns, values).map_err(|unfit| self.explain(&unfit, values).into())
-    }
-
-    fn explain(&self, unfit: &decode::Unfit, values: &[Option<&str>]) -> String {
-        let shorten =
-            |text: String| text[..text.floor_char_boundary(SHOWN_BYTES_MAX)].escape_debug().to_string();
-        let key = shorten(self.key_of(values).unwrap_or_default().join(", "));
-        let column = unfit.column.as_ref().map(|name| format!(" in the column {name}")).unwrap_or_default();
-        format!(
-            "the row ({key}) of the table {} does not fit the program's type{column}: {}. Deploy a type that fits, or \
-             correct the row and reset the source",
-            self.table,
-            &unfit.reason[..unfit.reason.floor_char_boundary(SHOWN_BYTES_MAX)]
-        )
-    }
 }

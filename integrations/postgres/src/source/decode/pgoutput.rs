@@ -16,8 +16,8 @@ pub enum Message<'a> {
     Begin(Transaction),
     /// The content of a call of `pg_logical_emit_message`.
     Logical(&'a [u8]),
-    /// The name and the type's OID of each value in the next rows.
-    Columns(Vec<(String, u32)>),
+    /// The OID of a table, and the columns of its next rows.
+    Columns(u32, Vec<SentColumn>),
     /// A change of the source's table.
     Change(TableChange<'a>),
     /// It is about another table, or of no concern.
@@ -27,17 +27,39 @@ pub enum Message<'a> {
 /// A change of a table.
 #[derive(Debug, PartialEq, Eq)]
 pub enum TableChange<'a> {
-    /// An insert, an update or a delete.
-    Row {
-        /// The old row.
-        before: Option<Values<'a>>,
-        /// The new row.
-        after: Option<Values<'a>>,
-    },
-    /// All rows are gone.
-    Truncate,
-    /// An update or a delete without its whole old row.
-    Incomplete,
+    /// The OID of a table, and what has happened to one of its rows.
+    Row(u32, RowEdit<'a>),
+    /// All rows of the tables with these OIDs are gone.
+    Truncate(Vec<u32>),
+}
+
+/// An insert, an update or a delete.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct RowEdit<'a> {
+    /// The old row.
+    pub before: Option<Values<'a>>,
+    /// The new row.
+    pub after: Option<Values<'a>>,
+    /// Whether `before` holds only for the columns of the replica identity.
+    pub(crate) has_only_identity: bool,
+    /// The places of the large (TOAST) values that `after` lacks, because the update has not changed them.
+    pub(crate) unchanged: Vec<usize>,
+}
+
+impl<'a> RowEdit<'a> {
+    /// The newest version of the row.
+    pub(crate) fn row(&self) -> &[Option<&'a str>] {
+        self.after.as_deref().or(self.before.as_deref()).unwrap_or_default()
+    }
+}
+
+/// A column for which rows have a value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SentColumn {
+    pub(crate) name: String,
+    pub(crate) type_oid: u32,
+    /// Whether updates and deletes tell its old value.
+    pub(crate) is_in_identity: bool,
 }
 
 /// Identifies a transaction, even among those of a restored server. **This is a data format.**
@@ -74,8 +96,8 @@ impl Transaction {
     }
 }
 
-/// Decodes a message for the source of the table with this OID.
-pub fn message(mut bytes: &[u8], table: u32) -> Result<Message<'_>, Malformed> {
+/// Decodes a message for the source of the table with this OID. With `None`, all tables are its partitions.
+pub fn message(mut bytes: &[u8], table: Option<u32>) -> Result<Message<'_>, Malformed> {
     let input = &mut bytes;
     Ok(match input.try_get_u8()? {
         b'B' => Message::Begin(Transaction {
@@ -91,14 +113,15 @@ pub fn message(mut bytes: &[u8], table: u32) -> Result<Message<'_>, Malformed> {
         b'T' => {
             let count = input.try_get_u32()? as usize;
             let _options = input.try_get_u8()?;
-            let has_table =
-                take(input, count.saturating_mul(4))?.chunks(4).any(|oid| oid == table.to_be_bytes());
-            if has_table { Message::Change(TableChange::Truncate) } else { Message::Other }
+            let (oids, _) = take(input, count.saturating_mul(4))?.as_chunks();
+            let oids: Vec<u32> = oids.iter().copied().map(u32::from_be_bytes).collect();
+            let has_table = table.is_none_or(|table| oids.contains(&table));
+            if has_table { Message::Change(TableChange::Truncate(oids)) } else { Message::Other }
         }
-        tag @ (b'R' | b'I' | b'U' | b'D') => match (input.try_get_u32()? == table, tag) {
-            (false, _) => Message::Other,
-            (true, b'R') => Message::Columns(columns(input)?),
-            (true, _) => Message::Change(row_change(tag, input)?),
+        tag @ (b'R' | b'I' | b'U' | b'D') => match input.try_get_u32()? {
+            oid if table.is_some_and(|table| table != oid) => Message::Other,
+            oid if tag == b'R' => Message::Columns(oid, columns(input)?),
+            oid => Message::Change(TableChange::Row(oid, row_edit(tag, input)?)),
         },
         // A commit, the origin of a transaction, and the name of a type.
         b'C' | b'O' | b'Y' => Message::Other,
@@ -106,46 +129,71 @@ pub fn message(mut bytes: &[u8], table: u32) -> Result<Message<'_>, Malformed> {
     })
 }
 
-fn columns(input: &mut &[u8]) -> Result<Vec<(String, u32)>, Malformed> {
+fn columns(input: &mut &[u8]) -> Result<Vec<SentColumn>, Malformed> {
     let _schema = name(input)?;
     let _table = name(input)?;
     let _replica_identity = input.try_get_u8()?;
     let mut columns = Vec::new();
     for _ in 0..input.try_get_u16()? {
-        let _flags = input.try_get_u8()?;
-        columns.push((name(input)?.to_owned(), input.try_get_u32()?));
+        let is_in_identity = input.try_get_u8()? & 1 == 1;
+        columns.push(SentColumn {
+            name: name(input)?.to_owned(),
+            type_oid: input.try_get_u32()?,
+            is_in_identity,
+        });
         let _type_modifier = input.try_get_i32()?;
     }
     Ok(columns)
 }
 
-/// A letter stands before each row: `N` for a new one, `O` for an old one, and `K` for only its key.
-fn row_change<'a>(tag: u8, input: &mut &'a [u8]) -> Result<TableChange<'a>, Malformed> {
+/// A letter stands before each row: `N` for a new one, `O` for an old one, and `K` for only its replica identity.
+fn row_edit<'a>(tag: u8, input: &mut &'a [u8]) -> Result<RowEdit<'a>, Malformed> {
     let unknown = Malformed("has an unknown kind of row");
-    Ok(match (tag, input.try_get_u8()?) {
-        (b'I', b'N') => TableChange::Row { before: None, after: Some(values(input, &[])?) },
-        (b'D', b'O') => TableChange::Row { before: Some(values(input, &[])?), after: None },
-        (b'U', b'O') => {
-            let before = values(input, &[])?;
+    let letter = input.try_get_u8()?;
+    let mut edit = RowEdit { has_only_identity: tag != b'I' && letter != b'O', ..RowEdit::default() };
+    let first = values(input, &[], &mut edit.unchanged)?;
+    match (tag, letter) {
+        (b'I', b'N') => edit.after = Some(first),
+        (b'D', b'O' | b'K') => edit.before = Some(first),
+        // PostgreSQL leaves out the old identity if it has not changed, unless it has a large value.
+        (b'U', b'N') => {
+            edit.before = Some(first.clone());
+            edit.after = Some(first);
+        }
+        (b'U', b'O' | b'K') => {
             if input.try_get_u8()? != b'N' {
                 return Err(unknown);
             }
-            TableChange::Row { after: Some(values(input, &before)?), before: Some(before) }
+            edit.after = Some(values(input, &first, &mut edit.unchanged)?);
+            edit.before = Some(first);
         }
-        (b'U', b'N' | b'K') | (b'D', b'K') => TableChange::Incomplete,
         _ => return Err(unknown),
-    })
+    }
+    if !edit.has_only_identity && !edit.unchanged.is_empty() {
+        return Err(Malformed("lacks a large value"));
+    }
+    Ok(edit)
 }
 
-/// A large (TOAST) value that an update has not changed is only in the `old` row.
-fn values<'a>(input: &mut &'a [u8], old: &[Option<&'a str>]) -> Result<Values<'a>, Malformed> {
+/// Takes a large value that an update has not changed from the `old` row. If that lacks it too, notes its place.
+fn values<'a>(
+    input: &mut &'a [u8],
+    old: &[Option<&'a str>],
+    unchanged: &mut Vec<usize>,
+) -> Result<Values<'a>, Malformed> {
     let count = usize::from(input.try_get_u16()?);
     let mut values = Vec::with_capacity(count.min(input.len()));
     for index in 0..count {
         values.push(match input.try_get_u8()? {
             b'n' => None,
             b't' => Some(text(counted(input)?)?),
-            b'u' => Some(old.get(index).copied().flatten().ok_or(Malformed("lacks a large value"))?),
+            b'u' => {
+                let value = old.get(index).copied().flatten();
+                if value.is_none() {
+                    unchanged.push(index);
+                }
+                value
+            }
             _ => return Err(Malformed("has an unknown kind of value")),
         });
     }
@@ -180,14 +228,23 @@ mod tests {
     fn an_update_takes_an_unchanged_large_value_from_its_old_row() {
         let before = Some(vec![Some("1"), Some("large")]);
         let after = Some(vec![None, Some("large")]);
-        assert_eq!(message(UPDATE, 7), Ok(Message::Change(TableChange::Row { before, after })));
-        assert_eq!(message(UPDATE, 8), Ok(Message::Other));
+        let edit = RowEdit { before, after, ..RowEdit::default() };
+        assert_eq!(message(UPDATE, Some(7)), Ok(Message::Change(TableChange::Row(7, edit))));
+        assert_eq!(message(UPDATE, Some(8)), Ok(Message::Other));
+    }
+
+    #[test]
+    fn an_old_key_completes_only_its_own_columns() {
+        let update = b"U\0\0\0\x07K\0\x02t\0\0\0\x05largenN\0\x02uu";
+        let row = Some(vec![Some("large"), None]);
+        let edit = RowEdit { before: row.clone(), after: row, has_only_identity: true, unchanged: vec![1] };
+        assert_eq!(message(update, None), Ok(Message::Change(TableChange::Row(7, edit))));
     }
 
     #[test]
     fn no_beginning_of_a_message_passes_for_a_whole_one() {
         for length in 0..UPDATE.len() {
-            assert_eq!(message(&UPDATE[..length], 7), Err(TOO_SHORT));
+            assert_eq!(message(&UPDATE[..length], Some(7)), Err(TOO_SHORT));
         }
     }
 }

@@ -1,11 +1,14 @@
 //! Shows a row to serde as a map from the names of its columns to their values.
 
+use std::cell::Cell;
 use std::fmt::Display;
 
+use lovebird_core::format::codec::Data;
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
-use serde::de::{self, DeserializeOwned, DeserializeSeed, MapAccess};
+use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, MapAccess, Visitor};
 use thiserror::Error;
 
+use super::stored::{Stored, StoredRow};
 use super::value::{Kind, Value};
 
 /// A column of a table.
@@ -38,16 +41,90 @@ impl de::Error for Unfit {
 
 /// Decodes a row. Generated columns come last, and have no values.
 pub fn row<R: DeserializeOwned>(columns: &[Column], values: &[Option<&str>]) -> Result<R, Unfit> {
+    read(columns, values, &[])
+}
+
+/// Decodes a row that lacks the values at the places `unchanged`. Returns `None` if the type reads one of them, or does not fit.
+pub(crate) fn row_without<R: DeserializeOwned>(
+    columns: &[Column],
+    values: &[Option<&str>],
+    unchanged: &[usize],
+) -> Option<R> {
+    // An error would not be enough, because a type may replace it by a default.
+    let was_read = Cell::new(false);
+    let gaps: Vec<Gap<'_>> =
+        unchanged.iter().map(|&place| Gap { place, filling: Filling::Unknown(&was_read) }).collect();
+    read(columns, values, &gaps).ok().filter(|_| !was_read.get())
+}
+
+/// Decodes a row, and takes the values at the places `unchanged` from its `stored` version.
+pub(crate) fn completed_row<R: Data>(
+    columns: &[Column],
+    values: &[Option<&str>],
+    unchanged: &[usize],
+    stored: &R,
+) -> Result<R, Unfit> {
+    let stored = StoredRow::of(stored)?;
+    let mut gaps = Vec::new();
+    for (place, column) in columns.iter().enumerate().filter(|(place, _)| unchanged.contains(place)) {
+        let filling = if ignores::<R>(column) {
+            Filling::Nothing
+        } else {
+            let field = stored.field_of::<R>(&column.name).map_err(|unfit| column.blame(unfit))?;
+            field.map_or(Filling::Nothing, Filling::Stored)
+        };
+        gaps.push(Gap { place, filling });
+    }
+    read(columns, values, &gaps)
+}
+
+fn ignores<R: DeserializeOwned>(column: &Column) -> bool {
+    let was_read = Cell::new(false);
+    drop(read::<R>(
+        std::slice::from_ref(column),
+        &[None],
+        &[Gap { place: 0, filling: Filling::Unknown(&was_read) }],
+    ));
+    !was_read.get()
+}
+
+fn read<R: DeserializeOwned>(
+    columns: &[Column],
+    values: &[Option<&str>],
+    gaps: &[Gap<'_>],
+) -> Result<R, Unfit> {
     if columns.iter().filter(|column| column.kind != Kind::Generated).count() != values.len() {
         return Err(de::Error::custom("the row has other columns than its table"));
     }
-    R::deserialize(MapAccessDeserializer::new(Columns { columns, values }))
+    R::deserialize(MapAccessDeserializer::new(Columns { columns, values, gaps, next: 0 }))
 }
 
-/// The rest of a row.
+/// A value that PostgreSQL has not sent.
+struct Gap<'a> {
+    place: usize,
+    filling: Filling<'a>,
+}
+
+#[derive(Clone, Copy)]
+enum Filling<'a> {
+    /// The flag is set if the type asks for the value.
+    Unknown(&'a Cell<bool>),
+    Stored(&'a Stored),
+    /// The type does not see the column.
+    Nothing,
+}
+
 struct Columns<'a> {
     columns: &'a [Column],
     values: &'a [Option<&'a str>],
+    gaps: &'a [Gap<'a>],
+    next: usize,
+}
+
+impl<'a> Columns<'a> {
+    fn filling(&self, place: usize) -> Option<Filling<'a>> {
+        self.gaps.iter().find(|gap| gap.place == place).map(|gap| gap.filling)
+    }
 }
 
 impl Column {
@@ -60,16 +137,49 @@ impl<'de> MapAccess<'de> for Columns<'_> {
     type Error = Unfit;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Unfit> {
-        let Some(column) = self.columns.first() else { return Ok(None) };
+        while matches!(self.filling(self.next), Some(Filling::Nothing)) {
+            self.next += 1;
+        }
+        let Some(column) = self.columns.get(self.next) else { return Ok(None) };
         seed.deserialize(StrDeserializer::new(&column.name)).map(Some).map_err(|unfit| column.blame(unfit))
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Unfit> {
-        let Some(column) = self.columns.split_off_first() else {
+        let place = self.next;
+        let Some(column) = self.columns.get(place) else {
             return Err(de::Error::custom("the type reads more values than names"));
         };
-        let text = self.values.split_off_first().copied().flatten();
-        seed.deserialize(Value { kind: &column.kind, text }).map_err(|unfit| column.blame(unfit))
+        self.next += 1;
+        let value = match self.filling(place) {
+            Some(Filling::Unknown(was_read)) => seed.deserialize(Unknown { was_read }),
+            Some(Filling::Stored(value)) => seed.deserialize(value),
+            _ => seed
+                .deserialize(Value { kind: &column.kind, text: self.values.get(place).copied().flatten() }),
+        };
+        value.map_err(|unfit| column.blame(unfit))
+    }
+}
+
+/// A value that can only be ignored.
+struct Unknown<'a> {
+    was_read: &'a Cell<bool>,
+}
+
+impl<'de> Deserializer<'de> for Unknown<'_> {
+    type Error = Unfit;
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Unfit> {
+        self.was_read.set(true);
+        Err(de::Error::custom("PostgreSQL has not sent the value"))
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
+        visitor.visit_unit()
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option unit unit_struct
+        newtype_struct seq tuple tuple_struct map struct enum identifier
     }
 }
 

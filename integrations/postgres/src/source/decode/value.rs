@@ -72,7 +72,8 @@ impl<'a> Value<'a> {
     fn text(self) -> Result<&'a str, Unfit> {
         self.text.ok_or_else(|| match self.kind {
             Kind::Generated => {
-                Unfit::custom("PostgreSQL does not send generated columns, so leave it out of a struct")
+                Unfit::custom("PostgreSQL sends a generated column only from version 18 on, if it is STORED and the publication has \
+                 publish_generated_columns, so leave it out of a struct")
             }
             _ => Unfit::custom("it has NULL, which needs an `Option`"),
         })

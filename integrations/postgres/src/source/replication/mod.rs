@@ -16,7 +16,7 @@ use tokio_postgres::types::PgLsn;
 
 use super::decode::postgres_epoch;
 use super::position::Lsn;
-use super::server::Server;
+use super::server::{STARTED_AT, Server};
 use wire::Wire;
 
 const COPY_BOTH: u8 = b'W';
@@ -32,25 +32,51 @@ const WAL_HEADER_BYTES: usize = 24;
 
 const NO_LSN: Lsn = 0;
 
-/// After so long a silence, the server is asked for a sign of life, and then given up.
+/// After so long a silence, the server is asked for a sign of life, and then given up unless it is busy.
 const PING_AFTER: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+const GOODBYE_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct Replication {
     wire: Wire,
     sent_until: Lsn,
     /// How long we have waited since the last bytes.
     silence: Duration,
+    /// The server's process for this connection.
+    sender: i32,
+    /// Whether the server has asked for a status since the last one, and has sent no change since.
+    is_asked: bool,
+    /// Whether a shutdown of the server waits until we confirm all that it has sent, or hang up.
+    holds_shutdown: bool,
 }
 
 impl Replication {
-    /// Logs in as the user of `server`, in the same database.
-    pub(super) async fn connect(config: &str, server: &Server) -> Result<Replication, SourceError> {
+    /// Logs in to the same server and database as `server`, and as the same user.
+    pub(super) async fn connect(server: &Server) -> Result<Replication, SourceError> {
+        let mut wire = login::open(server).await?;
+        let [sender, started_at] = wire.query(&format!("SELECT pg_backend_pid(), {STARTED_AT}")).await?;
+        server.check_is_same(&started_at)?;
         Ok(Replication {
-            wire: login::open(config, server).await?,
+            wire,
             sent_until: NO_LSN,
             silence: Duration::ZERO,
+            sender: sender.parse()?,
+            is_asked: false,
+            holds_shutdown: server.has_lasting_slots(),
         })
+    }
+
+    /// Standbys and restored copies share this identifier. `pg_upgrade` changes it.
+    pub(super) async fn system(&mut self) -> Result<u64, SourceError> {
+        let [system] = self.wire.query("IDENTIFY_SYSTEM").await?;
+        Ok(system.parse()?)
+    }
+
+    /// Lets standbys synchronize a slot. SQL has no way to do so for one that exists.
+    pub(super) async fn enable_failover(&mut self, slot: &str) -> Result<(), SourceError> {
+        let [] = self.wire.query(&format!("ALTER_REPLICATION_SLOT {slot} (FAILOVER true)")).await?;
+        Ok(())
     }
 
     pub(super) async fn close(mut self) {
@@ -85,15 +111,25 @@ impl Replication {
         self.sent_until
     }
 
+    /// A server that shuts down asks for a status once it has sent everything.
+    pub(super) fn is_asked(&self) -> bool {
+        self.is_asked
+    }
+
     /// The next message of `pgoutput`, if it takes no waiting.
     pub(super) fn next_arrived(&mut self) -> Result<Option<Bytes>, SourceError> {
         while let Some((tag, mut body)) = self.wire.next().now_or_never().transpose()? {
             self.silence = Duration::ZERO;
             match (tag, body.try_get_u8()) {
                 (COPY_DATA, Ok(WAL_DATA)) if body.len() > WAL_HEADER_BYTES => {
+                    self.is_asked = false;
                     return Ok(Some(body.slice(WAL_HEADER_BYTES..)));
                 }
-                (COPY_DATA, Ok(KEEPALIVE)) => self.sent_until = body.try_get_u64()?,
+                (COPY_DATA, Ok(KEEPALIVE)) => {
+                    self.sent_until = body.try_get_u64()?;
+                    let _time = body.try_get_i64()?;
+                    self.is_asked |= body.try_get_u8()? != 0;
+                }
                 _ => return Err("PostgreSQL has ended the stream".into()),
             }
         }
@@ -109,28 +145,44 @@ impl Replication {
     }
 
     /// Waits until more bytes have arrived, or until the deadline.
-    pub(super) async fn wait_until(&mut self, deadline: Instant) -> Result<(), SourceError> {
+    pub(super) async fn wait_until(&mut self, server: &Server, deadline: Instant) -> Result<(), SourceError> {
         let began = Instant::now();
         if let Ok(received) = tokio::time::timeout_at(deadline.into(), self.wire.receive()).await {
             self.silence = Duration::ZERO;
             return received;
         }
         self.silence += deadline.saturating_duration_since(began);
+        // The server answers nothing while it decodes changes that it does not send, such as those of a table's
+        // rewrite. A new stream would begin that work again, and never get further.
+        if self.silence > 2 * PING_AFTER && server.is_busy(self.sender).await? {
+            self.silence = PING_AFTER;
+        }
         if self.silence >= SILENCE_MAX {
             return Err(format!("PostgreSQL's stream has been silent for {SILENCE_MAX:?}").into());
         }
         Ok(())
     }
 
+    /// Confirms the end of the stream, and waits for a moment until the server hangs up.
+    pub(super) async fn finish(&mut self, end: Lsn) -> Result<(), SourceError> {
+        self.confirm(end).await?;
+        // If we closed a socket with unread bytes, the server might never get our last ones.
+        let hung_up = async { while self.wire.next().await.is_ok() {} };
+        let _ = tokio::time::timeout(GOODBYE_MAX, hung_up).await;
+        Ok(())
+    }
+
     /// Lets the slot forget the transactions that end before this place. Also tells the server that we are alive.
     pub(super) async fn confirm(&mut self, stored_until: Lsn) -> Result<(), SourceError> {
         let now = SystemTime::now().duration_since(postgres_epoch()).unwrap_or_default();
-        // The slot always stays one transaction behind. A shutdown of the server would wait for that one, unless our
-        // last word is that we flush nothing.
+        // The slot stays one transaction behind. Our last word is that we flush nothing, so a shutdown of the server
+        // does not wait for that transaction, but only until we have received all.
+        let received = if self.holds_shutdown { stored_until } else { self.sent_until };
+        self.is_asked = false;
         let wants_reply = self.silence >= PING_AFTER;
         let statuses = [stored_until, NO_LSN].map(|flushed| {
             let mut status = vec![STATUS];
-            status.put_u64(self.sent_until);
+            status.put_u64(received);
             status.put_u64(flushed);
             status.put_u64(NO_LSN);
             status.put_u64(now.as_micros() as u64);

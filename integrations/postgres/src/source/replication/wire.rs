@@ -2,9 +2,10 @@
 
 use std::io;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use lovebird_feeds::sources::SourceError;
 use postgres_protocol::message::backend::Header;
+use postgres_protocol::message::frontend;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_postgres::error::SqlState;
@@ -17,6 +18,8 @@ const HEADER_BYTES: usize = 5;
 const ERROR: u8 = b'E';
 const NOTICE: u8 = b'N';
 const PARAMETER: u8 = b'S';
+const ROW: u8 = b'D';
+pub(super) const READY: u8 = b'Z';
 
 pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
@@ -52,6 +55,18 @@ fn broken(error: io::Error) -> SourceError {
     format!("the connection to PostgreSQL has failed: {error}").into()
 }
 
+/// A row has the number of its values, and a length before each. NULL becomes an empty text.
+fn values(mut row: Bytes) -> Result<Vec<String>, SourceError> {
+    let mut values = Vec::new();
+    for _ in 0..row.try_get_u16()? {
+        let length = row.try_get_i32()?.try_into().unwrap_or(0);
+        let value = row.get(..length).ok_or("PostgreSQL has sent a row that ends early")?;
+        values.push(String::from_utf8_lossy(value).into_owned());
+        row.advance(length);
+    }
+    Ok(values)
+}
+
 impl Wire {
     pub(super) fn new(socket: Box<dyn Socket>) -> Wire {
         Wire { socket, received: BytesMut::new() }
@@ -65,6 +80,21 @@ impl Wire {
         write(&mut out)?;
         self.socket.write_all(&out).await.map_err(broken)?;
         self.socket.flush().await.map_err(broken)
+    }
+
+    /// Runs a command, and returns the first `N` values of its row.
+    pub(super) async fn query<const N: usize>(&mut self, command: &str) -> Result<[String; N], SourceError> {
+        self.send(|out| frontend::query(command, out)).await?;
+        let mut row = Vec::new();
+        loop {
+            match self.next().await? {
+                (ROW, body) => row = values(body)?,
+                (READY, _) => break,
+                _ => {}
+            }
+        }
+        row.truncate(N);
+        row.try_into().map_err(|_| format!("PostgreSQL has not answered {command}").into())
     }
 
     /// The tag and the body of the next message. A dropped call loses nothing.

@@ -1,0 +1,94 @@
+//! The source whose changes have whole old rows.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use lovebird_feeds::sources::{Changes, Connector, Incoming, Lost, RowChange, SourceError};
+use serde::de::DeserializeOwned;
+
+use super::batch::Item;
+use super::decode::{RowEdit, Values};
+use super::identity::Identity;
+use super::layout::Layout;
+use super::{Reader, Settings, TablePosition};
+
+/// Declares a source that copies the rows of a table, and then follows its changes. The fields of `R` are the columns
+/// that you need. `lovebird::guide::postgres` says how to prepare the server.
+///
+/// The changes have whole old rows, so the table needs `REPLICA IDENTITY FULL`. A [`mirror`](crate::mirror) does not.
+///
+/// `config` is as for [`Postgres::new`](crate::Postgres::new). `table` is written as in SQL, such as `shop."Orders"`. The
+/// source creates the publication `lovebird_NAME`, and a replication slot whose name begins likewise.
+///
+/// During the first copy, the network must bring each row within a minute.
+#[doc(alias("cdc", "logical_replication", "source"))]
+pub fn rows<R: DeserializeOwned + Send + 'static>(
+    name: impl Into<String>,
+    config: impl Into<String>,
+    table: impl Into<String>,
+) -> Incoming<TableRows<R>> {
+    let settings = Settings::new(name.into(), config.into(), table.into(), Identity::WholeRow);
+    settings.declare(|reader| TableRows { reader, rows: PhantomData })
+}
+
+/// The connector that [`rows`] uses.
+pub struct TableRows<R> {
+    reader: Reader,
+    rows: PhantomData<fn() -> R>,
+}
+
+impl<R: DeserializeOwned + Send + 'static> Connector for TableRows<R> {
+    type Item = RowChange<R>;
+    type Position = TablePosition;
+
+    async fn read(
+        &mut self,
+        after: Option<TablePosition>,
+    ) -> Result<Option<Changes<RowChange<R>, TablePosition>>, SourceError> {
+        self.reader.read(after).await
+    }
+
+    async fn release(&mut self, last: TablePosition) -> Result<(), SourceError> {
+        self.reader.release(last).await
+    }
+
+    fn reset_item() -> Option<RowChange<R>> {
+        Some(RowChange::Truncate)
+    }
+}
+
+impl<R> fmt::Debug for TableRows<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TableRows").field("table", &self.reader.settings.table).finish_non_exhaustive()
+    }
+}
+
+impl<R: DeserializeOwned> Item for RowChange<R> {
+    fn truncate(_: TablePosition) -> Self {
+        RowChange::Truncate
+    }
+
+    fn check(edit: &RowEdit<'_>, layout: &Layout) -> Result<(), Lost> {
+        if edit.has_only_identity {
+            let row = layout.name_row(edit.row());
+            return Err(Lost::new(format!("{row} has changed while the table had no REPLICA IDENTITY FULL")));
+        }
+        Ok(())
+    }
+
+    fn append(
+        edit: &RowEdit<'_>,
+        layout: &Arc<Layout>,
+        _: &TablePosition,
+        items: &mut Vec<Self>,
+    ) -> Result<(), SourceError> {
+        let decode = |row: &Option<Values<'_>>| row.as_ref().map(|values| layout.decode(values)).transpose();
+        items.extend(match (decode(&edit.before)?, decode(&edit.after)?) {
+            (Some(before), Some(after)) => Some(RowChange::Update { before, after }),
+            (Some(row), None) => Some(RowChange::Delete(row)),
+            (None, row) => row.map(RowChange::Insert),
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,82 @@
+//! Reads a certificate of any X.509 version, and checks signatures with its key.
+
+use rustls::pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer};
+use rustls::{CertificateError, Error};
+use x509_cert::TbsCertificate;
+use x509_cert::der::oid::AssociatedOid;
+use x509_cert::der::{self, AnyRef, Decode, DecodeOwned, Encode, EncodeValue, Reader, SliceReader};
+use x509_cert::spki::AlgorithmIdentifierOwned;
+
+pub(super) type Algorithm = &'static dyn SignatureVerificationAlgorithm;
+
+pub(super) struct Certificate<'a> {
+    pub(super) fields: TbsCertificate,
+    /// The fields as the issuer has signed them.
+    signed: &'a [u8],
+    signature: Vec<u8>,
+}
+
+fn malformed(_: der::Error) -> Error {
+    CertificateError::BadEncoding.into()
+}
+
+/// rustls names an algorithm by these bytes.
+fn id_of(algorithm: &AlgorithmIdentifierOwned) -> Result<Vec<u8>, Error> {
+    let mut id = Vec::new();
+    algorithm.encode_value(&mut id).map_err(malformed)?;
+    Ok(id)
+}
+
+impl<'a> Certificate<'a> {
+    pub(super) fn parse(bytes: &'a [u8]) -> Result<Certificate<'a>, Error> {
+        let whole = x509_cert::Certificate::from_der(bytes).map_err(malformed)?;
+        let signed = AnyRef::from_der(bytes).and_then(|outer| SliceReader::new(outer.value())?.tlv_bytes());
+        Ok(Certificate {
+            fields: whole.tbs_certificate,
+            signed: signed.map_err(malformed)?,
+            signature: whole.signature.raw_bytes().to_vec(),
+        })
+    }
+
+    /// Fails if the extension is malformed, or is there twice.
+    pub(super) fn extension<T: DecodeOwned + AssociatedOid>(&self) -> Result<Option<T>, Error> {
+        Ok(self.fields.get().map_err(malformed)?.map(|(_is_critical, extension)| extension))
+    }
+
+    pub(super) fn public_key(&self) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {
+        Ok(self.fields.subject_public_key_info.to_der().map_err(malformed)?.into())
+    }
+
+    /// Checks that this certificate's key has signed the message, with one of these algorithms.
+    pub(super) fn verify_signature(
+        &self,
+        algorithms: impl Iterator<Item = Algorithm>,
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<(), Error> {
+        let key = &self.fields.subject_public_key_info;
+        let kind = id_of(&key.algorithm)?;
+        let is_valid =
+            algorithms.filter(|algorithm| *algorithm.public_key_alg_id() == *kind).any(|algorithm| {
+                algorithm.verify_signature(key.subject_public_key.raw_bytes(), message, signature).is_ok()
+            });
+        if is_valid { Ok(()) } else { Err(CertificateError::BadSignature.into()) }
+    }
+
+    pub(super) fn verify_signed_by(
+        &self,
+        issuer: &Certificate<'_>,
+        algorithms: &[Algorithm],
+    ) -> Result<(), Error> {
+        let id = id_of(&self.fields.signature)?;
+        let mut fitting = algorithms.iter().copied().filter(|it| *it.signature_alg_id() == *id).peekable();
+        if fitting.peek().is_none() {
+            return Err(CertificateError::UnsupportedSignatureAlgorithmContext {
+                signature_algorithm_id: id.clone(),
+                supported_algorithms: Vec::new(),
+            }
+            .into());
+        }
+        issuer.verify_signature(fitting, self.signed, &self.signature)
+    }
+}

@@ -1,0 +1,180 @@
+//! TLS as libpq's `sslmode` defines it.
+//!
+//! rustls checks a certificate by the rules of the web. The recipes of PostgreSQL's manual break these, and libpq accepts
+//! their results. So under the user's own authorities, `private` decides about such a certificate.
+
+mod certificate;
+mod private;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use lovebird_feeds::SinkError;
+use lovebird_transport::{crypto_provider, read_certificates, read_key};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{
+    WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
+    verify_tls13_signature_with_raw_key,
+};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::settings::{Mode, TlsSettings};
+use certificate::Certificate;
+
+pub(crate) fn connector(settings: &TlsSettings) -> Result<MakeRustlsConnect, SinkError> {
+    let provider = crypto_provider();
+    let verifier = Verifier {
+        roots: Roots::of(settings)?,
+        checks_name: settings.mode() == Mode::VerifyFull,
+        algorithms: provider.signature_verification_algorithms,
+    };
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = match (&settings.certificate, &settings.key) {
+        (Some(chain), Some(key)) => builder.with_client_cert_resolver(Arc::new(identity(chain, key)?)),
+        (None, None) => builder.with_no_client_auth(),
+        _ => return Err("give both sslcert and sslkey, or neither".into()),
+    };
+    // With `sslnegotiation=direct`, the server insists on this.
+    config.alpn_protocols = vec![b"postgresql".to_vec()];
+    Ok(MakeRustlsConnect::new(config))
+}
+
+/// rustls's own comparison of a certificate with its key refuses X.509 version 1.
+fn identity(chain: &Path, key: &Path) -> Result<SingleCertAndKey, SinkError> {
+    let key = crypto_provider().key_provider.load_private_key(read_key(key)?)?;
+    let identity = CertifiedKey::new(read_certificates(chain)?, key);
+    let certified = Certificate::parse(identity.end_entity_cert()?).and_then(|it| it.public_key());
+    if certified.ok().zip(identity.key.public_key()).is_some_and(|(certified, own)| certified != own) {
+        return Err("sslkey is not the key of the first certificate in sslcert".into());
+    }
+    Ok(identity.into())
+}
+
+/// What to do about a failed handshake.
+pub(crate) fn remedy(error: &Error) -> Option<&'static str> {
+    let Error::InvalidCertificate(error) = error else { return None };
+    Some(match error {
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            "Set sslrootcert to the file of the root authority, or of a self-signed certificate itself. The server's \
+             file must include each intermediate authority"
+        }
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+            "Use a host that the certificate names, or add this one to its subjectAltName"
+        }
+        CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. } => {
+            "Renew the certificate, or correct this machine's clock"
+        }
+        _ => {
+            "Give the server a certificate for serverAuth, with a subjectAltName and CA:FALSE, signed with SHA-256"
+        }
+    })
+}
+
+#[derive(Debug)]
+struct Roots {
+    store: RootCertStore,
+    /// The content of `sslrootcert`. It is empty for the public authorities.
+    private: Vec<CertificateDer<'static>>,
+}
+
+impl Roots {
+    fn of(settings: &TlsSettings) -> Result<Option<Roots>, SinkError> {
+        match (settings.private_roots(), settings.mode()) {
+            (Some(file), _) => {
+                let private = read_certificates(file)?;
+                let mut store = RootCertStore::empty();
+                private.iter().try_for_each(|certificate| store.add(certificate.clone()))?;
+                Ok(Some(Roots { store, private }))
+            }
+            (None, Mode::VerifyFull) => {
+                let store = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
+                Ok(Some(Roots { store, private: Vec::new() }))
+            }
+            (None, Mode::VerifyCa) => Err("sslmode=verify-ca needs sslrootcert=FILE".into()),
+            (None, _) => Ok(None),
+        }
+    }
+}
+
+/// rustls's own verifier always checks both the authority and the name.
+#[derive(Debug)]
+struct Verifier {
+    /// Without these, the connection is encrypted, but the server may be anybody.
+    roots: Option<Roots>,
+    checks_name: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
+        let name = self.checks_name.then_some(name);
+        let algorithms = self.algorithms.all;
+        match Certificate::parse(certificate) {
+            // With only public roots, this branch finds no issuer.
+            Ok(leaf) if private::is_unfit_for_the_web(&leaf, name) => {
+                private::verify_chain(&leaf, intermediates, &roots.private, now, algorithms)?;
+                name.map_or(Ok(()), |name| private::verify_name(&leaf, name))?;
+            }
+            _ => {
+                let leaf = ParsedCertificate::try_from(certificate)?;
+                verify_server_cert_signed_by_trust_anchor(
+                    &leaf,
+                    &roots.store,
+                    intermediates,
+                    now,
+                    algorithms,
+                )?;
+                name.map_or(Ok(()), |name| verify_server_name(&leaf, name))?;
+            }
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        if ParsedCertificate::try_from(certificate).is_ok() {
+            return verify_tls12_signature(message, certificate, signature, &self.algorithms);
+        }
+        let of_scheme = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signature.scheme);
+        let algorithms = of_scheme.flat_map(|(_, algorithms)| algorithms.iter().copied());
+        Certificate::parse(certificate)?.verify_signature(algorithms, message, signature.signature())?;
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        if ParsedCertificate::try_from(certificate).is_ok() {
+            return verify_tls13_signature(message, certificate, signature, &self.algorithms);
+        }
+        let key = Certificate::parse(certificate)?.public_key()?;
+        verify_tls13_signature_with_raw_key(message, &key, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
