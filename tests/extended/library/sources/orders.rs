@@ -39,7 +39,7 @@ async fn a_paused_source_takes_nothing_and_cannot_leave_anything_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_source_waits_for_a_reset_which_empties_the_table_only_if_it_can_read() {
+async fn a_lost_source_waits_for_a_reset_which_changes_the_table_only_if_it_can_read() {
     let queue = Queue::default();
     queue.insert(1..2);
     let cluster = with_owners(&queue).await;
@@ -124,4 +124,37 @@ async fn a_source_whose_position_alone_moves_is_idle_and_can_be_removed() {
     let feeds = FeedOperator::new(&operator);
     feeds.remove(SOURCE).await.unwrap();
     becomes(0, async || feeds.status().await.unwrap()[0].groups.len()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_retained_bytes_show_while_a_source_is_failing_lost_or_paused() {
+    let queue = Queue::default();
+    let outside = queue.clone();
+    let measurements = Arc::new(AtomicU64::new(0));
+    let counter = measurements.clone();
+    let incoming = queue.incoming().with_retained_bytes(move |position| {
+        counter.fetch_add(1, Ordering::Relaxed);
+        std::future::ready(Ok((outside.state().changes.len() - position) as u64))
+    });
+    let source = incoming.into_first::<Shop, _>(|_| None);
+    let cluster = Cluster::new(1, |_| Shop::default()).with_source(source).started().await;
+    let operator = cluster.operator();
+    let feeds = FeedOperator::new(&operator);
+    cluster.feeds_delivered().await;
+
+    queue.state().is_down = true;
+    queue.insert(0..3);
+    until_feed(&operator, SOURCE, 0, |at| at.is_stopped && at.held_bytes == 3).await;
+    queue.state().forgotten = 1;
+    queue.state().is_down = false;
+    until_feed(&operator, SOURCE, 0, |at| at.is_lost).await;
+    queue.insert(3..5);
+    until_feed(&operator, SOURCE, 0, |at| at.held_bytes == 5).await;
+
+    // A glance measures nothing, so it shows what the metric has.
+    feeds.pause(SOURCE).await.unwrap();
+    queue.insert(5..9);
+    let before = measurements.load(Ordering::Relaxed);
+    becomes(9, async || feeds.glance().await.unwrap()[0].groups[0].held_bytes).await;
+    assert_eq!(measurements.load(Ordering::Relaxed), before + 1);
 }

@@ -20,6 +20,11 @@ pub struct State {
     pub changes: Vec<RowChange<Row>>,
     pub forgotten: usize,
     pub is_down: bool,
+    /// The connector never says that it is up to date.
+    pub is_busy: bool,
+    pub is_after_copy: bool,
+    /// The connector asks for a fresh copy until it is released.
+    pub needs_copy: bool,
     pub keeps_position: bool,
     pub releases: usize,
     /// The next read blocks its thread until the sender is dropped.
@@ -75,6 +80,9 @@ impl Connector for Queue {
         if state.is_down {
             return Err("the queue is down".into());
         }
+        if state.needs_copy {
+            return Err(Lost::new("the queue was rebuilt").with_fresh_copy().into());
+        }
         if after < state.forgotten {
             return Err(Lost::new("the queue has forgotten it").into());
         }
@@ -83,7 +91,9 @@ impl Connector for Queue {
         state.reads += 1;
         let items: Vec<_> = state.changes[after..].iter().take(10 + state.reads % 7).cloned().collect();
         let end = if state.keeps_position { after } else { after + items.len() };
-        Ok(Some(Changes::new(items, end)))
+        let mut changes = Changes::new(items, end);
+        changes.has_more = state.is_busy;
+        Ok(Some(if state.is_after_copy { changes.after_copy() } else { changes }))
     }
 
     async fn release(&mut self, _: usize) -> Result<(), SourceError> {
@@ -92,6 +102,7 @@ impl Connector for Queue {
             return Err("the queue is down".into());
         }
         state.forgotten = 0;
+        state.needs_copy = false;
         state.releases += 1;
         Ok(())
     }

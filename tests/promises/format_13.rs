@@ -1,0 +1,56 @@
+//! Format 13 is version 2 of the group `lovebird.sources`, whose resets leave the rows of a table in place.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::data::{pack, segments, unpack_with_segments};
+use crate::reshapes::site::{Site, Successor, becomes};
+use crate::sources::queue::{Queue, SOURCE};
+use crate::sources::resets::{begin_copy, program, table_becomes};
+use lovebird_tests::services::counts::Owners;
+use lovebird_tests::services::shop::until_feed;
+
+fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../promises/fixtures/format-13").join(name)
+}
+
+#[tokio::test]
+async fn the_reset_of_the_fixture_continues() {
+    let queue = Queue::default();
+    queue.insert(15..25);
+    queue.state().forgotten = 7;
+    queue.state().is_busy = true;
+    let cluster = Successor::new(program(&queue, 2));
+    let bytes = fs::read_to_string(fixture("segment-bytes.txt")).unwrap().parse().unwrap();
+    unpack_with_segments(&fixture("data"), &cluster.folder.path().join("data"), bytes);
+    let site = cluster.start().await;
+
+    let table = site.groups::<Owners>("owners").await.into();
+    table_becomes(&table, 10..25).await;
+    queue.state().is_busy = false;
+    table_becomes(&table, 15..25).await;
+    site.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "writes the fixture, which must never change"]
+async fn create_the_fixture() {
+    assert!(!fixture("").exists(), "the fixture exists");
+    let queue = Queue::default();
+    queue.insert(10..20);
+    let site = Site::new(program(&queue, 2), 1).await;
+    let operator = site.operator();
+    until_feed(&operator, SOURCE, 0, |at| at.lag_records == Some(0)).await;
+    // The log gets one whole reset that the connector has asked for, and the beginning of another one.
+    queue.state().needs_copy = true;
+    becomes(1, async || queue.state().releases).await;
+    until_feed(&operator, SOURCE, 0, |at| at.lag_records == Some(0)).await;
+    begin_copy(&operator, &queue, 15..22).await;
+    let folder = site.folder.clone();
+    site.stop().await;
+
+    let data = folder.path().join("data");
+    pack(&data, &fixture("data"));
+    let bytes = segments(&data).next().unwrap().metadata().unwrap().len();
+    fs::write(fixture("segment-bytes.txt"), bytes.to_string()).unwrap();
+}
