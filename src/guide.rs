@@ -40,6 +40,7 @@ macro_rules! page {
             "[tables]: crate::guide::tables\n",
             "[sources]: crate::guide::sources\n",
             "[postgres]: crate::guide::postgres\n",
+            "[postgres-servers]: crate::guide::postgres_servers\n",
             "[jobs]: crate::guide::jobs\n",
             "[reprocessing]: crate::guide::reprocessing\n",
             "[kafka]: crate::guide::kafka\n",
@@ -124,6 +125,8 @@ pub mod tables {}
 pub mod sources {}
 #[doc = page!("postgres.md")]
 pub mod postgres {}
+#[doc = page!("postgres-servers.md")]
+pub mod postgres_servers {}
 #[doc = page!("jobs.md")]
 pub mod jobs {}
 #[doc = page!("reprocessing.md")]

@@ -20,30 +20,50 @@ SERVER_USER = 65534 if os.geteuid() == 0 else None
 START_SECONDS = 180
 STATEMENT_SECONDS = 3600
 
+INITDB_OPTIONS = "-N --auth=trust --username=test --locale=C -E UTF8"
+
 
 class Postgres(ExitStack):
-    """A running server with logical replication. The settings are further lines of `postgresql.conf`."""
+    """A running server with logical replication. The settings are further lines of `postgresql.conf`.
 
-    def __init__(self, *settings: str) -> None:
+    A standby has the installation and the settings of its primary, and uses the slot `standby` there.
+    """
+
+    def __init__(
+        self, *settings: str, installation: Path | None = None, standby_of: "Postgres | None" = None
+    ) -> None:
         super().__init__()
-        installation = os.environ.get("LOVEBIRD_POSTGRES") or max(Path("/usr/lib/postgresql").iterdir())
-        self.programs = Path(installation) / "bin"
+        usual = os.environ.get("LOVEBIRD_POSTGRES") or max(Path("/usr/lib/postgresql").iterdir())
+        self.programs: Path = standby_of.programs if standby_of else Path(installation or usual) / "bin"
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
         self.log = self.folder / "postgres.log"
         self.ports = self.enter_context(Ports())
         self.port = port_of(self.ports.reserve())
-        self.url = f"postgres://test@{HOST}:{self.port}/postgres"
+        self.url: str = f"postgres://test@{HOST}:{self.port}/postgres"
         # No `with` block has begun yet that would clean up after a failure.
         try:
             if SERVER_USER:
                 os.chown(self.folder, SERVER_USER, -1)
-            self.shell(f"{self.programs}/initdb data -N --auth=trust --username=test --locale=C -E UTF8")
-            with (self.folder / "data/postgresql.conf").open("a") as file:
-                print("wal_level=logical", *settings, sep="\n", file=file)
+            if standby_of:
+                options = "--no-sync --checkpoint=fast --write-recovery-conf --create-slot --slot=standby"
+                self.shell(f"{self.programs}/pg_basebackup -D data -d {standby_of.url} {options}")
+            else:
+                self.shell(f"{self.programs}/initdb data {INITDB_OPTIONS}")
+            self.configure("wal_level=logical", *settings)
             self.start()
         except BaseException:
             self.close()
             raise
+
+    @property
+    def version(self) -> int:
+        """The major version."""
+        return int((self.folder / "data/PG_VERSION").read_text())
+
+    def configure(self, *settings: str) -> None:
+        """Adds lines to `postgresql.conf`, for the next start or reload."""
+        with (self.folder / "data/postgresql.conf").open("a") as file:
+            print(*settings, sep="\n", file=file)
 
     def shell(self, line: str) -> None:
         """Runs a command as the server's user, in the folder that has `data`."""

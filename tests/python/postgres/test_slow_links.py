@@ -24,6 +24,35 @@ class SlowLinks(Following):
             os.kill(sender, signal.SIGCONT)
         self.assert_equal_soon()
 
+    def test_a_sender_that_needs_over_a_minute_for_a_rewrite_is_not_given_up(self):
+        self.sql("CREATE TABLE other AS SELECT generate_series(1, 300000) n")
+        self.follow()
+        sender = int(self.sql("SELECT pid FROM pg_stat_replication"))
+        is_busy = (
+            f"SELECT wait_event_type IS DISTINCT FROM 'Client' FROM pg_stat_activity WHERE pid = {sender}"
+        )
+
+        # A sender that is frozen within a small rewrite is as silent as one that works on a huge one.
+        def freeze_at_work():
+            os.kill(sender, signal.SIGCONT)
+            self.sql("ALTER TABLE other ALTER n TYPE int USING n + 1")
+            os.kill(sender, signal.SIGSTOP)
+            return self.sql(is_busy) == "t"
+
+        def transactions():
+            self.assertEqual(self.cluster.feed("accounts")["state"], "running")
+            return int(self.sql("SELECT txid_snapshot_xmax(txid_current_snapshot())"))
+
+        try:
+            self.cluster.until("the sender is frozen at work", freeze_at_work)
+            before = transactions()
+            self.cluster.until("the source has written nine markers", lambda: transactions() >= before + 9)
+        finally:
+            os.kill(sender, signal.SIGCONT)
+        self.insert(3)
+        self.assert_equal_soon()
+        self.assertEqual(self.sql("SELECT pid FROM pg_stat_replication"), str(sender))
+
     def test_a_node_that_freezes_within_the_copy_loses_its_lock(self):
         self.fill(1900, 200_000)
         self.start()
