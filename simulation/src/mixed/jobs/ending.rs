@@ -8,14 +8,16 @@ use lovebird_core::format::codec::Data;
 use lovebird_core::ports::group_stores::GroupStores;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Read;
-use lovebird_feeds::Topic;
 use lovebird_feeds::jobs::{JobClient, JobOperator, Stage};
+use lovebird_feeds::table::TableClient;
+use lovebird_feeds::{FeedOperator, Topic};
 
 use super::clients::{Clients, groups};
 use super::model::Model;
 use super::rows::Reading;
-use super::setup::{JOB, REPORTS};
+use super::setup::{JOB, Pages, REPORTS};
 use super::source::IMPORTS;
+use super::table_source::{COPIES, TABLE_SOURCE};
 use super::tally::{Output, Tally};
 use crate::lock;
 use crate::mixed::scene::{Broken, RECOVERY_TIMEOUT, until};
@@ -40,6 +42,7 @@ pub(super) async fn check(clients: &Clients<'_>) -> Result<Vec<&'static str>, Br
     })
     .await?;
     until(async || check_imports(clients).await).await?;
+    until(async || check_copies(clients).await).await?;
     let reports = groups::<Topic<Output>>(scene, REPORTS);
     // Missing output may still come. Wrong output ends the wait.
     until(async || {
@@ -81,6 +84,19 @@ async fn check_imports(clients: &Clients<'_>) -> Result<(), Broken> {
         clients.scene.checker.tally("checks of a source's topic");
     }
     Ok(())
+}
+
+async fn check_copies(clients: &Clients<'_>) -> Result<(), Broken> {
+    // A source cannot reset itself until all nodes have reported that they support this. It then waits for an operator.
+    let operator = clients.scene.operator();
+    let feeds = FeedOperator::new(&operator);
+    let source = feeds.status().await?.into_iter().find(|feed| feed.name == TABLE_SOURCE);
+    if source.is_some_and(|source| source.groups.iter().any(|progress| progress.is_lost)) {
+        feeds.resume(TABLE_SOURCE).await?;
+    }
+    let table = TableClient::from(groups::<Pages>(clients.scene, COPIES).connected().await?);
+    let rows = table.range(..).all().await?;
+    clients.setup.moving_rows.close_and_check(&rows)
 }
 
 async fn read_clicks(clients: &Clients<'_>) -> Result<Model, Broken> {

@@ -15,6 +15,7 @@
 //! 7. The topic keeps all clicks. A deleted version leaves all disks, and the next build needs none of it.
 //! 8. After the faults, each command of an operator succeeds, and all output arrives without a restart.
 //! 9. A source brings each number of its outside system into a topic once, and in order.
+//! 10. The table of a source ends equal to its outside table, through incomplete updates and fresh copies.
 //!
 //! # What is missing
 //!
@@ -30,6 +31,7 @@ mod ending;
 mod model;
 mod rows;
 mod source;
+mod table_source;
 
 pub(crate) use phases::play;
 pub(crate) use setup::Setup;

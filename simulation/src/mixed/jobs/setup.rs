@@ -10,6 +10,7 @@ use lovebird_feeds::table::{Change, Table, changes};
 use lovebird_feeds::{InMemory, Topic, commands, runner};
 
 use super::source::{IMPORT_GROUPS, IMPORTS, Numbers};
+use super::table_source::{COPIES, COPY_GROUPS, MovingRows};
 use super::tally::{Click, Input, Output, Tally};
 use crate::check::Checker;
 use crate::feeds::Outside;
@@ -61,6 +62,7 @@ pub(crate) struct Setup {
     pub(super) build: Mutex<Build>,
     outside: Outside,
     pub(super) numbers: Numbers,
+    pub(super) moving_rows: MovingRows,
     pub(super) mirror: InMemory<Vec<PageChange>, PageChange>,
     sink: InMemory<(), Output>,
     /// What `sink` has got from all versions, in the order of arrival.
@@ -93,6 +95,7 @@ impl Setup {
             shape,
             build: Mutex::new(Build::First),
             numbers: Numbers::new(outside.clone()),
+            moving_rows: MovingRows::new(outside.clone()),
             outside,
             mirror: InMemory::new(|changes: &mut Vec<_>, _, change| changes.push(change)),
             sink: InMemory::new(move |(), _, output| lock(&outputs).push(output)),
@@ -133,6 +136,8 @@ impl Setup {
         definitions
             .push(GroupDefinition::new(IMPORTS, IMPORT_GROUPS, |_: &Group| Topic::<String>::default()));
         plan.add_source(self.numbers.source());
+        definitions.push(GroupDefinition::new(COPIES, COPY_GROUPS, |_: &Group| Pages::default()));
+        plan.add_source(self.moving_rows.source());
         (definitions, plan)
     }
 
