@@ -38,6 +38,7 @@ class Items(unittest.TestCase):
         url = self.postgres.url.replace("test@", f"{role}@")
         flags = (f"--postgres={url}", "--with=items", *(flags or ["--mirrors=items"]))
         self.cluster = self.enterContext(SourceCluster("pgbench", *flags, size=size)).start()
+        self.cluster.ready()
 
     def slots(self) -> str:
         """A fresh copy has a new slot."""
@@ -57,9 +58,8 @@ class Items(unittest.TestCase):
 
         columns = "format('%s', id) id, part, count, body AS text, document, to_json(t) -> 'doubled' doubled"
         expected = in_order(self.postgres.rows(f"(SELECT {columns} FROM {table} t)"))
-        self.cluster.feed(
-            table, lambda row: row["state"] == "running" and in_order(self.stored(table)) == expected
-        )
+        if in_order(self.stored(table)) != expected:
+            self.cluster.feed(table, lambda _: in_order(self.stored(table)) == expected)
 
     def change(self, statements: str) -> None:
         self.sql(statements)

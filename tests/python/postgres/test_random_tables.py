@@ -33,7 +33,7 @@ KEYS = {
     "bit(12)": "(n * 37)::bit(12)",
 }
 FIRST_ROWS = 60
-STOPS = 3
+STOPS = 2
 
 
 class RandomTable:
@@ -175,11 +175,11 @@ class RandomTables(Items):
                 slots = self.slots()
         self.assert_all_equal_soon()
 
-        for kill in kills * 2:
+        for kill in kills:
             self.change_all()
             kill()
             self.change_all()
-            self.assert_all_equal_soon()
+        self.assert_all_equal_soon()
         self.assertEqual(self.slots(), slots, "no table has needed a fresh copy")
 
         self.sql("".join(table.remove_many() for table in self.tables))

@@ -160,6 +160,15 @@ mod tests {
     }
 
     #[test]
+    fn the_stored_form_stays() {
+        let stored = r#"{"attached": {"1": 0, "2": 0},
+            "unproven": {"2": {"snapshot": {"first_unseen": 10, "running": [8]}, "rows": 1, "streamed": 0}}}"#;
+        assert_eq!(serde_json::from_str::<Partitions>(stored).unwrap(), old_and_new());
+        let ordinary = serde_json::to_value(TablePosition::default()).unwrap();
+        assert_eq!(ordinary.get("partitions"), None);
+    }
+
+    #[test]
     fn only_changes_that_the_count_has_seen_add_up() {
         let mut partitions = old_and_new();
         for xid in [8, 9, 10] {
