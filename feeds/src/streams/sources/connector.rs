@@ -19,6 +19,10 @@ pub trait Connector: Send + 'static {
     /// A place in the outside system's history, such as an offset. The cluster stores it in a self-describing form.
     type Position: Data;
 
+    /// Whether this connector calls [`Changes::after_copy`], or is sure to be up to date now and then. A reset then
+    /// leaves the rows of a table in place while the new copy comes. Otherwise it empties the table first.
+    const REPORTS_END_OF_COPY: bool = false;
+
     /// Returns the next changes after a position, or the first ones. Returns `None` if there are none now: the next
     /// call then comes within 100 ms. You can also wait here for a few seconds.
     ///
@@ -77,7 +81,8 @@ impl<T, P> Changes<T, P> {
     /// Says that all rows of the outside table have come by the end of this batch. After a reset, a table then deletes
     /// the rows that have not come again. Without this call, it does so when the source is first up to date.
     ///
-    /// Call this for **every** batch from the end of the copy on, because another node may take over at any time.
+    /// This needs [`Connector::REPORTS_END_OF_COPY`].
+    /// Call it for **every** batch from the end of the copy on, because another node may take over at any time.
     #[must_use]
     pub fn after_copy(self) -> Self {
         Changes { is_after_copy: true, ..self }

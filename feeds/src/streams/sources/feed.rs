@@ -46,6 +46,7 @@ pub struct SourceFeed {
     pub(crate) name: String,
     pub(super) target: Target,
     pub(super) make_reader: MakeReader,
+    pub(super) reports_end_of_copy: bool,
     pub(super) meter: Option<Arc<Meter>>,
     pub(super) idle_reads: Arc<AtomicU64>,
 }
@@ -108,7 +109,14 @@ impl<C: Connector> Incoming<C> {
         map: impl Fn(C::Item, &mut Output) -> Result<(), String> + Send + Sync + 'static,
     ) -> SourceFeed {
         let make_reader = erase(self.make, Arc::new(map));
-        SourceFeed { name: self.name, target, make_reader, meter: self.meter, idle_reads: Arc::default() }
+        SourceFeed {
+            name: self.name,
+            target,
+            make_reader,
+            reports_end_of_copy: C::REPORTS_END_OF_COPY,
+            meter: self.meter,
+            idle_reads: Arc::default(),
+        }
     }
 }
 

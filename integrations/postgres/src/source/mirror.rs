@@ -69,6 +69,8 @@ impl<K: TableKey, R: Data> Connector for KeyedRows<K, R> {
     type Item = KeyedChange<K, R, TablePosition>;
     type Position = TablePosition;
 
+    const REPORTS_END_OF_COPY: bool = true;
+
     async fn read(
         &mut self,
         after: Option<TablePosition>,

@@ -42,6 +42,8 @@ impl<R: DeserializeOwned + Send + 'static> Connector for TableRows<R> {
     type Item = RowChange<R>;
     type Position = TablePosition;
 
+    const REPORTS_END_OF_COPY: bool = true;
+
     async fn read(
         &mut self,
         after: Option<TablePosition>,

@@ -3,7 +3,7 @@
 //! At step `n`, the outside table has the keys from `n` to before `n + ROWS`. The next step moves the first row to the end,
 //! and adds 1 to its value. Some steps are missing from the outside log, so a fresh copy leaves stale rows to delete.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use lovebird_core::ports::runtime;
@@ -27,6 +27,7 @@ const BATCH_MAX: u64 = 6;
 /// The outside log lacks [`GAP_STEPS`] steps after each multiple of this number.
 const GAP_EVERY: u64 = 16;
 const GAP_STEPS: u64 = 2;
+pub(super) const GAP: &str = "the outside log has a gap";
 
 type Change = KeyedChange<String, u64, Position>;
 
@@ -47,11 +48,13 @@ struct State {
     is_closed: bool,
     /// A source that misses a stored row resets itself, which would hide its mistake.
     needless_reset: Option<Position>,
+    /// The step whose update has found a wrong value. The next copy would hide that, too.
+    wrong_update: Arc<OnceLock<u64>>,
 }
 
 impl MovingRows {
     pub(super) fn new(outside: Outside) -> MovingRows {
-        let state = State { step: 1, is_closed: false, needless_reset: None };
+        let state = State { step: 1, is_closed: false, needless_reset: None, wrong_update: Arc::default() };
         MovingRows { outside, state: Arc::new(Mutex::new(state)) }
     }
 
@@ -66,6 +69,9 @@ impl MovingRows {
         state.is_closed = true;
         if let Some(position) = state.needless_reset {
             return Err(format!("the source of a table has reset itself at {position:?}").into());
+        }
+        if let Some(step) = state.wrong_update.get() {
+            return Err(format!("the update of step {step} has found a wrong stored row").into());
         }
         let expected = (state.step..state.step + ROWS).map(|number| (key(number), number / ROWS));
         if rows.iter().map(|row| (row.key.clone(), row.value)).eq(expected) {
@@ -91,15 +97,21 @@ impl State {
         let gap = start.step.next_multiple_of(GAP_EVERY);
         if start.step == gap {
             self.step = self.step.max(gap + GAP_STEPS);
-            return Err(Lost::new("the outside log has a gap").with_fresh_copy());
+            return Err(Lost::new(GAP).with_fresh_copy());
         }
         let wanted_end = gap.min(start.step + count);
         if !self.is_closed {
             self.step = self.step.max(wanted_end);
         }
         let end = self.step.min(wanted_end);
-        let patch = |step| {
-            Change::patch(key(step), key(step + ROWS), Position { step, ..start }, |value| Ok(value + 1))
+        let patch = |step: u64| {
+            let wrong_update = self.wrong_update.clone();
+            Change::patch(key(step), key(step + ROWS), Position { step, ..start }, move |value| {
+                if value != step / ROWS {
+                    wrong_update.get_or_init(|| step);
+                }
+                Ok(value + 1)
+            })
         };
         Ok(Changes::new((start.step..end).map(patch).collect(), Position { step: end, ..start }).after_copy())
     }
@@ -108,6 +120,8 @@ impl State {
 impl Connector for MovingRows {
     type Item = Change;
     type Position = Position;
+
+    const REPORTS_END_OF_COPY: bool = true;
 
     async fn read(
         &mut self,

@@ -71,6 +71,8 @@ impl Connector for Journal {
     type Item = Change;
     type Position = usize;
 
+    const REPORTS_END_OF_COPY: bool = true;
+
     async fn read(&mut self, after: Option<usize>) -> Result<Option<Changes<Change, usize>>, SourceError> {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         let mut state = self.state();

@@ -66,6 +66,8 @@ impl Connector for Queue {
     type Item = RowChange<Row>;
     type Position = usize;
 
+    const REPORTS_END_OF_COPY: bool = true;
+
     async fn read(
         &mut self,
         after: Option<usize>,

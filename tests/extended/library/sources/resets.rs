@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use lovebird::feeds::{FeedOperator, Start};
-use lovebird::sources::RowChange;
+use lovebird::sources::{Changes, Connector, RowChange, SourceError, connect};
 use lovebird::tables::TableClient;
 use lovebird::{NoService, NodeBuilder, Operator};
 use lovebird_tests::in_memory::Cluster;
@@ -91,6 +91,41 @@ async fn a_truncate_during_a_copy_and_a_copy_without_rows_both_empty_the_table()
     begin_copy(&cluster.operator(), &queue, 0..0).await;
     queue.state().is_after_copy = true;
     table_becomes(&table, 0..0).await;
+}
+
+/// A connector with only what release 0.2.2 has.
+struct Released(Queue);
+
+impl Connector for Released {
+    type Item = RowChange<Row>;
+    type Position = usize;
+
+    async fn read(
+        &mut self,
+        after: Option<usize>,
+    ) -> Result<Option<Changes<Self::Item, usize>>, SourceError> {
+        self.0.read(after).await
+    }
+
+    async fn release(&mut self, last: usize) -> Result<(), SourceError> {
+        self.0.release(last).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_connector_that_reports_no_end_of_its_copy_leaves_no_stale_rows() {
+    let queue = Queue::default();
+    queue.insert(10..40);
+    let outside = queue.clone();
+    let source = connect(SOURCE, move || Released(outside.clone())).into_table::<Owners>("owners", |row| row);
+    let cluster = Cluster::new(1, |_| NoService::default())
+        .with_groups("owners", 2, |_| Owners::default())
+        .with_source(source)
+        .started()
+        .await;
+    cluster.feeds_delivered().await;
+    begin_copy(&cluster.operator(), &queue, 20..50).await;
+    table_becomes(&cluster.groups::<Owners>("owners").await.into(), 20..50).await;
 }
 
 #[tokio::test(start_paused = true)]

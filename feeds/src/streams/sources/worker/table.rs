@@ -33,13 +33,13 @@ impl Worker<'_> {
     }
 
     /// Stages the commands that announce a reset, and marks all present rows as stale. Does nothing and returns `false`
-    /// if the target is no table, or if a node could take over that does not know the marks.
+    /// if the target is no table, if the copy might never end, or if a node could take over that does not know the marks.
     pub(super) async fn mark_rows_stale(
         &mut self,
         writer: &Writer,
         commands: &Commands,
     ) -> Result<bool, Failure> {
-        let Some(rows) = writer.rows() else { return Ok(false) };
+        let Some(rows) = writer.rows().filter(|_| self.source.reports_end_of_copy) else { return Ok(false) };
         let advance = Advance::MarkStale { through: rows.last_indexes().await? };
         self.change_if_supported(self.next_batch(writer, commands, advance)?).await
     }
