@@ -29,8 +29,6 @@ static IN_PLAIN_TEXT: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 pub(crate) struct Database {
     pub(crate) config: Config,
     tls: TlsSettings,
-    /// By default, only among several hosts. A single one may be a proxy that lets a standby answer our question.
-    pub(crate) refuses_standbys: bool,
 }
 
 /// The way to one server. Further connections take it too, so none of them has less encryption than the first.
@@ -50,8 +48,7 @@ pub(crate) struct Connection {
 impl Database {
     pub(crate) fn parse(config: &str) -> Result<Database, SinkError> {
         let (tls, rest) = TlsSettings::take_from(config)?;
-        let config = rest.parse()?;
-        Ok(Database { refuses_standbys: Endpoint::all_of(&config)?.len() > 1, config, tls })
+        Ok(Database { config: rest.parse()?, tls })
     }
 
     /// Tries the hosts in their order, but that of `known` first. The error has the cause for each.
@@ -83,11 +80,14 @@ impl Database {
 
     async fn connect_if_primary(&self, endpoint: &Endpoint) -> Result<Connection, SinkError> {
         let connection = self.negotiate(endpoint).await?;
-        let is_standby = "SELECT pg_is_in_recovery()";
-        if self.refuses_standbys && connection.client.query_typed_one(is_standby, &[]).await?.try_get(0)? {
-            return Err("this server is a standby: the URL must also name the primary".into());
+        // A proxy that sends our writes to the primary could let a standby answer `SELECT pg_is_in_recovery()`.
+        match connection.client.batch_execute("BEGIN READ WRITE; COMMIT").await {
+            Ok(()) => Ok(connection),
+            Err(error) if error.code() == Some(&SqlState::FEATURE_NOT_SUPPORTED) => {
+                Err("this server is a standby: the URL must also name the primary".into())
+            }
+            Err(error) => Err(error.into()),
         }
-        Ok(connection)
     }
 
     async fn negotiate(&self, endpoint: &Endpoint) -> Result<Connection, SinkError> {

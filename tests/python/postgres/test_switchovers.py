@@ -108,6 +108,12 @@ class Switchovers(Following):
         silent = self.enterContext(socket.create_server((HOST, 0)))
         self.follow(f"{url_of(silent.getsockname()[1], self.postgres.port)}?connect_timeout=2")
 
+    def test_the_sink_refuses_a_standby_even_as_its_only_host(self):
+        self.add_standby()
+        wallet = Cluster("reported_wallet", "--in-memory", f"--sink={self.standby.url}", size=1)
+        self.enterContext(wallet).start().ready()
+        wallet.feed("report", lambda row: "this server is a standby" in str(row))
+
     def test_the_sink_follows_the_primary(self):
         self.add_standby()
         wallet = Cluster("reported_wallet", "--in-memory", f"--sink={self.url}", size=1)

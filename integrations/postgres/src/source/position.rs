@@ -224,6 +224,8 @@ mod tests {
         stopped.note_shutdown(Shutdown { system: 1, wal_end: 50 });
         assert_eq!(stopped, running);
         stopped.note_shutdown(Shutdown { system: 1, wal_end: 90 });
+        let stored = serde_json::json!({"system": 1, "wal_end": 90});
+        assert_eq!(serde_json::to_value(&stopped).unwrap()["shutdown"], stored);
         for confirmed in [40, 50, 70, 91] {
             assert_eq!(stopped.clone().after_restart(confirmed), running);
         }

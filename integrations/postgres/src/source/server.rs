@@ -69,7 +69,6 @@ impl Server {
         let mut all = options.clone();
         all.extend(TEXT_FORMS.iter().chain(&SETTINGS).map(|(name, value)| format!(" -c {name}={value}")));
         database.config.options(all);
-        database.refuses_standbys = true;
         Server::describe(database.connect(None).await?, options).await
     }
 
