@@ -16,11 +16,12 @@ use lovebird_core::ports::tenants::Target;
 use lovebird_core::ports::transport::{Endpoint, Health, Status};
 use lovebird_core::service::NoService;
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Port;
 use crate::epochs::{self, KnownEpochs};
-use crate::groups::coordinator::Groups;
+use crate::groups::election::Election;
+use crate::outages::Outages;
 use crate::topic::Topic;
 use crate::wire::{Code, Each, Epoch, PartitionId};
 
@@ -32,6 +33,15 @@ const PEERS_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// Time for the look-ups of one request. It is below the timeouts of Kafka's clients, which then try again.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A shard counts as down only after its calls have failed for this time. A client may not know its replicas yet, or they may move.
+const RETRY_TIME: Duration = Duration::from_secs(1);
+
+/// Time in which a replica of a shard that is down must answer from its own state.
+const SURVIVOR_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The partitions of one request that are looked up at the same time.
+const LOOK_UPS_AT_ONCE: usize = 256;
 
 pub(crate) const GROUP_ID_BYTES_MAX: usize = 1024;
 
@@ -46,17 +56,35 @@ pub(crate) struct Broker {
     /// One response at a time may exceed its caller's share of the memory. Otherwise a large message could never be read.
     pub(crate) overdraft: Semaphore,
     pub(crate) epochs: KnownEpochs,
-    pub(crate) consumer_groups: Groups,
+    pub(crate) election: Election,
+    pub(crate) outages: Outages,
     peers: Mutex<(Peers, Option<Instant>)>,
 }
 
-/// The members that have had a port. A silent one stays: clients forget all others, and may need it when it is back.
+/// The members that have had a port, even if they are silent now.
 #[derive(Clone, Default)]
 pub(crate) struct Peers {
     pub(crate) addresses: BTreeMap<NodeId, (String, u16)>,
+    /// Those that answer.
+    pub(crate) answering: Vec<NodeId>,
     /// Those that answer and have a leader, in ascending order.
     pub(crate) serving: Vec<NodeId>,
-    pub(crate) are_all_members: bool,
+    /// Whether no call has timed out. Only then does a missing answer mean that the node has no port, or does not run.
+    pub(crate) were_prompt: bool,
+    members: usize,
+}
+
+impl Peers {
+    pub(crate) fn are_all_members(&self) -> bool {
+        self.answering.len() == self.members
+    }
+
+    /// The brokers that clients should know. kafka-python fails if two in a row refuse its connection, so silent ones are left out.
+    /// But clients forget those, and only a majority is sure to include a node of each later majority.
+    pub(crate) fn listed(&self) -> Vec<(&NodeId, &(String, u16))> {
+        let serves_majority = 2 * self.serving.len() > self.members;
+        self.addresses.iter().filter(|(id, _)| !serves_majority || self.answering.contains(id)).collect()
+    }
 }
 
 impl Broker {
@@ -71,6 +99,7 @@ impl Broker {
         let places = Semaphore::new(settings.connections.min(lovebird_transport::files_max() / 8));
         let (overdraft, peers) = (Semaphore::new(1), Mutex::default());
         let epochs = KnownEpochs::default();
+        let outages = Outages::new(node.clone());
         Arc::new(Broker {
             settings,
             node,
@@ -80,7 +109,8 @@ impl Broker {
             places,
             overdraft,
             epochs,
-            consumer_groups: Groups::default(),
+            election: Election::default(),
+            outages,
             peers,
         })
     }
@@ -97,15 +127,19 @@ impl Broker {
     pub(crate) async fn peers(&self) -> Peers {
         let (peers, asked) = &mut *self.peers.lock().await;
         if asked.is_none_or(|asked| asked.elapsed() > PEERS_AGE_MAX) {
+            let begun = Instant::now();
             let mut answers = self.node.gateways(PEER_TIMEOUT).await;
+            peers.were_prompt = begun.elapsed() < PEER_TIMEOUT;
             answers.push((self.node.id(), Some((self.host.clone(), self.port, self.has_leader()))));
             answers.sort();
             peers.addresses.retain(|known, _| answers.iter().any(|(id, _)| id == known));
-            peers.are_all_members = answers.iter().all(|(_, answer)| answer.is_some());
+            peers.members = answers.len();
+            peers.answering.clear();
             peers.serving.clear();
             for (id, answer) in answers {
                 let Some((host, port, has_leader)) = answer else { continue };
                 peers.addresses.insert(id, (host, port));
+                peers.answering.push(id);
                 peers.serving.extend(has_leader.then_some(id));
             }
             *asked = Some(Instant::now());
@@ -121,7 +155,13 @@ impl Broker {
             "" => self.node.client(),
             name => self.node.groups(name).await.map_err(unavailable)?.group(number),
         };
-        Ok(Partition { topic: topic.clone(), number, group: groups.start + number, client })
+        Ok(Partition {
+            topic: topic.clone(),
+            number,
+            group: groups.start + number,
+            client,
+            outages: self.outages.clone(),
+        })
     }
 
     /// The ids of a name's groups.
@@ -191,26 +231,27 @@ impl<'a> View<'a> {
         self.broker.partition(topic, number).await
     }
 
-    /// Runs `work` for each partition that exists, for some at once. Keeps their order.
+    /// Runs `work` for each partition that exists, for some at once. Keeps their order, but no partition waits for an earlier one.
     pub(crate) async fn each<'r, T: Send, U: Send, F: Future<Output = Result<U, Code>> + Send>(
         self,
         asked: Each<'r, T>,
-        at_once: usize,
         work: impl Fn(Partition, T) -> F + Sync,
     ) -> Each<'r, Result<U, Code>> {
         let (deadline, work) = (Instant::now() + REQUEST_TIMEOUT, &work);
-        let (mut asked, mut done) = (asked.into_iter(), Vec::new());
-        let mut running = stream::FuturesOrdered::new();
+        let mut done: Each<'r, _> =
+            asked.iter().map(|(id, _)| (*id, Err(Code::NotLeaderOrFollower))).collect();
+        let mut asked = asked.into_iter().enumerate();
+        let mut running = stream::FuturesUnordered::new();
         loop {
-            for (id, value) in asked.by_ref().take(at_once - running.len()) {
-                running.push_back(async move {
+            for (place, (id, value)) in asked.by_ref().take(LOOK_UPS_AT_ONCE - running.len()) {
+                running.push(async move {
                     let result =
                         timeout_at(deadline, async { work(self.partition(id).await?, value).await }).await;
-                    (id, result.map_err(unavailable).flatten())
+                    (place, result.map_err(unavailable).flatten())
                 });
             }
-            let Some(next) = running.next().await else { return done };
-            done.push(next);
+            let Some((place, result)) = running.next().await else { return done };
+            done[place].1 = result;
         }
     }
 }
@@ -222,17 +263,39 @@ pub(crate) struct Partition {
     pub(crate) number: u32,
     pub(crate) group: GroupId,
     pub(crate) client: Client<NoService>,
+    outages: Outages,
 }
 
 impl Partition {
     /// With `is_fresh`, the replica first catches up with its leader.
     pub(crate) async fn backlog(&self, after: u64, is_fresh: bool) -> Result<Backlog, Code> {
-        self.client.backlog(after, is_fresh).await.map_err(unavailable)
+        if is_fresh && self.outages.is_down(self.group) {
+            return Err(unavailable("the shard is down"));
+        }
+        self.ask(|| self.client.backlog(after, is_fresh)).await
     }
 
     /// The status of the nearest replica.
     pub(crate) async fn status(&self) -> Result<Status, Code> {
-        self.client.replica_status().await.map_err(unavailable)
+        self.ask(|| self.client.replica_status()).await
+    }
+
+    async fn ask<T, F: Future<Output = Result<T, String>>>(&self, call: impl Fn() -> F) -> Result<T, Code> {
+        if self.outages.is_down(self.group) {
+            return timeout(SURVIVOR_TIMEOUT, call()).await.map_err(unavailable)?.map_err(unavailable);
+        }
+        let begun = Instant::now();
+        loop {
+            let reason = match call().await {
+                Ok(answer) => return Ok(answer),
+                Err(reason) => reason,
+            };
+            if begun.elapsed() >= RETRY_TIME {
+                self.outages.report(self.group, &self.client);
+                return Err(unavailable(reason));
+            }
+            tokio::time::sleep(RETRY_TIME / 20).await;
+        }
     }
 
     pub(crate) async fn epoch(&self) -> Result<Epoch, Code> {

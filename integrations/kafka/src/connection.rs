@@ -219,6 +219,7 @@ async fn answer(
         Request::SyncGroup { from, assignments } => members::sync(view, from, assignments, out).await,
         Request::Heartbeat(from) => members::heartbeat(view, from, out).await,
         Request::LeaveGroup { group, member } => members::leave(view, group, member, out).await,
+        Request::OtherGroupProtocol => refusals::group_protocol(out),
         Request::ListGroups => describe::list(view, out).await,
         Request::DescribeGroups(ids) => describe::describe(view, ids, out).await,
         Request::DescribeConfigs(resources) => configs::describe(view, resources, out).await,

@@ -14,7 +14,7 @@ use std::time::Duration;
 use lovebird_core::client::subscription::reader::Item;
 use lovebird_core::format::era;
 use lovebird_core::format::identity::GroupId;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout};
 
 use crate::broker::{Partition, View, unavailable};
@@ -24,11 +24,6 @@ use crate::wire::{Code, Each, Epoch, Response};
 
 /// Metadata waits this long for the replicas. A client needs it most when a node does not answer.
 const REFRESH_TIME: Duration = Duration::from_millis(500);
-
-const REFRESHES_AT_ONCE: usize = 256;
-
-/// Each search has a reader, with its buffers.
-const SEARCHES_AT_ONCE: usize = 4;
 
 /// The epoch that each group has last shown to this node.
 #[derive(Default)]
@@ -46,7 +41,7 @@ impl KnownEpochs {
             }
         }
         let asked = partitions.into_values().collect();
-        let asking = view.each(asked, REFRESHES_AT_ONCE, |partition, ()| self.ask(partition));
+        let asking = view.each(asked, |partition, ()| self.ask(partition));
         drop(timeout(REFRESH_TIME, asking).await);
         self.0.lock().await.clone()
     }
@@ -73,7 +68,8 @@ pub(crate) fn check(believed: Option<Epoch>, current: Epoch) -> Result<(), Code>
 
 /// Answers `OffsetForLeaderEpoch`.
 pub(crate) async fn answer(view: View<'_>, asked: Each<'_, EpochQuestion>, out: &mut Response) {
-    let found = view.each(asked, SEARCHES_AT_ONCE, find).await;
+    let searches = Semaphore::new(seek::SEARCHES_AT_ONCE);
+    let found = view.each(asked, |partition, question| find(partition, question, &searches)).await;
     out.throttle(2).by_topic(&found, |out, number, found| {
         let end = found.ok().flatten();
         out.code(Code::of(found)).i32(number).epoch(1, end.map(|(epoch, _)| epoch));
@@ -81,11 +77,16 @@ pub(crate) async fn answer(view: View<'_>, asked: Each<'_, EpochQuestion>, out: 
     });
 }
 
-async fn find(partition: Partition, question: EpochQuestion) -> Result<Option<(Epoch, i64)>, Code> {
+async fn find(
+    partition: Partition,
+    question: EpochQuestion,
+    searches: &Semaphore,
+) -> Result<Option<(Epoch, i64)>, Code> {
     let last = partition.backlog(0, true).await?.end.index();
     let current = partition.epoch().await?;
     check(question.believed, current)?;
     let Some(epoch) = question.wanted.filter(|wanted| *wanted <= current) else { return Ok(None) };
+    let _place = searches.acquire().await;
     let end = if epoch == current { last + 1 } else { first_after(&partition, epoch, last).await? };
     Ok(Some((epoch, partition.topic.offset_of(end))))
 }
@@ -100,7 +101,7 @@ pub(crate) async fn is_taken_back(partition: &Partition, index: u64, epoch: Epoc
 }
 
 /// The log index of the first kept record of a later epoch, or `last + 1` if there is none up to `last`.
-async fn first_after(partition: &Partition, epoch: Epoch, last: u64) -> Result<u64, Code> {
+pub(crate) async fn first_after(partition: &Partition, epoch: Epoch, last: u64) -> Result<u64, Code> {
     let mut low = seek::earliest(partition, Instant::now() + seek::PATIENCE).await?;
     let mut high = last + 1;
     // Most partitions have no new record yet, so the binary search begins at the end.

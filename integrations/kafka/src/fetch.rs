@@ -36,8 +36,6 @@ const GRACE: Duration = Duration::from_millis(50);
 /// A cursor closes after this time without a fetch.
 const UNUSED_MAX: Duration = Duration::from_secs(5);
 
-const LOOK_UPS_AT_ONCE: usize = 64;
-
 pub(crate) struct Fetcher {
     account: Account,
     open: BTreeMap<(String, i32), Open>,
@@ -91,10 +89,11 @@ impl Fetcher {
             asked.push((id, (known.filter(|open| open.cursor.sent == from.offset), from)));
         }
         let locate = |partition, (known, from)| Open::locate(view.broker, partition, known, from);
-        let mut located = view.each(asked, LOOK_UPS_AT_ONCE, locate).await;
+        let mut located = view.each(asked, locate).await;
 
-        // The client hears of an error at once.
-        let has_error = located.iter().any(|(_, open)| open.is_err());
+        // The client hears of an error at once. But a shard may be down for long, and some clients would ask for it without a pause.
+        let has_error =
+            located.iter().any(|(_, open)| !matches!(open, Ok(_) | Err(Code::NotLeaderOrFollower)));
         let bytes_min = if has_error { 0 } else { fetch.bytes_min.min(bytes_max) };
         let cursors = self.admit(located.iter_mut().filter_map(|(_, open)| open.as_mut().ok()));
         collect(cursors, bytes_min, deadline).await;

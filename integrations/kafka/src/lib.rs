@@ -20,12 +20,13 @@
 //! | `listener`, `connection` | callers, limits, and the loop over one connection's requests |
 //! | `wire` | the bytes of requests, responses and messages |
 //! | `broker` | finds topics, partitions and the other nodes' ports |
+//! | `outages` | keeps a shard that is down from delaying the others |
 //! | `metadata`, `seek`, `fetch`, `commits`, `configs`, `refusals` | the responses |
 //! | `groups` | consumer groups |
 //! | `compaction` | the rows of a table in place of purged records |
 //! | `epochs` | tells a client where a restore has forked a log |
 //! | `cursor` | one connection's place in one partition |
-//! | `offsets` | the state machine with the committed offsets |
+//! | `offsets` | the state machine with the committed offsets, among which `groups` stores its members |
 //!
 //! # Invariants
 //!
@@ -42,6 +43,7 @@ mod listener;
 mod connection;
 mod wire;
 mod broker;
+mod outages;
 mod metadata;
 #[doc(hidden)]
 pub mod reshape;

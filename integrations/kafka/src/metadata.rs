@@ -29,8 +29,9 @@ pub(crate) async fn topics<'a>(view: View<'a>, asked: Option<BTreeSet<&'a str>>,
     let (peers, epochs) = tokio::join!(broker.peers(), broker.epochs.refresh(view, &wanted));
     let directory = broker.node.directory();
     let status = broker.endpoint.status(0).await;
-    out.throttle(3).count(peers.addresses.len());
-    for (id, (host, port)) in &peers.addresses {
+    let listed = peers.listed();
+    out.throttle(3).count(listed.len());
+    for (id, (host, port)) in listed {
         // The last field is the rack.
         out.i32(broker_id(*id)).text(host).i32((*port).into()).since(1, Response::no_text).no_tags();
     }
@@ -51,7 +52,13 @@ pub(crate) async fn topics<'a>(view: View<'a>, asked: Option<BTreeSet<&'a str>>,
             let leader = broker_id(leader(broker, &peers, group, placement));
             // Without an epoch, a client would stop looking for a restore. With one that is too low, it asks again.
             let epoch = epochs.get(&group).copied().unwrap_or(0);
-            out.code(Code::None).i32(number).i32(leader).epoch(7, Some(epoch));
+            // Clients leave out a partition without a leader. But if this node is cut off, they should try another one.
+            if broker.outages.is_down(group) && broker.has_leader() {
+                out.code(Code::LeaderNotAvailable).i32(number).i32(-1);
+            } else {
+                out.code(Code::None).i32(number).i32(leader);
+            }
+            out.epoch(7, Some(epoch));
             // The replicas, those in sync, and those that are offline. Clients need to know only the leader.
             out.count(1).i32(leader).count(1).i32(leader).since(5, |out| out.count(0)).no_tags();
         }

@@ -1,4 +1,4 @@
-//! Refuses writes and new topics, with errors that clients report and do not retry.
+//! Refuses writes, new topics and the newer group protocols, with errors that clients report and do not retry.
 
 use crate::broker::View;
 use crate::wire::{Code, Each, Response};
@@ -13,6 +13,15 @@ pub(crate) fn produce(partitions: Each<'_, ()>, out: &mut Response) {
         out.since(8, |out| out.count(0).text(ONLY_READING));
     });
     out.throttle(1);
+}
+
+pub(crate) fn group_protocol(out: &mut Response) {
+    const REASON: &str =
+        "only classic consumer groups are supported: use a consumer with group.protocol=classic";
+    lovebird_core::throttled!(warn, "on the Kafka port, {REASON}");
+    out.throttle(0).code(Code::UnsupportedVersion).text(REASON);
+    // No member id, epoch, interval for heartbeats, or assignment.
+    out.no_text().i32(0).i32(0).raw(&[0xff]).no_tags();
 }
 
 /// Stream processors create their input topics, and go on if those exist.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lovebird_core::client::subscription::reader::Item;
 use lovebird_core::error::SubscribeError;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use crate::broker::{Partition, View, unavailable};
@@ -14,28 +15,31 @@ const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const NONE: i64 = -1;
 
-/// Each search may have a reader, with its buffers.
-const AT_ONCE: usize = 4;
+/// Each search may have a reader, with its buffers. It takes its place only after its shard has answered.
+pub(crate) const SEARCHES_AT_ONCE: usize = 4;
 
 /// After this time, a request takes the answers that it has: the nearest replica's first record, or an offset in the gap before a message.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 
 pub(crate) async fn answer(view: View<'_>, times: Each<'_, i64>, out: &mut Response) {
     let deadline = Instant::now() + PATIENCE;
+    let searches = &Semaphore::new(SEARCHES_AT_ONCE);
     let search = |partition: Partition, time_ms| async move {
-        let (time_ms, offset) = find(&partition, time_ms, deadline).await?;
+        let end = partition.backlog(0, true).await?.end.index() + 1;
+        let _place = searches.acquire().await;
+        let (time_ms, offset) = find(&partition, time_ms, end, deadline).await?;
         Ok((time_ms, offset, Some(partition.epoch().await?)))
     };
-    let found = view.each(times, AT_ONCE, search).await;
+    let found = view.each(times, search).await;
     out.throttle(2).each(&found, |out, found| {
         let (time_ms, offset, epoch) = found.unwrap_or((NONE, NONE, None));
         out.code(Code::of(found)).i64(time_ms).i64(offset).epoch(4, epoch);
     });
 }
 
-/// Returns a time and an offset.
-async fn find(partition: &Partition, time_ms: i64, deadline: Instant) -> Result<(i64, i64), Code> {
-    let (topic, end) = (&partition.topic, partition.backlog(0, true).await?.end.index() + 1);
+/// Returns a time and an offset. `end` is the log index of the next record.
+async fn find(partition: &Partition, time_ms: i64, end: u64, deadline: Instant) -> Result<(i64, i64), Code> {
+    let topic = &partition.topic;
     match time_ms {
         LATEST => return Ok((NONE, topic.offset_of(end))),
         EARLIEST if topic.is_compacted => return Ok((NONE, topic.offset_of(1))),

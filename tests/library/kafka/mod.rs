@@ -1,6 +1,7 @@
 //! The Kafka port, on virtual time: what real clients cannot show.
 
 mod compaction;
+mod failover;
 
 use std::time::Duration;
 

@@ -178,6 +178,15 @@ class FiveRecords(Case):
                 producer.send(TOPIC, b"x").get(PATIENCE_SECONDS)
         self.assertEqual(self.cluster.send(1, "/status").json()["last"], 5)
 
+    def test_the_newer_group_protocols_are_refused(self) -> None:
+        consumer = self.confluent(group_protocol="consumer")
+        consumer.subscribe([TOPIC])
+        self.assertIn("API version not supported", next_error(consumer).str())
+        with closing(confluent.ShareConsumer(self.config(group_id="shared"))) as shared:
+            shared.subscribe([TOPIC])
+            with self.assertRaisesRegex(confluent.KafkaException, "API version not supported"):
+                until("the consumer fails", lambda: shared.poll(0.1))
+
     def test_an_unknown_topic_is_not_created(self) -> None:
         self.assertIn("Unknown topic", self.cluster.kcat(topic="other", fails=True)[0])
         self.assertEqual(

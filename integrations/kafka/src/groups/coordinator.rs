@@ -1,21 +1,26 @@
-//! Finds the node that coordinates all consumer groups, and keeps them in its memory.
-//!
-//! That node is the leader of the group with the offsets. If the leader has no port, it is the first node that has one.
+//! Holds all consumer groups during one term. It decides in memory, and queues each change for its [`Writer`].
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use lovebird_core::client::Client;
-use lovebird_core::format::identity::NodeId;
-use tokio::sync::Notify;
+use lovebird_core::node::access::NodeAccess;
+use lovebird_core::ports::runtime;
+use lovebird_core::ports::transport::Read;
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
+use super::election;
 use super::group::{Group, SESSION_MIN};
-use crate::broker::Broker;
-use crate::offsets::Offsets;
+use super::roster::{self, Roster};
+use super::writer::{Change, Write, Writer};
+use crate::broker::{Broker, REQUEST_TIMEOUT};
+use crate::offsets::{ByPartition, Offsets};
 use crate::wire::Code;
+use crate::wire::groups::Membership;
 
 /// The memory for the members of all groups.
 const BYTES_MAX: usize = 64 << 20;
@@ -23,80 +28,116 @@ const BYTES_MAX: usize = 64 << 20;
 /// A waiting request looks at its group at least this often, which also keeps its member alive.
 const POLL_INTERVAL: Duration = Duration::from_millis(SESSION_MIN.as_millis() as u64 / 8);
 
-#[derive(Default)]
-pub(crate) struct Groups {
-    known: Mutex<Known>,
-    /// Notified when a group changes its phase.
+const LOADS_AT_ONCE: usize = 64;
+
+pub(crate) struct Coordinator {
+    pub(super) term: u64,
+    /// Changes are queued under this lock, so that the log has them in the order of the decisions.
+    groups: Mutex<BTreeMap<String, Entry>>,
+    queue: mpsc::UnboundedSender<Write>,
+    /// Notified when a group has a new revision.
     changes: Notify,
 }
 
 #[derive(Default)]
-struct Known {
-    /// Another node may have coordinated in an earlier term, so the groups count only in this one.
-    term: u64,
-    by_id: BTreeMap<String, Group>,
+struct Entry {
+    group: Group,
+    /// The encoded roster that was last queued or loaded, and the group's revision at that time.
+    roster: Arc<str>,
+    revision: u64,
 }
 
-/// This node, as the coordinator in one term.
-pub(crate) struct Coordinator<'a> {
-    groups: &'a Groups,
-    term: u64,
-}
-
-/// The coordinator and its term, as far as this node knows.
-pub(crate) async fn find(broker: &Broker, offsets: &Client<Offsets>) -> Option<(NodeId, u64)> {
-    broker.has_leader().then_some(())?;
-    let status = offsets.replica_status().await.ok()?;
-    let leader = status.leader?;
-    if leader == broker.node.id() {
-        return Some((leader, status.term));
+impl Coordinator {
+    /// Takes over the groups of the previous coordinator.
+    pub(super) async fn start(node: &NodeAccess, writer: Writer) -> Result<Coordinator, Code> {
+        let (queue, writes) = mpsc::unbounded_channel();
+        let coordinator =
+            Coordinator { term: writer.term, groups: Mutex::default(), queue, changes: Notify::new() };
+        let log = writer.confirm_term().await?;
+        let ids = Offsets::ids(&writer.client, Read::Linearizable).await.ok_or(Code::NotCoordinator)?;
+        for ids in ids.chunks(LOADS_AT_ONCE) {
+            let loads: Vec<_> = ids.iter().map(|id| writer.stored(id)).collect();
+            for (id, stored) in ids.iter().zip(try_join_all(loads).await?) {
+                coordinator.adopt(id, &stored, log);
+            }
+        }
+        node.attach(runtime::spawn(writer.run(writes)));
+        Ok(coordinator)
     }
-    let serving = broker.peers().await.serving;
-    let node = if serving.contains(&leader) { leader } else { *serving.first()? };
-    Some((node, status.term))
-}
 
-impl<'a> Coordinator<'a> {
-    /// Fails unless this node coordinates.
-    pub(crate) async fn here(broker: &'a Broker, offsets: &Client<Offsets>) -> Result<Self, Code> {
-        let groups = &broker.consumer_groups;
-        match find(broker, offsets).await {
-            Some((node, term)) if node == broker.node.id() => Ok(Coordinator { groups, term }),
-            _ => {
-                groups.known().by_id.clear();
-                Err(Code::NotCoordinator)
+    fn adopt(&self, id: &str, stored: &ByPartition, log: u64) {
+        let text = roster::text_in(stored);
+        if let Some(roster) = Roster::load(stored, log) {
+            let group = Group::from_roster(roster, Instant::now());
+            self.groups()
+                .insert(id.to_owned(), Entry { revision: group.revision, group, roster: text.into() });
+        } else if !text.is_empty() || !roster::has_offsets(stored) {
+            // Frees the room of an outdated roster.
+            drop(self.write(id, &Entry::default(), ByPartition::new()));
+        }
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.queue.is_closed()
+    }
+
+    /// Runs `step` on a group. An unknown one has no members. Tell a member the result only after [`Coordinator::confirm`].
+    pub(super) fn with<T>(&self, id: &str, step: impl FnOnce(&mut Group, Instant) -> T) -> T {
+        self.with_entry(id, |entry, now| step(&mut entry.group, now))
+    }
+
+    /// Waits until all decisions so far are in the log, and a majority has confirmed the term.
+    /// Refusals need this, too: a member that a deposed coordinator calls unknown gives up its partitions.
+    pub(super) async fn confirm(&self) -> Result<(), Code> {
+        outcome(self.enqueue(None)).await.map(drop)
+    }
+
+    /// Stores offsets, unless the member has lost its partitions. Returns whether they had room.
+    pub(crate) async fn commit(&self, from: Membership<'_>, offsets: ByPartition) -> Result<bool, Code> {
+        let admitted = self.with_entry(from.group, |entry, now| {
+            entry.group.admit_commit(from, now).map(|()| self.write(from.group, entry, offsets))
+        });
+        match admitted {
+            Ok(done) => outcome(done).await,
+            Err(code) => self.confirm().await.and(Err(code)),
+        }
+    }
+
+    /// Repeats `step` until it is ready, or until this coordinator has ended. Confirms the result.
+    pub(super) async fn wait<T>(
+        self: &Arc<Self>,
+        broker: &Broker,
+        offsets: &Client<Offsets>,
+        id: &str,
+        mut step: impl FnMut(&mut Group, Instant) -> Poll<Result<T, Code>>,
+    ) -> Result<T, Code> {
+        loop {
+            let changed = self.changes.notified();
+            if let Poll::Ready(result) = self.with(id, &mut step) {
+                return self.confirm().await.and(result);
+            }
+            let _ = timeout(POLL_INTERVAL, changed).await;
+            // Even a successor on this node does not know the request, so the member must send it again.
+            if !Arc::ptr_eq(self, &election::coordinator(broker, offsets).await?) {
+                return Err(Code::NotCoordinator);
             }
         }
     }
 
-    /// Runs `step` on a group. An unknown one has no members.
-    pub(super) fn with<T>(&self, id: &str, step: impl FnOnce(&mut Group, Instant) -> T) -> T {
-        let mut known = self.known();
-        let group = known.by_id.entry(id.to_owned()).or_default();
-        let phase = group.phase;
-        let now = Instant::now();
-        group.tick(now);
-        let result = step(group, now);
-        if group.phase != phase {
-            self.groups.changes.notify_waiters();
-        }
-        if group.members.is_empty() {
-            known.by_id.remove(id);
-        }
-        result
-    }
-
     /// The id and the protocol type of each group that has members.
     pub(super) fn active(&self) -> BTreeMap<String, String> {
-        self.swept().by_id.iter().map(|(id, group)| (id.clone(), group.protocol_type.clone())).collect()
+        self.sweep();
+        self.groups().iter().map(|(id, entry)| (id.clone(), entry.group.protocol_type.clone())).collect()
     }
 
-    pub(crate) fn has_members(&self, id: &str) -> bool {
-        self.with(id, |group, _| !group.members.is_empty())
+    pub(crate) async fn has_members(&self, id: &str) -> Result<bool, Code> {
+        let has_members = self.with(id, |group, _| !group.members.is_empty());
+        self.confirm().await.map(|()| has_members)
     }
 
     pub(super) fn check_room(&self, bytes: usize) -> Result<(), Code> {
-        if self.swept().by_id.values().map(Group::bytes).sum::<usize>() + bytes > BYTES_MAX {
+        self.sweep();
+        if self.groups().values().map(|entry| entry.group.bytes()).sum::<usize>() + bytes > BYTES_MAX {
             lovebird_core::throttled!(
                 warn,
                 "the members of Kafka's consumer groups take all of their {} MiB",
@@ -107,43 +148,64 @@ impl<'a> Coordinator<'a> {
         Ok(())
     }
 
-    fn swept(&self) -> MutexGuard<'_, Known> {
-        let mut known = self.known();
+    /// Removes the members whose time is up, also from groups that get no requests any more.
+    pub(super) fn sweep(&self) {
         let now = Instant::now();
-        known.by_id.retain(|_, group| {
-            group.tick(now);
-            !group.members.is_empty()
+        self.groups().retain(|id, entry| {
+            entry.group.tick(now);
+            self.save(id, entry);
+            !entry.group.members.is_empty()
         });
-        known
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        let mut known = self.groups.known();
-        if known.term < self.term {
-            *known = Known { term: self.term, by_id: BTreeMap::new() };
+    fn with_entry<T>(&self, id: &str, step: impl FnOnce(&mut Entry, Instant) -> T) -> T {
+        let mut groups = self.groups();
+        let entry = groups.entry(id.to_owned()).or_default();
+        let now = Instant::now();
+        entry.group.tick(now);
+        self.save(id, entry);
+        let result = step(entry, now);
+        self.save(id, entry);
+        if entry.group.members.is_empty() {
+            groups.remove(id);
         }
-        known
+        result
+    }
+
+    /// Queues the group's roster if it has changed.
+    fn save(&self, id: &str, entry: &mut Entry) {
+        if entry.revision == entry.group.revision {
+            return;
+        }
+        entry.revision = entry.group.revision;
+        self.changes.notify_waiters();
+        let encoded = entry.group.to_roster().map(|roster| roster.encode());
+        if encoded == Some(None) {
+            roster::warn_of_no_room(id);
+        }
+        let text = encoded.flatten().unwrap_or_default();
+        if *text != *entry.roster {
+            entry.roster = text.into();
+            drop(self.write(id, entry, ByPartition::new()));
+        }
+    }
+
+    fn write(&self, id: &str, entry: &Entry, offsets: ByPartition) -> oneshot::Receiver<bool> {
+        self.enqueue(Some(Change { id: id.to_owned(), offsets, roster: entry.roster.clone() }))
+    }
+
+    fn enqueue(&self, change: Option<Change>) -> oneshot::Receiver<bool> {
+        let (done, outcome) = oneshot::channel();
+        // If the writer has ended, this drops `done`.
+        let _ = self.queue.send(Write { change, done });
+        outcome
+    }
+
+    fn groups(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
+        self.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Groups {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Repeats `step` until it is ready, or until this node no longer coordinates.
-pub(super) async fn wait<T>(
-    broker: &Broker,
-    offsets: &Client<Offsets>,
-    id: &str,
-    mut step: impl FnMut(&mut Group, Instant) -> Poll<Result<T, Code>>,
-) -> Result<T, Code> {
-    loop {
-        let changed = broker.consumer_groups.changes.notified();
-        if let Poll::Ready(result) = Coordinator::here(broker, offsets).await?.with(id, &mut step) {
-            return result;
-        }
-        let _ = timeout(POLL_INTERVAL, changed).await;
-    }
+async fn outcome(done: oneshot::Receiver<bool>) -> Result<bool, Code> {
+    timeout(REQUEST_TIMEOUT, done).await.ok().and_then(Result::ok).ok_or(Code::NotCoordinator)
 }

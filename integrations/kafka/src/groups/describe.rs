@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lovebird_core::ports::transport::Read;
 
-use super::coordinator::{self, Coordinator};
 use super::group::{Group, Phase};
+use super::{election, roster};
 use crate::broker::View;
 use crate::commits::{self, offsets_for};
 use crate::metadata::NO_OPERATIONS;
@@ -34,8 +34,10 @@ async fn coordinated(view: View<'_>) -> Result<BTreeMap<String, String>, Code> {
         return Ok(BTreeMap::new());
     };
     let stored = Offsets::ids(&offsets, Read::Linearizable).await.ok_or(LATER)?;
-    coordinator::find(view.broker, &offsets).await.ok_or(LATER)?;
-    let Ok(coordinator) = Coordinator::here(view.broker, &offsets).await else { return Ok(BTreeMap::new()) };
+    if election::find(view.broker, &offsets).await.ok_or(LATER)?.node != view.broker.node.id() {
+        return Ok(BTreeMap::new());
+    }
+    let coordinator = election::coordinator(view.broker, &offsets).await.map_err(|_| LATER)?;
     Ok(stored.into_iter().map(|id| (id, CONSUMER.to_owned())).chain(coordinator.active()).collect())
 }
 
@@ -56,8 +58,8 @@ async fn describe_one(view: View<'_>, id: &str, out: &mut Response) -> Result<()
         return Ok(());
     };
     let stored = offsets.query(id.to_owned(), Read::Linearizable).await.map_err(|_| Code::NotCoordinator)?;
-    let coordinator = Coordinator::here(view.broker, &offsets).await?;
-    coordinator.with(id, |group, _| write_group(id, group, !stored.answer.is_empty(), out));
+    let coordinator = election::coordinator(view.broker, &offsets).await?;
+    coordinator.with(id, |group, _| write_group(id, group, roster::has_offsets(&stored.answer), out));
     Ok(())
 }
 

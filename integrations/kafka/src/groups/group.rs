@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::roster::{Roster, StoredMember, StoredPhase};
 use crate::wire::Code;
 use crate::wire::groups::{Join, Membership};
 
@@ -41,6 +42,8 @@ pub(super) struct Group {
     pub(super) protocol: String,
     pub(super) leader: String,
     pub(super) members: BTreeMap<String, Member>,
+    /// Grows when the phase changes or a member is removed. The next coordinator must know that, whereas a join is sent again.
+    pub(super) revision: u64,
     /// The first generation does not begin before this.
     gathers_until: Option<Instant>,
 }
@@ -93,6 +96,38 @@ impl Member {
         }
     }
 
+    fn to_stored(&self, id: &str) -> StoredMember {
+        StoredMember {
+            id: id.to_owned(),
+            knows_its_id: self.knows_its_id,
+            instance: self.instance.clone(),
+            client_id: self.client_id.clone(),
+            host: self.host.clone(),
+            assignment: self.assignment.clone(),
+            protocols: self.protocols.clone(),
+            session: self.session,
+            rebalance_timeout: self.rebalance_timeout,
+        }
+    }
+
+    fn from_stored(stored: StoredMember, phase: StoredPhase, now: Instant) -> Member {
+        let mut member = Member {
+            instance: stored.instance,
+            client_id: stored.client_id,
+            host: stored.host,
+            assignment: stored.assignment,
+            protocols: stored.protocols,
+            session: stored.session,
+            rebalance_timeout: stored.rebalance_timeout,
+            expires: now,
+            // A newcomer may have got its answers after the roster was written. But only in a stable group can it own partitions.
+            knows_its_id: stored.knows_its_id || phase == StoredPhase::Stable,
+            is_waiting: false,
+        };
+        member.hear(now);
+        member
+    }
+
     pub(super) fn metadata(&self, protocol: &str) -> Option<&[u8]> {
         self.protocols.iter().find(|(name, _)| name == protocol).map(|(_, data)| &data[..])
     }
@@ -109,6 +144,39 @@ impl Member {
 }
 
 impl Group {
+    /// `None` if no member has a generation.
+    pub(super) fn to_roster(&self) -> Option<Roster> {
+        (self.generation > 0 && !self.members.is_empty()).then(|| Roster {
+            phase: match self.phase {
+                Phase::Joining { .. } => StoredPhase::Joining,
+                Phase::Syncing { .. } => StoredPhase::Syncing,
+                Phase::Stable => StoredPhase::Stable,
+            },
+            generation: self.generation,
+            protocol_type: self.protocol_type.clone(),
+            protocol: self.protocol.clone(),
+            leader: self.leader.clone(),
+            members: self.members.iter().map(|(id, member)| member.to_stored(id)).collect(),
+        })
+    }
+
+    /// Continues where another coordinator has stopped. All sessions and deadlines begin anew.
+    pub(super) fn from_roster(roster: Roster, now: Instant) -> Group {
+        let Roster { phase, generation, protocol_type, protocol, leader, members } = roster;
+        let members = members
+            .into_iter()
+            .map(|stored| (stored.id.clone(), Member::from_stored(stored, phase, now)))
+            .collect();
+        let mut group = Group { generation, protocol_type, protocol, leader, members, ..Group::default() };
+        let deadline = now + group.rebalance_timeout().max(SESSION_MIN);
+        group.enter(match phase {
+            StoredPhase::Joining => Phase::Joining { deadline },
+            StoredPhase::Syncing => Phase::Syncing { deadline },
+            StoredPhase::Stable => Phase::Stable,
+        });
+        group
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.protocol_type.len() + self.members.values().map(Member::bytes).sum::<usize>()
     }
@@ -124,6 +192,7 @@ impl Group {
         });
         let has_gathered = self.gathers_until.take_if(|until| now >= *until).is_some();
         if self.members.len() < before || has_gathered {
+            self.revision += 1;
             self.rebalance(now);
         }
     }
@@ -157,7 +226,10 @@ impl Group {
         if self.members.is_empty() {
             self.gathers_until = Some(now + INITIAL_DELAY.min(member.rebalance_timeout));
         }
+        self.members.remove(id);
+        let before = self.members.len();
         self.members.retain(|id, other| is_other(id, other));
+        self.revision += u64::from(self.members.len() < before);
         self.members.insert(id.to_owned(), member);
         self.protocol_type = protocol_type.to_owned();
         self.rebalance(now);
@@ -193,7 +265,7 @@ impl Group {
                     member.assignment = assignment.to_vec();
                 }
             }
-            self.phase = Phase::Stable;
+            self.enter(Phase::Stable);
         }
         match self.phase {
             Phase::Stable => Poll::Ready(Ok(self.members[from.member].assignment.clone())),
@@ -217,6 +289,7 @@ impl Group {
 
     pub(super) fn leave(&mut self, id: &str, now: Instant) -> Result<(), Code> {
         self.members.remove(id).ok_or(Code::UnknownMemberId)?;
+        self.revision += 1;
         self.rebalance(now);
         Ok(())
     }
@@ -224,6 +297,7 @@ impl Group {
     fn hear(&mut self, from: Membership<'_>, now: Instant) -> Result<(), Code> {
         let is_current = from.generation == self.generation;
         let member = self.member(from.member, from.instance)?;
+        member.knows_its_id = true;
         is_current.then(|| member.hear(now)).ok_or(Code::IllegalGeneration)
     }
 
@@ -236,11 +310,20 @@ impl Group {
         self.members.get_mut(id).ok_or(Code::UnknownMemberId)
     }
 
+    fn enter(&mut self, phase: Phase) {
+        self.phase = phase;
+        self.revision += 1;
+    }
+
+    fn rebalance_timeout(&self) -> Duration {
+        self.members.values().map(|member| member.rebalance_timeout).max().unwrap_or_default()
+    }
+
     /// Asks all members to join again, and begins the next generation if they have.
     fn rebalance(&mut self, now: Instant) {
-        let patience = self.members.values().map(|member| member.rebalance_timeout).max().unwrap_or_default();
+        let patience = self.rebalance_timeout();
         if !matches!(self.phase, Phase::Joining { .. }) {
-            self.phase = Phase::Joining { deadline: now + patience };
+            self.enter(Phase::Joining { deadline: now + patience });
         }
         if self.gathers_until.is_some() {
             return;
@@ -255,7 +338,7 @@ impl Group {
         self.protocol = protocol.expect("a member joins only with a protocol that all others have").clone();
         self.leader = id.clone();
         self.generation = self.generation % i32::MAX + 1;
-        self.phase = Phase::Syncing { deadline: now + patience.max(SESSION_MIN) };
+        self.enter(Phase::Syncing { deadline: now + patience.max(SESSION_MIN) });
         self.members.values_mut().for_each(|member| member.assignment = Vec::new());
     }
 }

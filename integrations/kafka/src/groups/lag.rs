@@ -1,5 +1,5 @@
 //! Publishes how many records each consumer group has not committed. Only the coordinator counts, so the sum
-//! over all nodes is right. It keeps no group awake.
+//! over all nodes is right. It keeps no group awake. Each round also lets the coordinator drop its silent members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::transport::Read;
 use tokio::time::{sleep, timeout};
 
-use super::coordinator::Coordinator;
+use super::election;
 use crate::broker::Broker;
 use crate::commits;
 use crate::offsets::Offsets;
@@ -66,8 +66,9 @@ async fn measure(broker: &Broker, ends: &mut BTreeMap<GroupId, u64>) -> Option<B
         // After a restart, the group needs a first election.
         offsets.backlog(0, true).await.ok()?;
     }
-    if Coordinator::here(broker, &offsets).await.is_err() {
-        return Some(lags);
+    match election::coordinator(broker, &offsets).await {
+        Ok(coordinator) if broker.has_leader() => coordinator.sweep(),
+        _ => return Some(lags),
     }
     let mut asked = BTreeSet::new();
     for id in Offsets::ids(&offsets, Read::Stale).await? {

@@ -1,16 +1,14 @@
 //! Answers the requests by which consumers find their coordinator, join, stay and leave.
 
-use lovebird_core::client::Client;
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::ports::runtime;
 use tokio::time::Instant;
 
-use super::coordinator::{self, Coordinator};
+use super::election;
 use super::group::{Group, Member};
-use crate::broker::{Broker, View};
+use crate::broker::View;
 use crate::commits::{offsets_for, required_offsets_for};
 use crate::metadata::broker_id;
-use crate::offsets::Offsets;
 use crate::refusals::ONLY_READING;
 use crate::wire::groups::{Join, Membership};
 use crate::wire::{Code, Response};
@@ -36,7 +34,7 @@ async fn locate(view: View<'_>, group: Option<&str>) -> Result<(NodeId, (String,
         Some(offsets) => {
             // A group that has slept since a restart elects its leader only on demand.
             offsets.backlog(0, true).await.map_err(|_| no_leader())?;
-            coordinator::find(broker, &offsets).await.ok_or_else(no_leader)?.0
+            election::find(broker, &offsets).await.ok_or_else(no_leader)?.node
         }
         // A client that assigns its partitions can still learn here that it has no offsets.
         None => broker.node.id(),
@@ -46,18 +44,20 @@ async fn locate(view: View<'_>, group: Option<&str>) -> Result<(NodeId, (String,
 
 pub(crate) async fn join(view: View<'_>, join: Join<'_>, out: &mut Response) {
     out.throttle(2);
-    if let Err(code) = try_to_join(view, &join, out).await {
+    match try_to_join(view, &join, out).await {
+        Ok(joined) => *out = joined,
         // No generation, protocol, leader or members.
-        out.code(code).i32(-1).text("").text("").text(join.member).count(0);
+        Err(code) => _ = out.code(code).i32(-1).text("").text("").text(join.member).count(0),
     }
 }
 
-async fn try_to_join(view: View<'_>, join: &Join<'_>, out: &mut Response) -> Result<(), Code> {
+/// Completes a copy of the response, because the generation can still fail to be stored.
+async fn try_to_join(view: View<'_>, join: &Join<'_>, begun: &Response) -> Result<Response, Code> {
     if join.group.is_empty() {
         return Err(Code::InvalidGroupId);
     }
     let offsets = required_offsets_for(view, join.group).await?;
-    let coordinator = Coordinator::here(view.broker, &offsets).await?;
+    let coordinator = election::coordinator(view.broker, &offsets).await?;
     let id = match join.member {
         "" => format!("{}-{:016x}", join.client_id, runtime::random_u64()),
         known => known.to_owned(),
@@ -66,14 +66,16 @@ async fn try_to_join(view: View<'_>, join: &Join<'_>, out: &mut Response) -> Res
     let member = Member::new(join, host, Instant::now());
     let replaced = coordinator.with(join.group, |group, _| group.members.get(&id).map_or(0, Member::bytes));
     coordinator.check_room(member.bytes().saturating_sub(replaced))?;
-    coordinator.with(join.group, |group, now| group.join(&id, member, join.protocol_type, now))?;
+    let admitted =
+        coordinator.with(join.group, |group, now| group.join(&id, member, join.protocol_type, now));
     let step = |group: &mut Group, now| {
-        group.poll_join(&id, join.instance, now).map_ok(|()| write_generation(group, &id, out))
+        admitted?;
+        group.poll_join(&id, join.instance, now).map_ok(|()| with_generation(group, &id, begun.clone()))
     };
-    coordinator::wait(view.broker, &offsets, join.group, step).await
+    coordinator.wait(view.broker, &offsets, join.group, step).await
 }
 
-fn write_generation(group: &Group, id: &str, out: &mut Response) {
+fn with_generation(group: &Group, id: &str, mut out: Response) -> Response {
     out.code(Code::None).i32(group.generation).text(&group.protocol).text(&group.leader).text(id);
     // Only the leader needs to know the members.
     let shown = if id == group.leader { group.members.len() } else { 0 };
@@ -82,6 +84,7 @@ fn write_generation(group: &Group, id: &str, out: &mut Response) {
         out.text(id).since(5, |out| out.optional_text(member.instance.as_deref()));
         out.bytes(member.metadata(&group.protocol).unwrap_or_default());
     }
+    out
 }
 
 pub(crate) async fn sync(
@@ -93,11 +96,10 @@ pub(crate) async fn sync(
     let synced = async {
         let offsets = required_offsets_for(view, from.group).await?;
         let bytes = assignments.iter().map(|(_, assignment)| assignment.len()).sum();
-        Coordinator::here(view.broker, &offsets).await?.check_room(bytes)?;
-        coordinator::wait(view.broker, &offsets, from.group, |group, now| {
-            group.poll_sync(from, &assignments, now)
-        })
-        .await
+        let coordinator = election::coordinator(view.broker, &offsets).await?;
+        coordinator.check_room(bytes)?;
+        let step = |group: &mut Group, now| group.poll_sync(from, &assignments, now);
+        coordinator.wait(view.broker, &offsets, from.group, step).await
     };
     let assignment = synced.await;
     out.throttle(1).code(Code::of(&assignment)).bytes(&assignment.unwrap_or_default());
@@ -119,14 +121,7 @@ async fn change(
     step: impl FnOnce(&mut Group, Instant) -> Result<(), Code>,
 ) -> Result<(), Code> {
     let offsets = required_offsets_for(view, id).await?;
-    Coordinator::here(view.broker, &offsets).await?.with(id, step)
-}
-
-/// Refuses the commit of a member that has lost its partitions.
-pub(crate) async fn admit_commit(
-    broker: &Broker,
-    offsets: &Client<Offsets>,
-    from: Membership<'_>,
-) -> Result<(), Code> {
-    Coordinator::here(broker, offsets).await?.with(from.group, |group, now| group.admit_commit(from, now))
+    let coordinator = election::coordinator(view.broker, &offsets).await?;
+    let result = coordinator.with(id, step);
+    coordinator.confirm().await.and(result)
 }

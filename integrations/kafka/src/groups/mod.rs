@@ -3,20 +3,28 @@
 //! | module | job |
 //! |---|---|
 //! | `group` | the members and generations of one group. It reads no clock |
-//! | `coordinator` | says which node keeps the groups, and holds them in its memory |
+//! | `roster` | how a group's members are stored among its offsets |
+//! | `writer` | writes a coordinator's decisions to the log, in their order |
+//! | `coordinator` | holds all groups during one term |
+//! | `election` | says which node coordinates, and starts its coordinator |
 //! | `members` | answers the requests of members |
 //! | `describe` | lists and describes groups |
 //! | `lag` | publishes how far each group is behind |
 //!
 //! # Invariants
 //!
-//! - Only the offsets are replicated. A new coordinator knows no member, so all of them join again.
-//! - Member ids are random. So no id and generation that one coordinator has issued passes at another one.
+//! - A member gets its answer only after all earlier decisions are in the log, and a majority has confirmed the coordinator's term.
+//!   So the next coordinator knows each generation and assignment that any member has heard of.
+//! - A new coordinator gives each member a whole session. So it takes no partition from a member that still trusts the old one.
+//! - Member ids are random. So if a roster is dropped, none of its members can commit again.
 
 pub(crate) mod coordinator;
 pub(crate) mod describe;
+pub(crate) mod election;
 mod group;
 pub(crate) mod lag;
 pub(crate) mod members;
+mod roster;
 #[cfg(test)]
 mod tests;
+mod writer;

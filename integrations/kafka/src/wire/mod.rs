@@ -1,5 +1,5 @@
 //! The bytes of Kafka's protocol. Of its *flexible* versions, with short lengths and tagged fields, only Metadata 9
-//! is offered: clients ignore the leader epochs of a broker that lacks it.
+//! is offered: clients ignore the leader epochs of a broker that lacks it. Two refused requests have no other versions.
 
 pub(crate) mod request;
 pub(crate) mod groups;
@@ -28,17 +28,22 @@ pub(crate) enum Api {
     OffsetForLeaderEpoch = 23,
     DescribeConfigs = 32,
     DeleteGroups = 42,
+    ConsumerGroupHeartbeat = 68,
+    ShareGroupHeartbeat = 76,
 }
 
 impl Api {
     fn is_flexible(self, version: i16) -> bool {
-        self == Api::Metadata && version >= 9
+        matches!(
+            (self, version),
+            (Api::Metadata, 9..) | (Api::ConsumerGroupHeartbeat | Api::ShareGroupHeartbeat, _)
+        )
     }
 }
 
 /// The oldest and the newest version of each request. The refused ones are listed, too: otherwise librdkafka waits for another broker,
 /// and without `Produce` it does not even read.
-pub(crate) const APIS: [(Api, i16, i16); 19] = [
+pub(crate) const APIS: [(Api, i16, i16); 21] = [
     (Api::Produce, 3, 8),
     (Api::Fetch, 4, 11),
     (Api::ListOffsets, 1, 5),
@@ -58,6 +63,8 @@ pub(crate) const APIS: [(Api, i16, i16); 19] = [
     (Api::OffsetForLeaderEpoch, 2, 3),
     (Api::DescribeConfigs, 0, 2),
     (Api::DeleteGroups, 0, 1),
+    (Api::ConsumerGroupHeartbeat, 0, 1),
+    (Api::ShareGroupHeartbeat, 1, 1),
 ];
 
 /// Kafka's error codes.
@@ -71,6 +78,8 @@ pub(crate) enum Code {
     /// Makes a client ask for the leader again.
     NotLeaderOrFollower = 6,
     OffsetMetadataTooLarge = 12,
+    /// Makes a client ask the same coordinator again.
+    CoordinatorLoadInProgress = 14,
     CoordinatorNotAvailable = 15,
     /// Makes a client ask for the coordinator again.
     NotCoordinator = 16,
@@ -114,6 +123,7 @@ pub(crate) type PartitionId<'a> = (&'a str, i32);
 pub(crate) type Each<'a, T> = Vec<(PartitionId<'a>, T)>;
 
 /// A response while it is written.
+#[derive(Clone)]
 pub(crate) struct Response {
     version: i16,
     is_flexible: bool,

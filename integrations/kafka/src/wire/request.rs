@@ -40,6 +40,8 @@ pub(crate) enum Request<'a> {
         group: &'a str,
         member: &'a str,
     },
+    /// The heartbeat by which a member joins with any other protocol than the classic one.
+    OtherGroupProtocol,
     ListGroups,
     DescribeGroups(BTreeSet<&'a str>),
     DescribeConfigs(Vec<Resource<'a>>),
@@ -76,6 +78,7 @@ pub(crate) struct EpochQuestion {
     pub(crate) wanted: Option<Epoch>,
 }
 
+#[derive(Clone, Copy)]
 pub(crate) struct Commit<'a> {
     pub(crate) offset: i64,
     /// The epoch in which the client has got the offset.
@@ -176,6 +179,7 @@ impl<'a> Input<'a> {
             }
             Api::Heartbeat => Request::Heartbeat(self.membership(3)?),
             Api::LeaveGroup => Request::LeaveGroup { group: self.text()?, member: self.text()? },
+            Api::ConsumerGroupHeartbeat | Api::ShareGroupHeartbeat => Request::OtherGroupProtocol,
             Api::ListGroups => Request::ListGroups,
             Api::DescribeGroups => Request::DescribeGroups(self.texts()?),
             Api::DescribeConfigs => Request::DescribeConfigs(self.array(|input| {
