@@ -1,7 +1,11 @@
 //! Format 13 is version 2 of the group `lovebird.sources`, whose resets leave the rows of a table in place.
+//! A position in PostgreSQL may also name a shutdown, and partitions.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+
+use lovebird_core::format::codec::{from_cbor, to_cbor};
+use lovebird_postgres::TablePosition;
 
 use super::data::{pack, segments, unpack_with_segments};
 use crate::reshapes::site::{Site, Successor, becomes};
@@ -12,6 +16,24 @@ use lovebird_tests::services::shop::until_feed;
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../promises/fixtures/format-13").join(name)
+}
+
+const POSITION: &str = r#"{
+    "stage": "Following", "owns_publication": true, "publication": "7/8", "primary_key": 6, "slot_start": 9,
+    "parts": [], "awaited_markers": [], "transaction": {"commit_lsn": 20, "time_us": 21, "xid": 11}, "changes": 2,
+    "shutdown": {"system": 5, "wal_end": 22},
+    "partitions": {
+        "attached": {"1": 3, "2": -1},
+        "unproven": {"1": {"snapshot": {"first_unseen": 10, "running": [8]}, "rows": 1, "streamed": 0}}
+    }
+}"#;
+
+#[test]
+fn the_position_of_the_fixture_is_read_whole() {
+    let bytes = fs::read(fixture("position.cbor")).unwrap();
+    let position: TablePosition = serde_json::from_str(POSITION).unwrap();
+    assert_eq!(from_cbor::<TablePosition>(&bytes).unwrap(), position);
+    assert_eq!(to_cbor(&position).unwrap(), bytes);
 }
 
 #[tokio::test]
