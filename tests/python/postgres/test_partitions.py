@@ -73,8 +73,26 @@ class Partitions(Items):
         self.assert_equal_soon()
         self.sql("ALTER TABLE low SET UNLOGGED; UPDATE items SET count = 1")
         self.follow_advice("the partition public.low of the table public.items is unlogged", "lost")
-        self.cluster.tool("feeds", "reset", "items", "--from=first")
+        self.cluster.tool("feeds", "resume", "items")
         self.assert_equal_soon()
+
+    def test_a_server_that_was_restored_to_before_a_partition_deletes_no_row(self):
+        def restart_postgres(line):
+            self.postgres.stop()
+            self.postgres.shell(line)
+            self.postgres.start()
+
+        self.start()
+        self.assert_equal_soon()
+        restart_postgres("cp -a data backup")
+        self.change(f"{LOOSE}; {ATTACH}; INSERT INTO items VALUES (21)")
+        rows = self.stored("items")
+        self.cluster.kill(1)
+        restart_postgres("rm -r data; mv backup data")
+        self.sql("CREATE TABLE other AS SELECT generate_series(1, 50000)")
+        self.cluster.start(1)
+        self.error("after its restore", "lost")
+        self.assertEqual(self.stored("items"), rows)
 
     def test_a_publication_with_another_table(self):
         self.sql(f"{LOOSE}; CREATE PUBLICATION lovebird_items FOR TABLE items, loose")

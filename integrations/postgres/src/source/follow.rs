@@ -71,6 +71,11 @@ impl Follow {
         })
     }
 
+    /// Whether the stream has begun with the last transaction that the source had read.
+    pub(super) fn has_resumed(&self) -> bool {
+        self.awaited.is_none()
+    }
+
     /// Whether the next call of `fill` needs the catalog as of the present transaction, or later.
     pub(super) fn needs_catalog(&self) -> bool {
         self.unexplained.is_some()
@@ -136,8 +141,9 @@ impl Follow {
             Message::Begin(transaction) => self.begin_transaction(transaction, &mut batch.position)?,
             Message::Logical(content) => batch.position.pass_message(content),
             Message::Columns(oid, columns) => {
-                if is_known(oid, table, &batch.position) && table.places_of_key(&columns).is_some() {
-                    self.layouts.insert(oid, Arc::new(Layout::new(server, table, &columns).await?));
+                let layout = Layout::new(server, table, &columns).await?;
+                if is_known(oid, table, &batch.position) && layout.has_old_keys {
+                    self.layouts.insert(oid, Arc::new(layout));
                 } else {
                     self.unexplained = Some((oid, columns));
                 }

@@ -39,7 +39,7 @@ mod visibility;
 
 use std::time::{Duration, Instant};
 
-use lovebird_feeds::sources::{self, Changes, Connector, Incoming, Lost, SourceError};
+use lovebird_feeds::sources::{self, Changes, Connector, Incoming, SourceError};
 
 use batch::{Batch, Item};
 use copy::Copy;
@@ -146,11 +146,11 @@ async fn check(
     server.check().await?;
     let table = Table::find(server, settings).await?;
     settings.publication.withdraw_if_harmful(server, &table, position).await?;
-    // PostgreSQL keeps a published table logged, but not its partitions.
-    if let Some(cause) = table.unlogged().filter(|_| position.is_some_and(TablePosition::has_slot)) {
-        return Err(Lost::new(cause).into());
-    }
     table.check(server)?;
+    // Later, only a partition can become unlogged, and `partitions` must note that in the position.
+    if let Some(fault) = table.unlogged().filter(|_| !position.is_some_and(TablePosition::has_slot)) {
+        return Err(fault.into());
+    }
     settings.identity.check(server, &table).await?;
     if let Some(position) = position.filter(|position| position.has_slot()) {
         settings.slot(position).check(server, &table, position).await?;
@@ -200,7 +200,12 @@ impl Session {
         position: TablePosition,
     ) -> Result<Option<Changes<T, TablePosition>>, SourceError> {
         self.check_if_due(settings, &position).await?;
-        if let Some(next) = partitions::reconcile(&self.server, &self.table, &position).await? {
+        // The count of a new partition could queue behind a statement that waits for the copy's lock.
+        if matches!(self.reading, Reading::Copy(_)) && position.partitions.newcomer(&self.table).is_some() {
+            self.reading = Reading::Nothing;
+        }
+        let has_resumed = matches!(&self.reading, Reading::Follow(follow) if follow.has_resumed());
+        if let Some(next) = partitions::reconcile(&self.server, &self.table, &position, has_resumed).await? {
             return Ok(Batch::after(next).finish());
         }
         self.prepare(settings, &position).await?;
@@ -212,6 +217,10 @@ impl Session {
             Reading::Nothing => self.check(settings, &batch.position).await,
             Reading::Failed(_) => unreachable!("`prepare` has returned the failure"),
         };
+        // The next read may be far off, so a complete copy gives up its lock now.
+        if matches!(self.reading, Reading::Copy(_)) && batch.position.stage == Stage::Following {
+            self.reading = Reading::Nothing;
+        }
         match filled {
             Ok(()) => {}
             Err(error) if batch.is_empty() => return Err(error),
@@ -256,7 +265,7 @@ impl Session {
                 let copy = Copy::begin(settings, &self.server, &self.table, position).await?;
                 copy.map_or(Reading::Nothing, |copy| Reading::Copy(Box::new(copy)))
             }
-            (Reading::Nothing | Reading::Copy(_), Stage::Following) => {
+            (Reading::Nothing, Stage::Following) => {
                 Reading::Follow(Box::new(Follow::begin(settings, &self.server, &self.table, position).await?))
             }
             (open, _) => open,

@@ -18,7 +18,13 @@ use tokio_postgres::types::Type;
 use super::position::{Snapshot, Stage, TablePosition};
 use super::server::Server;
 use super::table::{Leaf, Table};
-use super::visibility::{SNAPSHOT, snapshot_in};
+use super::visibility::{SNAPSHOT, snapshot, snapshot_in};
+
+/// Replaces the attachment of a partition that was seen unlogged, because the catalog forgets that.
+const WAS_UNLOGGED: i64 = -1;
+
+/// Replaces a count that has taken too long. No stream adds up to it.
+const UNCOUNTED: i64 = i64::MAX;
 
 /// It is empty for an ordinary table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,8 +60,34 @@ impl Partitions {
     /// `pg_upgrade` attaches each partition anew.
     pub(super) fn renew_attachments(&mut self, table: &Table) {
         for leaf in &table.leaves {
-            Arc::make_mut(&mut self.attached).entry(leaf.oid).and_modify(|it| *it = leaf.attachment);
+            if self.contains(leaf.oid) && !self.was_unlogged(leaf) {
+                Arc::make_mut(&mut self.attached).insert(leaf.oid, leaf.attachment);
+            }
         }
+    }
+
+    /// A partition that the position lacks.
+    pub(super) fn newcomer<'a>(&self, table: &'a Table) -> Option<&'a Leaf> {
+        table.leaves.iter().find(|leaf| table.is_partitioned && !self.contains(leaf.oid))
+    }
+
+    fn was_unlogged(&self, leaf: &Leaf) -> bool {
+        self.attached.get(&leaf.oid) == Some(&WAS_UNLOGGED)
+    }
+
+    /// Fails if rows have come or gone outside of the stream. There must be no newcomer, and no awaited marker.
+    fn check(&self, table: &Table) -> Result<(), Lost> {
+        for leaf in &table.leaves {
+            let event = match self.unproven.get(&leaf.oid) {
+                _ if self.was_unlogged(leaf) => "was unlogged",
+                _ if self.attached.get(&leaf.oid) != Some(&leaf.attachment) => "was attached again",
+                Some(count) if count.rows == UNCOUNTED => "is new, could not be counted in time",
+                Some(count) if count.rows != count.streamed => "was attached",
+                _ => continue,
+            };
+            return Err(unreported(&table.name_leaf(leaf), event));
+        }
+        if self.attached.len() > table.leaves.len() { Err(departed(table)) } else { Ok(()) }
     }
 
     /// Notes that the transaction `xid` has added so many rows to a partition.
@@ -81,32 +113,34 @@ impl Partitions {
 }
 
 /// Brings the position one step closer to the catalog. Returns `None` once they agree.
+///
+/// A restored server can lack partitions too, and a fresh copy would delete the last copy of their rows. So this asks for
+/// one only after the stream has proved the server's history: it `has_resumed`, and has passed all markers.
 pub(super) async fn reconcile(
     server: &Server,
     table: &Table,
     position: &TablePosition,
+    has_resumed: bool,
 ) -> Result<Option<TablePosition>, SourceError> {
     if !table.is_partitioned {
         return Ok(None);
     }
-    let present: BTreeMap<u32, i64> = table.leaves.iter().map(|leaf| (leaf.oid, leaf.attachment)).collect();
     let known = &position.partitions;
     let mut next = position.clone();
-    if position.stage == Stage::Copying && position.parts.is_empty() {
+    if let Some(leaf) = table.leaves.iter().find(|leaf| !leaf.is_logged && !known.was_unlogged(leaf)) {
+        Arc::make_mut(&mut next.partitions.attached).insert(leaf.oid, WAS_UNLOGGED);
+    } else if let Some(cause) = table.unlogged() {
+        return Err(Lost::new(cause).into());
+    } else if position.stage == Stage::Copying && position.parts.is_empty() {
         // The copy has yet to begin, so it will bring the rows of all these.
-        next.partitions.attached = Arc::new(present);
-    } else if known.attached.iter().any(|(oid, attachment)| present.get(oid) != Some(attachment)) {
-        return Err(departed(table).into());
-    } else if let Some(leaf) = table.leaves.iter().find(|leaf| !known.contains(leaf.oid)) {
+        next.partitions.attached =
+            Arc::new(table.leaves.iter().map(|leaf| (leaf.oid, leaf.attachment)).collect());
+    } else if let Some(leaf) = known.newcomer(table) {
         Arc::make_mut(&mut next.partitions.attached).insert(leaf.oid, leaf.attachment);
         next.partitions.unproven.insert(leaf.oid, count_rows(server, table, leaf).await?);
         next.awaited_markers.push(server.write_marker().await?);
-    } else if position.awaited_markers.is_empty() {
-        let has_brought_rows =
-            |leaf: &&Leaf| known.unproven.get(&leaf.oid).is_some_and(|it| it.rows != it.streamed);
-        if let Some(leaf) = table.leaves.iter().find(has_brought_rows) {
-            return Err(unreported(&table.name_leaf(leaf), "was attached").into());
-        }
+    } else if has_resumed && position.awaited_markers.is_empty() {
+        known.check(table)?;
         next.partitions.unproven.clear();
     }
     Ok((next != *position).then_some(next))
@@ -126,9 +160,7 @@ async fn count_rows(server: &Server, table: &Table, leaf: &Leaf) -> Result<Count
     match server.client.query_typed_one(&sql, &[]).await {
         Ok(row) => Ok(Count { snapshot: snapshot_in(&row)?, rows: row.try_get("count")?, streamed: 0 }),
         Err(error) if error.code() == Some(&SqlState::QUERY_CANCELED) => {
-            let cause =
-                format!("{} is new, and its rows could not be counted in time", table.name_leaf(leaf));
-            Err(Lost::new(cause).with_fresh_copy().into())
+            Ok(Count { snapshot: snapshot(server).await?, rows: UNCOUNTED, streamed: 0 })
         }
         Err(error) => Err(error.into()),
     }

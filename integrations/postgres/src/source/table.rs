@@ -99,7 +99,7 @@ pub(super) struct Leaf {
     pub(super) name: String,
     /// The sum of the ids of the transactions that have attached it and its ancestors. It changes if one is attached again.
     pub(super) attachment: i64,
-    is_logged: bool,
+    pub(super) is_logged: bool,
     pub(super) logs_whole_rows: bool,
     /// Whether its replica identity is an index with all columns of the primary key.
     pub(super) logs_keys: bool,
@@ -201,8 +201,6 @@ impl Table {
             "is a view, or another relation whose changes are not in the WAL: name an ordinary or a partitioned table".to_owned()
         } else if is_set("has_children")? {
             "has child tables, whose rows the source would miss: give each child a source".to_owned()
-        } else if let Some(fault) = self.unlogged() {
-            return Err(fault.into());
         } else if !is_set("may_read")? {
             format!("cannot be read: run `GRANT SELECT ON {name} TO {user}`")
         } else if is_set("hides_rows")? {

@@ -63,7 +63,10 @@ impl StoredRow {
         if self.is_result_of::<R>(entries(&self.fields)) {
             return Ok(None);
         }
-        Err(Unfit::custom("the stored row has no field of that name, so name the field as its column"))
+        Err(Unfit::custom(
+            "the stored row has no field of that name, and its form varies, as with a HashSet. Use ordered collections \
+             such as BTreeSet, or do without flatten and alias",
+        ))
     }
 
     fn is_result_of<'a, R: Data>(&self, fields: impl Iterator<Item = (&'a Stored, &'a Stored)>) -> bool {
