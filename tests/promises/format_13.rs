@@ -1,5 +1,5 @@
 //! Format 13 is version 2 of the group `lovebird.sources`, whose resets leave the rows of a table in place.
-//! A position in PostgreSQL may also name a shutdown, and partitions.
+//! A position in PostgreSQL may also name a shutdown, partitions and columns.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,8 @@ const POSITION: &str = r#"{
     "partitions": {
         "attached": {"1": 3, "2": -1},
         "unproven": {"1": {"snapshot": {"first_unseen": 10, "running": [8]}, "rows": 1, "streamed": 0}}
-    }
+    },
+    "columns": "1/23/-1 id;"
 }"#;
 
 #[test]

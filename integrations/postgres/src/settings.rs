@@ -89,6 +89,10 @@ impl TlsSettings {
             "sslkey" => self.key = Some(value.into()),
             // Each connection goes to the primary anyway, and tokio-postgres does not know this value.
             "target_session_attrs" if value == "primary" => {}
+            // These values ask for what happens anyway.
+            "gssencmode" if value == "disable" => {}
+            "client_encoding" if value.replace('-', "").eq_ignore_ascii_case("utf8") => {}
+            "ssl" if value == "true" => self.mode = self.mode.or(Some(Mode::Require)),
             _ => return Ok(false),
         }
         Ok(true)
@@ -128,6 +132,14 @@ fn first_value(text: &str) -> (String, &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn common_options_of_libpq_are_taken() {
+        let url = "postgres://db/shop?gssencmode=disable&client_encoding=UTF-8&ssl=true&port=1";
+        let (settings, rest) = TlsSettings::take_from(url).unwrap();
+        assert_eq!(settings.mode(), Mode::Require);
+        assert_eq!(rest, "postgres://db/shop?port=1");
+    }
 
     #[test]
     fn the_error_for_a_wrong_url_has_no_password() {

@@ -44,7 +44,25 @@ class Mirrors(Items):
     def test_a_renamed_key_column_that_the_program_does_not_know(self):
         self.follow()
         self.sql("ALTER TABLE items RENAME id TO number; DELETE FROM items WHERE number = 1")
-        self.error("the primary key of the row (1) of the table public.items does not fit")
+        self.error("of the table public.items does not fit")
+        self.change("ALTER TABLE items RENAME number TO id")
+
+    def test_a_column_that_takes_the_name_of_another(self):
+        self.follow()
+        slots = self.slots()
+        self.change(f"ALTER TABLE items ADD successor text; UPDATE items SET successor = large(-id); {WRITE}")
+        self.assertEqual(self.slots(), slots)
+        self.change("ALTER TABLE items DROP body; ALTER TABLE items RENAME successor TO body")
+        self.change(WRITE)
+
+    def test_a_column_that_is_renamed_and_renamed_back(self):
+        self.follow()
+        self.change(f"ALTER TABLE items RENAME body TO z; {WRITE}; ALTER TABLE items RENAME z TO body")
+
+    def test_values_that_change_with_the_schema(self):
+        self.follow()
+        self.change("ALTER TABLE items ADD doubled int DEFAULT 7")
+        self.change("ALTER TABLE items ALTER count TYPE bigint USING count + 5")
 
     def test_a_renamed_label_in_the_last_key_of_an_interrupted_copy(self):
         self.sql("DROP TABLE items; CREATE TYPE letter AS ENUM ('a', 'b')")

@@ -16,6 +16,14 @@ const TIME_MAX: Duration = Duration::from_secs(1);
 
 /// What a source makes of a change. Each position here is the one before that change.
 pub(super) trait Item: Sized {
+    /// Whether the target's rows are the decoded ones, so that an update may keep their fields.
+    const KEEPS_FIELDS: bool = false;
+
+    /// Whether this column becomes such a field.
+    fn keeps(_column: &str) -> bool {
+        false
+    }
+
     fn truncate(position: TablePosition) -> Self;
 
     /// Fails if PostgreSQL has logged too little of the change.

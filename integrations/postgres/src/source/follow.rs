@@ -14,7 +14,7 @@ use super::replication::Replication;
 use super::server::Server;
 use super::shutdown::{self, Drain};
 use super::table::Table;
-use super::{Settings, partitions};
+use super::{Settings, columns, partitions};
 
 /// The position is always a transaction. So after this time without one, the source commits a marker. Otherwise the
 /// slot of a quiet table would keep all WAL.
@@ -91,7 +91,7 @@ impl Follow {
         self.drain.check(server, &mut self.stream, &batch.position).await?;
         self.stream.confirm(batch.position.needed_from()).await?;
         if let Some((oid, columns)) = self.unexplained.take() {
-            self.layouts.insert(oid, Arc::new(Layout::new(server, table, &columns).await?));
+            self.layouts.insert(oid, Arc::new(layout_of::<T>(server, table, &columns).await?));
         }
         let start = batch.position.clone();
         while !batch.is_full() && !self.needs_catalog() {
@@ -141,8 +141,11 @@ impl Follow {
             Message::Begin(transaction) => self.begin_transaction(transaction, &mut batch.position)?,
             Message::Logical(content) => batch.position.pass_message(content),
             Message::Columns(oid, columns) => {
-                let layout = Layout::new(server, table, &columns).await?;
-                if is_known(oid, table, &batch.position) && layout.has_old_keys {
+                let layout = layout_of::<T>(server, table, &columns).await?;
+                if is_known(oid, table, &batch.position)
+                    && layout.has_old_keys
+                    && layout.missing_column.is_none()
+                {
                     self.layouts.insert(oid, Arc::new(layout));
                 } else {
                     self.unexplained = Some((oid, columns));
@@ -251,6 +254,16 @@ impl Follow {
         }
         Ok(keys)
     }
+}
+
+async fn layout_of<T: Item>(
+    server: &Server,
+    table: &Table,
+    sent: &[SentColumn],
+) -> Result<Layout, SourceError> {
+    let mut layout = Layout::new(server, table, sent).await?;
+    layout.missing_column = columns::missing::<T>(table, sent);
+    Ok(layout)
 }
 
 fn is_known(oid: u32, table: &Table, position: &TablePosition) -> bool {

@@ -24,6 +24,8 @@ pub(super) struct Layout {
     key: Option<Vec<usize>>,
     /// Whether each update and delete tells the old primary key.
     pub(super) has_old_keys: bool,
+    /// See [`missing`](super::columns::missing).
+    pub(super) missing_column: Option<String>,
 }
 
 impl Layout {
@@ -40,7 +42,7 @@ impl Layout {
         let key = table.places_of_key(sent);
         let has_old_keys =
             key.as_ref().is_some_and(|key| key.iter().all(|place| sent[*place].is_in_identity));
-        Ok(Layout { table: table.name.clone(), columns, key, has_old_keys })
+        Ok(Layout { table: table.name.clone(), columns, key, has_old_keys, missing_column: None })
     }
 
     pub(super) fn key_of(&self, values: &[Option<&str>]) -> Option<Key> {

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use lovebird_core::format::codec::Data;
 use lovebird_feeds::sources::{Changes, Connector, KeyedChange, Lost, SourceError, SourceFeed};
 use lovebird_feeds::table::{AnyTable, TableKey};
+use tokio_postgres::types::Type;
 
 use super::batch::Item;
-use super::decode::{RowEdit, Values};
+use super::decode::{Column, Kind, RowEdit, Values, ignores};
 use super::identity::Identity;
 use super::layout::Layout;
 use super::{Reader, Settings, TablePosition};
@@ -84,6 +85,12 @@ impl<K: TableKey, R: Data> Connector for KeyedRows<K, R> {
 }
 
 impl<K: TableKey, R: Data> Item for KeyedChange<K, R, TablePosition> {
+    const KEEPS_FIELDS: bool = true;
+
+    fn keeps(column: &str) -> bool {
+        !ignores::<R>(&Column { name: column.to_owned(), kind: Kind::of_scalar(Type::TEXT.oid()) })
+    }
+
     fn truncate(before: TablePosition) -> Self {
         KeyedChange::Truncate { before }
     }
@@ -96,6 +103,8 @@ impl<K: TableKey, R: Data> Item for KeyedChange<K, R, TablePosition> {
                 "{} has changed while its replica identity lacked the primary key",
                 layout.name_row(edit.row())
             )
+        } else if let Some(column) = &layout.missing_column {
+            format!("{} has changed while it had no column {column}", layout.name_row(edit.row()))
         } else {
             return Ok(());
         };

@@ -10,7 +10,7 @@
 //! | module | job |
 //! |---|---|
 //! | `mirror`, `rows` | the two kinds of source, and their items |
-//! | `position`, `partitions` | what the cluster stores, and the rules that find a repeat or a gap |
+//! | `position`, `partitions`, `columns` | what the cluster stores, and the rules that find a repeat or a gap |
 //! | `server`, `table`, `identity`, `key_order`, `publication`, `slot`, `visibility` | the SQL for each of these |
 //! | `copy`, `follow`, `batch` | the two last stages, and their result |
 //! | `replication` | the connection for the stream |
@@ -18,6 +18,7 @@
 //! | `decode`, `layout` | the stream's messages, and rows as serde values |
 
 mod batch;
+mod columns;
 mod copy;
 pub mod decode;
 mod follow;
@@ -206,6 +207,9 @@ impl Session {
         }
         let has_resumed = matches!(&self.reading, Reading::Follow(follow) if follow.has_resumed());
         if let Some(next) = partitions::reconcile(&self.server, &self.table, &position, has_resumed).await? {
+            return Ok(Batch::after(next).finish());
+        }
+        if let Some(next) = columns::reconcile::<T>(&self.table, &position, has_resumed)? {
             return Ok(Batch::after(next).finish());
         }
         self.prepare(settings, &position).await?;

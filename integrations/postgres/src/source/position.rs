@@ -52,6 +52,9 @@ pub struct TablePosition {
     /// Releases that lack this field refuse partitioned tables, so they never store such a position without it.
     #[serde(default, skip_serializing_if = "Partitions::is_empty")]
     pub(super) partitions: Partitions,
+    /// Only a mirror has this description of [the columns that it reads](super::columns).
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) columns: String,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! What the catalog says about the source's table.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join;
 use lovebird_feeds::sources::{Lost, SourceError};
@@ -55,6 +55,7 @@ const LEAVES: &str = "
 /// A domain is compared as its base type. The operators of enums take no domain, and an old key may break a newer constraint.
 const COLUMNS: &str = "
     SELECT attname, atttypid, array_position(conkey, attnum) AS place_in_key,
+        concat_ws('/', attnum, atttypid, atttypmod) AS definition,
         (WITH RECURSIVE types(type, base) AS (
                 SELECT oid, typbasetype FROM pg_type WHERE oid = atttypid
                 UNION ALL SELECT pg_type.oid, typbasetype FROM pg_type JOIN types ON pg_type.oid = base)
@@ -81,6 +82,8 @@ pub(super) struct Table {
     pub(super) leaves: Vec<Leaf>,
     /// The columns that the stream has.
     pub(super) columns: Vec<SentColumn>,
+    /// The number and the type of each of those, by its name. `pg_upgrade` keeps both.
+    pub(super) definitions: BTreeMap<String, String>,
     /// The generated columns that the stream lacks.
     pub(super) generated: BTreeSet<String>,
     /// The result of [`TABLE`].
@@ -125,7 +128,8 @@ impl Table {
         })?;
         let row = found.ok_or_else(|| {
             format!(
-                "the database {} has no table {name}: write its name as in SQL, with quotes around capital letters",
+                "the database {} has no table {name}: write its name as in SQL, with quotes around capital letters. \
+                 If it was renamed or moved, undo that, or deploy its new name",
                 server.database
             )
         })?;
@@ -136,6 +140,7 @@ impl Table {
             is_partitioned: row.try_get("is_partitioned")?,
             leaves: Vec::new(),
             columns: Vec::new(),
+            definitions: BTreeMap::new(),
             generated: BTreeSet::new(),
             key: Vec::new(),
             operators: Vec::new(),
@@ -183,6 +188,7 @@ impl Table {
             self.key.push((name.clone(), column.try_get("sql_type")?));
         }
         if !self.generated.contains(&name) {
+            self.definitions.insert(name.clone(), column.try_get("definition")?);
             self.columns.push(SentColumn {
                 name,
                 type_oid: column.try_get("atttypid")?,

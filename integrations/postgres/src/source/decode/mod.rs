@@ -18,5 +18,5 @@ pub(super) use key::key;
 pub(super) use pgoutput::postgres_epoch;
 pub use pgoutput::{Malformed, Message, RowEdit, SentColumn, TableChange, Transaction, Values, message};
 pub use row::{Column, Unfit, row};
-pub(super) use row::{completed_row, row_without};
+pub(super) use row::{completed_row, ignores, row_without};
 pub use value::Kind;

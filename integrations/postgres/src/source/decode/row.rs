@@ -78,7 +78,7 @@ pub(crate) fn completed_row<R: Data>(
     read(columns, values, &gaps)
 }
 
-fn ignores<R: DeserializeOwned>(column: &Column) -> bool {
+pub(crate) fn ignores<R: DeserializeOwned>(column: &Column) -> bool {
     let was_read = Cell::new(false);
     drop(read::<R>(
         std::slice::from_ref(column),

@@ -1,0 +1,52 @@
+//! Notices when a field of a mirror's type comes to mean another column.
+//!
+//! The stream has no rows for that, and a later update would keep the old field as an unchanged large value. So the position
+//! describes the columns that the stored rows have come from. If the catalog or the program differs, only a fresh copy helps.
+
+use lovebird_feeds::sources::Lost;
+
+use super::batch::Item;
+use super::decode::SentColumn;
+use super::position::{Stage, TablePosition};
+use super::table::Table;
+
+/// Replaces the description once it has differed, because the change may be taken back. **This is a data format.**
+const CHANGED: &str = "changed";
+
+/// Brings the position in line with the catalog. Returns `None` if nothing is to be noted.
+///
+/// As with [partitions](super::partitions::reconcile), the stream must first prove that the server was not restored.
+pub(super) fn reconcile<T: Item>(
+    table: &Table,
+    position: &TablePosition,
+    has_resumed: bool,
+) -> Result<Option<TablePosition>, Lost> {
+    if !T::KEEPS_FIELDS {
+        return Ok(None);
+    }
+    let present = describe::<T>(table);
+    let has_no_rows = position.stage == Stage::Copying && position.parts.is_empty();
+    let columns = match position.columns.as_str() {
+        known if known == present => return Ok(None),
+        known if known.is_empty() || has_no_rows => present,
+        CHANGED if has_resumed && position.awaited_markers.is_empty() => {
+            let cause =
+                format!("the columns that the program reads of the table {} have changed", table.name);
+            return Err(Lost::new(cause).with_fresh_copy());
+        }
+        CHANGED => return Ok(None),
+        _ => CHANGED.to_owned(),
+    };
+    Ok(Some(TablePosition { columns, ..position.clone() }))
+}
+
+fn describe<T: Item>(table: &Table) -> String {
+    let read = table.definitions.iter().filter(|(name, _)| T::keeps(name));
+    read.map(|(name, definition)| format!("{definition} {name};")).collect()
+}
+
+/// A column that the program keeps, but that these rows lack. It may have been renamed and renamed back since the last check.
+pub(super) fn missing<T: Item>(table: &Table, sent: &[SentColumn]) -> Option<String> {
+    let is_missing = |name: &&String| sent.iter().all(|column| column.name != **name) && T::keeps(name);
+    table.definitions.keys().find(is_missing).cloned()
+}
