@@ -1,0 +1,1 @@
+//! The columns and rows that a JSON Schema gives a table.
