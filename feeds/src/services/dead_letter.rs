@@ -17,6 +17,7 @@ use crate::{Service, Source, SourceId, Topic};
 /// A record that a feed has left out. Its key is the name of the feed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(rename = "{T}DeadLetter"))]
 pub struct DeadLetter<T> {
     /// The name of the feed, as in its [`SourceId`].
     pub feed: String,

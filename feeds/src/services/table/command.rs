@@ -37,6 +37,7 @@ pub struct Step<K, V> {
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(bound = "K: TableKey, V: Data", rename_all = "snake_case", deny_unknown_fields)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(rename = "{V}Condition"))]
 pub(super) enum Condition<K, V> {
     Absent { key: Key<K> },
     Present { key: Key<K> },
@@ -46,6 +47,7 @@ pub(super) enum Condition<K, V> {
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(bound = "K: TableKey, V: Data", rename_all = "snake_case", deny_unknown_fields)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(rename = "{V}Write"))]
 pub(super) enum Write<K, V> {
     Put { key: Key<K>, value: Packed<V> },
     Delete { key: Key<K> },
@@ -54,7 +56,9 @@ pub(super) enum Write<K, V> {
 /// The serde form of a [`Step`]. It begins like [`Write`], so a single change needs no lists.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Step", rename_all = "snake_case", deny_unknown_fields)]
-enum Form<K, V, C: Default, W> {
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(rename = "{V}Step"))]
+#[cfg_attr(feature = "schemas", schemars(description = "Changes that take effect together."))]
+pub(super) enum Form<K, V, C: Default, W> {
     Put {
         key: K,
         value: V,
@@ -73,6 +77,7 @@ enum Form<K, V, C: Default, W> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(rename = "StepOutcome"))]
 pub enum Outcome {
     /// All changes have taken effect. The step's log index is the new version of its rows.
     Done,

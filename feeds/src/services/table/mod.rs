@@ -15,6 +15,7 @@
 //! | module | job |
 //! |---|---|
 //! | `key`, `packed`, `command`, `query` | the types and their bytes |
+//! | `schemas` | their JSON Schemas |
 //! | `rules` | what steps and queries do |
 //! | `chunks`, `services` | the map in memory, and the two state machines |
 //! | `client`, `pages`, `changelog` | the typed client |
@@ -29,6 +30,8 @@ mod packed;
 mod pages;
 mod query;
 mod rules;
+#[cfg(feature = "schemas")]
+mod schemas;
 mod services;
 mod source;
 

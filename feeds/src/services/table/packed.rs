@@ -137,6 +137,7 @@ impl<K: TableKey, V: DeserializeOwned> PackedRow<K, V> {
 /// A key with its value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(rename = "{V}Row"))]
 pub struct Row<K, V> {
     /// The key.
     pub key: K,
@@ -149,6 +150,7 @@ pub struct Row<K, V> {
 /// The event of a table: a key has got a value, or was deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(rename = "{V}Change"))]
 pub struct Change<K, V> {
     /// The key.
     pub key: K,

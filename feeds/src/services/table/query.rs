@@ -26,6 +26,7 @@ pub struct Query<K>(pub(super) Result<Question<K>, CodecError>);
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(bound = "K: TableKey", rename_all = "snake_case", deny_unknown_fields)]
 #[allow(clippy::large_enum_variant, reason = "a question lives only for one call")]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(rename = "{K}Query"))]
 pub(super) enum Question<K> {
     Get { key: Key<K> },
     Range(Range<K>),
@@ -35,6 +36,7 @@ pub(super) enum Question<K> {
 /// The keys that meet all given bounds.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "K: TableKey", deny_unknown_fields)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(rename = "{K}Range"))]
 pub(super) struct Range<K> {
     pub(super) from: Option<Key<K>>,
     pub(super) after: Option<Key<K>>,
@@ -135,6 +137,7 @@ impl<K: TableKey> fmt::Debug for Query<K> {
 /// The rows that a [`Query`] has found.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(bound = "K: TableKey, V: Data")]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(rename = "{V}Rows"))]
 pub struct Answer<K, V> {
     pub(super) rows: Vec<PackedRow<K, V>>,
     pub(super) more: bool,

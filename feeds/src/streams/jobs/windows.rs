@@ -26,6 +26,7 @@ pub struct Windows<K: Ord, A> {
 /// A span of event time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct Window {
     /// Its first moment.
     pub start: SystemTime,

@@ -122,6 +122,7 @@ impl Lost {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(rename = "{R}RowChange"))]
 pub enum RowChange<R> {
     /// A new row, or a row of the first copy.
     Insert(R),
