@@ -214,7 +214,13 @@ impl NodeAccess {
 
     /// Tells the other members where this node serves another protocol. Only the first call counts.
     pub fn announce_gateway(&self, host: String, port: u16) {
-        self.inner().handler.gateway.get_or_init(|| (host, port));
+        self.inner().handler.gateway.address.get_or_init(|| (host, port));
+    }
+
+    /// Makes a shutdown run `drain` after the handovers. The node still serves meanwhile, but has withdrawn its gateway from the other
+    /// members. `drain` must limit its own time, and must hold no handle of the node. Only the first call counts.
+    pub fn drain_gateway_with(&self, drain: BoxFuture<'static, ()>) {
+        self.inner().handler.gateway.drain_with(drain);
     }
 
     /// Asks all other members for the host and the port of their gateway, and whether they have a leader.

@@ -297,7 +297,7 @@ impl Handler {
 
     async fn kafka_port(&self, _: Route) -> TransportResult<Option<(String, u16, bool)>> {
         let has_leader = self.has_majority(0).await?;
-        Ok(self.gateway.get().map(|(host, port)| (host.clone(), *port, has_leader)))
+        Ok(self.gateway.advertised().map(|(host, port)| (host.clone(), *port, has_leader)))
     }
 
     async fn takes_streamed_image(&self, _: Route) -> TransportResult<bool> {

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 
 use super::endpoint::{Reply, delegate_calls};
+use super::gateway::Gateway;
 use crate::format::directory::Arrangement;
 use crate::format::drain::VACATED;
 use crate::format::entry::EntryId;
@@ -49,8 +50,7 @@ pub(super) struct Handler {
     pub(super) states: watch::Receiver<NodeState>,
     /// The node's further groups. The router sets them for a named call.
     pub(super) groups: Weak<Groups>,
-    /// The host and the port at which this node serves the clients of another protocol.
-    pub(super) gateway: Arc<std::sync::OnceLock<(String, u16)>>,
+    pub(super) gateway: Arc<Gateway>,
     /// The URL of this node's HTTP server.
     pub(super) url: Arc<std::sync::OnceLock<String>>,
     /// Set if the caller is a [leader's task](super::Leader).

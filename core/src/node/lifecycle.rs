@@ -155,6 +155,7 @@ impl UntypedNode {
                         }
                     }
                 }
+                self.handler.gateway.close().await;
                 // The new leaders answer the requests that are in flight.
                 let answered = async {
                     while self.clients.is_awaited() {

@@ -19,6 +19,7 @@ mod room;
 mod endpoint;
 mod router;
 mod extras;
+mod gateway;
 mod handler;
 mod calls;
 mod appends;
@@ -396,7 +397,7 @@ impl<S: Service> Node<S> {
     /// Stops the node and waits until it has stopped. If another voter is available, a leader first hands over leadership. When the node
     /// stops, its clients ([`Node::client`]) may still wait for answers. The node waits briefly until the new leader has sent these
     /// answers. Acknowledged commands are durable. Commands without an answer end with an error. The error says either "not committed" or
-    /// "outcome unknown".
+    /// "outcome unknown". A Kafka port with connections gets a few seconds to send its clients to other nodes.
     ///
     /// After this function has returned, the node cannot write any more. You may start another node on the same directory, even in the same
     /// process. All remaining handles return errors. Normally this function also drops the state machine. But if the state machine is busy

@@ -52,7 +52,7 @@ impl Handler {
         let _ = runtime::timeout(timeout, applying).await;
 
         // A Kafka consumer may stand at any record that the node keeps.
-        let needs_all = self.gateway.get().is_some();
+        let needs_all = self.gateway.address.get().is_some();
         let mut replicas = Vec::new();
         for (instance, last) in instances.iter().zip(in_flight) {
             let past = is_look.then(|| instance.history.keeper.needed_past(needs_all));
