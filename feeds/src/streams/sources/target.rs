@@ -1,12 +1,15 @@
 //! Sends staged batches to the groups of a source's target. Each group stores a cursor, as it does for a link.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use lovebird_core::client::{Keyed, group_of_command};
 use lovebird_core::collections::SmallMap;
 use lovebird_core::format::codec::{Bincode, Codec, Data};
 use lovebird_core::format::link::{LinkCursor, LinkId};
-use lovebird_core::ports::runtime::try_join_all;
+use lovebird_core::ports::runtime::{self, try_join_all};
+use lovebird_core::ports::transport::Status;
 use lovebird_core::service::Service;
 use lovebird_core::service::encoding::Values;
 use lovebird_core::service::text::describe;
@@ -15,12 +18,19 @@ use super::rows::{RowQueries, StoredRows};
 use super::staging::{Batch, Commands};
 use crate::delivery::outlets::Failure;
 use crate::delivery::outlets::link::{self, Adapt};
-use crate::delivery::place::{Groups, Place};
+use crate::delivery::place::{AnyClient, Groups, Place};
 use crate::services::table::{Step, Table, TableKey};
 use crate::{FIRST, SourceId};
 
 /// So many groups are asked at the same time.
 pub(super) const GROUPS_AT_ONCE: usize = 16;
+
+/// From this version of the library's rules on, a group takes the commands of links and sources.
+const LINKS_VERSION: u32 = 3;
+
+/// How long a source waits for that version before it tells operators, and how often it asks meanwhile.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
+const VERSION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The groups into which a source writes, without their types.
 #[derive(Clone)]
@@ -146,9 +156,12 @@ impl Writer {
         let this = &*self;
         let sending = by_group.into_iter().map(|(group, mut commands)| async move {
             let client = this.groups.client(group)?;
+            let known = this.cursors[group as usize];
+            if known.total == 0 {
+                wait_for_links_version(&client).await;
+            }
             let version = (this.target.adapt)(&client, &mut commands).await?;
-            let cursor =
-                link::send(client, this.link, Some(this.cursors[group as usize]), &commands, version).await;
+            let cursor = link::send(client, this.link, Some(known), &commands, version).await;
             cursor
                 .map(|cursor| (group, cursor))
                 .map_err(|reason| format!("the target's group {group} has not taken a command: {reason}"))
@@ -163,6 +176,18 @@ impl Writer {
     pub(super) fn rows(&self) -> Option<StoredRows> {
         Some(StoredRows::new(self.target.rows?, self.groups.clone()))
     }
+}
+
+/// A new group has a leader before it has agreed on its versions, and that is no failure of the source. If a pin or an
+/// absent member keeps the version back, this returns all the same, and the group's refusal tells the remedy.
+async fn wait_for_links_version(group: &AnyClient) {
+    let is_pending = |status: Status| status.versions.library < LINKS_VERSION && status.hold.is_none();
+    let waiting = async {
+        while group.replica_status().await.is_ok_and(is_pending) {
+            runtime::sleep(VERSION_INTERVAL).await;
+        }
+    };
+    let _ = runtime::timeout(VERSION_TIMEOUT, waiting).await;
 }
 
 pub(super) fn unavailable(reason: String) -> Failure {
