@@ -17,7 +17,7 @@ use super::model::Model;
 use super::rows::Reading;
 use super::setup::{JOB, Pages, REPORTS};
 use super::source::IMPORTS;
-use super::table_source::{COPIES, GAP, TABLE_SOURCE};
+use super::table_source::{COPIES, TABLE_SOURCE};
 use super::tally::{Output, Tally};
 use crate::lock;
 use crate::mixed::scene::{Broken, RECOVERY_TIMEOUT, until};
@@ -91,8 +91,8 @@ async fn check_copies(clients: &Clients<'_>) -> Result<(), Broken> {
     let operator = clients.scene.operator();
     let feeds = FeedOperator::new(&operator);
     let source = feeds.status().await?.into_iter().find(|feed| feed.name == TABLE_SOURCE);
-    let lost = source.and_then(|source| source.groups.into_iter().find(|progress| progress.is_lost));
-    if lost.and_then(|progress| progress.last_error).is_some_and(|error| error.contains(GAP)) {
+    let is_lost = source.is_some_and(|source| source.groups.iter().any(|progress| progress.is_lost));
+    if is_lost && clients.setup.moving_rows.awaits_copy() {
         feeds.resume(TABLE_SOURCE).await?;
     }
     let table = TableClient::from(groups::<Pages>(clients.scene, COPIES).connected().await?);

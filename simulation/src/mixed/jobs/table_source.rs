@@ -27,7 +27,6 @@ const BATCH_MAX: u64 = 6;
 /// The outside log lacks [`GAP_STEPS`] steps after each multiple of this number.
 const GAP_EVERY: u64 = 16;
 const GAP_STEPS: u64 = 2;
-pub(super) const GAP: &str = "the outside log has a gap";
 
 type Change = KeyedChange<String, u64, Position>;
 
@@ -46,6 +45,8 @@ pub(super) struct MovingRows {
 struct State {
     step: u64,
     is_closed: bool,
+    /// The last gap at which the connector has asked for a fresh copy, until the source releases that position.
+    unreleased_gap: Option<u64>,
     /// A source that misses a stored row resets itself, which would hide its mistake.
     needless_reset: Option<Position>,
     /// The step whose update has found a wrong value. The next copy would hide that, too.
@@ -54,13 +55,24 @@ struct State {
 
 impl MovingRows {
     pub(super) fn new(outside: Outside) -> MovingRows {
-        let state = State { step: 1, is_closed: false, needless_reset: None, wrong_update: Arc::default() };
+        let state = State {
+            step: 1,
+            is_closed: false,
+            unreleased_gap: None,
+            needless_reset: None,
+            wrong_update: Arc::default(),
+        };
         MovingRows { outside, state: Arc::new(Mutex::new(state)) }
     }
 
     pub(super) fn source(&self) -> SourceFeed {
         let rows = self.clone();
         connect(TABLE_SOURCE, move || rows.clone()).into_mirror::<Pages>(COPIES)
+    }
+
+    /// Whether the connector has asked for a fresh copy that has not begun.
+    pub(super) fn awaits_copy(&self) -> bool {
+        lock(&self.state).unreleased_gap.is_some()
     }
 
     /// Makes no further steps, and checks that these are the rows of the outside table.
@@ -97,7 +109,8 @@ impl State {
         let gap = start.step.next_multiple_of(GAP_EVERY);
         if start.step == gap {
             self.step = self.step.max(gap + GAP_STEPS);
-            return Err(Lost::new(GAP).with_fresh_copy());
+            self.unreleased_gap = self.unreleased_gap.max(Some(gap));
+            return Err(Lost::new("the outside log has a gap").with_fresh_copy());
         }
         let wanted_end = gap.min(start.step + count);
         if !self.is_closed {
@@ -138,8 +151,10 @@ impl Connector for MovingRows {
     }
 
     async fn release(&mut self, last: Position) -> Result<(), SourceError> {
+        let mut state = lock(&self.state);
+        state.unreleased_gap.take_if(|gap| *gap <= last.step);
         if !last.step.is_multiple_of(GAP_EVERY) {
-            lock(&self.state).needless_reset = Some(last);
+            state.needless_reset = Some(last);
         }
         Ok(())
     }
