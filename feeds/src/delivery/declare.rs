@@ -98,6 +98,19 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
         Source { start: Start::State, rows: Some(read), ..self }
     }
 
+    /// Decodes the commands or events of the log as `W`, and passes them through `from_log`. The items of a state, and
+    /// the replies of links, pass through `from_item`. Dead letters keep the type `T`.
+    #[doc(hidden)]
+    pub fn decoded_as<W: Data, U: 'static>(
+        self,
+        from_log: fn(W) -> U,
+        from_item: fn(T) -> U,
+    ) -> Source<S, U> {
+        let Source { name, only_group, start, decoder, rows, store, dead_letters, service } = self;
+        let decoder = decoder.decoded_as::<S, W, U>(from_log, from_item);
+        Source { name, only_group, start, decoder, rows, store, dead_letters, service }
+    }
+
     /// Reads only the group with this number.
     pub fn only_group(self, number: u32) -> Self {
         Source { only_group: Some(number), ..self }

@@ -14,6 +14,7 @@ use super::{Failure, Input};
 use crate::{ItemId, SourceId};
 
 type ReadRecord<T> = fn(RawRecord, &mut dyn FnMut(T)) -> Result<(), String>;
+type MapRecord<T> = Arc<dyn Fn(RawRecord, &mut dyn FnMut(T)) -> Result<(), String> + Send + Sync>;
 type ReadState<T> = Arc<dyn Fn(u32, &[u8], &mut dyn FnMut(T)) -> std::io::Result<()> + Send + Sync>;
 
 /// Reads the items of a store's view, and encodes them for [`Decoder::with_encoded_state`]. The error is a sentence.
@@ -22,13 +23,13 @@ pub(crate) type ReadStore = Arc<dyn Fn(&dyn Any) -> Result<Bytes, String> + Send
 pub(crate) struct Decoder<T> {
     pub(crate) reads_events: bool,
     pub(crate) reads_link_replies: bool,
-    record: ReadRecord<T>,
+    record: MapRecord<T>,
     state: Option<ReadState<T>>,
 }
 
 impl<T> Clone for Decoder<T> {
     fn clone(&self) -> Self {
-        Decoder { state: self.state.clone(), ..*self }
+        Decoder { record: self.record.clone(), state: self.state.clone(), ..*self }
     }
 }
 
@@ -39,7 +40,7 @@ impl<T: Data> Decoder<T> {
                 .map(push)
                 .map_err(|error| format!("cannot decode its command: {error}"))
         };
-        Decoder { reads_events: false, reads_link_replies: false, record, state: None }
+        Decoder { reads_events: false, reads_link_replies: false, record: Arc::new(record), state: None }
     }
 
     pub(crate) fn events<S: Service>() -> Self {
@@ -49,7 +50,7 @@ impl<T: Data> Decoder<T> {
                 .try_for_each(|event| event.map(&mut *push))
                 .map_err(|error| format!("cannot decode its events: {error}"))
         };
-        Decoder { reads_events: true, reads_link_replies: false, record, state: None }
+        Decoder { reads_events: true, reads_link_replies: false, record: Arc::new(record), state: None }
     }
 
     /// Makes the decoder take a state that is a batch of encoded items.
@@ -75,11 +76,36 @@ impl<C: Data, R: Data> Decoder<(C, R)> {
             push((command, reply));
             Ok(())
         };
-        Decoder { reads_events: true, reads_link_replies: true, record, state: None }
+        Decoder { reads_events: true, reads_link_replies: true, record: Arc::new(record), state: None }
     }
 }
 
 impl<T: 'static> Decoder<T> {
+    fn map<U: 'static>(self, convert: fn(T) -> U) -> Decoder<U> {
+        let Decoder { reads_events, reads_link_replies, record: read, state } = self;
+        let record: MapRecord<U> =
+            Arc::new(move |record, push| read(record, &mut |item| push(convert(item))));
+        let state = state.map(|read| -> ReadState<U> {
+            Arc::new(move |version, bytes, push| read(version, bytes, &mut |item| push(convert(item))))
+        });
+        Decoder { reads_events, reads_link_replies, record, state }
+    }
+
+    /// See [`Source::decoded_as`](crate::Source::decoded_as).
+    pub(crate) fn decoded_as<S: Service, W: Data, U: 'static>(
+        self,
+        from_log: fn(W) -> U,
+        from_item: fn(T) -> U,
+    ) -> Decoder<U> {
+        let typed = self.map(from_item);
+        if typed.reads_link_replies {
+            return typed;
+        }
+        let log =
+            if typed.reads_events { Decoder::<W>::events::<S>() } else { Decoder::<W>::commands::<S>() };
+        Decoder { record: log.map(from_log).record, ..typed }
+    }
+
     pub(crate) fn with_state<S: Service, I: IntoIterator<Item = T>>(
         self,
         items: impl Fn(S::Snapshot) -> I + Send + Sync + 'static,
