@@ -3,6 +3,7 @@
 //! - [`Postgres`] is a sink. It writes each item of a feed into PostgreSQL, exactly once.
 //! - [`mirror`] declares a source that keeps a replicated table equal to one of PostgreSQL.
 //! - [`rows`] declares a source that brings the rows and the changes of a table into a log, exactly once.
+//! - `Load`, with the feature `schemas`, makes a table from the schema of a feed's records, and fills it through the sink.
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -11,9 +12,13 @@ mod failures;
 mod hosts;
 mod settings;
 mod sink;
+#[cfg(feature = "schemas")]
+mod load;
 mod source;
 mod tls;
 
+#[cfg(feature = "schemas")]
+pub use load::Load;
 pub use sink::{Params, Postgres, Writes};
 #[doc(hidden)]
 pub use source::decode;

@@ -1,5 +1,6 @@
 //! A [`Sink`] that writes each item of a feed into PostgreSQL, exactly once.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -49,12 +50,16 @@ macro_rules! params {
 
 /// The statements of a batch, in their order.
 #[derive(Debug, Default)]
-pub struct Writes(Vec<(&'static str, Params)>);
+pub struct Writes(Vec<(Cow<'static, str>, Params)>);
 
 impl Writes {
     /// Adds a statement, whose parameters are `$1`, `$2` and so on. It must not end the transaction.
     pub fn execute(&mut self, statement: &'static str, params: Params) {
-        self.0.push((statement, params));
+        self.push(statement, params);
+    }
+
+    pub(crate) fn push(&mut self, statement: impl Into<Cow<'static, str>>, params: Params) {
+        self.0.push((statement.into(), params));
     }
 }
 
@@ -76,8 +81,8 @@ pub struct Postgres<T> {
     turns: Arc<Semaphore>,
 }
 
-struct Connection {
-    client: Arc<Client>,
+pub(crate) struct Connection {
+    pub(crate) client: Arc<Client>,
     /// Set while a call uses the connection.
     turn: Option<OwnedSemaphorePermit>,
 }
@@ -144,7 +149,7 @@ impl<T> Postgres<T> {
     }
 
     /// Only a call that succeeds gives its connection back. Otherwise the connection is closed, which ends its transaction.
-    async fn take(&self) -> Result<Connection, SinkError> {
+    pub(crate) async fn take(&self) -> Result<Connection, SinkError> {
         let turn = Some(self.turns.clone().acquire_owned().await?);
         let idle = std::iter::from_fn(|| self.idle().pop()).find(|idle| !idle.client.is_closed());
         if let Some(mut connection) = idle {
@@ -154,6 +159,12 @@ impl<T> Postgres<T> {
         let connection = Connection { client: Arc::new((self.connect)().await?), turn };
         connection.create_tables(&self.schema).await?;
         Ok(connection)
+    }
+
+    pub(crate) async fn commit(&self, connection: Connection) -> Result<(), SinkError> {
+        connection.client.batch_execute("COMMIT").await.map_err(of_items)?;
+        self.give_back(connection);
+        Ok(())
     }
 
     fn give_back(&self, mut connection: Connection) {
@@ -196,22 +207,40 @@ impl Connection {
         }
     }
 
-    async fn change_schema(&self, statements: &str) -> Result<(), Error> {
+    pub(crate) async fn change_schema(&self, statements: &str) -> Result<(), Error> {
         self.client.batch_execute(&format!("SET LOCAL lock_timeout = '10s'; {LOCK}; {statements}")).await
     }
 
+    /// Begins the transaction of a batch, and moves the cursor in it.
+    pub(crate) async fn begin(
+        &self,
+        source: &SourceId,
+        after: Option<Cursor>,
+        cursor: Cursor,
+    ) -> Result<(), SinkError> {
+        self.client.batch_execute(BEGIN).await.map_err(of_server)?;
+        let advance = if after.is_some() { UPDATE } else { INSERT };
+        let mut texts = vec![source.to_string(), cursor.to_string()];
+        texts.extend(after.map(|after| after.to_string()));
+        let params: Vec<_> = texts.iter().map(|text| (text as &(dyn ToSql + Sync), Type::TEXT)).collect();
+        if self.client.execute_typed(advance, &params).await.map_err(of_server)? != 1 {
+            return Err(CursorMoved::default().into());
+        }
+        Ok(())
+    }
+
     /// Behind a pool, the next transaction may meet another process of the server. So the prepared statements end here.
-    async fn write(&self, Writes(writes): Writes) -> Result<(), SinkError> {
+    pub(crate) async fn write(&self, Writes(writes): Writes) -> Result<(), SinkError> {
         let mut prepared = HashMap::new();
         for (statement, _) in &writes {
             if !prepared.contains_key(statement) {
-                prepared.insert(*statement, self.client.prepare(statement).await?);
+                prepared.insert(statement.clone(), self.client.prepare(statement).await?);
             }
         }
         let mut sent = Vec::with_capacity(writes.len());
         for (statement, params) in writes {
             // The first poll sends a prepared statement. So they leave in their order.
-            let mut execution = Box::pin(maybe_done(self.client.execute_raw(&prepared[statement], params)));
+            let mut execution = Box::pin(maybe_done(self.client.execute_raw(&prepared[&statement], params)));
             execution.as_mut().now_or_never();
             sent.push(execution);
         }
@@ -247,19 +276,10 @@ impl<T: Send + 'static> Sink<T> for Postgres<T> {
         }
         batch.items.into_iter().for_each(|(id, item)| (self.apply)(&mut writes, id, item));
         let connection = self.take().await.map_err(of_server)?;
-        connection.client.batch_execute(BEGIN).await.map_err(of_server)?;
-        let advance = if batch.after.is_some() { UPDATE } else { INSERT };
-        let mut texts = vec![batch.source.to_string(), batch.cursor.to_string()];
-        texts.extend(batch.after.map(|after| after.to_string()));
-        let params: Vec<_> = texts.iter().map(|text| (text as &(dyn ToSql + Sync), Type::TEXT)).collect();
-        if connection.client.execute_typed(advance, &params).await.map_err(of_server)? != 1 {
-            return Err(CursorMoved::default().into());
-        }
+        connection.begin(&batch.source, batch.after, batch.cursor).await?;
         may_write?;
         connection.write(writes).await?;
-        connection.client.batch_execute("COMMIT").await.map_err(of_items)?;
-        self.give_back(connection);
-        Ok(())
+        self.commit(connection).await
     }
 }
 

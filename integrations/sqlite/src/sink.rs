@@ -69,8 +69,30 @@ impl<T> Sqlite<T> {
         Ok(connection)
     }
 
+    fn write(&self, transaction: &Transaction<'_>, batch: Batch<T>) -> Result<(), SinkError> {
+        if self.clear.is_none() {
+            batch.only_adds()?;
+        }
+        if let Some(clear) = self.clear.as_ref().filter(|_| batch.is_beginning) {
+            let mut clear = transaction.prepare(clear)?;
+            let group = Some(batch.source.group()).filter(|_| clear.parameter_count() > 0);
+            clear.execute(rusqlite::params_from_iter(group))?;
+        }
+        for (id, item) in batch.items {
+            (self.apply)(transaction, id, item)?;
+            // SQLite also ends a transaction by itself, after some errors that `apply` may have ignored.
+            if transaction.is_autocommit() {
+                return Err("the transaction has ended within the batch".into());
+            }
+        }
+        Ok(())
+    }
+
     /// After an error or a panic, the connection is closed, which ends its transaction.
-    fn with<R>(&self, work: impl FnOnce(&mut Connection) -> Result<R, SinkError>) -> Result<R, SinkError> {
+    pub(crate) fn with<R>(
+        &self,
+        work: impl FnOnce(&mut Connection) -> Result<R, SinkError>,
+    ) -> Result<R, SinkError> {
         let mut kept = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
         let opened = kept.take().map_or_else(|| self.open(), Ok);
         let mut connection = opened.map_err(|error| {
@@ -100,36 +122,29 @@ fn stored_cursor(connection: &Connection, source: &SourceId) -> Result<Option<Cu
     Ok(text.map(|text| text.parse()).transpose()?)
 }
 
+/// Stores the effect of `write` and the batch's cursor in one transaction, if the batch follows the stored cursor.
+pub(crate) fn commit<T>(
+    connection: &mut Connection,
+    batch: Batch<T>,
+    write: impl FnOnce(&Transaction<'_>, Batch<T>) -> Result<(), SinkError>,
+) -> Result<(), SinkError> {
+    let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+    batch.follows(stored_cursor(&transaction, &batch.source)?)?;
+    let cursor = [batch.source.to_string(), batch.cursor.to_string()];
+    write(&transaction, batch)?;
+    transaction
+        .prepare_cached("REPLACE INTO lovebird_cursors (source, cursor) VALUES (?1, ?2)")?
+        .execute(cursor)?;
+    Ok(transaction.commit()?)
+}
+
 impl<T: Send + 'static> Sink<T> for Sqlite<T> {
     async fn cursor(&self, source: &SourceId) -> Result<Option<Cursor>, SinkError> {
         self.with(|connection| stored_cursor(connection, source))
     }
 
     async fn deliver(&self, batch: Batch<T>) -> Result<(), SinkError> {
-        self.with(|connection| {
-            let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-            batch.follows(stored_cursor(&transaction, &batch.source)?)?;
-            if self.clear.is_none() {
-                batch.only_adds()?;
-            }
-            if let Some(clear) = self.clear.as_ref().filter(|_| batch.is_beginning) {
-                let mut clear = transaction.prepare(clear)?;
-                let group = Some(batch.source.group()).filter(|_| clear.parameter_count() > 0);
-                clear.execute(rusqlite::params_from_iter(group))?;
-            }
-            for (id, item) in batch.items {
-                (self.apply)(&transaction, id, item)?;
-                // SQLite also ends a transaction by itself, after some errors that `apply` may have ignored.
-                if transaction.is_autocommit() {
-                    return Err("the transaction has ended within the batch".into());
-                }
-            }
-            let cursor = [batch.source.to_string(), batch.cursor.to_string()];
-            transaction
-                .prepare_cached("REPLACE INTO lovebird_cursors (source, cursor) VALUES (?1, ?2)")?
-                .execute(cursor)?;
-            Ok(transaction.commit()?)
-        })
+        self.with(|connection| commit(connection, batch, |transaction, batch| self.write(transaction, batch)))
     }
 }
 

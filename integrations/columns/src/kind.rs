@@ -1,0 +1,192 @@
+//! The types of columns, and which values they hold. A database would round or reinterpret many others without an error.
+
+use crate::value::Value;
+
+/// With an exponent of four digits, a decimal of this length is still within the limits of PostgreSQL's `numeric`.
+const DECIMAL_BYTES_MAX: usize = 6_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Bool,
+    I16,
+    I32,
+    I64,
+    /// An integer that may not fit into an `i64`.
+    WideInteger,
+    F32,
+    F64,
+    Decimal,
+    Text,
+    Bytes,
+    Uuid,
+    Date,
+    Timestamp,
+    LocalTimestamp,
+    Json,
+    /// SQLite's column without a type, which converts nothing.
+    Any,
+}
+
+/// The value of one column in one row.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Cell {
+    /// No value.
+    Null,
+    /// An integer, or a boolean as 0 or 1.
+    Integer(i64),
+    /// Never NaN, which SQLite would store as null. That is the text `NaN`.
+    Float(f64),
+    /// A string, or the literal of any other value.
+    Text(String),
+    /// Binary data.
+    Bytes(Vec<u8>),
+}
+
+/// How a column takes a value.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Fit {
+    Exact(Cell),
+    /// A time whose nanoseconds or offset the cell lacks.
+    Rounded {
+        cell: Cell,
+        exact: Value,
+    },
+    Refused(Value),
+}
+
+impl Kind {
+    /// The kind for a value whose schema is unknown.
+    pub(crate) fn of(value: &Value) -> Kind {
+        match value {
+            Value::Bool(_) => Kind::Bool,
+            Value::Integer(number) if i64::try_from(*number).is_ok() => Kind::I64,
+            Value::Integer(_) | Value::Huge(_) => Kind::WideInteger,
+            Value::F32(_) | Value::F64(_) => Kind::F64,
+            Value::Text(_) => Kind::Text,
+            Value::Bytes(_) => Kind::Bytes,
+            Value::Null | Value::List(_) | Value::Map(_) => Kind::Json,
+        }
+    }
+
+    /// A kind that holds the values of both.
+    pub(crate) fn or(self, other: Kind) -> Kind {
+        use Kind::*;
+        match (self, other) {
+            _ if self == other => self,
+            (I64 | WideInteger, I64 | WideInteger) => WideInteger,
+            (F32 | F64, F32 | F64) => F64,
+            _ => Json,
+        }
+    }
+
+    pub(crate) fn is_time(self) -> bool {
+        matches!(self, Kind::Date | Kind::Timestamp | Kind::LocalTimestamp)
+    }
+
+    pub(crate) fn fit(self, value: Value) -> Fit {
+        let cell = match (self, &value) {
+            (Kind::Any, _) => return Kind::of(&value).fit(value),
+            (Kind::Text, _) => return Fit::Exact(Cell::Text(value.into_text())),
+            (Kind::Json, _) => Some(Cell::Text(value.json())),
+            (Kind::Bool, Value::Bool(value)) => Some(Cell::Integer(i64::from(*value))),
+            (Kind::I16, Value::Integer(number)) => integer::<i16>(*number),
+            (Kind::I32, Value::Integer(number)) => integer::<i32>(*number),
+            (Kind::I64, Value::Integer(number)) => integer::<i64>(*number),
+            (Kind::WideInteger | Kind::Decimal, Value::Integer(_) | Value::Huge(_)) => {
+                Some(Cell::Text(value.json()))
+            }
+            (Kind::F32, _) => {
+                exact_float(&value).filter(|it| it.is_nan() || f64::from(*it as f32) == *it).map(float)
+            }
+            (Kind::F64, _) | (Kind::Decimal, Value::F32(_) | Value::F64(_)) => exact_float(&value).map(float),
+            (Kind::Bytes, Value::Bytes(bytes)) => Some(Cell::Bytes(bytes.clone())),
+            (Kind::Bytes, Value::List(values)) => {
+                values.iter().map(byte).collect::<Option<_>>().map(Cell::Bytes)
+            }
+            (Kind::Decimal, Value::Text(text)) if is_decimal(text) => Some(Cell::Text(text.clone())),
+            (Kind::Uuid, Value::Text(text)) if has_form(text, "xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx") => {
+                Some(Cell::Text(text.clone()))
+            }
+            (Kind::Date, Value::Text(text)) if date(text).is_some() => Some(Cell::Text(text.clone())),
+            (Kind::Timestamp | Kind::LocalTimestamp, Value::Text(text)) => {
+                return timestamp(text, self).unwrap_or(Fit::Refused(value));
+            }
+            _ => None,
+        };
+        cell.map_or(Fit::Refused(value), Fit::Exact)
+    }
+}
+
+fn integer<T: TryFrom<i128> + Into<i64>>(number: i128) -> Option<Cell> {
+    T::try_from(number).ok().map(|number| Cell::Integer(number.into()))
+}
+
+fn byte(value: &Value) -> Option<u8> {
+    if let Value::Integer(number) = value { u8::try_from(*number).ok() } else { None }
+}
+
+fn exact_float(value: &Value) -> Option<f64> {
+    match *value {
+        Value::F32(number) => Some(number.into()),
+        Value::F64(number) => Some(number),
+        Value::Integer(number) if number.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS => Some(number as f64),
+        _ => None,
+    }
+}
+
+fn float(number: f64) -> Cell {
+    if number.is_nan() { Cell::Text("NaN".to_owned()) } else { Cell::Float(number) }
+}
+
+/// In `form`, `9` stands for a digit, and `x` for a hexadecimal one in lower case.
+fn has_form(text: &str, form: &str) -> bool {
+    text.len() == form.len()
+        && text.bytes().zip(form.bytes()).all(|(byte, wanted)| match wanted {
+            b'9' => byte.is_ascii_digit(),
+            b'x' => matches!(byte, b'0'..=b'9' | b'a'..=b'f'),
+            _ => byte == wanted,
+        })
+}
+
+/// `007` is no decimal, because the column would lose its zeros.
+fn is_decimal(text: &str) -> bool {
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, "0"));
+    let whole = whole.strip_prefix('-').unwrap_or(whole);
+    [whole, fraction].iter().all(|part| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit()))
+        && (whole == "0" || !whole.starts_with('0'))
+        && matches!(exponent.parse(), Ok(-9_999..=9_999))
+        && text.len() <= DECIMAL_BYTES_MAX
+}
+
+/// A day of the years 1 to 9999. PostgreSQL writes other years differently than ISO 8601.
+fn date(text: &str) -> Option<time::Date> {
+    if !has_form(text, "9999-99-99") || text.starts_with("0000") {
+        return None;
+    }
+    let month = text[5..7].parse::<u8>().ok()?.try_into().ok()?;
+    time::Date::from_calendar_date(text[..4].parse().ok()?, month, text[8..].parse().ok()?).ok()
+}
+
+/// Reads RFC 3339. PostgreSQL keeps microseconds and no offset, and refuses an offset of 16 hours.
+fn timestamp(text: &str, kind: Kind) -> Option<Fit> {
+    let (seconds, rest) = text.split_at_checked(19)?;
+    let (day, clock) = seconds.split_once('T')?;
+    date(day)?;
+    let digits = rest.strip_prefix('.').map_or(0, |rest| rest.bytes().take_while(u8::is_ascii_digit).count());
+    let (fraction, zone) = rest.split_at(if digits > 0 { 1 + digits } else { 0 });
+    let is_clock =
+        has_form(clock, "99:99:99") && &clock[..2] < "24" && &clock[3..5] < "60" && &clock[6..] < "60";
+    let is_offset = |offset: &str| has_form(offset, "99:99") && &offset[..2] < "16" && &offset[3..] < "60";
+    let is_zone = match kind {
+        Kind::Timestamp => zone == "Z" || zone.strip_prefix(['+', '-']).is_some_and(is_offset),
+        _ => zone.is_empty(),
+    };
+    if !is_clock || !is_zone {
+        return None;
+    }
+    let (micros, nanos) = fraction.split_at(fraction.len().min(".999999".len()));
+    let cell = Cell::Text([seconds, micros, zone].concat());
+    let is_exact = nanos.bytes().all(|digit| digit == b'0') && matches!(zone, "" | "Z" | "+00:00");
+    Some(if is_exact { Fit::Exact(cell) } else { Fit::Rounded { cell, exact: Value::Text(text.to_owned()) } })
+}

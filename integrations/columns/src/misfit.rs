@@ -1,0 +1,33 @@
+//! Why a load stops.
+
+use lovebird_core::format::codec::CodecError;
+use thiserror::Error;
+
+/// The table cannot take a record without a loss. Each `remedy` is SQL.
+///
+/// A sink returns this as a plain error, and not as a bad record. Otherwise all further records of the same type would
+/// become dead letters.
+#[derive(Debug, Error)]
+#[allow(missing_docs)]
+pub enum Misfit {
+    #[error(
+        "the table {table} is gone, or lacks the columns that identify its rows. Bring it back, or reset the feed with \
+         --from {from}. To go on without the earlier rows, run `{remedy}`"
+    )]
+    TableGone { table: String, from: &'static str, remedy: String },
+    #[error(
+        "the field {field:?} has no column, and this build does not know its type. The feed goes on once a build that \
+         knows it has delivered. If none will, run `{remedy}`"
+    )]
+    UnknownField { field: String, remedy: String },
+    #[error("the field {field:?} does not fit into its column of the type {type_name}: run `{remedy}`")]
+    Type { field: String, type_name: String, remedy: String },
+    #[error("the record has no value for the field {field:?}, whose column requires one: run `{remedy}`")]
+    Required { field: String, remedy: String },
+    #[error(
+        "the record has two values for the field {field:?}: rename one in its type, and skip this record"
+    )]
+    Twice { field: String },
+    #[error("cannot encode the item: {0}")]
+    Codec(#[from] CodecError),
+}

@@ -1,0 +1,214 @@
+//! Turns the records of a batch into the cells of the columns that the table has.
+
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+use lovebird_feeds::{ItemId, SourceId};
+
+use crate::kind::{Fit, Kind};
+use crate::layout::Parts;
+use crate::names::{EXACT, FEED, INDEX, ITEM, ROW, SHARD, TIME};
+use crate::value::Value;
+use crate::{Cell, Column, Dialect, Item, Misfit, Record, Table};
+
+/// The effect of a batch. No key occurs twice in it.
+#[derive(Debug)]
+pub struct Rows<'a> {
+    /// The number of rows to write.
+    pub count: usize,
+    /// The columns to write, each with a cell for every row.
+    pub columns: Vec<(&'a Column, Vec<Cell>)>,
+    /// Identifies the rows to delete.
+    pub deleted: Vec<Vec<u8>>,
+}
+
+impl Table {
+    /// # Errors
+    /// If the columns cannot hold all of an item.
+    pub fn rows<'a>(
+        &'a self,
+        existing: &'a [Column],
+        source: &SourceId,
+        items: Vec<(ItemId, Item)>,
+    ) -> Result<Rows<'a>, Misfit> {
+        let mut builder = Builder::new(self, existing);
+        for (id, record) in last_of_each_key(items)? {
+            builder.put(FEED, Value::Text(source.feed().to_owned()))?;
+            builder.put(SHARD, Value::Integer(id.group().into()))?;
+            builder.put(INDEX, Value::Integer(id.index().into()))?;
+            if !self.is_mirror() {
+                builder.put(ITEM, Value::Integer(id.number().into()))?;
+                builder.put(TIME, Value::Text(rfc_3339(id.time())))?;
+            }
+            builder.end_row(record)?;
+        }
+        builder.finish()
+    }
+}
+
+/// One statement of PostgreSQL cannot change a row twice.
+pub(crate) fn last_of_each_key<I>(items: Vec<(I, Item)>) -> Result<Vec<(I, Record)>, Misfit> {
+    let mut records = Vec::with_capacity(items.len());
+    let mut changes = BTreeMap::new();
+    for (id, item) in items {
+        let record = item?;
+        match &record.key {
+            Some(key) => drop(changes.insert(key.row.clone(), (id, record))),
+            None => records.push((id, record)),
+        }
+    }
+    records.extend(changes.into_values());
+    Ok(records)
+}
+
+fn rfc_3339(time: SystemTime) -> String {
+    let time = time::OffsetDateTime::from(time);
+    let (hour, minute, second, micros) = time.to_hms_micro();
+    format!("{}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z", time.date())
+}
+
+pub(crate) struct Builder<'a> {
+    table: &'a Table,
+    /// The names of `slots`.
+    names: Vec<String>,
+    slots: Vec<Slot<'a>>,
+    /// The slots of the names that have been looked up.
+    found: BTreeMap<String, usize>,
+    /// The number of finished rows.
+    count: usize,
+    /// The values of the present row that their columns have rounded.
+    exact: Parts,
+    deleted: Vec<Vec<u8>>,
+}
+
+struct Slot<'a> {
+    column: &'a Column,
+    /// `None` for a type that holds no value for certain.
+    kind: Option<Kind>,
+    /// Ends with the last row that has a value.
+    cells: Vec<Cell>,
+}
+
+impl<'a> Builder<'a> {
+    pub(crate) fn new(table: &'a Table, existing: &'a [Column]) -> Self {
+        let slot = |column: &'a Column| Slot {
+            column,
+            kind: table.dialect.kind(&column.type_name),
+            cells: Vec::new(),
+        };
+        Builder {
+            table,
+            names: existing.iter().map(|column| column.name.clone()).collect(),
+            slots: existing.iter().map(slot).collect(),
+            found: BTreeMap::new(),
+            count: 0,
+            exact: Parts::new(),
+            deleted: Vec::new(),
+        }
+    }
+
+    fn position(&self, name: &str) -> Option<usize> {
+        let stored = self.table.stored_name(name, &self.names);
+        self.names.iter().position(|name| *name == stored)
+    }
+
+    fn slot_for(&mut self, name: &str, value: &Value) -> Result<usize, Misfit> {
+        if let Some(position) = self.found.get(name) {
+            return Ok(*position);
+        }
+        let position = self.position(name).ok_or_else(|| Misfit::UnknownField {
+            field: name.to_owned(),
+            remedy: self.table.add_column(&self.table.stored_name(name, &self.names), Kind::of(value)),
+        })?;
+        self.found.insert(name.to_owned(), position);
+        Ok(position)
+    }
+
+    /// Sets one cell of the present row.
+    fn put(&mut self, name: &str, value: Value) -> Result<(), Misfit> {
+        if matches!(value, Value::Null) {
+            return Ok(());
+        }
+        let position = self.slot_for(name, &value)?;
+        let cell = self.convert(name, position, value)?;
+        let cells = &mut self.slots[position].cells;
+        if cells.get(self.count).is_some_and(|earlier| *earlier != cell) {
+            return Err(Misfit::Twice { field: name.to_owned() });
+        }
+        cells.resize(self.count, Cell::Null);
+        cells.push(cell);
+        Ok(())
+    }
+
+    fn convert(&mut self, name: &str, position: usize, value: Value) -> Result<Cell, Misfit> {
+        let Slot { column, kind, .. } = self.slots[position];
+        let declared = || self.table.layout.kind_of(name);
+        let fit = match kind {
+            Some(kind) => kind.fit(value),
+            None => Fit::Refused(value),
+        };
+        match fit {
+            Fit::Exact(cell) => Ok(cell),
+            Fit::Rounded { cell, exact } => {
+                self.exact.push((name.to_owned(), exact));
+                Ok(cell)
+            }
+            // The type has not changed. One leap second or distant year must not stop the feed.
+            Fit::Refused(exact @ Value::Text(_)) if kind.is_some_and(Kind::is_time) && kind == declared() => {
+                self.exact.push((name.to_owned(), exact));
+                Ok(Cell::Null)
+            }
+            Fit::Refused(value) => {
+                let new = declared().filter(|kind| *kind == Kind::Decimal).unwrap_or(Kind::of(&value));
+                let remedy = self.table.dialect.widen(self.table.name(), column, new);
+                Err(Misfit::Type { field: name.to_owned(), type_name: column.type_name.clone(), remedy })
+            }
+        }
+    }
+
+    /// Completes the present row with a record. A delete discards that row.
+    pub(crate) fn end_row(&mut self, record: Record) -> Result<(), Misfit> {
+        let Some(value) = record.value else {
+            self.slots.iter_mut().for_each(|slot| slot.cells.truncate(self.count));
+            self.deleted.extend(record.key.map(|key| key.row));
+            return Ok(());
+        };
+        let mut parts = Parts::with_capacity(self.slots.len());
+        if let Some(key) = record.key {
+            self.put(ROW, Value::Bytes(key.row))?;
+            self.table.layout.split_key(key.value, &mut parts);
+        }
+        self.table.layout.split_value(value, |name| self.position(name).is_some(), &mut parts);
+        for (name, mut value) in parts {
+            if self.table.dialect == Dialect::Postgres {
+                value.escape_nul();
+            }
+            self.put(&name, value)?;
+        }
+        if !self.exact.is_empty() {
+            let exact = std::mem::take(&mut self.exact);
+            self.put(EXACT, Value::Map(exact))?;
+        }
+        self.count += 1;
+        Ok(())
+    }
+
+    pub(crate) fn finish(self) -> Result<Rows<'a>, Misfit> {
+        let mut columns = Vec::new();
+        for Slot { column, mut cells, .. } in self.slots {
+            // A column without values is left to the database, unless a default would replace the null of a field.
+            let fills_itself = column.has_default || column.is_generated;
+            let is_written =
+                !cells.is_empty() || (fills_itself && self.table.layout.kind_of(&column.name).is_some());
+            cells.resize(self.count, Cell::Null);
+            if column.is_required && (is_written || !fills_itself) && cells.contains(&Cell::Null) {
+                let remedy = self.table.dialect.allow_null(self.table.name(), column);
+                return Err(Misfit::Required { field: column.name.clone(), remedy });
+            }
+            if is_written {
+                columns.push((column, cells));
+            }
+        }
+        Ok(Rows { count: self.count, columns, deleted: self.deleted })
+    }
+}

@@ -1,0 +1,143 @@
+//! Reads the JSON Schemas that schemars writes.
+
+use schemars::JsonSchema;
+use schemars::generate::SchemaSettings;
+use serde_json::Value as Json;
+
+use crate::kind::Kind;
+
+/// schemars gives a decimal this pattern, and no format.
+const DECIMAL_PATTERN: &str = r"^-?\d+(\.\d+)?$";
+
+pub(crate) fn document_of<T: JsonSchema>() -> Json {
+    SchemaSettings::draft2020_12().for_serialize().into_generator().into_root_schema_for::<T>().to_value()
+}
+
+/// A schema within its document.
+#[derive(Clone, Copy)]
+pub(crate) struct Schema<'a> {
+    document: &'a Json,
+    json: &'a Json,
+}
+
+impl<'a> Schema<'a> {
+    pub(crate) fn root(document: &'a Json) -> Self {
+        Schema { document, json: document }
+    }
+
+    fn list(self, keyword: &str) -> impl Iterator<Item = Schema<'a>> {
+        self.json[keyword].as_array().into_iter().flatten().map(move |json| Schema { json, ..self })
+    }
+
+    fn referenced(self) -> Option<Schema<'a>> {
+        let pointer = percent_encoding::percent_decode_str(self.json["$ref"].as_str()?.strip_prefix('#')?);
+        Some(Schema { json: self.document.pointer(&pointer.decode_utf8_lossy())?, ..self })
+    }
+
+    /// The schemas that describe this very value, behind all references, variants and flattened types. Null is left out.
+    pub(crate) fn branches(self) -> Vec<Schema<'a>> {
+        let mut branches = Vec::new();
+        self.collect_branches(&mut Vec::new(), &mut branches);
+        branches
+    }
+
+    fn collect_branches(self, seen: &mut Vec<&'a Json>, branches: &mut Vec<Schema<'a>>) {
+        let is_null = self.json["type"] == "null" || self.json.get("const") == Some(&Json::Null);
+        if is_null || seen.iter().any(|json| std::ptr::eq(*json, self.json)) {
+            return;
+        }
+        seen.push(self.json);
+        let listed = ["allOf", "oneOf", "anyOf"].into_iter().flat_map(|keyword| self.list(keyword));
+        let inner: Vec<_> = listed.chain(self.referenced()).collect();
+        if inner.is_empty() || self.json.get("type").is_some() {
+            branches.push(self);
+        }
+        for schema in inner {
+            schema.collect_branches(seen, branches);
+        }
+    }
+
+    /// The only type other than null.
+    fn type_name(self) -> Option<&'a str> {
+        let mut names =
+            self.list("type").filter_map(|name| name.json.as_str()).filter(|name| *name != "null");
+        self.json["type"].as_str().or(names.next().filter(|_| names.next().is_none()))
+    }
+
+    pub(crate) fn properties(self) -> impl Iterator<Item = (&'a str, Schema<'a>)> {
+        let properties = self.json["properties"].as_object().into_iter().flatten();
+        properties.map(move |(name, json)| (name.as_str(), Schema { json, ..self }))
+    }
+
+    /// Whether this branch is a map, or has a flattened one.
+    pub(crate) fn is_open(self) -> bool {
+        let keywords = ["additionalProperties", "unevaluatedProperties", "patternProperties"];
+        keywords.iter().filter_map(|keyword| self.json.get(keyword)).any(|others| others != false)
+    }
+
+    /// Whether each value is an object with named fields.
+    pub(crate) fn has_fields(self) -> bool {
+        let branches = self.branches();
+        let is_object = |schema: &Schema<'_>| schema.type_name() == Some("object");
+        let is_map = branches.iter().any(|it| it.is_open())
+            && branches.iter().all(|it| it.properties().next().is_none());
+        // A struct with a flattened enum is an object, whatever the branches of that enum say.
+        let is_struct = is_object(&self) || self.referenced().is_some_and(|it| is_object(&it));
+        !is_map && (is_struct || branches.iter().all(is_object))
+    }
+
+    /// The parts of a tuple. Other types have none.
+    pub(crate) fn parts(self) -> Vec<Schema<'a>> {
+        if let [tuple] = self.branches()[..] { tuple.list("prefixItems").collect() } else { Vec::new() }
+    }
+
+    /// The names of this branch's variants without content.
+    pub(crate) fn unit_variants(self) -> impl Iterator<Item = &'a str> {
+        self.list("enum").map(|name| name.json).chain([&self.json["const"]]).filter_map(Json::as_str)
+    }
+
+    /// Whether this is an enum in serde's default form: `"Name"` or `{"Name": content}`.
+    pub(crate) fn is_enum(self) -> bool {
+        let outer = self.referenced().unwrap_or(self);
+        let has_content = |branch: Schema<'_>| {
+            outer.json.get("oneOf").is_some()
+                && branch.json["additionalProperties"] == false
+                && branch.properties().count() == 1
+                && branch.properties().all(|(_, content)| content.json.get("const").is_none())
+        };
+        let branches = self.branches();
+        !branches.is_empty()
+            && branches.into_iter().all(|it| it.unit_variants().next().is_some() || has_content(it))
+    }
+
+    /// `None` if the only value is null.
+    pub(crate) fn kind(self) -> Option<Kind> {
+        self.branches().into_iter().map(Schema::kind_of_branch).reduce(Kind::or)
+    }
+
+    fn kind_of_branch(self) -> Kind {
+        match (self.type_name().unwrap_or_default(), self.json["format"].as_str().unwrap_or_default()) {
+            ("boolean", _) => Kind::Bool,
+            ("integer", "int8" | "int16" | "int32" | "int64" | "int" | "uint8" | "uint16" | "uint32") => {
+                Kind::I64
+            }
+            ("integer", _) => Kind::WideInteger,
+            ("number", "float") => Kind::F32,
+            ("number", _) => Kind::F64,
+            ("string", "uuid") => Kind::Uuid,
+            ("string", "date") => Kind::Date,
+            ("string", "date-time") => Kind::Timestamp,
+            ("string", "partial-date-time") => Kind::LocalTimestamp,
+            ("string", format) if format == "decimal" || self.json["pattern"] == DECIMAL_PATTERN => {
+                Kind::Decimal
+            }
+            ("string", _) => Kind::Text,
+            ("array", _)
+                if self.json["items"]["format"] == "uint8" && self.json["items"]["type"] == "integer" =>
+            {
+                Kind::Bytes
+            }
+            _ => Kind::Json,
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! The statements that create, extend and write the table of a load. None of them drops or changes a column.
+
+use crate::kind::Kind;
+use crate::names::{self, EXACT, FEED, INDEX, ITEM, ROW, SHARD, TIME, quoted};
+use crate::{Dialect, Layout, Misfit, Rows};
+
+/// A column that the database has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Column {
+    /// Without quotes.
+    pub name: String,
+    /// As the catalog prints it.
+    pub type_name: String,
+    /// Whether it refuses null.
+    pub is_required: bool,
+    /// Whether it has a default.
+    pub has_default: bool,
+    /// Whether the database computes or numbers it.
+    pub is_generated: bool,
+}
+
+/// The table of one load.
+#[derive(Debug)]
+pub struct Table {
+    pub(crate) dialect: Dialect,
+    pub(crate) layout: Layout,
+    name: String,
+}
+
+impl Table {
+    /// Both names are plain text.
+    pub fn new(dialect: Dialect, schema: Option<String>, name: String, mut layout: Layout) -> Table {
+        if dialect == Dialect::Postgres && layout.columns.iter().any(|(_, kind)| kind.is_time()) {
+            layout.columns.push((EXACT.to_owned(), Kind::Json));
+        }
+        let path: Vec<_> = schema.into_iter().chain([name]).map(|name| quoted(&names::valid(name))).collect();
+        Table { dialect, layout, name: path.join(".") }
+    }
+
+    /// The name in SQL, with quotes.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Whether it has a row for each key, and not for each item.
+    pub fn is_mirror(&self) -> bool {
+        self.layout.has_key()
+    }
+
+    /// The columns that say where a row is from.
+    fn origin(&self) -> Vec<(&'static str, Kind)> {
+        let mut columns = vec![(FEED, Kind::Text), (SHARD, Kind::I64), (INDEX, Kind::I64)];
+        match self.is_mirror() {
+            true => columns.push((ROW, Kind::Bytes)),
+            false => columns.extend([(ITEM, Kind::I64), (TIME, Kind::Timestamp)]),
+        }
+        columns
+    }
+
+    /// A reshape moves a key to another shard. A restore uses a log index again, but at another time.
+    fn primary_key(&self) -> &'static [&'static str] {
+        if self.is_mirror() { &[ROW, FEED] } else { &[SHARD, INDEX, ITEM, TIME, FEED] }
+    }
+
+    /// The statements that give the table what it lacks. A missing table has no columns.
+    ///
+    /// # Errors
+    /// If the feed does not start here, so that the table must have its earlier rows, but the table is not the same.
+    pub fn migration(&self, existing: &[Column], is_start: bool) -> Result<Vec<String>, Misfit> {
+        let mut taken: Vec<String> = existing.iter().map(|column| column.name.clone()).collect();
+        let mut statements = Vec::from_iter(self.create_or_adopt(&taken));
+        if !is_start && let Some(remedy) = statements.pop() {
+            let from = if self.is_mirror() { "state" } else { "first" };
+            return Err(Misfit::TableGone { table: self.name.clone(), from, remedy });
+        }
+        for (name, kind) in &self.layout.columns {
+            let name = self.stored_name(name, &taken);
+            if !taken.contains(&name) {
+                statements.push(self.add_column(&name, *kind));
+                taken.push(name);
+            }
+        }
+        Ok(statements)
+    }
+
+    fn create_or_adopt(&self, taken: &[String]) -> Option<String> {
+        let table = &self.name;
+        let key = self.primary_key().join(", ");
+        let missing = self.origin().into_iter().filter(|(name, _)| !taken.iter().any(|it| it == name));
+        if taken.is_empty() {
+            let columns: String =
+                missing.map(|(name, kind)| format!("{name} {}, ", self.dialect.type_name(kind))).collect();
+            return Some(format!("CREATE TABLE IF NOT EXISTS {table} ({columns}PRIMARY KEY ({key}))"));
+        }
+        // The rows that are already there get nulls, which a unique index allows.
+        let additions: String = missing.map(|(name, kind)| self.add_column(name, kind) + "; ").collect();
+        (!additions.is_empty()).then(|| {
+            let index = quoted(&names::with_hash("lovebird", &format!("{table} {key}")));
+            format!("{additions}CREATE UNIQUE INDEX IF NOT EXISTS {index} ON {table} ({key})")
+        })
+    }
+
+    /// SQLite ignores the case of names. Of two names that differ only so, the later one gets a hash.
+    pub(crate) fn stored_name(&self, name: &str, taken: &[String]) -> String {
+        if self.dialect == Dialect::Sqlite && !taken.iter().any(|it| it == name) {
+            let hashed = names::with_hash(name, "case");
+            if taken.iter().any(|it| *it == hashed || it.eq_ignore_ascii_case(name)) {
+                return hashed;
+            }
+        }
+        name.to_owned()
+    }
+
+    pub(crate) fn add_column(&self, name: &str, kind: Kind) -> String {
+        let add = if self.dialect == Dialect::Postgres { "ADD IF NOT EXISTS" } else { "ADD" };
+        format!("ALTER TABLE {} {add} {} {}", self.name, quoted(name), self.dialect.type_name(kind))
+    }
+
+    /// Writes rows. `values` is a `VALUES` or a `SELECT` with the columns of `rows`.
+    ///
+    /// An update also resets the other columns. Another build may have filled them, from the key's previous value.
+    pub fn upsert(&self, existing: &[Column], rows: &Rows<'_>, values: &str) -> String {
+        let key = self.primary_key();
+        let written: Vec<_> = rows.columns.iter().map(|(column, _)| quoted(&column.name)).collect();
+        let updates: Vec<_> = existing
+            .iter()
+            .filter(|column| !column.is_generated || written.contains(&quoted(&column.name)))
+            .filter(|column| !key.contains(&column.name.as_str()))
+            .map(|column| format!("{0} = excluded.{0}", quoted(&column.name)))
+            .collect();
+        let action = if updates.is_empty() {
+            "NOTHING".to_owned()
+        } else {
+            format!("UPDATE SET {}", updates.join(", "))
+        };
+        // Without the alias, a table with the name `excluded` would hide the new row.
+        format!(
+            "INSERT INTO {} AS stored ({}) {values} ON CONFLICT ({}) DO {action}",
+            self.name,
+            written.join(", "),
+            key.join(", ")
+        )
+    }
+
+    /// Deletes rows of the feed `$1`. `deleted` is an expression with [`Rows::deleted`].
+    pub fn delete(&self, deleted: &str) -> String {
+        format!("DELETE FROM {} WHERE {FEED} = $1 AND {ROW} = {deleted}", self.name)
+    }
+
+    /// Deletes the rows of the feed `$1` and the shard `$2`.
+    pub fn clear(&self) -> String {
+        format!("DELETE FROM {} WHERE {FEED} = $1 AND {SHARD} = CAST($2 AS bigint)", self.name)
+    }
+}

@@ -1,0 +1,156 @@
+//! Loads a feed into a table that is made from the schema of its records.
+
+use std::path::PathBuf;
+
+use lovebird_columns::{Cell, Column, Dialect, Item, JsonSchema, Layout, Table};
+use lovebird_core::format::codec::Data;
+use lovebird_feeds::table::{Change, TableKey};
+use lovebird_feeds::{Batch, Cursor, Feed, Service, Sink, SinkError, SinkFailure, Source, SourceId, View};
+use rusqlite::types::{Null, ValueRef};
+use rusqlite::{Connection, ToSql, TransactionBehavior, params_from_iter};
+
+use crate::Sqlite;
+use crate::sink::commit;
+
+/// Loads a topic, a table or a service's events into a table of SQLite, exactly once.
+///
+/// It creates the table from the [`JsonSchema`] of the records, and adds a column for each new field. It never drops or
+/// changes a column. A value that does not fit stops the feed, whose error names the field and a remedy. The file and its
+/// cursors are those of [`Sqlite`]. The guide is `lovebird::guide::loads`.
+///
+/// A file belongs to one machine. So use the views on the nodes of a cluster, and the feeds in a process that runs them alone.
+#[derive(Debug)]
+#[must_use = "a load does nothing until it is part of a feed"]
+pub struct Load {
+    path: PathBuf,
+    table: String,
+}
+
+impl Load {
+    /// The file is created if it is missing. `table` is plain text, so quotes and dots are part of the name.
+    pub fn new(path: impl Into<PathBuf>, table: impl Into<String>) -> Load {
+        Load { path: path.into(), table: table.into() }
+    }
+
+    /// The feed `name`, which adds a row for each command or event. It never deletes a row.
+    pub fn records<S: Service, T: Data + JsonSchema>(
+        self,
+        name: impl Into<String>,
+        source: Source<S, T>,
+    ) -> Feed {
+        lovebird_columns::records(source).exactly_once(name, self.into_sink(Layout::of_records::<T>()))
+    }
+
+    /// The feed `name`, which keeps a row for each key of a table, and mirrors its updates and deletes.
+    pub fn table<S: Service, K: TableKey + JsonSchema, V: Data + JsonSchema>(
+        self,
+        name: impl Into<String>,
+        changes: Source<S, Change<K, V>>,
+    ) -> Feed {
+        lovebird_columns::changes(changes).exactly_once(name, self.into_sink(Layout::of_table::<K, V>()))
+    }
+
+    /// Like [`Load::records`], into this node's own file. If the view begins again with a state, that state replaces its rows.
+    pub fn view_of_records<S: Service, T: Data + JsonSchema>(
+        self,
+        name: impl Into<String>,
+        source: Source<S, T>,
+    ) -> View {
+        lovebird_columns::records(source).view(name, self.into_sink(Layout::of_records::<T>()))
+    }
+
+    /// Like [`Load::table`], into this node's own file.
+    pub fn view_of_table<S: Service, K: TableKey + JsonSchema, V: Data + JsonSchema>(
+        self,
+        name: impl Into<String>,
+        changes: Source<S, Change<K, V>>,
+    ) -> View {
+        lovebird_columns::changes(changes).view(name, self.into_sink(Layout::of_table::<K, V>()))
+    }
+
+    fn into_sink(self, layout: Layout) -> LoadSink {
+        LoadSink {
+            sink: Sqlite::new(self.path, |_, _, ()| Ok(())),
+            table: Table::new(Dialect::Sqlite, None, self.table, layout),
+        }
+    }
+}
+
+struct LoadSink {
+    sink: Sqlite<()>,
+    table: Table,
+}
+
+impl Sink<Item> for LoadSink {
+    async fn cursor(&self, source: &SourceId) -> Result<Option<Cursor>, SinkError> {
+        self.sink.cursor(source).await
+    }
+
+    async fn deliver(&self, batch: Batch<Item>) -> Result<(), SinkError> {
+        self.sink.with(|connection| {
+            self.migrate(connection, batch.is_beginning || batch.follows_gap)
+                .map_err(SinkFailure::try_later)?;
+            commit(connection, batch, |transaction, batch| self.write(transaction, batch))
+        })
+    }
+}
+
+impl LoadSink {
+    fn columns(&self, connection: &Connection) -> rusqlite::Result<Vec<Column>> {
+        let mut select = connection.prepare(&format!("PRAGMA table_info({})", self.table.name()))?;
+        let columns = select.query_map([], |row| {
+            Ok(Column {
+                name: row.get("name")?,
+                type_name: row.get("type")?,
+                is_required: row.get("notnull")?,
+                has_default: row.get_ref("dflt_value")? != ValueRef::Null,
+                // The pragma leaves out computed columns. A primary key that no field fills numbers the rows.
+                is_generated: row.get("pk")?,
+            })
+        })?;
+        columns.collect()
+    }
+
+    /// Adds what the table lacks. This is a transaction of its own, so that the remedy for a misfit finds its column.
+    fn migrate(&self, connection: &mut Connection, is_start: bool) -> Result<(), SinkError> {
+        let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+        for statement in self.table.migration(&self.columns(&transaction)?, is_start)? {
+            transaction.execute_batch(&statement)?;
+        }
+        Ok(transaction.commit()?)
+    }
+
+    fn write(&self, transaction: &Connection, batch: Batch<Item>) -> Result<(), SinkError> {
+        let feed = batch.source.feed();
+        let is_rebuilt_view = batch.only_adds().is_err();
+        if is_rebuilt_view || (batch.is_beginning && self.table.is_mirror()) {
+            transaction.execute(&self.table.clear(), (feed, batch.source.group()))?;
+        }
+        let columns = self.columns(transaction)?;
+        let rows = self.table.rows(&columns, &batch.source, batch.items)?;
+        let delete = self.table.delete("$2");
+        for row in &rows.deleted {
+            transaction.prepare_cached(&delete)?.execute((feed, row))?;
+        }
+        if rows.count > 0 {
+            let values = format!("VALUES ({})", vec!["?"; rows.columns.len()].join(", "));
+            let mut upsert = transaction.prepare_cached(&self.table.upsert(&columns, &rows, &values))?;
+            for row in 0..rows.count {
+                upsert.execute(params_from_iter(
+                    rows.columns.iter().map(|(_, cells)| parameter(&cells[row])),
+                ))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn parameter(cell: &Cell) -> &dyn ToSql {
+    match cell {
+        Cell::Null => &Null,
+        Cell::Integer(number) => number,
+        Cell::Float(number) => number,
+        Cell::Text(text) => text,
+        Cell::Bytes(bytes) => bytes,
+    }
+}
