@@ -30,6 +30,8 @@ macro_rules! page {
             "[timers]: crate::guide::timers\n",
             "[primary-backup]: crate::guide::primary_backup\n",
             "[upgrades]: crate::guide::upgrades\n",
+            "[openapi]: crate::guide::openapi\n",
+            "[schemas]: crate::guide::schemas\n",
             "[groups]: crate::guide::groups\n",
             "[large-states]: crate::guide::large_states\n",
             "[on-disk]: crate::guide::on_disk\n",
@@ -105,6 +107,10 @@ pub mod timers {}
 pub mod primary_backup {}
 #[doc = page!("upgrades.md")]
 pub mod upgrades {}
+#[doc = page!("openapi.md")]
+pub mod openapi {}
+#[doc = page!("schemas.md")]
+pub mod schemas {}
 #[doc = page!("groups.md")]
 pub mod groups {}
 #[doc = page!("large-states.md")]

@@ -83,6 +83,7 @@
 //! | split a service into many logs | [`guide::groups`], [`NodeBuilder::groups`], [`GroupClient`], [`shards`] |
 //! | move a service to disk, or into more groups | [`guide::growing`], [`reshape`] |
 //! | test | [`check`], [`testing`] |
+//! | find changes of JSON that would break old callers | [`guide::schemas`]; the module `schemas`, with the feature of that name |
 //! | change the members | [`Operator`], [`Node::operator`], [`operate`], [`operations`], and the tool `lovebird` |
 //! | keep strangers out | [`security`], [`NodeBuilder::tls`], [`connect_tls`] |
 //! | see what a node does | [`guide::monitoring`], [`Node::watch`], [`Node::health`], [`status`] |
@@ -120,6 +121,8 @@ pub mod feeds;
 pub mod jobs;
 pub mod limits;
 pub mod reshape;
+#[cfg(feature = "schemas")]
+pub mod schemas;
 pub mod sources;
 pub mod store;
 pub mod tables;
