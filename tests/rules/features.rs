@@ -43,7 +43,7 @@ fn a_program_without_default_features_gets_the_same_crates_as_any_other() {
 fn only_a_default_feature_of_the_webhook_changes_the_order_of_json_in_a_server() {
     assert!(preserves_order("lovebird-webhook", &[]), "programs of earlier releases rely on it");
     assert!(!preserves_order("lovebird-webhook", &["--no-default-features"]));
-    for package in ["lovebird", "lovebird-sqlite", "lovebird-redb", "lovebird-postgres"] {
+    for package in ["lovebird", "lovebird-sqlite", "lovebird-redb", "lovebird-postgres", "lovebird-columns"] {
         assert!(!preserves_order(package, &["--all-features"]), "{package}");
     }
 }
@@ -59,11 +59,29 @@ fn a_newcomers_commands_compile_no_heavy_crate() {
     }
 }
 
-/// `.ci/run` runs `cargo test` with the same two features, and then `cargo test --workspace`.
+#[test]
+#[ignore = "slow"]
+fn only_a_program_that_asks_for_schemas_compiles_schemars() {
+    for package in ["lovebird", "lovebird-feeds", "lovebird-sqlite", "lovebird-postgres"] {
+        assert!(tree(package, &["--features=schemas"]).contains("schemars"), "{package}");
+        assert!(!tree(package, &[]).contains("schemars"), "{package}");
+    }
+    for package in
+        ["lovebird-redb", "lovebird-webhook", "lovebird-kafka", "lovebird-tool", "lovebird-simulation"]
+    {
+        assert!(!tree(package, &["--target=all"]).contains("schemars"), "{package}");
+    }
+    assert!(
+        !tree("lovebird", &["--features=serve,probes,shared-port,protobuf,proptest"]).contains("schemars")
+    );
+    assert!(!cargo_tree(&[]).contains("schemars"), "a newcomer's `cargo test` compiles it");
+}
+
+/// `.ci/run` runs `cargo test` with the same features, and then `cargo test --workspace`.
 #[test]
 #[ignore = "slow"]
 fn the_tests_of_the_workspace_reuse_all_that_a_newcomers_tests_have_compiled() {
-    let first = tested_crates(&["--features=lovebird/proptest,lovebird-storage/tool"]);
+    let first = tested_crates(&["--features=lovebird/proptest,lovebird/schemas,lovebird-storage/tool"]);
     let second = tested_crates(&["--workspace"]);
     let compiled_again = Vec::from_iter(first.difference(&second));
     assert!(

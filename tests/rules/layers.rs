@@ -40,7 +40,7 @@ const FEEDS: &[&str] = &["contracts", "delivery", "services", "streams", "operat
 
 const FRONT: &[&str] = &[
     "limits", "security", "connect", "feeds", "topics", "tables", "sources", "jobs", "store", "check",
-    "host", "history", "reshape", "builder", "embed", "testing", "serve", "api", "guide",
+    "schemas", "host", "history", "reshape", "builder", "embed", "testing", "serve", "api", "guide",
 ];
 
 const SIMULATION: &[&str] = &[

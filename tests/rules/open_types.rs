@@ -3,7 +3,8 @@
 use super::none;
 use super::source::{Source, bare, line_of, sources_in};
 
-/// The source folders of the published crates.
+/// The source folders of the published crates. `lovebird-sqlite-vfs` and `lovebird-columns` promise no API: our other crates
+/// depend on their exact versions.
 const PUBLISHED: [(&str, &str); 13] = [
     ("lovebird", "src"),
     ("lovebird_core", "core/src"),
