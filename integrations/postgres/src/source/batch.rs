@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use lovebird_feeds::sources::{Changes, Lost, SourceError};
 
-use super::decode::RowEdit;
+use super::decode::{RowEdit, Values};
 use super::layout::Layout;
 use super::position::{Stage, TablePosition};
 
@@ -56,8 +56,8 @@ impl<T: Item> Batch<T> {
     }
 
     pub(super) fn push(&mut self, edit: &RowEdit<'_>, layout: &Arc<Layout>) -> Result<(), SourceError> {
-        self.bytes +=
-            edit.before.iter().chain(&edit.after).map(|values| layout.bytes_of(values)).sum::<usize>();
+        let bytes_of = |row: &Option<Values<'_>>| row.as_ref().map_or(0, |values| layout.bytes_of(values));
+        self.bytes += bytes_of(&edit.before) + bytes_of(&edit.after);
         T::append(edit, layout, &self.position, &mut self.items)
     }
 

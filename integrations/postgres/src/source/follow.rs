@@ -96,7 +96,7 @@ impl Follow {
         let start = batch.position.clone();
         while !batch.is_full() && !self.needs_catalog() {
             if let Some(bytes) = self.stream.next_arrived()? {
-                self.take(decode::message(&bytes, table.streamed_oid())?, server, table, batch).await?;
+                self.take(&bytes, server, table, batch).await?;
             } else if batch.position == start && !self.stream.is_asked() {
                 self.stream.wait_until(server, batch.deadline).await?;
             } else {
@@ -130,18 +130,19 @@ impl Follow {
         Ok(())
     }
 
+    /// This future is built for each message. The steps that ask the server are rare and have large futures, so they are boxed.
     async fn take<T: Item>(
         &mut self,
-        message: Message<'_>,
+        message: &[u8],
         server: &Server,
         table: &Table,
         batch: &mut Batch<T>,
     ) -> Result<(), SourceError> {
-        match message {
+        match decode::message(message, table.streamed_oid())? {
             Message::Begin(transaction) => self.begin_transaction(transaction, &mut batch.position)?,
             Message::Logical(content) => batch.position.pass_message(content),
             Message::Columns(oid, columns) => {
-                let layout = layout_of::<T>(server, table, &columns).await?;
+                let layout = Box::pin(layout_of::<T>(server, table, &columns)).await?;
                 if is_known(oid, table, &batch.position)
                     && layout.has_old_keys
                     && layout.missing_column.is_none()
@@ -152,11 +153,23 @@ impl Follow {
                 }
             }
             Message::Change(_) if self.repeats > 0 => self.repeats -= 1,
-            Message::Change(change) => {
-                match change {
-                    _ if batch.position.copied() == Copied::All => {}
-                    TableChange::Row(oid, edit) => self.take_row(oid, edit, server, table, batch).await?,
-                    TableChange::Truncate(oids) => take_truncate(&oids, table, batch)?,
+            Message::Change(ref mut change) => {
+                match (change, batch.position.copied()) {
+                    (_, Copied::All) => {}
+                    (TableChange::Row(oid, edit), copied) => {
+                        let mut layout = self.check_row::<T>(*oid, edit, table, &batch.position)?;
+                        let added_rows = i64::from(edit.after.is_some()) - i64::from(edit.before.is_some());
+                        if let Copied::After(boundary) = copied {
+                            Box::pin(self.leave_out_copied(*oid, edit, boundary, server, table)).await?;
+                            layout = self.layout(*oid)?;
+                        }
+                        if edit.before.is_some() || edit.after.is_some() {
+                            batch.push(edit, layout)?;
+                        }
+                        let xid = present_xid(&batch.position)?;
+                        batch.position.partitions.add_rows(*oid, xid, added_rows);
+                    }
+                    (TableChange::Truncate(oids), _) => take_truncate(oids, table, batch)?,
                 }
                 batch.position.changes += 1;
             }
@@ -182,39 +195,42 @@ impl Follow {
         Ok(self.layouts.get(&oid).ok_or("PostgreSQL has sent a row before its columns")?)
     }
 
-    async fn take_row<T: Item>(
-        &mut self,
+    /// Returns the row's layout, unless the source cannot take this change.
+    fn check_row<T: Item>(
+        &self,
         oid: u32,
-        mut edit: RowEdit<'_>,
-        server: &Server,
+        edit: &RowEdit<'_>,
         table: &Table,
-        batch: &mut Batch<T>,
-    ) -> Result<(), SourceError> {
-        if !is_known(oid, table, &batch.position) {
+        position: &TablePosition,
+    ) -> Result<&Arc<Layout>, SourceError> {
+        if !is_known(oid, table, position) {
             return Err(partitions::departed(table).into());
         }
-        T::check(&edit, self.layout(oid)?)?;
-        let added_rows = i64::from(edit.after.is_some()) - i64::from(edit.before.is_some());
+        let layout = self.layout(oid)?;
+        T::check(edit, layout)?;
+        Ok(layout)
+    }
 
-        // Leave out what the copy has seen. An update of the key can move a row from one part into another.
-        if let Copied::After(boundary) = batch.position.copied() {
-            for row in [&mut edit.before, &mut edit.after] {
-                let Some(values) = row else { continue };
-                let key = self.layout(oid)?.key_of(values).ok_or_else(|| {
-                    let cause =
-                        format!("a column of the primary key of {} was renamed during the copy", table.name);
-                    Lost::new(cause).with_fresh_copy()
-                })?;
-                if self.is_after(server, table, key, boundary).await? {
-                    *row = None;
-                }
+    /// The copy has seen this change in the rows after `boundary`. An update of the key can move a row across it.
+    async fn leave_out_copied(
+        &mut self,
+        oid: u32,
+        edit: &mut RowEdit<'_>,
+        boundary: &Key,
+        server: &Server,
+        table: &Table,
+    ) -> Result<(), SourceError> {
+        for row in [&mut edit.before, &mut edit.after] {
+            let Some(values) = row else { continue };
+            let key = self.layout(oid)?.key_of(values).ok_or_else(|| {
+                let cause =
+                    format!("a column of the primary key of {} was renamed during the copy", table.name);
+                Lost::new(cause).with_fresh_copy()
+            })?;
+            if self.is_after(server, table, key, boundary).await? {
+                *row = None;
             }
         }
-        if edit.before.is_some() || edit.after.is_some() {
-            batch.push(&edit, self.layout(oid)?)?;
-        }
-        let xid = present_xid(&batch.position)?;
-        batch.position.partitions.add_rows(oid, xid, added_rows);
         Ok(())
     }
 

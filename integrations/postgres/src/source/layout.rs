@@ -20,6 +20,8 @@ const SHOWN_BYTES_MAX: usize = 300;
 pub(super) struct Layout {
     pub(super) table: String,
     columns: Vec<Column>,
+    /// The size of the names of the columns that have values.
+    name_bytes: usize,
     /// The places of the primary key's columns. `None` for rows from before those had their present names.
     key: Option<Vec<usize>>,
     /// Whether each update and delete tells the old primary key.
@@ -42,7 +44,8 @@ impl Layout {
         let key = table.places_of_key(sent);
         let has_old_keys =
             key.as_ref().is_some_and(|key| key.iter().all(|place| sent[*place].is_in_identity));
-        Ok(Layout { table: table.name.clone(), columns, key, has_old_keys, missing_column: None })
+        let name_bytes = sent.iter().map(|column| column.name.len()).sum();
+        Ok(Layout { table: table.name.clone(), columns, name_bytes, key, has_old_keys, missing_column: None })
     }
 
     pub(super) fn key_of(&self, values: &[Option<&str>]) -> Option<Key> {
@@ -59,11 +62,11 @@ impl Layout {
 
     /// The size that a row adds to a batch.
     pub(super) fn bytes_of(&self, values: &[Option<&str>]) -> usize {
-        self.columns
-            .iter()
-            .zip(values)
-            .map(|(column, value)| column.name.len() + value.map_or(0, str::len))
-            .sum()
+        let mut bytes = self.name_bytes;
+        for value in values {
+            bytes += value.map_or(0, str::len);
+        }
+        bytes
     }
 
     pub(super) fn decode<R: DeserializeOwned>(&self, values: &[Option<&str>]) -> Result<R, SourceError> {

@@ -8,7 +8,7 @@ use lovebird_feeds::sources::{Changes, Connector, Incoming, Lost, RowChange, Sou
 use serde::de::DeserializeOwned;
 
 use super::batch::Item;
-use super::decode::{RowEdit, Values};
+use super::decode::RowEdit;
 use super::identity::Identity;
 use super::layout::Layout;
 use super::{Reader, Settings, TablePosition};
@@ -85,11 +85,13 @@ impl<R: DeserializeOwned> Item for RowChange<R> {
         _: &TablePosition,
         items: &mut Vec<Self>,
     ) -> Result<(), SourceError> {
-        let decode = |row: &Option<Values<'_>>| row.as_ref().map(|values| layout.decode(values)).transpose();
-        items.extend(match (decode(&edit.before)?, decode(&edit.after)?) {
-            (Some(before), Some(after)) => Some(RowChange::Update { before, after }),
-            (Some(row), None) => Some(RowChange::Delete(row)),
-            (None, row) => row.map(RowChange::Insert),
+        items.push(match (&edit.before, &edit.after) {
+            (Some(before), Some(after)) => {
+                RowChange::Update { before: layout.decode(before)?, after: layout.decode(after)? }
+            }
+            (Some(row), None) => RowChange::Delete(layout.decode(row)?),
+            (None, Some(row)) => RowChange::Insert(layout.decode(row)?),
+            (None, None) => return Ok(()),
         });
         Ok(())
     }

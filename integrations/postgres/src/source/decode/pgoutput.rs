@@ -184,7 +184,9 @@ fn values<'a>(
     let count = usize::from(input.try_get_u16()?);
     let mut values = Vec::with_capacity(count.min(input.len()));
     for index in 0..count {
-        values.push(match input.try_get_u8()? {
+        let [kind, rest @ ..] = *input else { return Err(TOO_SHORT) };
+        *input = rest;
+        values.push(match kind {
             b'n' => None,
             b't' => Some(text(counted(input)?)?),
             b'u' => {
@@ -201,7 +203,9 @@ fn values<'a>(
 }
 
 fn take<'a>(input: &mut &'a [u8], length: usize) -> Result<&'a [u8], Malformed> {
-    input.split_off(..length).ok_or(TOO_SHORT)
+    let Some((taken, rest)) = input.split_at_checked(length) else { return Err(TOO_SHORT) };
+    *input = rest;
+    Ok(taken)
 }
 
 fn counted<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {

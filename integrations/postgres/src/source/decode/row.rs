@@ -44,7 +44,8 @@ pub fn row<R: DeserializeOwned>(columns: &[Column], values: &[Option<&str>]) -> 
     read(columns, values, &[])
 }
 
-/// Decodes a row that lacks the values at the places `unchanged`. Returns `None` if the type reads one of them, or does not fit.
+/// Decodes a row that lacks the values at the ascending places `unchanged`. Returns `None` if the type reads one of them,
+/// or does not fit.
 pub(crate) fn row_without<R: DeserializeOwned>(
     columns: &[Column],
     values: &[Option<&str>],
@@ -93,7 +94,11 @@ fn read<R: DeserializeOwned>(
     values: &[Option<&str>],
     gaps: &[Gap<'_>],
 ) -> Result<R, Unfit> {
-    if columns.iter().filter(|column| column.kind != Kind::Generated).count() != values.len() {
+    let mut sent = columns;
+    while let [others @ .., Column { kind: Kind::Generated, .. }] = sent {
+        sent = others;
+    }
+    if sent.len() != values.len() {
         return Err(de::Error::custom("the row has other columns than its table"));
     }
     R::deserialize(MapAccessDeserializer::new(Columns { columns, values, gaps, next: 0 }))
@@ -114,16 +119,39 @@ enum Filling<'a> {
     Nothing,
 }
 
+/// What the type has yet to read of a row.
 struct Columns<'a> {
     columns: &'a [Column],
     values: &'a [Option<&'a str>],
+    /// In the order of their places.
     gaps: &'a [Gap<'a>],
+    /// The place of the first of `columns` in the row.
     next: usize,
 }
 
 impl<'a> Columns<'a> {
-    fn filling(&self, place: usize) -> Option<Filling<'a>> {
-        self.gaps.iter().find(|gap| gap.place == place).map(|gap| gap.filling)
+    /// Returns `None` unless the next column is a gap.
+    fn filling(&self) -> Option<Filling<'a>> {
+        match self.gaps {
+            [gap, ..] if gap.place == self.next => Some(gap.filling),
+            _ => None,
+        }
+    }
+
+    /// Passes the next column, and returns its text.
+    fn advance(&mut self) -> Option<&'a str> {
+        if let [gap, gaps @ ..] = self.gaps
+            && gap.place == self.next
+        {
+            self.gaps = gaps;
+        }
+        if let [_, columns @ ..] = self.columns {
+            self.columns = columns;
+        }
+        self.next += 1;
+        let [text, values @ ..] = self.values else { return None };
+        self.values = values;
+        *text
     }
 }
 
@@ -137,24 +165,23 @@ impl<'de> MapAccess<'de> for Columns<'_> {
     type Error = Unfit;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Unfit> {
-        while matches!(self.filling(self.next), Some(Filling::Nothing)) {
-            self.next += 1;
+        while matches!(self.filling(), Some(Filling::Nothing)) {
+            self.advance();
         }
-        let Some(column) = self.columns.get(self.next) else { return Ok(None) };
+        let [column, ..] = self.columns else { return Ok(None) };
         seed.deserialize(StrDeserializer::new(&column.name)).map(Some).map_err(|unfit| column.blame(unfit))
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Unfit> {
-        let place = self.next;
-        let Some(column) = self.columns.get(place) else {
+        let [column, ..] = self.columns else {
             return Err(de::Error::custom("the type reads more values than names"));
         };
-        self.next += 1;
-        let value = match self.filling(place) {
+        let filling = self.filling();
+        let text = self.advance();
+        let value = match filling {
             Some(Filling::Unknown(was_read)) => seed.deserialize(Unknown { was_read }),
             Some(Filling::Stored(value)) => seed.deserialize(value),
-            _ => seed
-                .deserialize(Value { kind: &column.kind, text: self.values.get(place).copied().flatten() }),
+            _ => seed.deserialize(Value { kind: &column.kind, text }),
         };
         value.map_err(|unfit| column.blame(unfit))
     }

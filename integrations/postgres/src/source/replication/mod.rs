@@ -9,7 +9,6 @@ mod wire;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::{Buf, BufMut, Bytes};
-use futures_util::FutureExt;
 use lovebird_feeds::sources::SourceError;
 use postgres_protocol::message::frontend;
 use tokio_postgres::types::PgLsn;
@@ -118,12 +117,13 @@ impl Replication {
 
     /// The next message of `pgoutput`, if it takes no waiting.
     pub(super) fn next_arrived(&mut self) -> Result<Option<Bytes>, SourceError> {
-        while let Some((tag, mut body)) = self.wire.next().now_or_never().transpose()? {
+        while let Some((tag, mut body)) = self.wire.next_arrived()? {
             self.silence = Duration::ZERO;
             match (tag, body.try_get_u8()) {
                 (COPY_DATA, Ok(WAL_DATA)) if body.len() > WAL_HEADER_BYTES => {
                     self.is_asked = false;
-                    return Ok(Some(body.slice(WAL_HEADER_BYTES..)));
+                    body.advance(WAL_HEADER_BYTES);
+                    return Ok(Some(body));
                 }
                 (COPY_DATA, Ok(KEEPALIVE)) => {
                     self.sent_until = body.try_get_u64()?;

@@ -3,6 +3,7 @@
 use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
+use futures_util::FutureExt;
 use lovebird_feeds::sources::SourceError;
 use postgres_protocol::message::backend::Header;
 use postgres_protocol::message::frontend;
@@ -100,19 +101,34 @@ impl Wire {
     /// The tag and the body of the next message. A dropped call loses nothing.
     pub(super) async fn next(&mut self) -> Result<(u8, Bytes), SourceError> {
         loop {
-            let whole =
-                Header::parse(&self.received)?.filter(|header| self.received.len() > header.len() as usize);
-            let Some(header) = whole else {
-                self.receive().await?;
-                continue;
-            };
-            let body = self.received.split_to(1 + header.len() as usize).freeze().slice(HEADER_BYTES..);
+            match self.next_buffered()? {
+                Some(message) => return Ok(message),
+                None => self.receive().await?,
+            }
+        }
+    }
+
+    /// The next message, if it takes no waiting.
+    pub(super) fn next_arrived(&mut self) -> Result<Option<(u8, Bytes)>, SourceError> {
+        match self.next_buffered() {
+            Ok(None) => self.next().now_or_never().transpose(),
+            buffered => buffered,
+        }
+    }
+
+    fn next_buffered(&mut self) -> Result<Option<(u8, Bytes)>, SourceError> {
+        while let Some(header) = Header::parse(&self.received)?
+            && self.received.len() > header.len() as usize
+        {
+            let mut body = self.received.split_to(1 + header.len() as usize).freeze();
+            body.advance(HEADER_BYTES);
             match header.tag() {
                 ERROR => return Err(Refusal::read(&body).into()),
                 NOTICE | PARAMETER => {}
-                tag => return Ok((tag, body)),
+                tag => return Ok(Some((tag, body))),
             }
         }
+        Ok(None)
     }
 
     /// The whole messages in the buffer. They stay there.
