@@ -40,6 +40,7 @@ macro_rules! page {
             "[feeds]: crate::guide::feeds\n",
             "[topics]: crate::guide::topics\n",
             "[tables]: crate::guide::tables\n",
+            "[loads]: crate::guide::loads\n",
             "[sources]: crate::guide::sources\n",
             "[postgres]: crate::guide::postgres\n",
             "[postgres-servers]: crate::guide::postgres_servers\n",
@@ -127,6 +128,8 @@ pub mod feeds {}
 pub mod topics {}
 #[doc = page!("tables.md")]
 pub mod tables {}
+#[doc = page!("loads.md")]
+pub mod loads {}
 #[doc = page!("sources.md")]
 pub mod sources {}
 #[doc = page!("postgres.md")]
