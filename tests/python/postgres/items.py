@@ -65,6 +65,17 @@ class Items(unittest.TestCase):
         self.sql(statements)
         self.assert_equal_soon()
 
+    def assert_no_copy_after(self, *statements: str) -> None:
+        slots = self.slots()
+        # A node that starts reads the catalog at once.
+        self.cluster.kill(1)
+        for statement in statements:
+            self.sql(statement)
+        self.cluster.start(1)
+        for _ in range(3):
+            self.change("UPDATE items SET count = count + 1")
+        self.assertEqual(self.slots(), slots)
+
     def error(self, words: str, state: str = "failing", table: str = "items") -> str:
         row = self.cluster.feed(table, lambda row: row["state"] == state and words in row["last_error"])
         return str(row["last_error"])

@@ -64,6 +64,30 @@ class Mirrors(Items):
         self.change("ALTER TABLE items ADD doubled int DEFAULT 7")
         self.change("ALTER TABLE items ALTER count TYPE bigint USING count + 5")
 
+    def test_a_rewrite_that_keeps_the_type(self):
+        self.follow()
+        self.change("ALTER TABLE items ALTER count TYPE int USING count + 5")
+
+    def test_maintenance_and_the_rewrite_of_another_column_need_no_copy(self):
+        self.follow()
+        self.assert_no_copy_after("ALTER TABLE items ALTER count SET DEFAULT 3")
+        self.assert_no_copy_after(
+            "VACUUM FULL items",
+            "ALTER TABLE items ALTER padding TYPE text USING 'x'",
+            f"TRUNCATE items; {FILL}",
+        )
+
+    def test_labels_and_fields_deep_in_a_type(self):
+        self.sql("""DROP TABLE items; CREATE TYPE letter AS ENUM ('a', 'b'); CREATE DOMAIN word AS letter[];
+            CREATE TYPE entry AS (word word)""")
+        self.create(key="entry")
+        self.sql("INSERT INTO items VALUES ('({a})')")
+        self.follow()
+        self.change("ALTER TYPE letter RENAME VALUE 'a' TO 'c'")
+        self.change("""ALTER TYPE letter RENAME VALUE 'b' TO 'z'; INSERT INTO items VALUES ('({z})');
+            ALTER TYPE letter RENAME VALUE 'z' TO 'b'""")
+        self.change("ALTER TYPE entry ADD ATTRIBUTE page int")
+
     def test_a_renamed_label_in_the_last_key_of_an_interrupted_copy(self):
         self.sql("DROP TABLE items; CREATE TYPE letter AS ENUM ('a', 'b')")
         self.create(key="letter")

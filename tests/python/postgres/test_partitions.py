@@ -11,6 +11,7 @@ PARTITIONS = f"""
 FILL = "INSERT INTO items (id, body) SELECT n, large(n) FROM unnest('{1, 2, 13, 14}'::int[]) n"
 LOOSE = "CREATE TABLE loose (LIKE items INCLUDING ALL)"
 ATTACH = "ALTER TABLE items ATTACH PARTITION loose FOR VALUES FROM (20) TO (30)"
+UNLOGGED_WRITE = "ALTER TABLE {0} SET UNLOGGED; UPDATE {0} SET count = count + 1; ALTER TABLE {0} SET LOGGED"
 
 
 class Partitions(Items):
@@ -75,6 +76,33 @@ class Partitions(Items):
         self.follow_advice("the partition public.low of the table public.items is unlogged", "lost")
         self.cluster.tool("feeds", "resume", "items")
         self.assert_equal_soon()
+
+    def test_a_partition_that_is_logged_again_before_the_source_looks(self):
+        self.start()
+        self.assert_equal_soon()
+        self.assert_no_copy_after("VACUUM FULL items", "CLUSTER low USING low_pkey")
+        self.change(UNLOGGED_WRITE.format("low"))
+        self.change(f"{LOOSE}; {ATTACH}; INSERT INTO items VALUES (21); {UNLOGGED_WRITE.format('loose')}")
+
+    def add_partition_without_toast(self):
+        plain = ", ".join(f"ALTER {column} SET STORAGE PLAIN" for column in ["body", "document", "padding"])
+        self.sql(f"ALTER TABLE ONLY items {plain}; {LOOSE}; {ATTACH}; INSERT INTO items VALUES (21)")
+        self.assertEqual(self.sql("SELECT reltoastrelid FROM pg_class WHERE relname = 'loose'"), "0")
+
+    def test_a_mirror_notices_unlogged_writes_without_a_toast_table(self):
+        self.add_partition_without_toast()
+        self.start()
+        self.assert_equal_soon()
+        self.change(UNLOGGED_WRITE.format("loose"))
+
+    def test_a_source_of_whole_rows_tells_unlogged_writes_from_maintenance(self):
+        self.add_partition_without_toast()
+        for leaf in ["low", "turned", "loose"]:
+            self.sql(f"ALTER TABLE {leaf} REPLICA IDENTITY FULL")
+        self.start("--rows=items")
+        self.assert_equal_soon()
+        self.assert_no_copy_after("VACUUM FULL items", f"TRUNCATE items; {FILL}")
+        self.change(UNLOGGED_WRITE.format("low"))
 
     def test_a_server_that_was_restored_to_before_a_partition_deletes_no_row(self):
         def restart_postgres(line):

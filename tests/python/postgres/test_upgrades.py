@@ -40,6 +40,20 @@ class Upgrades(Following):
         self.sql("ALTER TABLE pgbench_accounts ATTACH PARTITION part DEFAULT")
         self.assert_goes_on()
 
+    def test_a_mirror_with_an_enum_needs_no_copy(self):
+        self.need_lasting_slots()
+        self.sql("CREATE TYPE letter AS ENUM ('a')")
+        self.sql("ALTER TABLE pgbench_accounts ALTER filler TYPE letter USING 'a'")
+        flags = [f"--postgres={self.postgres.url}", "--with=mirror"]
+        self.cluster = self.enterContext(SourceCluster("pgbench", *flags, size=1)).start()
+        self.cluster.feed("accounts", lambda row: row["lag_records"] == 0)
+        self.postgres.stop(signal.SIGINT)
+        self.upgrade()
+        for aid in (2, 3):
+            self.insert(aid)
+            self.assert_equal_soon()
+        self.assertEqual(self.cluster.feed("accounts")["cursor"], 3)
+
     def assert_goes_on(self):
         flags = [f"--postgres={self.postgres.url}", "--with=accounts,changes"]
         self.cluster = self.enterContext(SourceCluster("pgbench", *flags, size=1)).start()

@@ -1,13 +1,15 @@
-//! Notices when a field of a mirror's type comes to mean another column.
+//! Notices when a field of a mirror's type comes to mean another column, or when the text of its values changes.
 //!
 //! The stream has no rows for that, and a later update would keep the old field as an unchanged large value. So the position
 //! describes the columns that the stored rows have come from. If the catalog or the program differs, only a fresh copy helps.
+
+use std::collections::BTreeMap;
 
 use lovebird_feeds::sources::Lost;
 
 use super::batch::Item;
 use super::decode::SentColumn;
-use super::position::{Stage, TablePosition};
+use super::position::TablePosition;
 use super::table::Table;
 
 /// Replaces the description once it has differed, because the change may be taken back. **This is a data format.**
@@ -25,10 +27,12 @@ pub(super) fn reconcile<T: Item>(
         return Ok(None);
     }
     let present = describe::<T>(table);
-    let has_no_rows = position.stage == Stage::Copying && position.parts.is_empty();
+    let label_versions = Some(sum_of_kept::<T>(&table.label_versions));
     let columns = match position.columns.as_str() {
-        known if known == present => return Ok(None),
-        known if known.is_empty() || has_no_rows => present,
+        known if known == present && position.label_versions == label_versions => return Ok(None),
+        // `pg_upgrade` keeps the labels, but not their versions.
+        known if known == present && position.label_versions.is_none() => present,
+        known if known.is_empty() || position.is_before_copy() => present,
         CHANGED if has_resumed && position.awaited_markers.is_empty() => {
             let cause =
                 format!("the columns that the program reads of the table {} have changed", table.name);
@@ -37,12 +41,18 @@ pub(super) fn reconcile<T: Item>(
         CHANGED => return Ok(None),
         _ => CHANGED.to_owned(),
     };
-    Ok(Some(TablePosition { columns, ..position.clone() }))
+    Ok(Some(TablePosition { columns, label_versions, ..position.clone() }))
 }
 
 fn describe<T: Item>(table: &Table) -> String {
     let read = table.definitions.iter().filter(|(name, _)| T::keeps(name));
     read.map(|(name, definition)| format!("{definition} {name};")).collect()
+}
+
+/// Adds up the versions of the columns that the program keeps.
+pub(super) fn sum_of_kept<T: Item>(versions: &BTreeMap<String, i64>) -> u32 {
+    let kept = versions.iter().filter(|(name, _)| T::keeps(name));
+    kept.map(|(_, version)| *version as u32).fold(0, u32::wrapping_add)
 }
 
 /// A column that the program keeps, but that these rows lack. It may have been renamed and renamed back since the last check.

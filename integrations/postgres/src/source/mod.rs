@@ -10,7 +10,7 @@
 //! | module | job |
 //! |---|---|
 //! | `mirror`, `rows` | the two kinds of source, and their items |
-//! | `position`, `partitions`, `columns` | what the cluster stores, and the rules that find a repeat or a gap |
+//! | `position`, `partitions`, `columns`, `rewrites` | what the cluster stores, and the rules that find a repeat or a gap |
 //! | `server`, `table`, `identity`, `key_order`, `publication`, `slot`, `visibility` | the SQL for each of these |
 //! | `copy`, `follow`, `batch` | the two last stages, and their result |
 //! | `replication` | the connection for the stream |
@@ -35,6 +35,7 @@ mod identity;
 mod layout;
 mod mirror;
 mod partitions;
+mod rewrites;
 mod rows;
 mod visibility;
 
@@ -210,6 +211,9 @@ impl Session {
             return Ok(Batch::after(next).finish());
         }
         if let Some(next) = columns::reconcile::<T>(&self.table, &position, has_resumed)? {
+            return Ok(Batch::after(next).finish());
+        }
+        if let Some(next) = rewrites::reconcile::<T>(&self.table, &position, has_resumed)? {
             return Ok(Batch::after(next).finish());
         }
         self.prepare(settings, &position).await?;

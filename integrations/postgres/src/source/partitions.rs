@@ -15,7 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 
-use super::position::{Snapshot, Stage, TablePosition};
+use super::position::{Snapshot, TablePosition};
 use super::server::Server;
 use super::table::{Leaf, Table};
 use super::visibility::{SNAPSHOT, snapshot, snapshot_in};
@@ -44,7 +44,9 @@ struct Count {
     streamed: i64,
 }
 
-fn shared<'de, D: Deserializer<'de>>(map: D) -> Result<Arc<BTreeMap<u32, i64>>, D::Error> {
+pub(super) fn shared<'de, D: Deserializer<'de>, V: Deserialize<'de>>(
+    map: D,
+) -> Result<Arc<BTreeMap<u32, V>>, D::Error> {
     BTreeMap::deserialize(map).map(Arc::new)
 }
 
@@ -131,7 +133,7 @@ pub(super) async fn reconcile(
         Arc::make_mut(&mut next.partitions.attached).insert(leaf.oid, WAS_UNLOGGED);
     } else if let Some(cause) = table.unlogged() {
         return Err(Lost::new(cause).into());
-    } else if position.stage == Stage::Copying && position.parts.is_empty() {
+    } else if position.is_before_copy() {
         // The copy has yet to begin, so it will bring the rows of all these.
         next.partitions.attached =
             Arc::new(table.leaves.iter().map(|leaf| (leaf.oid, leaf.attachment)).collect());
@@ -177,8 +179,8 @@ pub(super) fn truncated(table: &Table, oids: &[u32]) -> Lost {
     }
 }
 
-fn unreported(partition: &str, event: &str) -> Lost {
-    Lost::new(format!("{partition} {event}, and PostgreSQL does not report its rows")).with_fresh_copy()
+pub(super) fn unreported(leaf: &str, event: &str) -> Lost {
+    Lost::new(format!("{leaf} {event}, and PostgreSQL does not report its rows")).with_fresh_copy()
 }
 
 #[cfg(test)]

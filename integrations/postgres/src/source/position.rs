@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::decode::Transaction;
 use super::partitions::Partitions;
+use super::rewrites::Files;
 
 /// A place in the WAL.
 pub(super) type Lsn = u64;
@@ -55,6 +56,12 @@ pub struct TablePosition {
     /// Only a mirror has this description of [the columns that it reads](super::columns).
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) columns: String,
+    /// The sum of the versions of the enum labels in those columns. It shows a label that was renamed and renamed back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) label_versions: Option<u32>,
+    /// Only a mirror and the source of a partitioned table look for [rewrites](super::rewrites).
+    #[serde(default, skip_serializing_if = "Files::is_empty")]
+    pub(super) files: Files,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,6 +128,11 @@ impl Snapshot {
 impl TablePosition {
     pub(super) fn has_slot(&self) -> bool {
         !matches!(self.stage, Stage::Planned | Stage::Published)
+    }
+
+    /// Whether the first row of the copy comes next.
+    pub(super) fn is_before_copy(&self) -> bool {
+        self.stage == Stage::Copying && self.parts.is_empty()
     }
 
     /// The slot must send all transactions whose commits begin here or later.

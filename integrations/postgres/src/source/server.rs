@@ -18,12 +18,14 @@ pub(super) const TEXT_FORMS: [(&str, &str); 5] = [
 ];
 
 /// A marker must be durable. A frozen node must not keep its snapshot and its lock.
-const SETTINGS: [(&str, &str); 6] = [
+const SETTINGS: [(&str, &str); 7] = [
     ("synchronous_commit", "local"),
     ("row_security", "off"),
     ("statement_timeout", "25s"),
     ("default_transaction_read_only", "off"),
     ("idle_in_transaction_session_timeout", "2min"),
+    // The planner overestimates the recursive queries of the catalog, and would compile them for each check.
+    ("jit", "off"),
     // No other timeout ends a process of the server that waits to send.
     ("tcp_user_timeout", "2min"),
 ];

@@ -134,6 +134,7 @@ async fn after_upgrade(
     let mut position = TablePosition {
         publication,
         primary_key: table.primary_key,
+        label_versions: None,
         ..stored.clone().starting_at(slot_start)
     };
     if untouched.try_get("has_only_older_partitions")? {

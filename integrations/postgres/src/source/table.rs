@@ -11,6 +11,7 @@ use tokio_postgres::types::Type;
 
 use super::Settings;
 use super::decode::SentColumn;
+use super::identity::Identity;
 use super::key_order::{self, Operators};
 use super::position::Key;
 use super::server::Server;
@@ -39,8 +40,12 @@ pub(super) const TREE: &str = "
         WHERE relispartition AND NOT inhdetachpending)";
 
 /// Follows [`TREE`]. The columns that an index only includes are no part of an identity.
+///
+/// A file and the versions of its columns must come from one snapshot, or a rewrite could look like two harmless changes.
 const LEAVES: &str = "
-    SELECT c.oid, format('%s.%I', relnamespace::regnamespace, relname) AS name, attachment,
+    SELECT c.oid, format('%s.%I', relnamespace::regnamespace, relname) AS name, attachment, relfilenode, reltoastrelid,
+        ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND c.oid = $1 ORDER BY attnum) AS column_names,
+        ARRAY(SELECT xmin::text::int8 FROM pg_attribute WHERE attrelid = c.oid AND c.oid = $1 ORDER BY attnum) AS column_versions,
         relpersistence = 'p' AS is_logged, relreplident = 'f' AS logs_whole_rows,
         EXISTS (SELECT FROM pg_index JOIN pg_constraint ON conrelid = indrelid AND contype = 'p'
             WHERE indrelid = c.oid AND indisvalid AND indimmediate AND conkey <@ (indkey::int2[])[0:indnkeyatts - 1]
@@ -72,6 +77,26 @@ const COLUMNS: &str = "
     FROM pg_attribute LEFT JOIN pg_constraint ON conrelid = attrelid AND contype = 'p' AND NOT condeferrable
     WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY place_in_key, attnum";
 
+/// For each column that has enums or composite types at any depth: a digest of their labels and fields, which decide the
+/// text of a value. A new label counts too, because rows may have come under an earlier name of it.
+const MEMBERS: &str = "
+    WITH RECURSIVE types(name, type) AS (
+        SELECT attname, atttypid FROM pg_attribute WHERE attrelid = $1 AND attnum > 0
+        UNION SELECT name, unnest((
+            SELECT ARRAY[typbasetype, typelem]
+                || ARRAY(SELECT rngsubtype FROM pg_range WHERE type IN (rngtypid, rngmultitypid))
+                || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0)
+            FROM pg_type WHERE oid = type))
+        FROM types)
+    SELECT name, sum(version)::int8 AS label_versions,
+        left(encode(sha256(convert_to(array_agg(member ORDER BY type, id)::text, 'UTF8')), 'hex'), 16) AS digest
+    FROM types, LATERAL (
+        SELECT oid::int8, enumlabel::text, xmin::text::int8 FROM pg_enum WHERE enumtypid = type
+        UNION ALL SELECT attnum, attnum::text, 0 FROM pg_attribute
+        WHERE attrelid = (SELECT typrelid FROM pg_type WHERE oid = type) AND attnum > 0 AND NOT attisdropped
+    ) members(id, member, version)
+    GROUP BY name";
+
 pub(super) struct Table {
     pub(super) oid: u32,
     /// The OID of the constraint.
@@ -82,8 +107,10 @@ pub(super) struct Table {
     pub(super) leaves: Vec<Leaf>,
     /// The columns that the stream has.
     pub(super) columns: Vec<SentColumn>,
-    /// The number and the type of each of those, by its name. `pg_upgrade` keeps both.
+    /// The number and the type of each of those, by its name. A mirror adds its [`MEMBERS`]. `pg_upgrade` keeps all that.
     pub(super) definitions: BTreeMap<String, String>,
+    /// For a mirror: the sum of the ids of the transactions that have written the enum labels of each column.
+    pub(super) label_versions: BTreeMap<String, i64>,
     /// The generated columns that the stream lacks.
     pub(super) generated: BTreeSet<String>,
     /// The result of [`TABLE`].
@@ -102,6 +129,12 @@ pub(super) struct Leaf {
     pub(super) name: String,
     /// The sum of the ids of the transactions that have attached it and its ancestors. It changes if one is attached again.
     pub(super) attachment: i64,
+    /// The number of the file with its rows.
+    pub(super) file: u32,
+    /// The OID of the table with its large values, or 0.
+    pub(super) toast_table: u32,
+    /// For an ordinary table: the id of the transaction that has last altered each column.
+    pub(super) column_versions: BTreeMap<String, i64>,
     pub(super) is_logged: bool,
     pub(super) logs_whole_rows: bool,
     /// Whether its replica identity is an index with all columns of the primary key.
@@ -141,6 +174,7 @@ impl Table {
             leaves: Vec::new(),
             columns: Vec::new(),
             definitions: BTreeMap::new(),
+            label_versions: BTreeMap::new(),
             generated: BTreeSet::new(),
             key: Vec::new(),
             operators: Vec::new(),
@@ -153,15 +187,35 @@ impl Table {
         .await?;
         leaves.iter().try_for_each(|leaf| table.add_leaf(server, leaf))?;
         columns.iter().try_for_each(|column| table.add_column(column))?;
+        if matches!(settings.identity, Identity::Key) {
+            table.add_members(server).await?;
+        }
         Ok(table)
+    }
+
+    async fn add_members(&mut self, server: &Server) -> Result<(), SourceError> {
+        for column in server.client.query_typed(MEMBERS, &[(&self.oid, Type::OID)]).await? {
+            let name: String = column.try_get("name")?;
+            if let Some(definition) = self.definitions.get_mut(&name) {
+                definition.push('/');
+                definition.push_str(column.try_get("digest")?);
+                self.label_versions.insert(name, column.try_get("label_versions")?);
+            }
+        }
+        Ok(())
     }
 
     fn add_leaf(&mut self, server: &Server, leaf: &Row) -> Result<(), SourceError> {
         let virtual_columns: Vec<String> = leaf.try_get("virtual_columns")?;
+        let column_names: Vec<String> = leaf.try_get("column_names")?;
+        let column_versions: Vec<i64> = leaf.try_get("column_versions")?;
         self.leaves.push(Leaf {
             oid: leaf.try_get("oid")?,
             name: leaf.try_get("name")?,
             attachment: leaf.try_get("attachment")?,
+            file: leaf.try_get("relfilenode")?,
+            toast_table: leaf.try_get("reltoastrelid")?,
+            column_versions: column_names.into_iter().zip(column_versions).collect(),
             is_logged: leaf.try_get("is_logged")?,
             logs_whole_rows: leaf.try_get("logs_whole_rows")?,
             logs_keys: leaf.try_get("logs_keys")?,
