@@ -15,6 +15,7 @@ mod reported_wallet;
 mod seats;
 mod shop;
 mod table;
+mod warehouse;
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -36,6 +37,7 @@ const SUBCOMMANDS: &[(&str, Main)] = &[
     ("seats", seats::main),
     ("shop", shop::MAIN),
     ("table", table::main),
+    ("warehouse", warehouse::main),
 ];
 
 /// Names the subcommand that this process runs.

@@ -1,0 +1,220 @@
+"""Topics and tables that load themselves into PostgreSQL."""
+
+import itertools
+import random
+import re
+import threading
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+from harness.cluster import Cluster
+from harness.ports import HOST, port_of
+from harness.postgres import SERVER_USER, Postgres
+from harness.processes import Process
+
+
+class Loads(unittest.TestCase):
+    def setUp(self):
+        self.postgres = self.enterContext(Postgres("log_statement=ddl", "timezone=UTC"))
+        self.sql = self.postgres.sql
+
+    def start(self, *flags, size=1, url=None):
+        cluster = Cluster("warehouse", f"--postgres={url or self.postgres.url}", *flags, size=size)
+        self.cluster = self.enterContext(cluster).start().ready()
+
+    def sell(self, cents, node=None, **more):
+        sale = {"customer": f"c{cents}", "cents": cents, **more}
+        self.cluster.call("/topics/sales", sale, node=node, headers={"Idempotency-Key": f"sale-{cents}"})
+
+    def put(self, key, **value):
+        self.cluster.call("/tables/rows/commands", {"put": {"key": key, "value": value}})
+
+    def delete(self, key):
+        self.cluster.call("/tables/rows/commands", {"delete": {"key": key}})
+
+    def rows(self, table):
+        return self.postgres.rows(table) if self.sql(f"SELECT to_regclass($${table}$$)") else []
+
+    def shows(self, table, key, value, expected):
+        """Waits until two columns have exactly the items of a dictionary."""
+
+        def is_equal():
+            rows = self.rows(table)
+            return len(rows) == len(expected) and {row[key]: row.get(value) for row in rows} == expected
+
+        self.cluster.until(f"{table} has {str(expected)[:200]}", is_equal)
+
+    def advice(self, words):
+        """The statements in the error of any shard."""
+
+        def error():
+            errors = (row["last_error"] or "" for row in self.cluster.tool("feeds")["feeds"])
+            return next((error for error in errors if words in error), None)
+
+        return re.findall("`(.*?)`", self.cluster.until(f"a feed says {words}", error))[0]
+
+    def test_a_topic_gains_a_column_in_a_rolling_upgrade_under_kills(self):
+        self.start(size=3)
+        cluster = self.cluster
+        sold = {}
+        upgraded = []
+        done = threading.Event()
+
+        def sell():
+            for cents in itertools.takewhile(lambda _: not done.wait(0.005), itertools.count()):
+                # The HTTP server of an old node would drop the coupon before it reaches the log.
+                coupon = f"coupon {cents}" if upgraded else None
+                self.sell(cents, node=upgraded[0] if coupon else None, coupon=coupon)
+                sold[cents] = coupon
+
+        def restart(node):
+            count = len(sold)
+            cluster.until("more is sold", lambda: len(sold) > count + 30 or selling.done())
+            cluster.kill(node)
+            cluster.start(node, flags=["--coupons"] if node in upgraded else []).ready(node)
+
+        self.sell(10**6)
+        sold[10**6] = None
+        self.shows("sales", "cents", "coupon", sold)
+        self.assertNotIn("coupon", self.rows("sales")[0])
+        # A repeated row would hide behind the primary key, as an update.
+        self.sql("""CREATE TABLE repeats (cents bigint);
+            CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
+                AS 'BEGIN INSERT INTO repeats VALUES (NEW.cents); RETURN NEW; END';
+            CREATE TRIGGER note AFTER UPDATE ON sales FOR EACH ROW EXECUTE FUNCTION note()""")
+        with ThreadPoolExecutor() as pool:
+            selling = pool.submit(sell)
+            try:
+                for node in cluster.nodes:
+                    cluster.kill(node)
+                    cluster.start(node, flags=["--coupons"]).ready(node)
+                    upgraded.append(node)
+                    for victim in cluster.nodes:
+                        restart(victim)
+                    self.postgres.stop()
+                    self.postgres.start()
+            finally:
+                done.set()
+            selling.result()
+        self.shows("sales", "cents", "coupon", sold)
+        self.assertEqual(self.rows("repeats"), [])
+
+    def test_an_old_build_waits_for_the_column_of_a_new_field_and_then_fills_it(self):
+        self.start("--coupons")
+        self.cluster.feed("sales")
+        self.postgres.stop()
+        self.sell(1, coupon="new")
+        self.cluster.kill()
+        self.cluster.flags.remove("--coupons")
+        self.postgres.start()
+        self.cluster.start().ready()
+        advice = self.advice('"coupon" has no column')
+        self.assertEqual(self.rows("sales"), [])
+        self.sql(advice)
+        self.shows("sales", "cents", "coupon", {1: "new"})
+
+    def test_a_table_is_mirrored_through_a_pool(self):
+        port = port_of(self.postgres.ports.reserve())
+        settings = self.postgres.folder / "pool.ini"
+        lines = ["[databases]", f"postgres = host={HOST} port={self.postgres.port} user=test", "[pgbouncer]"]
+        lines += [f"listen_addr = {HOST}", f"listen_port = {port}", "unix_socket_dir =", "auth_type = any"]
+        settings.write_text("\n".join([*lines, "pool_mode = transaction", "default_pool_size = 1"]))
+        self.enterContext(Process("/usr/sbin/pgbouncer", "-q", settings, user=SERVER_USER))
+        self.start("--coupons", url=f"postgres://test@{HOST}:{port}/postgres")
+        # Too long for the entry of an index, even with compression.
+        long = random.Random(0).randbytes(2000).hex()
+        expected = dict.fromkeys([long, "", *"abcdef"], "first")
+        for key in expected:
+            self.put(key, coupon="first")
+        self.shows("mirror", "_key", "coupon", expected)
+        alterations = self.postgres.log.read_text().count("ALTER TABLE")
+
+        # The pause puts several changes of one key into a batch.
+        self.cluster.tool("feeds", "pause", "mirror")
+        self.put(long, coupon="second")
+        self.delete(long)
+        self.delete("a")
+        self.put("a", coupon="second")
+        self.put("a", cents=1)
+        self.cluster.tool("feeds", "resume", "mirror")
+        del expected[long]
+        expected["a"] = None
+        self.shows("mirror", "_key", "coupon", expected)
+
+        self.sql("UPDATE mirror SET _row = 'stale', coupon = 'stale' WHERE _key = 'b'")
+        shard = self.sql("SELECT _shard FROM mirror WHERE _key = 'b'")
+        self.cluster.tool("feeds", "reset", "mirror", f"--group={shard}", "--from=state")
+        self.shows("mirror", "_key", "coupon", expected)
+        self.assertEqual(self.postgres.log.read_text().count("ALTER TABLE"), alterations)
+
+        self.sql("DROP TABLE mirror")
+        self.put("a", cents=2)
+        self.advice("is gone")
+        self.cluster.tool("feeds", "reset", "mirror", "--from=state")
+        self.shows("mirror", "_key", "coupon", expected)
+
+    def test_extreme_names_and_values_lose_nothing(self):
+        name = '"It\'s.""x"'
+        table = f"{name}.{name}"
+        self.sql(f"CREATE SCHEMA {name}")
+        self.start("--extremes=It's.\"x")
+        rows = self.cluster.until("the rows are there", lambda: self.rows(table))
+        self.assertEqual(sorted(row["_item"] for row in rows), list(range(2500)))
+        for number in range(101, 111):
+            self.assertIn(number, rows[0].values())
+        expected = {
+            "unsigned": 2**64 - 1,
+            "signed": -(2**127),
+            "single": 0.1,
+            "tiny": 5e-324,
+            "nan": "NaN",
+            "infinite": "-Infinity",
+            "flag": True,
+            "bytes": "\\x00ff",
+            "digits": "007",
+            "text": "'\"\\\ufdd00\ufdd010",
+            "nested": [2**128 - 1, "Infinity", "\ufdd00"],
+            "at": "1970-01-01T00:00:00.999999+00:00",
+            "never": None,
+            "_exact": {"at": "1970-01-01T00:00:00.999999999Z", "never": "+262142-12-31"},
+        }
+        self.assertEqual({name: rows[0][name] for name in expected}, expected)
+        columns = "pg_typeof(id), pg_typeof(never), pg_typeof(price), price"
+        self.assertEqual(self.sql(f"SELECT DISTINCT {columns} FROM {table}"), "uuid|date|numeric|1.50")
+
+    def test_a_misfit_stops_the_feed_until_its_remedy_has_run(self):
+        self.start()
+        self.put("a", cents=1)
+        self.put("b", cents=1.5)
+        self.sql(self.advice('"cents" does not fit into its column of the type bigint'))
+        self.shows("mirror", "_key", "cents", {"a": 1, "b": 1.5})
+        self.put("c", cents="007")
+        self.sql(self.advice('"cents" does not fit into its column of the type numeric'))
+        self.shows("mirror", "_key", "cents", {"a": "1", "b": "1.5", "c": "007"})
+
+    def test_the_owner_of_an_existing_table_extends_it_for_a_role_that_may_not(self):
+        self.sql("""CREATE ROLE loader LOGIN; GRANT CREATE ON SCHEMA public TO loader;
+            CREATE TABLE sales (id int GENERATED ALWAYS AS IDENTITY, cents int, note text DEFAULT 'none');
+            INSERT INTO sales (cents, note) VALUES (1, 'mine');
+            GRANT SELECT, INSERT, UPDATE, DELETE ON sales TO loader""")
+        self.start(url=self.postgres.url.replace("test@", "loader@"))
+        self.sell(2)
+        self.sql(self.advice("Let an owner run"))
+        self.shows("sales", "cents", "note", {1: "mine", 2: "none"})
+
+    def test_a_record_after_a_restore_does_not_replace_the_lost_one_with_its_index(self):
+        def sell(cents):
+            self.sell(cents, customer="ann")
+            self.shows("sales", "cents", "customer", dict.fromkeys(range(1, cents + 1), "ann"))
+
+        self.start()
+        sell(1)
+        backups = self.cluster.folder / "backups"
+        backups.mkdir()
+        self.cluster.tool("export", f"--out={backups}")
+        sell(2)
+        self.cluster.restore(next(path for path in backups.iterdir() if path.is_dir())).start().ready()
+        self.advice("the feed is lost")
+        self.cluster.tool("feeds", "reset", "sales", "--from=first")
+        sell(3)
+        self.assertEqual(self.sql("SELECT count(DISTINCT _index) FROM sales"), "2")
