@@ -1,5 +1,5 @@
 //! Format 13 is version 2 of the group `lovebird.sources`, whose resets leave the rows of a table in place.
-//! A position in PostgreSQL may also name a shutdown, partitions and columns.
+//! A position in PostgreSQL may also name a shutdown, partitions, columns and files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,6 +34,17 @@ fn the_position_of_the_fixture_is_read_whole() {
     let bytes = fs::read(fixture("position.cbor")).unwrap();
     let position: TablePosition = serde_json::from_str(POSITION).unwrap();
     assert_eq!(from_cbor::<TablePosition>(&bytes).unwrap(), position);
+    assert_eq!(to_cbor(&position).unwrap(), bytes);
+}
+
+#[test]
+fn so_is_the_position_with_files() {
+    let bytes = fs::read(fixture("position-with-files.cbor")).unwrap();
+    let mut expected: serde_json::Value = serde_json::from_str(POSITION).unwrap();
+    expected["label_versions"] = 12.into();
+    expected["files"] = serde_json::json!({"1": [13, 14]});
+    let position: TablePosition = from_cbor(&bytes).unwrap();
+    assert_eq!(serde_json::to_value(&position).unwrap(), expected);
     assert_eq!(to_cbor(&position).unwrap(), bytes);
 }
 

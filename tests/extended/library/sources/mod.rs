@@ -7,3 +7,4 @@ mod postgres_source;
 pub mod queue;
 pub mod resets;
 mod reshapes;
+mod versions;
