@@ -11,8 +11,14 @@ use super::schema::Schema;
 use super::values::Comparison;
 use super::{Direction, items};
 
-pub(super) const KEYWORDS: &[&str] =
-    &["properties", "required", "additionalProperties", "unevaluatedProperties", "patternProperties"];
+pub(super) const KEYWORDS: &[&str] = &[
+    "properties",
+    "required",
+    "additionalProperties",
+    "unevaluatedProperties",
+    "patternProperties",
+    "propertyNames",
+];
 
 /// How schemars describes integers as the keys of a map.
 const UNSIGNED_KEYS: &str = r"^\d+$";
@@ -53,6 +59,9 @@ impl<'a> Object<'a> {
 
 impl<'a> Comparison<'a> {
     pub(super) fn objects(&mut self, path: &str, sent: &Schema<'a>, accepted: &Schema<'a>) {
+        if accepted.get("propertyNames").next().is_some() {
+            self.key_names(path, sent, accepted);
+        }
         let sent = Object::of(sent);
         let accepted = Object::of(accepted);
         for name in
@@ -61,6 +70,16 @@ impl<'a> Comparison<'a> {
             self.field(&format!("{path}.{name}"), name, &sent, &accepted);
         }
         self.entries(path, &sent, &accepted);
+    }
+
+    fn key_names(&mut self, path: &str, sent: &Schema<'a>, accepted: &Schema<'a>) {
+        let promised = sent.with_references("propertyNames");
+        let demanded = accepted.with_references("propertyNames");
+        let is_wider = promised == [&json!({"pattern": UNSIGNED_KEYS})]
+            && demanded == [&json!({"pattern": SIGNED_KEYS})];
+        if promised != demanded && !is_wider {
+            self.report_unaccepted(path, &format!("a key that does not fit {}", demanded[0]));
+        }
     }
 
     fn field(&mut self, path: &str, name: &str, sent: &Object<'a>, accepted: &Object<'a>) {
@@ -138,8 +157,8 @@ impl<'a> Comparison<'a> {
     pub(super) fn defaults(&mut self, path: &str, sent: &Schema<'a>, accepted: &Schema<'a>) {
         let old_schema = self.direction.choose(sent, accepted);
         let new_schema = self.direction.choose(accepted, sent);
-        let old = old_schema.get("default").next();
-        let new = new_schema.get("default").next();
+        let old = old_schema.default_value();
+        let new = new_schema.default_value();
         let is_kept = match (old, new) {
             (Some(old), Some(new)) => is_same_default(old, new, new_schema),
             // schemars shows no default for an `Option`, nor one that `skip_serializing_if` would skip.

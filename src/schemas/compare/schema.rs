@@ -19,6 +19,7 @@ pub(super) const ANNOTATIONS: &[&str] = &[
     "readOnly",
     "writeOnly",
     "default",
+    "x-default",
     "$comment",
     "$schema",
     "$defs",
@@ -59,6 +60,11 @@ impl<'a> Schema<'a> {
     /// The values that the parts give a keyword.
     pub(super) fn get(&self, keyword: &str) -> impl Iterator<Item = &'a Value> {
         self.parts.iter().filter_map(move |part| part.get(keyword))
+    }
+
+    /// A server's document has `x-default`, so that generated clients do not send the value.
+    pub(super) fn default_value(&self) -> Option<&'a Value> {
+        self.get("default").chain(self.get("x-default")).next()
     }
 
     /// The schema under a keyword such as `items`.

@@ -279,6 +279,16 @@ fn input(schema: Value) -> Value {
 }
 
 #[test]
+fn keys_and_defaults_as_a_server_spells_them() {
+    let map = |pattern| input(json!({"propertyNames": {"pattern": pattern}}));
+    assert_breaks(&map(r"^\d+$"), &map(r"^-?\d+$"), &[]);
+    assert_breaks(&map(r"^\d+$"), &input(json!({})), &[]);
+    assert_breaks(&map(r"^-?\d+$"), &map(r"^\d+$"), &["a key that does not fit"]);
+    let field = |default| input(json!({"properties": {"a": {"x-default": default}}}));
+    assert_breaks(&field(5), &field(6), &["the default was 5, and is now 6"]);
+}
+
+#[test]
 fn what_the_check_does_not_understand_is_reported() {
     let behind = |kind| input(json!({"contains": {"$ref": "#/$defs/A"}, "$defs": {"A": {"type": kind}}}));
     assert_breaks(&behind("string"), &behind("null"), &["`contains` has changed"]);
