@@ -14,11 +14,19 @@ use crate::system::{Outcome, until};
 use crate::systems::on_disk::{Database, DiskCluster, Inserter, VALUE_BYTES};
 use crate::systems::{statuses, take_snapshots};
 
-/// The time of a fill from an idle cluster, as a multiple of that of a copy.
-const TIME_GOAL: f64 = 3.0;
+const TIME: Comparison = Comparison {
+    fill_row: "filling a replica of an idle cluster",
+    copy_row: "a synced copy of the file",
+    ratio_row: "the fill, to the copy",
+    ratio_max: 3.0,
+};
 
-/// The p99 of writes beside a fill, as a multiple of that beside a copy at the same rate.
-const LATENCY_GOAL: f64 = 1.5;
+const LATENCY: Comparison = Comparison {
+    fill_row: "p99 of writes beside the fill",
+    copy_row: "p99 beside a plain copy at the same rate",
+    ratio_row: "the p99 beside the fill, to that beside the copy",
+    ratio_max: 1.5,
+};
 
 /// A copy at a fixed rate disturbs the writes evenly, so it ends after this time.
 const SLOW_COPY_MAX: Duration = Duration::from_secs(15);
@@ -52,6 +60,24 @@ pub(super) async fn measure<D: Database>(
 
 fn p99(latencies: Latencies) -> f64 {
     latencies.percentile(99.0).as_secs_f64()
+}
+
+/// A time that is measured for a fill and for a copy: the names of its rows, and its goal.
+struct Comparison {
+    fill_row: &'static str,
+    copy_row: &'static str,
+    ratio_row: &'static str,
+    ratio_max: f64,
+}
+
+impl Comparison {
+    /// Takes the seconds of each round.
+    fn report(&self, column: &mut Column, fills: Vec<f64>, copies: Vec<f64>) {
+        let fill = column.add_time(self.fill_row, fills.into_iter());
+        let copy = column.add_time(self.copy_row, copies.into_iter());
+        column.add(self.ratio_row, times(fill / copy));
+        column.goals.push(at_most(self.fill_row, self.copy_row, self.ratio_max, [fill, copy], seconds));
+    }
 }
 
 struct Fills<'a> {
@@ -90,11 +116,7 @@ impl Fills<'_> {
             copies.push(store.copy(copy, store.bytes, None).await?.as_secs_f64());
             remove(copy)?;
         }
-        let figure = "filling a replica of an idle cluster";
-        let fill = column.add_time(figure, fills.into_iter());
-        let plain = column.add_time("a synced copy of the file", copies.into_iter());
-        column.add("the fill, to the copy", times(fill / plain));
-        column.goals.push(at_most(figure, "a synced copy", TIME_GOAL, [fill, plain], seconds));
+        TIME.report(column, fills, copies);
         Ok(())
     }
 
@@ -121,11 +143,7 @@ impl Fills<'_> {
             remove(copy)?;
         }
         column.add_time("filling a replica under load", fills.into_iter());
-        let figure = "p99 of writes beside the fill";
-        let fill = column.add_time(figure, beside_fill.into_iter());
-        let plain = column.add_time("p99 beside a plain copy at the same rate", beside_copy.into_iter());
-        column.add("the p99 beside the fill, to that beside the copy", times(fill / plain));
-        column.goals.push(at_most(figure, "that beside a plain copy", LATENCY_GOAL, [fill, plain], seconds));
+        LATENCY.report(column, beside_fill, beside_copy);
         Ok(())
     }
 }
