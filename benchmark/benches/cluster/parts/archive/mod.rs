@@ -8,6 +8,7 @@ mod sizes;
 use std::path::Path;
 
 use futures_util::FutureExt;
+use lovebird_benchmark::Table;
 
 use crate::files::remove;
 use crate::parts::Part;
@@ -28,5 +29,11 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         parts.push(row.await?);
         remove(dir)?;
     }
-    Ok(Part::of_rows(parts))
+    let goals = Part::of_rows(parts).goals;
+    let mut table = Table::new("the cost of an archive", &["figure", "measured"]);
+    for goal in &goals {
+        table.row([goal.figure.clone(), goal.measured.clone()]);
+    }
+    table.note(format!("Rounds of writes: {}.", scale.rounds));
+    Ok(Part { tables: vec![table], goals })
 }
