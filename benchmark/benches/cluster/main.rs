@@ -84,6 +84,8 @@ async fn begin() -> ExitCode {
         Some(Child::GroupNode(node)) => systems::run_group_node(node).await,
         Some(Child::DiskNode(node)) => systems::on_disk::run(node).await,
         Some(Child::Rows(rows)) => systems::rows::run(rows).await,
+        Some(Child::TopicNode(node)) => systems::loads::run_node(node).await,
+        Some(Child::Loader(loader)) => systems::loads::run_loader(loader).await,
         Some(Child::Probe(probe)) => probe::run(probe).await,
         None => run(&options).await,
     };
@@ -193,6 +195,7 @@ impl Run<'_> {
             PartName::Groups => parts::groups::writes::measure(dir, scale).boxed_local(),
             PartName::ManyGroups => parts::groups::many(dir, scale).boxed_local(),
             PartName::Ledger => parts::ledger::measure(dir, scale).boxed_local(),
+            PartName::Loads => parts::loads::measure(dir, scale).boxed_local(),
             PartName::Snapshots => parts::snapshots::measure(dir, scale).boxed_local(),
             PartName::Sqlite => parts::on_disk::measure::<Sqlite>(dir, scale).boxed_local(),
             PartName::Redb => parts::on_disk::measure::<Redb>(dir, scale).boxed_local(),

@@ -7,6 +7,7 @@ use clap::{Parser, Subcommand, ValueEnum};
 use crate::probe::ProbeOptions;
 use crate::scale::Scale;
 use crate::system::is_named;
+use crate::systems::loads::{LoaderOptions, TopicNodeOptions};
 use crate::systems::on_disk::DiskNodeOptions;
 use crate::systems::{GroupNodeOptions, NodeOptions};
 
@@ -49,6 +50,8 @@ pub(crate) enum PartName {
     ManyGroups,
     /// Transfers between accounts, beside PostgreSQL.
     Ledger,
+    /// Loads a topic into PostgreSQL, beside a hand-written sink. Needs four times the largest `--store-mb` of free disk space.
+    Loads,
     /// The snapshots of a state of 1 GiB in memory. Needs 8 GB of memory and 20 GB of free disk space.
     Snapshots,
     /// Restarts, absences and new replicas with SQLite. Needs seven times the largest `--store-mb` of free disk space.
@@ -79,7 +82,7 @@ pub(crate) struct Options {
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<PartName>,
 
-    /// Sizes of the stores of the parts `sqlite`, `redb` and `reshape`, separated by commas [default: 100,1000].
+    /// Sizes of the stores of the parts `sqlite`, `redb` and `reshape`, and of the backlogs of `loads`, separated by commas [default: 100,1000].
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1..))]
     store_mb: Vec<u64>,
 
@@ -145,6 +148,14 @@ pub(crate) enum Child {
     /// A Lovebird node with rows in SQLite, or its reshape.
     #[command(hide = true)]
     Rows(crate::systems::rows::RowsOptions),
+
+    /// A Lovebird node with a topic.
+    #[command(hide = true)]
+    TopicNode(TopicNodeOptions),
+
+    /// A process that loads that topic into PostgreSQL.
+    #[command(hide = true)]
+    Loader(LoaderOptions),
 
     /// A node of the probe.
     #[command(hide = true)]

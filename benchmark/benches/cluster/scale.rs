@@ -36,6 +36,8 @@ pub(crate) struct Scale {
     pub(crate) ballast_mib: usize,
     /// Number of records that are appended to the log and read back.
     pub(crate) log_records: u64,
+    /// Number of records that each turn loads into PostgreSQL.
+    pub(crate) backlog_records: u64,
     /// Number of groups for writes.
     pub(crate) few_groups: u32,
     /// A higher number of groups for writes.
@@ -116,6 +118,7 @@ impl Scale {
             snapshot_records: None,
             ballast_mib: 1_024,
             log_records: 500_000,
+            backlog_records: 200_000,
             few_groups: 8,
             more_groups: 64,
             many_groups: 1_000,
@@ -167,6 +170,7 @@ impl Scale {
             snapshot_records: Some(200),
             ballast_mib: 1,
             log_records: 2_000,
+            backlog_records: 2_000,
             few_groups: 2,
             more_groups: 3,
             many_groups: 3,

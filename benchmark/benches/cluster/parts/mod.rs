@@ -10,6 +10,7 @@ pub(crate) mod groups;
 pub(crate) mod instructions;
 pub(crate) mod ledger;
 pub(crate) mod libraries;
+pub(crate) mod loads;
 pub(crate) mod log;
 pub(crate) mod nodes;
 pub(crate) mod on_disk;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use lovebird::{
     GroupClient, GroupId, GroupsReport, NodeBuilder, NodeId, Operator, Read, ReplicaActivity, ReplicaStatus,
-    Role,
+    Role, Service,
 };
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -257,4 +257,16 @@ pub(crate) async fn run(options: GroupNodeOptions) -> Outcome<()> {
         stopped = node.stopped() => Err(format!("the node stopped: {stopped}").into()),
         ended = count_until_input_ends() => ended,
     }
+}
+
+/// Connects to the groups of `name` on a node that may still be starting.
+pub(super) async fn await_groups<S: Service>(address: &str, name: &str) -> Outcome<GroupClient<S>> {
+    let connecting = async {
+        loop {
+            if let Ok(client) = lovebird::connect_groups(CLUSTER, [address], name).await {
+                return client;
+            }
+        }
+    };
+    Ok(tokio::time::timeout(WAIT_MAX, connecting).await?.with_timeout(WAIT_MAX))
 }

@@ -12,7 +12,7 @@ use lovebird_sqlite::{SqliteStore, Transaction, View};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use super::groups::{CLUSTER, WAIT_MAX};
+use super::groups::{CLUSTER, await_groups};
 use crate::meter::count_until_input_ends;
 use crate::process::{Process, free_ports, peak_bytes};
 use crate::system::Outcome;
@@ -106,15 +106,7 @@ impl RowsNode {
     }
 
     async fn client(&self) -> Outcome<GroupClient<OnDisk<Rows>>> {
-        let connect = || lovebird::connect_groups(CLUSTER, [&self.address], NAME);
-        let connecting = async {
-            loop {
-                if let Ok(client) = connect().await {
-                    return client;
-                }
-            }
-        };
-        Ok(tokio::time::timeout(WAIT_MAX, connecting).await?.with_timeout(WAIT_MAX))
+        await_groups(&self.address, NAME).await
     }
 
     pub(crate) async fn add_rows(&self, numbers: Range<u64>) -> Outcome<()> {
