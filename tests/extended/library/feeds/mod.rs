@@ -1,6 +1,7 @@
 //! Feeds into real sinks, and after restores.
 
 mod format;
+mod loads;
 mod postgres_setups;
 mod restores;
 pub mod servers;
