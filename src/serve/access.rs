@@ -11,6 +11,7 @@ use super::origins::Origins;
 use crate::security::{Target, Tenants};
 use crate::{Action, Caller, CallerRole, Denied};
 
+#[derive(Clone)]
 pub(super) struct Access {
     pub(super) rules: Authorizer,
     pub(super) tenants: Option<Tenants>,
@@ -21,6 +22,8 @@ pub(super) struct Access {
     pub(super) mounts: Vec<(String, String)>,
     pub(super) query_paths: Vec<&'static str>,
     pub(super) probe_paths: Vec<&'static str>,
+    /// The path of the OpenAPI document, if it is published. Its route judges each operation in it.
+    pub(super) document_path: Option<&'static str>,
 }
 
 impl Access {
@@ -32,9 +35,14 @@ impl Access {
             return Ok(());
         }
         self.origins.check(request)?;
-        let (service, action) = self.target_of(request.method(), path);
         let caller = caller.map_err(|reason| Failure::new(StatusCode::FORBIDDEN, reason))?;
-        self.judge(&caller, action, service).map_err(|denied| Failure::new(StatusCode::FORBIDDEN, denied))?;
+        let method = request.method();
+        let reads_document =
+            self.document_path == Some(path) && matches!(*method, Method::GET | Method::HEAD);
+        if !reads_document {
+            self.judge(&caller, method, path)
+                .map_err(|denied| Failure::new(StatusCode::FORBIDDEN, denied))?;
+        }
         if self.tenants.is_some() {
             request.extensions_mut().insert(Tenants::keys_of(&caller));
         }
@@ -62,7 +70,8 @@ impl Access {
         (service, action)
     }
 
-    fn judge(&self, caller: &Caller, action: Action, service: &str) -> Result<(), Denied> {
+    pub(super) fn judge(&self, caller: &Caller, method: &Method, path: &str) -> Result<(), Denied> {
+        let (service, action) = self.target_of(method, path);
         catch_unwind(AssertUnwindSafe(|| (self.rules)(caller, &action)))
             .unwrap_or_else(|_| Err(Denied::new("the rules for callers have panicked")))?;
         match &self.tenants {

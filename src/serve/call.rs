@@ -18,7 +18,8 @@ use super::listener::Visitor;
 use super::{Failure, json};
 use crate::{Key, NAME_BYTES_MAX, OnceKey, Read};
 
-const TIMEOUT_MS_MAX: u64 = crate::limits::TIMEOUT_MAX.as_millis() as u64;
+pub(super) const TIMEOUT_MS_DEFAULT: u64 = 5000;
+pub(super) const TIMEOUT_MS_MAX: u64 = crate::limits::TIMEOUT_MAX.as_millis() as u64;
 
 /// If the server closes a connection while the client is still sending, the client may never see the refusal. So the server drops the rest
 /// of a body that is too large, for at most this time.
@@ -176,7 +177,7 @@ impl Call {
             let body = body(request).await?;
             let Query(parameters) =
                 parameters.map_err(|rejection| Failure::invalid(rejection.body_text()))?;
-            let timeout_ms = parameters.timeout_ms.unwrap_or(5000);
+            let timeout_ms = parameters.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
             if !(1..=TIMEOUT_MS_MAX).contains(&timeout_ms) {
                 return Err(Failure::invalid(format!(
                     "invalid timeout_ms {timeout_ms}: expected 1 to {TIMEOUT_MS_MAX}"

@@ -42,6 +42,8 @@ mod json;
 mod routes;
 mod mounts;
 mod events;
+#[cfg(feature = "schemas")]
+mod openapi;
 mod logging;
 pub mod kafka;
 
@@ -70,6 +72,8 @@ use command_line::Mode;
 pub use console::Lines;
 pub use failure::Failure;
 use mounts::{Declared, Mount};
+#[cfg(feature = "schemas")]
+pub use openapi::Described;
 #[doc(no_inline)]
 pub use {axum, clap};
 
@@ -97,6 +101,8 @@ pub struct Server<S: Service> {
     mounts: Vec<Mount>,
     trusted_origins: Option<Vec<String>>,
     events: MethodRouter<App<S>>,
+    #[cfg(feature = "schemas")]
+    description: openapi::Description,
     kafka_events: Option<kafka::AddEvents>,
     kafka_key: Option<kafka::KeyOf<S::Command>>,
     kafka_topics: Vec<Box<dyn FnOnce(Port) -> Port>>,
@@ -129,6 +135,8 @@ impl<S: Service> Server<S> {
             mounts: Vec::new(),
             trusted_origins: None,
             events: get(events::stream::<S, events::Untyped>),
+            #[cfg(feature = "schemas")]
+            description: openapi::Description::default(),
             kafka_events: Values::<S>::DESCRIBES.then_some(kafka::add_events::<S, events::Untyped>),
             kafka_key: None,
             kafka_topics: Vec::new(),
@@ -209,7 +217,13 @@ impl<S: Service> Server<S> {
     /// Names the type of the service's events, for `GET /events` and `--kafka`. You need this with bincode, and for events with bytes, with
     /// integers beyond 64 bits, or with maps whose keys are no texts.
     pub fn events<E: Data>(self) -> Self {
-        Server { events: get(events::stream::<S, E>), kafka_events: Some(kafka::add_events::<S, E>), ..self }
+        Server {
+            events: get(events::stream::<S, E>),
+            #[cfg(feature = "schemas")]
+            description: self.description.without_event(),
+            kafka_events: Some(kafka::add_events::<S, E>),
+            ..self
+        }
     }
 
     /// Adds a [feed](NodeBuilder::feed).

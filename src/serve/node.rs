@@ -60,6 +60,8 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     if flags.has_key_expiry {
         builder = builder.override_key_expiry(Duration::from_millis(flags.key_expiry_ms()));
     }
+    #[cfg(feature = "schemas")]
+    let document = server.published_document();
     let router = routes::all(server.routes, server.events);
     let metrics = Metrics::install();
     // This future exists before the node starts, so a signal can also interrupt the start.
@@ -87,6 +89,7 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
         mounts: server.mounts.iter().map(|mount| (mount.path.clone(), mount.name.clone())).collect(),
         query_paths: server.query_paths,
         probe_paths: server.probe_paths,
+        document_path: None,
     };
     let common = Common::new(node.clone().retyped(), probes, flags.http_connections.into());
     let app = App::new(common.clone(), server.routing);
@@ -104,11 +107,10 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     listener.report_to(node.endpoint());
     node.access().announce_url(listener.url(&node.access().address())?);
     let mounted = server.mounts.iter().zip(counts).map(|(mount, count)| mount.router(count, &common));
-    let router = routes::guarded(
-        mounted.fold(router.with_state(app), Router::merge),
-        access,
-        flags.body_bytes as usize,
-    );
+    let router = mounted.fold(router.with_state(app), Router::merge);
+    #[cfg(feature = "schemas")]
+    let (router, access) = super::openapi::publish(document, router, access);
+    let router = routes::guarded(router, access, flags.body_bytes as usize);
     Ok(handle.run(stop_request, |closing| serve(listener, router, closing)).await?)
 }
 

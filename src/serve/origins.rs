@@ -41,6 +41,7 @@ pub(super) fn origin(text: &str) -> Result<String, String> {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Origins {
     /// `None` if the program has named none. It may then serve other sites through CORS or a proxy, so only a form
     /// that goes straight to loopback is refused.

@@ -14,20 +14,21 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use lovebird::check::HasState;
 use lovebird::feeds::{Feed, events, link_replies};
 use lovebird::{Keyed, OnDisk, Service};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The name of the groups.
 pub const WALLETS: &str = "wallets";
 
 /// Money on its way. It is also the service's event, emitted when the payment leaves the payer's group.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Payment {
     pub from: String,
     pub to: String,
     pub cents: u32,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub enum Command {
     /// Opens the account if it is new.
     Deposit { account: String, cents: u32 },
@@ -39,7 +40,7 @@ pub enum Command {
     Refund(Payment),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub enum Reply {
     Done,
     NoSuchAccount,
@@ -48,7 +49,7 @@ pub enum Reply {
 }
 
 /// The answer to a query, which is the name of an account.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Balance {
     pub cents: i64,
     /// The sum of the payments that are debited, and wait for their time.
@@ -93,6 +94,14 @@ pub fn links<S: AnyWallet>() -> [Feed; 2] {
         events::<S, Payment>(WALLETS).link::<S, _>("credits", WALLETS, credit),
         link_replies::<S>(WALLETS).link::<S, _>("refunds", WALLETS, refund),
     ]
+}
+
+/// The server of either version.
+#[cfg(not(madsim))]
+pub fn server<S: AnyWallet>(make: fn() -> S) -> lovebird::serve::Server<S> {
+    let [credits, refunds] = links::<S>();
+    let server = lovebird::serve::Server::new(make).groups(WALLETS, 1).feed(credits).feed(refunds);
+    server.openapi().described_events::<Payment>().recommended().trusted_origins([])
 }
 
 fn unix_ms(time: SystemTime) -> i64 {

@@ -7,20 +7,14 @@ use wallet::on_sqlite;
 
 #[cfg(not(madsim))]
 fn main() -> ExitCode {
-    use lovebird::serve::{CommandLine, Server, clap};
-    use wallet::AnyWallet;
+    use lovebird::serve::{CommandLine, clap};
+    use wallet::server;
 
     #[derive(clap::Args)]
     struct Flags {
         /// Run the first version of the wallet, which has its state in memory.
         #[arg(long)]
         in_memory: bool,
-    }
-
-    fn server<S: AnyWallet>(make: fn() -> S) -> Server<S> {
-        let [credits, refunds] = wallet::links::<S>();
-        let server = Server::new(make).groups(wallet::WALLETS, 1).feed(credits).feed(refunds);
-        server.events::<wallet::Payment>().recommended().trusted_origins([])
     }
 
     let (command_line, flags) = CommandLine::parse::<Flags>("wallet");

@@ -1,8 +1,9 @@
-//! The plain check of both versions, and the check of the two methods for a reshape.
+//! The plain check of both versions, the check of the two methods for a reshape, and that of the schemas.
 #![cfg(not(madsim))]
 
 use lovebird::OnDisk;
 use lovebird::check::Reshaping;
+use lovebird::schemas::Schemas;
 use wallet::workload::{NAMES, workload};
 use wallet::{Command, Payment, in_memory, on_sqlite};
 
@@ -36,4 +37,9 @@ fn the_wallet_moves_to_sqlite_and_into_more_groups() {
         .queries(queries.clone())
         .check();
     Reshaping::new(on_disk, on_disk, 8).commands(commands()).queries(queries).check();
+}
+
+#[test]
+fn old_callers_keep_working() {
+    Schemas::from_openapi(wallet::server(on_disk).openapi_document()).check("openapi.json");
 }

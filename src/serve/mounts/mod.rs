@@ -12,6 +12,8 @@ use crate::tables::{AnyTable, Table};
 use crate::topics::Topic;
 use crate::{Data, Keyed, Service, StateMachine};
 
+pub(super) const PAGE_ROWS_MAX: u32 = 1000;
+
 /// Gets the mount, and the number of its name's groups.
 type Build = fn(&Mount, u32, &Common) -> Router;
 
@@ -23,6 +25,32 @@ pub(super) struct Mount {
     build: Build,
     /// The type that the routes expect of the name's groups.
     service: &'static str,
+    #[cfg(feature = "schemas")]
+    pub(super) kind: Kind,
+    /// `None` unless the program has described the routes.
+    #[cfg(feature = "schemas")]
+    pub(super) types: Option<super::openapi::Types>,
+}
+
+/// Which routes a name has.
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    Topic,
+    Table,
+    Job,
+    JobToAll,
+    Service,
+}
+
+impl Kind {
+    pub(super) fn noun(self) -> &'static str {
+        match self {
+            Kind::Topic => "topic",
+            Kind::Table => "table",
+            Kind::Job | Kind::JobToAll => "job",
+            Kind::Service => "service",
+        }
+    }
 }
 
 /// A name that the program has given to the server.
@@ -72,7 +100,7 @@ impl Mount {
 impl<S: Service> Server<S> {
     /// Gives a [topic](Server::topic) the routes `POST /topics/NAME`, which appends one item, and `GET /topics/NAME/events`.
     pub fn topic_routes<T: Data + Keyed>(self, name: &str) -> Self {
-        self.mount::<Topic<T>>("topics", name, |mount, count, common| {
+        self.mount::<Topic<T>>(Kind::Topic, name, |mount, count, common| {
             Router::new()
                 .route(&mount.path, post(routes::command))
                 .route(&mount.below("events"), get(events::stream::<Topic<T>, ()>))
@@ -83,7 +111,7 @@ impl<S: Service> Server<S> {
     /// Gives a table from [`Server::other_groups`] these routes below `/tables/NAME`: `GET`, `PUT` and `DELETE` for
     /// `/rows/KEY`, `GET /rows`, and `/commands`, `/queries` and `/events`.
     pub fn table_routes<T: AnyTable>(self, name: &str) -> Self {
-        self.mount::<T>("tables", name, |mount, count, common| {
+        self.mount::<T>(Kind::Table, name, |mount, count, common| {
             let routing = mount.routing::<Table<T::Key, T::Value>>(count).with_keyed_queries();
             tables::routes(mount).with_state(App::new(common.clone(), routing))
         })
@@ -92,12 +120,14 @@ impl<S: Service> Server<S> {
     /// Gives a [job](Server::job) the route `POST /jobs/NAME/queries`. It asks the group of the query's key, in the live
     /// version, and returns its `answer`.
     pub fn job_routes<J: StateMachine<Query: Keyed + Clone>>(self, name: &str) -> Self {
-        self.mount::<J>("jobs", name, |mount, _, common| jobs::routes(mount, common, post(jobs::query::<J>)))
+        self.mount::<J>(Kind::Job, name, |mount, _, common| {
+            jobs::routes(mount, common, post(jobs::query::<J>))
+        })
     }
 
     /// Like [`Server::job_routes`], for queries without a key. The route returns the `answers` of all groups.
     pub fn job_routes_to_all<J: StateMachine<Query: Clone>>(self, name: &str) -> Self {
-        self.mount::<J>("jobs", name, |mount, _, common| {
+        self.mount::<J>(Kind::JobToAll, name, |mount, _, common| {
             jobs::routes(mount, common, post(jobs::query_all::<J>))
         })
     }
@@ -105,16 +135,25 @@ impl<S: Service> Server<S> {
     /// Gives a service from [`Server::other_groups`] the routes `/commands`, `/queries` and `/events` below
     /// `/services/NAME`. `E` is the type of its events.
     pub fn service_routes<G: Service<Proposal: Keyed, Query: Keyed>, E: Data>(self, name: &str) -> Self {
-        self.mount::<G>("services", name, |mount, count, common| {
+        self.mount::<G>(Kind::Service, name, |mount, count, common| {
             let routing = mount.routing::<G>(count).with_keyed_queries();
             mount.standard_routes::<G, E>().with_state(App::new(common.clone(), routing))
         })
     }
 
-    fn mount<G>(mut self, kind: &str, name: &str, build: Build) -> Self {
-        let path = format!("/{kind}/{name}");
+    fn mount<G>(mut self, kind: Kind, name: &str, build: Build) -> Self {
+        let path = format!("/{}s/{name}", kind.noun());
         self.mounts.retain(|earlier| earlier.path != path);
-        self.mounts.push(Mount { name: name.to_owned(), path, build, service: std::any::type_name::<G>() });
+        self.mounts.push(Mount {
+            name: name.to_owned(),
+            path,
+            build,
+            service: std::any::type_name::<G>(),
+            #[cfg(feature = "schemas")]
+            kind,
+            #[cfg(feature = "schemas")]
+            types: None,
+        });
         self
     }
 }

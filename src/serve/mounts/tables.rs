@@ -10,12 +10,10 @@ use axum::routing::get;
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 
-use super::Mount;
+use super::{Mount, PAGE_ROWS_MAX};
 use crate::serve::{App, Call, Failure, routes};
 use crate::tables::{Change, Query, Row, Step, Table, TableClient, TableKey};
 use crate::{Data, Read};
-
-const PAGE_ROWS_MAX: u32 = 1000;
 
 type TableApp<K, V> = App<Table<K, V>>;
 type KeyInPath = Result<Path<String>, PathRejection>;

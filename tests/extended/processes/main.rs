@@ -10,6 +10,7 @@ mod service;
 mod exactly_once;
 #[cfg(target_os = "linux")]
 mod on_disk;
+mod openapi;
 #[cfg(target_os = "linux")]
 mod surroundings;
 mod table;

@@ -10,6 +10,8 @@ fn a_table_speaks_json_and_refuses_what_spans_its_groups() {
     let node = cluster.node(1);
     node.start();
     node.wait_for_readiness(200);
+    // The feature `schemas` is on, but this program does not ask for a document.
+    assert_eq!(node.http.get("/openapi.json").unwrap().status, 404);
     let post = |path: &str, body: Value, status| {
         let reply = node.http.post(&format!("{path}timeout_ms=30000"), body.to_string()).unwrap();
         assert_eq!(reply.status, status, "{reply:?}");

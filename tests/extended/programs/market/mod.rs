@@ -1,8 +1,10 @@
 //! A server with a topic, a table, a job and a further service, and with JSON routes for each.
 //!
 //! With `MARKET_SECRET`, it has tenants: `app` may use all services, and `guest` only the first one and `prices`. With
-//! `MARKET_WEBHOOK`, it posts the orders there, and puts those that are refused into the topic `refused`.
+//! `MARKET_WEBHOOK`, it posts the orders there, and puts those that are refused into the topic `refused`. With `MARKET_SAMPLES`,
+//! it has a table of types whose JSON is hard to describe, and its job answers from all groups.
 
+mod samples;
 mod types;
 
 use lovebird::Primary;
@@ -13,6 +15,7 @@ use lovebird::serve::{Server, kafka};
 use lovebird::tables::Table;
 use lovebird::topics::{Retention, Topic};
 use lovebird_webhook::Webhook;
+use samples::Samples;
 use serde_json::Value;
 use types::{Order, Totals};
 
@@ -22,18 +25,19 @@ pub fn main() -> std::process::ExitCode {
     let orders = || commands::<Topic<Order>>("orders");
     let mut server = Server::new(Primary::<Totals>::default)
         .name("market")
+        .openapi()
         .kafka_keys()
         .topic::<Order>("orders", 2, Retention::forever())
-        .topic_routes::<Order>("orders")
+        .described_topic_routes::<Order>("orders")
         .other_groups("prices", 2, |_| Prices::default())
-        .table_routes::<Prices>("prices")
+        .described_table_routes::<Prices>("prices")
         .kafka(kafka::table::<Prices>("prices"))
         .job(
             JobVersion::new("totals", 1, 2, Totals::default).stream_by_log_time(orders(), |_, order| [order]),
         )
-        .job_routes::<Totals>("totals")
+        .described_job_routes::<Totals>("totals")
         .other_groups("visits", 1, |_| Primary::<Totals>::default())
-        .service_routes::<Primary<Totals>, ()>("visits");
+        .described_service_routes::<Primary<Totals>, ()>("visits");
     if let Ok(secret) = std::env::var("MARKET_SECRET") {
         server = server.tenants(Tenants::new(secret, |caller, _, target| match (&*caller.name, target) {
             ("app", Target::Service(_)) | ("guest", Target::Service(FIRST | "prices")) => true,
@@ -45,6 +49,12 @@ pub fn main() -> std::process::ExitCode {
         let webhook = Webhook::new(&url).expect("the URL is valid");
         let feed = webhook.at_least_once("hook", orders().dead_letters("refused"), |_, order| order);
         server = server.topic::<DeadLetter<Order>>("refused", 1, Retention::forever()).feed(feed);
+    }
+    if std::env::var_os("MARKET_SAMPLES").is_some() {
+        server = server
+            .other_groups("samples", 1, |_| Samples::default())
+            .described_table_routes::<Samples>("samples")
+            .described_job_routes_to_all::<Totals>("totals");
     }
     server.main()
 }

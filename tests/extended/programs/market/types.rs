@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use lovebird::schemas::{JsonSchema, schemars};
 use lovebird::{Context, Keyed, PrimaryBackup, StateMachine};
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Order {
     pub(crate) item: String,
     pub(crate) count: u64,

@@ -88,6 +88,21 @@ fn a_tenant_keeps_to_its_services_and_away_from_feeds_and_jobs() {
     });
 }
 
+#[test]
+fn the_openapi_document_shows_each_caller_only_what_it_may_use() {
+    let (cluster, certificates) = market(1);
+    let url = format!("https://{}/openapi.json", cluster.http(1).address().replace("127.0.0.1", "localhost"));
+    let get_as = |owner| send(curl_as(&certificates.flags(owner)).arg(&url));
+    let mentions = |owner| {
+        let document = get_as(owner).1.to_string();
+        ["prices", "orders", "totals", "visits", "\"Order\""].map(|name| document.contains(name))
+    };
+    assert_eq!(mentions(APP), [true; 5]);
+    assert_eq!(mentions(GUEST), [true, false, false, false, false]);
+    assert_eq!(get_as("node-1").0, 403);
+    assert_eq!(cluster.http(1).get("/openapi.json").unwrap().status, 403);
+}
+
 /// Sends one record, until the cluster has decided on it.
 async fn send_record(tls: Tls, node: &str, kind: ProposalKind, number: Number, payload: &[u8]) -> Outcome {
     let mut batch = Default::default();

@@ -1,0 +1,124 @@
+//! The parameters and errors that operations refer to.
+
+use serde_json::{Value, json};
+
+use super::types::content;
+use crate::serve::call::{TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
+use crate::serve::mounts::PAGE_ROWS_MAX;
+
+/// No Rust type has a dot in its name.
+pub(super) const FAILURE: &str = "lovebird.Failure";
+
+const ERRORS: [(u16, &str); 10] = [
+    (400, "The request is invalid, or the leader has rejected it."),
+    (403, "The caller or its web page may not do this, or the service was deleted."),
+    (404, "The key is empty, or there is no such row to read."),
+    (410, "The cluster no longer has the record, or the reply for this idempotency key."),
+    (413, "The body is too large."),
+    (415, "The body is compressed."),
+    (422, "The idempotency key belongs to another request, or the command has failed and was skipped."),
+    (
+        500,
+        "A value cannot be encoded or decoded, a query has panicked, or a command with a key was rejected.",
+    ),
+    (503, "The request has had no effect. Try again, on any node."),
+    (504, "The outcome is unknown. Repeat the request only with its idempotency key."),
+];
+
+pub(super) fn components() -> Value {
+    json!({ "parameters": parameters(), "responses": errors(), "schemas": { FAILURE: failure() } })
+}
+
+pub(super) fn reference(section: &str, name: &str) -> Value {
+    json!({ "$ref": format!("#/components/{section}/{name}") })
+}
+
+pub(super) fn parameter(place: &str, name: &str, schema: Value, description: &str) -> Value {
+    json!({ "in": place, "name": name, "required": place == "path", "schema": schema, "description": description })
+}
+
+pub(super) fn uint64() -> Value {
+    json!({ "type": "integer", "format": "uint64", "minimum": 0, "maximum": u64::MAX })
+}
+
+pub(super) fn uint32() -> Value {
+    json!({ "type": "integer", "format": "uint32", "minimum": 0, "maximum": u32::MAX })
+}
+
+fn parameters() -> Value {
+    let query = |name, schema, description| (name, parameter("query", name, schema, description));
+    let header = |name, schema, description| (name, parameter("header", name, schema, description));
+    let text = || json!({ "type": "string" });
+    Value::from_iter([
+        header(
+            "Idempotency-Key",
+            json!({ "type": "string", "minLength": 1 }),
+            "A repeated request with this key takes effect once, and gets the first reply. \
+             It is a text in ASCII, such as a UUID, or NAME/NUMBER with numbers that grow from 1.",
+        ),
+        query(
+            "timeout_ms",
+            json!({ "type": "integer", "minimum": 1, "maximum": TIMEOUT_MS_MAX, "default": TIMEOUT_MS_DEFAULT }),
+            "How long the server tries.",
+        ),
+        // A generated client would send a `default` also beside `at`.
+        query(
+            "read",
+            json!({ "type": "string", "enum": ["linearizable", "lease", "stale"] }),
+            "The consistency level, by default linearizable. Give only one of `read`, `at-least` and `at`.",
+        ),
+        query("at-least", uint64(), "Reads a state that includes this log index."),
+        query("at", uint64(), "Reads the state as it was at this log index."),
+        query("group", uint32(), "Chooses a shard by its number, if the service is sharded."),
+        query("key", text(), "Chooses a shard by a key. A sharded service needs this or `group`."),
+        query(
+            "limit",
+            json!({ "type": "integer", "minimum": 1, "maximum": PAGE_ROWS_MAX, "default": PAGE_ROWS_MAX }),
+            "The most rows of the page.",
+        ),
+        query(
+            "from",
+            json!({ "type": "string", "pattern": "^(now|[1-9][0-9]*)?$" }),
+            "`now`, or the first log index. An index above 1 needs a single shard. The default is the oldest record.",
+        ),
+        query("after", text(), "Resumes after the message with this id. It overrides `from`."),
+        header("Last-Event-ID", text(), "Like `after`, which it overrides."),
+    ])
+}
+
+fn errors() -> Value {
+    let mut errors = json!({});
+    for (status, description) in ERRORS {
+        errors[status.to_string()] =
+            json!({ "description": description, "content": content(reference("schemas", FAILURE)) });
+    }
+    errors["503"]["headers"]["Retry-After"] =
+        json!({ "description": "The seconds to wait.", "required": true, "schema": { "type": "integer" } });
+    errors
+}
+
+fn failure() -> Value {
+    let field = |mut schema: Value, description: &str| {
+        schema["description"] = description.into();
+        schema
+    };
+    let outcome = json!({ "type": "string", "enum": ["not-committed", "unknown", "expired", "settled"] });
+    json!({
+        "type": "object",
+        "required": ["error"],
+        "properties": {
+            "error": field(json!({ "type": "string" }), "A sentence for people."),
+            "outcome": field(outcome, "Only `not-committed` says that the request has had no effect, and never will."),
+            "group": field(uint32(), "The shard."),
+            "index": field(or_null(uint64()), "The log index of the command, or the last one that the node has applied."),
+            "first": field(uint64(), "The oldest log index that is kept."),
+            "line": field(uint64(), "The line of a mistake in the body."),
+            "column": field(uint64(), "Its column."),
+            "field": field(json!({ "type": "string" }), "The field with a mistake, if its line is not known."),
+        },
+    })
+}
+
+pub(super) fn or_null(schema: Value) -> Value {
+    json!({ "anyOf": [schema, { "type": "null" }] })
+}

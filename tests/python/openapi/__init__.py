@@ -1,0 +1,1 @@
+"""Tests `/openapi.json` with a public validator, a generator of clients, and a fuzzer."""
