@@ -97,12 +97,14 @@ impl Dialect {
     }
 }
 
-/// SQLite cannot change the type of a column.
+/// SQLite cannot change the type of a column. A `RENAME` would rewrite the views that use it, and can corrupt them.
 fn replace_column(table: &str, column: &str, type_name: &str) -> String {
-    let old = quoted(&with_hash("old", column));
-    let new = quoted(column);
-    format!(
-        "BEGIN IMMEDIATE; ALTER TABLE {table} RENAME {new} TO {old}; ALTER TABLE {table} ADD {new} {type_name}; \
-         UPDATE {table} SET {new} = {old}; ALTER TABLE {table} DROP {old}; COMMIT"
-    )
+    let moved = |from: &str, to: &str| {
+        format!(
+            "ALTER TABLE {table} ADD {to} {type_name}; UPDATE {table} SET {to} = {from}; ALTER TABLE {table} DROP {from}"
+        )
+    };
+    let spare = quoted(&with_hash("", column));
+    let column = quoted(column);
+    format!("BEGIN IMMEDIATE; {}; {}; COMMIT", moved(&column, &spare), moved(&spare, &column))
 }

@@ -83,6 +83,19 @@ impl Kind {
         matches!(self, Kind::Date | Kind::Timestamp | Kind::LocalTimestamp)
     }
 
+    /// The kind of time that a text is written as, whether or not its numbers are in range.
+    pub(crate) fn of_time(text: &str) -> Option<Kind> {
+        let (day, clock) = text.split_once('T').unwrap_or((text, ""));
+        if !has_form(day.get(day.len().checked_sub(10)?..)?, "9999-99-99") {
+            return None;
+        }
+        if clock.is_empty() {
+            return Some(Kind::Date);
+        }
+        let kind = if clock.contains(['Z', '+', '-']) { Kind::Timestamp } else { Kind::LocalTimestamp };
+        has_form(clock.get(..8)?, "99:99:99").then_some(kind)
+    }
+
     pub(crate) fn fit(self, value: Value) -> Fit {
         let cell = match (self, &value) {
             (Kind::Any, _) => return Kind::of(&value).fit(value),

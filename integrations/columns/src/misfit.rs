@@ -11,13 +11,13 @@ use thiserror::Error;
 #[allow(missing_docs)]
 pub enum Misfit {
     #[error(
-        "the table {table} is gone, or lacks the columns that identify its rows. Bring it back, or reset the feed with \
-         --from {from}. To go on without the earlier rows, run `{remedy}`"
+        "the table {table} is gone, or lacks the columns that identify its rows. Bring it back, or reset all groups \
+         of all its feeds with --from {from}. To go on without the earlier rows, run `{remedy}`"
     )]
     TableGone { table: String, from: &'static str, remedy: String },
     #[error(
         "the field {field:?} has no column, and this build does not know its type. The feed goes on once a build that \
-         knows it has delivered. If none will, run `{remedy}`"
+         knows it has delivered. If none will, check the guessed type, and run `{remedy}`"
     )]
     UnknownField { field: String, remedy: String },
     #[error("the field {field:?} does not fit into its column of the type {type_name}: run `{remedy}`")]

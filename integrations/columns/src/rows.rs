@@ -1,6 +1,6 @@
 //! Turns the records of a batch into the cells of the columns that the table has.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use lovebird_feeds::{ItemId, SourceId};
@@ -46,18 +46,17 @@ impl Table {
     }
 }
 
-/// One statement of PostgreSQL cannot change a row twice.
+/// One statement of PostgreSQL cannot change a row twice. The order stays, for the sake of a user's unique index.
 pub(crate) fn last_of_each_key<I>(items: Vec<(I, Item)>) -> Result<Vec<(I, Record)>, Misfit> {
     let mut records = Vec::with_capacity(items.len());
-    let mut changes = BTreeMap::new();
-    for (id, item) in items {
+    let mut seen = BTreeSet::new();
+    for (id, item) in items.into_iter().rev() {
         let record = item?;
-        match &record.key {
-            Some(key) => drop(changes.insert(key.row.clone(), (id, record))),
-            None => records.push((id, record)),
+        if record.key.as_ref().is_none_or(|key| seen.insert(key.row.clone())) {
+            records.push((id, record));
         }
     }
-    records.extend(changes.into_values());
+    records.reverse();
     Ok(records)
 }
 
@@ -142,7 +141,6 @@ impl<'a> Builder<'a> {
 
     fn convert(&mut self, name: &str, position: usize, value: Value) -> Result<Cell, Misfit> {
         let Slot { column, kind, .. } = self.slots[position];
-        let declared = || self.table.layout.kind_of(name);
         let fit = match kind {
             Some(kind) => kind.fit(value),
             None => Fit::Refused(value),
@@ -154,12 +152,13 @@ impl<'a> Builder<'a> {
                 Ok(cell)
             }
             // The type has not changed. One leap second or distant year must not stop the feed.
-            Fit::Refused(exact @ Value::Text(_)) if kind.is_some_and(Kind::is_time) && kind == declared() => {
-                self.exact.push((name.to_owned(), exact));
+            Fit::Refused(Value::Text(text)) if kind.is_some() && kind == Kind::of_time(&text) => {
+                self.exact.push((name.to_owned(), Value::Text(text)));
                 Ok(Cell::Null)
             }
             Fit::Refused(value) => {
-                let new = declared().filter(|kind| *kind == Kind::Decimal).unwrap_or(Kind::of(&value));
+                let declared = self.table.layout.kind_of(name);
+                let new = declared.filter(|kind| *kind == Kind::Decimal).unwrap_or(Kind::of(&value));
                 let remedy = self.table.dialect.widen(self.table.name(), column, new);
                 Err(Misfit::Type { field: name.to_owned(), type_name: column.type_name.clone(), remedy })
             }

@@ -94,10 +94,15 @@ impl Table {
         }
         // The rows that are already there get nulls, which a unique index allows.
         let additions: String = missing.map(|(name, kind)| self.add_column(name, kind) + "; ").collect();
-        (!additions.is_empty()).then(|| {
-            let index = quoted(&names::with_hash("lovebird", &format!("{table} {key}")));
-            format!("{additions}CREATE UNIQUE INDEX IF NOT EXISTS {index} ON {table} ({key})")
-        })
+        (!additions.is_empty()).then(|| additions + &self.create_index())
+    }
+
+    /// Gives a table that the load has not created the index that [`Table::upsert`] needs.
+    pub fn create_index(&self) -> String {
+        let table = &self.name;
+        let key = self.primary_key().join(", ");
+        let index = quoted(&names::with_hash("lovebird", &format!("{table} {key}")));
+        format!("CREATE UNIQUE INDEX IF NOT EXISTS {index} ON {table} ({key})")
     }
 
     /// SQLite ignores the case of names. Of two names that differ only so, the later one gets a hash.

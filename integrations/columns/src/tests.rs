@@ -170,7 +170,7 @@ fn a_key_has_columns_of_its_own() {
 fn only_the_last_change_of_a_key_counts() {
     let put = |key: u8| Record::change(&key, Some(Value::Null));
     let delete = |key: u8| Record::change(&key, None);
-    let last = last_of_each_key((0..).zip([put(1), delete(2), put(1), delete(1), put(2)]).collect()).unwrap();
+    let last = last_of_each_key((0..).zip([put(1), delete(2), put(1), put(2), delete(1)]).collect()).unwrap();
     assert_eq!(Vec::from_iter(last.iter().map(|(number, _)| *number)), [3, 4]);
 }
 
@@ -201,7 +201,7 @@ fn a_column_refuses_what_the_database_would_change_and_the_remedy_fits() {
         ("double precision", json!(i64::MAX), "text"),
         ("boolean", json!("yes"), "text"),
         ("bytea", json!([256]), "text"),
-        ("date", json!("2023-02-29"), "text"),
+        ("date", json!("2024-01-01T00:00:00Z"), "text"),
         ("timestamp with time zone", json!("now"), "text"),
         ("timestamp with time zone", json!("2024-01-01T00:00:00"), "text"),
     ] {

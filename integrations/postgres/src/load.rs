@@ -21,7 +21,7 @@ const STATEMENT_ROWS_MAX: usize = 1_000;
 const ADVICE_BYTES_MAX: usize = 700;
 
 const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod), attnotnull, atthasdef,
-        attgenerated <> '' OR attidentity <> ''
+        attgenerated <> '' OR attidentity <> '' OR (atthasdef AND pg_get_serial_sequence($1, attname) IS NOT NULL)
     FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 
 /// Loads a topic, a table or a service's events into a table of PostgreSQL, exactly once.
@@ -97,7 +97,7 @@ impl Sink<Item> for LoadSink {
         let rows = self.table.rows(&columns, &batch.source, std::mem::take(&mut batch.items))?;
         let writes = self.writes(&batch, &columns, rows);
         connection.begin(&batch.source, batch.after, batch.cursor).await?;
-        connection.write(writes).await?;
+        connection.write(writes).await.map_err(|error| self.explain(error))?;
         // Only the writes have locked out an `ALTER TABLE`. One before them may have made a column round its values.
         if self.columns(&connection).await? != columns {
             return Err(of_server(format!("the table {} has changed during a batch", self.table.name())));
@@ -140,6 +140,18 @@ impl LoadSink {
             ))),
             Err(error) => Err(of_server(error)),
         }
+    }
+
+    /// A copy of the table has all columns, but may lack the index.
+    fn explain(&self, error: SinkError) -> SinkError {
+        let state = error.downcast_ref::<tokio_postgres::Error>().and_then(tokio_postgres::Error::code);
+        if state == Some(&SqlState::INVALID_COLUMN_REFERENCE) {
+            return of_server(format!(
+                "the table lacks its unique index: run `{}`",
+                self.table.create_index()
+            ));
+        }
+        error
     }
 
     fn writes(&self, batch: &Batch<Item>, columns: &[Column], rows: Rows<'_>) -> Writes {

@@ -192,6 +192,16 @@ class Loads(unittest.TestCase):
         self.sql(self.advice('"cents" does not fit into its column of the type numeric'))
         self.shows("mirror", "_key", "cents", {"a": "1", "b": "1.5", "c": "007"})
 
+    def test_a_copy_of_the_table_gets_its_index_and_keeps_its_serial_numbers(self):
+        self.start()
+        self.put("a", cents=1)
+        self.shows("mirror", "_key", "cents", {"a": 1})
+        self.sql("""ALTER TABLE mirror RENAME TO original; CREATE TABLE mirror AS TABLE original;
+            ALTER TABLE mirror ADD id serial""")
+        self.put("a", cents=2)
+        self.sql(self.advice("lacks its unique index"))
+        self.shows("mirror", "id", "cents", {1: 2})
+
     def test_the_owner_of_an_existing_table_extends_it_for_a_role_that_may_not(self):
         self.sql("""CREATE ROLE loader LOGIN; GRANT CREATE ON SCHEMA public TO loader;
             CREATE TABLE sales (id int GENERATED ALWAYS AS IDENTITY, cents int, note text DEFAULT 'none');
