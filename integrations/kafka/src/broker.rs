@@ -19,8 +19,10 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Port;
+use crate::drain::{self, Drain};
 use crate::epochs::{self, KnownEpochs};
 use crate::groups::election::Election;
+use crate::groups::fence;
 use crate::outages::Outages;
 use crate::topic::Topic;
 use crate::wire::{Code, Each, Epoch, PartitionId};
@@ -29,7 +31,7 @@ use crate::wire::{Code, Each, Epoch, PartitionId};
 const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Their answers count for this time.
-const PEERS_AGE_MAX: Duration = Duration::from_millis(100);
+pub(crate) const PEERS_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// Time for the look-ups of one request. It is below the timeouts of Kafka's clients, which then try again.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,6 +60,7 @@ pub(crate) struct Broker {
     pub(crate) epochs: KnownEpochs,
     pub(crate) election: Election,
     pub(crate) outages: Outages,
+    pub(crate) drain: Drain,
     peers: Mutex<(Peers, Option<Instant>)>,
 }
 
@@ -82,8 +85,8 @@ impl Peers {
     /// The brokers that clients should know. kafka-python fails if two in a row refuse its connection, so silent ones are left out.
     /// But clients forget those, and only a majority is sure to include a node of each later majority.
     pub(crate) fn listed(&self) -> Vec<(&NodeId, &(String, u16))> {
-        let serves_majority = 2 * self.serving.len() > self.members;
-        self.addresses.iter().filter(|(id, _)| !serves_majority || self.answering.contains(id)).collect()
+        let is_majority = 2 * self.answering.len() > self.members;
+        self.addresses.iter().filter(|(id, _)| !is_majority || self.answering.contains(id)).collect()
     }
 }
 
@@ -100,7 +103,7 @@ impl Broker {
         let (overdraft, peers) = (Semaphore::new(1), Mutex::default());
         let epochs = KnownEpochs::default();
         let outages = Outages::new(node.clone());
-        Arc::new(Broker {
+        let broker = Arc::new(Broker {
             settings,
             node,
             endpoint,
@@ -111,8 +114,11 @@ impl Broker {
             epochs,
             election: Election::default(),
             outages,
+            drain: Drain::default(),
             peers,
-        })
+        });
+        broker.node.drain_gateway_with(Box::pin(drain::run(Arc::downgrade(&broker))));
+        broker
     }
 
     pub(crate) fn reject(&self, reason: Rejection, text: &str) {
@@ -123,14 +129,15 @@ impl Broker {
         matches!(self.node.health(), Health::Ready | Health::CatchingUp)
     }
 
-    /// Includes this node.
+    /// Includes this node. A node that shuts down counts as silent.
     pub(crate) async fn peers(&self) -> Peers {
         let (peers, asked) = &mut *self.peers.lock().await;
-        if asked.is_none_or(|asked| asked.elapsed() > PEERS_AGE_MAX) {
+        if asked.is_none_or(|asked| asked.elapsed() >= PEERS_AGE_MAX) {
             let begun = Instant::now();
             let mut answers = self.node.gateways(PEER_TIMEOUT).await;
             peers.were_prompt = begun.elapsed() < PEER_TIMEOUT;
-            answers.push((self.node.id(), Some((self.host.clone(), self.port, self.has_leader()))));
+            let own = (!self.drain.has_begun()).then(|| (self.host.clone(), self.port, self.has_leader()));
+            answers.push((self.node.id(), own));
             answers.sort();
             peers.addresses.retain(|known, _| answers.iter().any(|(id, _)| id == known));
             peers.members = answers.len();
@@ -208,6 +215,9 @@ impl<'a> View<'a> {
         }
         if id.len() > GROUP_ID_BYTES_MAX {
             return Err((Code::InvalidGroupId, format!("a group.id may have {GROUP_ID_BYTES_MAX} bytes")));
+        }
+        if fence::is_claim(id) {
+            return Err((Code::InvalidGroupId, "this group.id is reserved: choose another one".to_owned()));
         }
         let Some(tenants) = self.broker.node.tenants() else { return Ok(()) };
         let verdict = tenants.check(self.caller, Action::Subscribe, Target::ConsumerGroup(id));

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::broker::{Broker, Partition, REQUEST_TIMEOUT, View, unavailable};
 use crate::epochs;
 use crate::groups::election;
-use crate::offsets::{ByPartition, Command, Committed, Offsets};
+use crate::offsets::{ByPartition, Committed, Offsets};
 use crate::wire::groups::Membership;
 use crate::wire::request::Commit;
 use crate::wire::{Code, Each, Epoch, Response};
@@ -237,11 +237,9 @@ pub(crate) async fn delete(view: View<'_>, ids: BTreeSet<&str>, out: &mut Respon
     for id in ids {
         let deleted = async {
             let client = offsets_for(view, id).await?.ok_or(Code::GroupIdNotFound)?;
-            if election::coordinator(view.broker, &client).await?.has_members(id).await? {
-                return Err(Code::NonEmptyGroup);
-            }
-            let committed = client.propose(Command::Delete(id.to_owned())).await.map_err(unavailable)?;
-            committed.reply.then_some(()).ok_or(Code::GroupIdNotFound)
+            let stored = client.query(id.to_owned(), Read::Linearizable).await.map_err(unavailable)?.answer;
+            election::coordinator(view.broker, &client).await?.delete(id).await?;
+            (!stored.is_empty()).then_some(()).ok_or(Code::GroupIdNotFound)
         };
         out.text(id).code(of_coordinator(Code::of(&deleted.await)));
     }

@@ -75,6 +75,7 @@ pub(crate) async fn serve(broker: Arc<Broker>, stream: Box<dyn Socket>, caller: 
         return broker.reject(Rejection::Connections, "all connections are taken");
     };
     let Some((endpoint, account)) = broker.endpoint.connected(caller.clone()) else { return };
+    let _connected = broker.drain.connected();
     let (stream, fetcher) = (BufReader::new(stream), Fetcher::new(account.clone()));
     let mut connection = Connection {
         broker: &broker,
@@ -99,7 +100,12 @@ pub(crate) async fn serve(broker: Arc<Broker>, stream: Box<dyn Socket>, caller: 
 
 impl Connection<'_> {
     async fn exchange(&mut self) -> Result<(), End> {
-        self.wait_for_request().await?;
+        let drain = &self.broker.drain;
+        tokio::select! {
+            biased;
+            arrived = self.wait_for_request() => arrived?,
+            () = drain.dismissal() => return Err(End::Closed),
+        }
         // The node counts its denials itself.
         self.endpoint.authorize(Action::Status).map_err(|_| End::Closed)?;
         // The program's rules never see a node, so a node's certificate would get around them.

@@ -12,7 +12,7 @@ use lovebird_core::ports::budget::{Account, EACH_BYTES, Reservation};
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
-use crate::broker::{Broker, Partition, View};
+use crate::broker::{Broker, PEERS_AGE_MAX, Partition, View};
 use crate::cursor::Cursor;
 use crate::epochs;
 use crate::wire::request::{Fetch, FetchFrom};
@@ -96,7 +96,12 @@ impl Fetcher {
             located.iter().any(|(_, open)| !matches!(open, Ok(_) | Err(Code::NotLeaderOrFollower)));
         let bytes_min = if has_error { 0 } else { fetch.bytes_min.min(bytes_max) };
         let cursors = self.admit(located.iter_mut().filter_map(|(_, open)| open.as_mut().ok()));
-        collect(cursors, bytes_min, deadline).await;
+        tokio::select! {
+            biased;
+            () = collect(cursors, bytes_min, deadline) => {}
+            // A shutdown ends a long poll as soon as the metadata of all nodes names another broker.
+            () = view.broker.drain.after(PEERS_AGE_MAX) => {}
+        }
 
         let (mut parts, mut bytes) = (Vec::new(), 0);
         for (id @ (topic, number), open) in located {
@@ -147,6 +152,9 @@ impl Open {
         known: Option<Open>,
         FetchFrom { offset, limit, believed }: FetchFrom,
     ) -> Result<Open, Code> {
+        if broker.drain.has_begun() {
+            return Err(Code::NotLeaderOrFollower);
+        }
         // A leader that has caught up once stays ahead. It need not ask the others for each long poll, which would keep the group awake.
         let leads =
             broker.has_leader() && broker.node.replica(partition.group).is_some_and(|replica| replica.leads);

@@ -18,6 +18,7 @@
 //! |---|---|
 //! | `topic`, `port` | what a program declares |
 //! | `listener`, `connection` | callers, limits, and the loop over one connection's requests |
+//! | `drain` | sends the clients to other nodes during a shutdown |
 //! | `wire` | the bytes of requests, responses and messages |
 //! | `broker` | finds topics, partitions and the other nodes' ports |
 //! | `outages` | keeps a shard that is down from delaying the others |
@@ -41,6 +42,7 @@ mod topic;
 mod port;
 mod listener;
 mod connection;
+mod drain;
 mod wire;
 mod broker;
 mod outages;

@@ -78,7 +78,12 @@ fn leader(broker: &Broker, peers: &Peers, group: GroupId, placement: Option<&Pla
         .or_else(|| pick(&replicas, group as usize))
         .or_else(|| pick(&peers.serving, group as usize))
         // This node may be cut off from a majority that the client can reach.
-        .or_else(|| pick(&Vec::from_iter(peers.addresses.keys().copied()), runtime::random_u64() as usize))
+        .or_else(|| {
+            pick(
+                &Vec::from_iter(peers.listed().into_iter().map(|(id, _)| *id)),
+                runtime::random_u64() as usize,
+            )
+        })
         .unwrap_or(broker.node.id())
 }
 

@@ -186,6 +186,8 @@ impl BoundPort {
     }
 
     /// Answers clients in the background, until the node shuts down. Call this within the node's runtime, once for each node.
+    ///
+    /// If the port has connections, [`Node::shutdown`] gives their clients up to two seconds to move to other nodes.
     pub fn serve<S: Service>(self, node: &Node<S>) {
         let endpoint = node.endpoint_with(self.settings.rules.clone());
         self.start(node.access(), endpoint);

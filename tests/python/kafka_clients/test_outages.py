@@ -3,7 +3,7 @@
 import itertools
 import json
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import Any
@@ -17,7 +17,7 @@ from .test_clients import TOPIC, Case
 
 
 class Member(kafka.ConsumerRebalanceListener):
-    """What one consumer has seen. It commits after each poll with messages, and ends at any error."""
+    """What one consumer has seen. It ends at any error."""
 
     def __init__(self, servers: list[str], group: str) -> None:
         self.servers = servers
@@ -25,6 +25,9 @@ class Member(kafka.ConsumerRebalanceListener):
         self.operands: list[int] = []
         self.partitions: set[int] = set()
         self.rebalances = 0
+        # By partition: the offset after the last message, and that of the last automatic commit.
+        self.positions: dict[int, int] = {}
+        self.committed: dict[int, int] = {}
         self.stop = threading.Event()
 
     def on_partitions_assigned(self, assigned: Any) -> None:
@@ -65,8 +68,50 @@ class Member(kafka.ConsumerRebalanceListener):
                     consumer.commit()
                     self.operands += [json.loads(message.value)["operand"] for message in messages]
 
+    def with_confluent_defaults(self) -> None:
+        def on_commit(error: Any, parts: Any) -> None:
+            # librdkafka also reports that there was nothing new to commit.
+            assert error is None or error.code() == confluent.KafkaError._NO_OFFSET, error
+            assert not any(part.error for part in parts), parts
+            self.committed |= {part.partition: part.offset for part in parts if part.offset >= 0}
 
+        settings = {"bootstrap.servers": ",".join(self.servers), "group.id": self.group}
+        with closing(confluent.Consumer(settings | {"log_level": 0, "on_commit": on_commit})) as consumer:
+            consumer.subscribe(
+                [TOPIC],
+                on_assign=lambda _, parts: self.on_partitions_assigned(parts),
+                on_revoke=lambda _, parts: self.on_partitions_revoked(parts),
+            )
+            while not self.stop.is_set():
+                for message in consumer.consume(1000, 0.1):
+                    assert message.error() is None, message.error()
+                    self.positions[message.partition()] = message.offset() + 1
+                    self.operands.append(json.loads(message.value())["operand"])
+
+    def with_python_defaults(self) -> None:
+        def on_commit(offsets: Any, result: Any) -> None:
+            if isinstance(result, Exception):
+                # This is how the library learns of a new coordinator. It repeats the commit by itself.
+                assert isinstance(result, kafka.errors.RetriableError), result
+            else:
+                self.committed |= {part.partition: at.offset for part, at in offsets.items()}
+
+        settings = {"bootstrap_servers": self.servers, "group_id": self.group}
+        with closing(kafka.KafkaConsumer(**settings, default_offset_commit_callback=on_commit)) as consumer:
+            consumer.subscribe([TOPIC], listener=self)
+            while not self.stop.is_set():
+                for message in itertools.chain(*consumer.poll(500).values()):
+                    self.positions[message.partition] = message.offset + 1
+                    self.operands.append(json.loads(message.value)["operand"])
+
+
+# These commit after each poll with messages.
 LIBRARIES = {"confluent": Member.with_confluent, "python": Member.with_python}
+# The further ones leave that to their library.
+CONSUMERS = LIBRARIES | {
+    "confluent-defaults": Member.with_confluent_defaults,
+    "python-defaults": Member.with_python_defaults,
+}
 
 
 class Outages(Case):
@@ -83,7 +128,7 @@ class Outages(Case):
 
     def subscribe(self, group: str, library: str) -> Member:
         member = Member([self.cluster.kafka[node] for node in self.cluster.running()], group)
-        self.members[member] = self.threads.submit(LIBRARIES[library], member)
+        self.members[member] = self.threads.submit(CONSUMERS[library], member)
         self.addCleanup(member.stop.set)
         return member
 
@@ -115,10 +160,10 @@ class Outages(Case):
 
         self.wait(f"{group} reads shard {shard}", has_read)
 
-    def wait_for(self, operands: set[int]) -> None:
+    def wait_for(self, operands: set[int], groups: Iterable[str] = LIBRARIES) -> None:
         self.wait(
-            f"both groups have committed {operands}",
-            lambda: all(operands <= set(self.read_by(group)) for group in LIBRARIES),
+            f"all groups have read {operands}",
+            lambda: all(operands <= set(self.read_by(group)) for group in groups),
         )
 
     def coordinator(self) -> int:
@@ -128,10 +173,10 @@ class Outages(Case):
 
     def test_members_notice_neither_ten_rolling_restarts_nor_a_failover(self) -> None:
         self.begin(4)
-        members = [self.subscribe(library, library) for library in LIBRARIES for _ in range(2)]
+        members = [self.subscribe(library, library) for library in CONSUMERS for _ in range(2)]
         self.wait("each has two partitions", lambda: all(len(one.partitions) == 2 for one in members))
         # Shard 3 stays quiet at first, so librdkafka has no committed offset for it.
-        for group, shard in itertools.product(LIBRARIES, range(3)):
+        for group, shard in itertools.product(CONSUMERS, range(3)):
             self.wait_until_reading(group, shard)
         rebalances = [member.rebalances for member in members]
 
@@ -142,12 +187,13 @@ class Outages(Case):
                 self.assertEqual(self.cluster.stop(node), 0)
                 written |= self.write(0, 1, 2)
                 self.cluster.serve()
-            self.wait_for(written)
+            self.wait_for(written, CONSUMERS)
         self.cluster.kill(self.coordinator())
-        self.wait_for(self.write(0, 1, 2, 3))
+        self.wait_for(self.write(0, 1, 2, 3), CONSUMERS)
+        self.wait("all is committed", lambda: all(one.committed == one.positions for one in members))
 
         self.assertEqual([member.rebalances for member in members], rebalances)
-        for group in LIBRARIES:
+        for group in CONSUMERS:
             self.assertCountEqual(self.read_by(group), set(self.read_by(group)))
 
     def test_a_shard_without_a_majority_stops_only_its_partition(self) -> None:

@@ -13,10 +13,10 @@ use lovebird_core::ports::transport::Read;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::election;
 use super::group::{Group, SESSION_MIN};
 use super::roster::{self, Roster};
 use super::writer::{Change, Write, Writer};
+use super::{election, fence};
 use crate::broker::{Broker, REQUEST_TIMEOUT};
 use crate::offsets::{ByPartition, Offsets};
 use crate::wire::Code;
@@ -52,9 +52,12 @@ impl Coordinator {
     pub(super) async fn start(node: &NodeAccess, writer: Writer) -> Result<Coordinator, Code> {
         let (queue, writes) = mpsc::unbounded_channel();
         let coordinator =
-            Coordinator { term: writer.term, groups: Mutex::default(), queue, changes: Notify::new() };
-        let log = writer.confirm_term().await?;
-        let ids = Offsets::ids(&writer.client, Read::Linearizable).await.ok_or(Code::NotCoordinator)?;
+            Coordinator { term: writer.fence.term, groups: Mutex::default(), queue, changes: Notify::new() };
+        writer.fence.raise().await?;
+        let log = writer.fence.confirm().await?;
+        let mut ids =
+            Offsets::ids(&writer.fence.client, Read::Linearizable).await.ok_or(Code::NotCoordinator)?;
+        ids.retain(|id| !fence::is_claim(id));
         for ids in ids.chunks(LOADS_AT_ONCE) {
             let loads: Vec<_> = ids.iter().map(|id| writer.stored(id)).collect();
             for (id, stored) in ids.iter().zip(try_join_all(loads).await?) {
@@ -86,7 +89,7 @@ impl Coordinator {
         self.with_entry(id, |entry, now| step(&mut entry.group, now))
     }
 
-    /// Waits until all decisions so far are in the log, and a majority has confirmed the term.
+    /// Waits until all decisions so far are in the log or refused, and a majority has confirmed the term.
     /// Refusals need this, too: a member that a deposed coordinator calls unknown gives up its partitions.
     pub(super) async fn confirm(&self) -> Result<(), Code> {
         outcome(self.enqueue(None)).await.map(drop)
@@ -130,9 +133,13 @@ impl Coordinator {
         self.groups().iter().map(|(id, entry)| (id.clone(), entry.group.protocol_type.clone())).collect()
     }
 
-    pub(crate) async fn has_members(&self, id: &str) -> Result<bool, Code> {
-        let has_members = self.with(id, |group, _| !group.members.is_empty());
-        self.confirm().await.map(|()| has_members)
+    /// Deletes the offsets of a group, unless it has members.
+    pub(crate) async fn delete(&self, id: &str) -> Result<(), Code> {
+        let deletion = Change { id: id.to_owned(), deletes: true, ..Change::default() };
+        match self.with(id, |group, _| group.members.is_empty().then(|| self.enqueue(Some(deletion)))) {
+            Some(done) => outcome(done).await.map(drop),
+            None => self.confirm().await.and(Err(Code::NonEmptyGroup)),
+        }
     }
 
     pub(super) fn check_room(&self, bytes: usize) -> Result<(), Code> {
@@ -191,7 +198,12 @@ impl Coordinator {
     }
 
     fn write(&self, id: &str, entry: &Entry, offsets: ByPartition) -> oneshot::Receiver<bool> {
-        self.enqueue(Some(Change { id: id.to_owned(), offsets, roster: entry.roster.clone() }))
+        self.enqueue(Some(Change {
+            id: id.to_owned(),
+            deletes: false,
+            offsets,
+            roster: entry.roster.clone(),
+        }))
     }
 
     fn enqueue(&self, change: Option<Change>) -> oneshot::Receiver<bool> {

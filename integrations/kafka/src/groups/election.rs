@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::coordinator::Coordinator;
+use super::fence::Fence;
 use super::writer::Writer;
 use crate::broker::{Broker, REQUEST_TIMEOUT};
 use crate::offsets::Offsets;
@@ -102,6 +103,7 @@ pub(crate) async fn coordinator(
         false => None,
     };
     let client = turn.as_ref().map_or_else(|| offsets.clone(), |turn| turn.leader().client().clone());
-    let started = Coordinator::start(&broker.node, Writer { client, group, term, turn }).await?;
+    let fence = Fence::new(client, term, is_leader).await?;
+    let started = Coordinator::start(&broker.node, Writer::new(fence, group, turn)).await?;
     Ok(current.insert(Arc::new(started)).clone())
 }

@@ -1,5 +1,7 @@
 //! A minimal client, so that a test decides each field. `tests/python/kafka_clients` checks the bytes with Kafka's real clients.
 
+pub mod member;
+
 use bytes::{Buf, BufMut, Bytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
@@ -47,10 +49,27 @@ impl Consumer {
             body.put_i32(number);
             body.extend(fields);
         }
-        self.send(key, version, &body).await;
+        self.exchange(key, version, &body).await.split_off(14 + self.topic.len())
+    }
+
+    /// Returns the body of the response.
+    async fn exchange(&mut self, key: u8, version: u8, body: &[u8]) -> Bytes {
+        self.send(key, version, body).await;
         let mut response = vec![0; self.stream.read_u32().await.unwrap() as usize];
         self.stream.read_exact(&mut response).await.unwrap();
-        Bytes::from(response).split_off(18 + self.topic.len())
+        Bytes::from(response).split_off(4)
+    }
+
+    /// The ids of the brokers in the metadata.
+    pub async fn brokers(&mut self) -> Vec<u64> {
+        let mut response = self.exchange(3, 0, &[0; 4]).await;
+        let mut ids = Vec::new();
+        for _ in 0..response.get_u32() {
+            ids.push(response.get_u32().into());
+            let host_bytes = response.get_u16();
+            response.advance(usize::from(host_bytes) + 4);
+        }
+        ids
     }
 
     pub async fn fetch(&mut self, offset: i64) -> Fetched {
