@@ -83,6 +83,14 @@ pub(super) async fn query<S: Service>(State(app): State<App<S>>, call: Call) -> 
     success(group, done.index, "answer", serde_json::to_string(&done.answer))
 }
 
+/// Unlike axum's `Json`, this reports a value without JSON in the form of each other failure.
+pub(super) fn answer(value: &impl serde::Serialize) -> Result<Response, Failure> {
+    let json = serde_json::to_string(value).map_err(|error| {
+        Failure::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the answer has no JSON: {error}"))
+    })?;
+    Ok(([(CONTENT_TYPE, "application/json")], json).into_response())
+}
+
 fn success(
     group: Option<u32>,
     index: u64,

@@ -1,15 +1,15 @@
 //! The route that asks a job.
 
+use axum::Router;
 use axum::extract::State;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use axum::routing::MethodRouter;
-use axum::{Json, Router};
 use serde::Serialize;
 
 use super::Mount;
 use crate::jobs::JobClient;
 use crate::serve::app::Common;
-use crate::serve::{Call, Failure};
+use crate::serve::{Call, Failure, routes};
 use crate::{Keyed, Read, StateMachine};
 
 #[derive(Serialize)]
@@ -33,7 +33,7 @@ pub(super) async fn query<J: StateMachine<Query: Keyed + Clone>>(
     call: Call,
 ) -> Result<Response, Failure> {
     let query = call.json()?;
-    Ok(Json(Body::Answer(for_call(&job, &call)?.query(query).await?)).into_response())
+    routes::answer(&Body::Answer(for_call(&job, &call)?.query(query).await?))
 }
 
 pub(super) async fn query_all<J: StateMachine<Query: Clone>>(
@@ -41,7 +41,7 @@ pub(super) async fn query_all<J: StateMachine<Query: Clone>>(
     call: Call,
 ) -> Result<Response, Failure> {
     let query = call.json()?;
-    Ok(Json(Body::Answers(for_call(&job, &call)?.query_all(query).await?)).into_response())
+    routes::answer(&Body::Answers(for_call(&job, &call)?.query_all(query).await?))
 }
 
 fn for_call<J: StateMachine<Query: Clone>>(job: &JobClient<J>, call: &Call) -> Result<JobClient<J>, Failure> {

@@ -2,12 +2,12 @@
 
 use std::ops::Bound;
 
+use axum::Router;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{self, Path, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use axum::routing::get;
-use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 
 use super::{Mount, PAGE_ROWS_MAX};
@@ -57,7 +57,7 @@ async fn read<K: TableKey, V: Data>(
     let mut rows =
         done.answer.rows().map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
     let missing = || Failure::new(StatusCode::NOT_FOUND, "the table has no such row").in_group(group);
-    Ok(Json(rows.pop().ok_or_else(missing)?).into_response())
+    routes::answer(&rows.pop().ok_or_else(missing)?)
 }
 
 async fn write<K: TableKey, V: Data>(
@@ -98,5 +98,5 @@ async fn list<K: TableKey, V: Data>(
     };
     let start = after.as_deref().map(parse::<K>).transpose()?.map_or(Bound::Unbounded, Bound::Excluded);
     let mut pages = table.with_read(call.read()).range((start, Bound::Unbounded)).page_rows(limit);
-    Ok(Json(Page { rows: pages.next().await?.unwrap_or_default() }).into_response())
+    routes::answer(&Page { rows: pages.next().await?.unwrap_or_default() })
 }

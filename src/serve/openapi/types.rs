@@ -86,11 +86,22 @@ fn body<T: Data + JsonSchema>(components: &mut Components) -> Value {
 }
 
 /// A client writes a text, a number or a boolean as the server reads it. OpenAPI's forms of the others are not JSON.
-fn key_in_url<K: JsonSchema>(components: &mut Components) -> Value {
+fn key_in_url<K: Data + JsonSchema>(components: &mut Components) -> Value {
     let generator = SchemaSettings::draft2020_12().with(|it| it.inline_subschemas = true).into_generator();
-    match generator.into_root_schema_for::<K>().get("type").and_then(Value::as_str) {
-        Some("string" | "integer" | "boolean") => components.input::<K>(),
-        _ => json_in_text(components.input::<K>()),
+    if is_scalar(generator.into_root_schema_for::<K>().as_value()) {
+        components.input::<K>()
+    } else if serde_json::from_value::<K>("[]".into()).is_ok() {
+        // The server first tries a key as a text. So a type that takes any text never gets JSON.
+        json!({ "type": "string" })
+    } else {
+        json_in_text(components.input::<K>())
+    }
+}
+
+fn is_scalar(schema: &Value) -> bool {
+    match schema["oneOf"].as_array() {
+        Some(variants) => variants.iter().all(is_scalar),
+        None => matches!(schema["type"].as_str(), Some("string" | "integer" | "boolean")),
     }
 }
 
