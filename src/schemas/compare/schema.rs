@@ -135,9 +135,10 @@ impl<'a> Schema<'a> {
             let Some(branches) = part.get(keyword) else { continue };
             let common = std::mem::take(&mut variants);
             for branch in items(branches) {
+                let resolved = resolve(self.root, &branch["$ref"]).unwrap_or(branch);
                 // One untagged variant turns the `oneOf` of a tagged enum into `anyOf`.
-                let is_tagged = keyword == "oneOf" || branch["additionalProperties"] == false;
-                let tag = only_field(resolve(self.root, &branch["$ref"]).unwrap_or(branch));
+                let is_tagged = keyword == "oneOf" || resolved["additionalProperties"] == false;
+                let tag = only_field(resolved);
                 for mut variant in self.narrow(common.clone(), branch, &outer)? {
                     if let Some(tag) = tag.filter(|_| is_tagged) {
                         variant.tags.entry(tag).or_insert(None);

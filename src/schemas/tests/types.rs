@@ -289,6 +289,16 @@ fn keys_and_defaults_as_a_server_spells_them() {
 }
 
 #[test]
+fn a_catch_all_does_not_hide_a_change_in_a_variant_behind_a_reference() {
+    let query = |kind| {
+        let fields = json!({"Get": {"type": kind}});
+        let get = json!({"type": "object", "properties": fields, "required": ["Get"], "additionalProperties": false});
+        input(json!({"anyOf": [{"$ref": "#/$defs/Get"}, {}], "$defs": {"Get": get}}))
+    };
+    assert_breaks(&query("string"), &query("null"), &["`Get`: a string is no longer accepted"]);
+}
+
+#[test]
 fn what_the_check_does_not_understand_is_reported() {
     let behind = |kind| input(json!({"contains": {"$ref": "#/$defs/A"}, "$defs": {"A": {"type": kind}}}));
     assert_breaks(&behind("string"), &behind("null"), &["`contains` has changed"]);
