@@ -51,6 +51,11 @@ impl<S: Service> Server<S> {
     ///
     /// The events and further names get their types from the methods that begin with `described_`. The document says
     /// of the others that they have any JSON. It leaves out [your own routes](Server::routes).
+    ///
+    /// # Corner cases
+    /// - If the key of a table can be any text or something else, a URL names only the texts. Reach the other rows with `propose` and `query`.
+    /// - serde also accepts some JSON that the schemas forbid, such as an array for a struct. It refuses `1.0` for an integer, which they allow.
+    /// - `services::Proto` has no schema, because its `.proto` file describes it.
     #[doc(alias("swagger"))]
     pub fn openapi(mut self) -> Self
     where
