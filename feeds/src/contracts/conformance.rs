@@ -46,6 +46,7 @@ impl<S: Subject> Expected<'_, S> {
         );
         Batch {
             source: self.source.clone(),
+            group_count: u32::MAX,
             after: self.cursor,
             cursor: Cursor { epoch: u64::MAX, position },
             is_beginning: self.cursor.is_none(),

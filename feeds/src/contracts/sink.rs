@@ -51,6 +51,9 @@ impl<T, K: Sink<T>> Sink<T> for Arc<K> {
 pub struct Batch<T> {
     /// The feed and the group.
     pub source: SourceId,
+    /// The number of groups that the source has now. A sink may have items of further ones, if a reshape was undone.
+    #[doc(hidden)]
+    pub group_count: u32,
     /// The cursor that the sink must have now.
     pub after: Option<Cursor>,
     /// The cursor to store.

@@ -111,6 +111,12 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
         Source { name, only_group, start, decoder, rows, store, dead_letters, service }
     }
 
+    /// If this source has [`link_replies`], decodes them as `C` and `R`, and passes them through `convert`.
+    #[doc(hidden)]
+    pub fn link_replies_decoded_as<C: Data, R: Data>(self, convert: fn((C, R)) -> T) -> Self {
+        Source { decoder: self.decoder.link_replies_decoded_as::<S, C, R>(convert), ..self }
+    }
+
     /// Reads only the group with this number.
     pub fn only_group(self, number: u32) -> Self {
         Source { only_group: Some(number), ..self }

@@ -40,6 +40,7 @@ enum CannotStart {
 struct Duty {
     replica: Option<(GroupId, u64)>,
     revision: u64,
+    group_count: u32,
 }
 
 struct Running {
@@ -95,6 +96,7 @@ pub(super) async fn supervise(feed: Arc<Feed>, place: Arc<Place>, board: Arc<Boa
                 let task = Task {
                     feed,
                     group,
+                    group_count: duty.group_count,
                     replica: duty.replica,
                     place,
                     board,
@@ -140,12 +142,14 @@ async fn duties(feed: &Feed, place: &Place, board: &Board) -> Result<SmallMap<u3
     if entry.is_some_and(|entry| rests(entry) && entry.definition == feed.definition) {
         return Ok(SmallMap::new());
     }
+    let group_count = ids.len() as u32;
     let duty = |(number, id): (u32, GroupId)| {
         let replica = place.node().and_then(|node| node.replica(id));
         let is_mine = is_view || place.node().is_none() || replica.is_some_and(|replica| replica.leads);
         let duty = Duty {
             replica: replica.map(|replica| (id, replica.incarnation)),
             revision: entry.map_or(0, |entry| entry.revision),
+            group_count,
         };
         (is_mine && feed.definition.reads(number)).then_some((number, duty))
     };

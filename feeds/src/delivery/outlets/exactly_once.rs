@@ -116,9 +116,11 @@ impl<T: Send + 'static, K: Sink<T>> Pipe for SinkPipe<T, K> {
         let is_first_of_epoch = self.position().is_none() && !self.is_inherited;
         let follows_gap = is_first_of_epoch && after.is_some() && self.lane.start == Start::Now;
         let is_beginning = (is_first_of_epoch && !follows_gap) || !matches!(input, Input::Records(_));
+        let group_count = self.lane.group_count;
         let delivery = async move {
             let items = outlet.decoder.items(&source, input)?;
-            Ok(outlet.sink.deliver(Batch { source, after, cursor, is_beginning, follows_gap, items }).await?)
+            let batch = Batch { source, group_count, after, cursor, is_beginning, follows_gap, items };
+            Ok(outlet.sink.deliver(batch).await?)
         };
         self.lane.isolation.run(delivery.boxed()).await?;
         self.stored = Some(cursor);

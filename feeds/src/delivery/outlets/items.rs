@@ -106,6 +106,17 @@ impl<T: 'static> Decoder<T> {
         Decoder { record: log.map(from_log).record, ..typed }
     }
 
+    /// See [`Source::link_replies_decoded_as`](crate::Source::link_replies_decoded_as).
+    pub(crate) fn link_replies_decoded_as<S: Service, C: Data, R: Data>(
+        self,
+        convert: fn((C, R)) -> T,
+    ) -> Self {
+        if !self.reads_link_replies {
+            return self;
+        }
+        Decoder { record: Decoder::<(C, R)>::link_replies::<S>().map(convert).record, ..self }
+    }
+
     pub(crate) fn with_state<S: Service, I: IntoIterator<Item = T>>(
         self,
         items: impl Fn(S::Snapshot) -> I + Send + Sync + 'static,

@@ -59,6 +59,8 @@ pub(crate) trait Outlet: Any + Send + Sync {
 /// What a pipe needs to know.
 pub(crate) struct Surroundings {
     pub(crate) source: SourceId,
+    /// The number of groups that the source has.
+    pub(crate) group_count: u32,
     pub(crate) epoch: u64,
     /// Where that epoch begins.
     pub(crate) start: Start,

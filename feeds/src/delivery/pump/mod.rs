@@ -44,6 +44,8 @@ const AGE_MARGIN: Duration = Duration::from_millis(50);
 pub(crate) struct Task {
     pub(crate) feed: Arc<Feed>,
     pub(crate) group: u32,
+    /// The number of groups that the source has.
+    pub(crate) group_count: u32,
     /// The id of the group and the incarnation of this node's replica. Without one, the pump reads from any node.
     pub(crate) replica: Option<(GroupId, u64)>,
     pub(crate) place: Arc<Place>,
@@ -79,6 +81,7 @@ impl Task {
             (SourceId::new(&self.feed.name, self.group), self.place.clone(), self.isolation.clone());
         let pipe = self.feed.outlet.clone().open(Surroundings {
             source,
+            group_count: self.group_count,
             epoch: lane.epoch,
             start: lane.start,
             place,
