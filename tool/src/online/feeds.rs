@@ -123,7 +123,7 @@ impl Row {
         let error = self.last_error.iter().map(|error| format!("{mark} {feed} in group {group}: {error}"));
         let advice = self.failing_record.map(|record| {
             if self.kind == "view" {
-                return "  If the view starts with a state: stop its node, empty its sink, and start it again.".to_owned();
+                return "  If the view starts with a state: stop its node, empty its sink including the cursors, and start it again.".to_owned();
             }
             format!(
                 "  To give this record up: {}",
