@@ -73,6 +73,10 @@ impl Dialect {
         if self == Dialect::Sqlite {
             return replace_column(table, &column.name, "");
         }
+        let name = quoted(&column.name);
+        if new == Json && matches!(self.kind(&column.type_name), Some(Bool | I16 | I32 | I64 | Decimal)) {
+            return format!("ALTER TABLE {table} ALTER {name} TYPE jsonb USING to_jsonb({name})");
+        }
         let wider = match (self.kind(&column.type_name), new) {
             (Some(I16 | I32), I64) => I64,
             (Some(I16 | I32 | I64), WideInteger | F64 | Decimal) => Decimal,
@@ -82,7 +86,7 @@ impl Dialect {
             }
             _ => Text,
         };
-        format!("ALTER TABLE {table} ALTER {} TYPE {}", quoted(&column.name), self.type_name(wider))
+        format!("ALTER TABLE {table} ALTER {name} TYPE {}", self.type_name(wider))
     }
 
     pub(crate) fn allow_null(self, table: &str, column: &Column) -> String {

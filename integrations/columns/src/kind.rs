@@ -64,7 +64,7 @@ impl Kind {
             Value::F32(_) | Value::F64(_) => Kind::F64,
             Value::Text(_) => Kind::Text,
             Value::Bytes(_) => Kind::Bytes,
-            Value::Null | Value::List(_) | Value::Map(_) => Kind::Json,
+            Value::Null | Value::Some(_) | Value::List(_) | Value::Map(_) => Kind::Json,
         }
     }
 
@@ -77,10 +77,6 @@ impl Kind {
             (F32 | F64, F32 | F64) => F64,
             _ => Json,
         }
-    }
-
-    pub(crate) fn is_time(self) -> bool {
-        matches!(self, Kind::Date | Kind::Timestamp | Kind::LocalTimestamp)
     }
 
     /// The kind of time that a text is written as, whether or not its numbers are in range.

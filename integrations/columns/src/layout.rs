@@ -38,7 +38,9 @@ enum Shape {
 #[derive(Debug, Default)]
 struct Fields {
     known: BTreeSet<String>,
-    /// The fields that are always null, such as the unit variants of a flattened enum. Their presence is their value.
+    /// The variants of flattened enums. Each is like an `Option` that is `Some` if the record has the field.
+    variants: BTreeSet<String>,
+    /// The fields without content, such as `Option<()>` or a unit variant. Their column is true for `Some`.
     markers: BTreeSet<String>,
     /// Whether the other fields are the entries of a flattened map.
     is_open: bool,
@@ -139,13 +141,16 @@ impl Layout {
                 with_values.extend(kind.map(|_| field.to_owned()));
                 self.add(names::of_field(field.to_owned()), kind);
             }
+            fields
+                .variants
+                .extend(branch.unit_variants().chain(branch.variant_with_content()).map(str::to_owned));
             fields.is_open |= branch.is_open();
         }
         fields.markers = &fields.known - &with_values;
         for marker in &fields.markers {
             self.add(names::of_field(marker.clone()), Some(Kind::Bool));
         }
-        self.add(EXTRA.to_owned(), fields.is_open.then_some(Kind::Json));
+        self.add(EXTRA.to_owned(), (fields.is_open || !fields.variants.is_empty()).then_some(Kind::Json));
         fields
     }
 
@@ -193,9 +198,12 @@ impl Fields {
     fn split(&self, entries: Vec<(String, Value)>, parts: &mut Parts) {
         let mut extra = Vec::new();
         for (field, value) in entries {
-            if self.is_open && !self.known.contains(&field) {
+            let value = if self.variants.contains(&field) { value.some() } else { value };
+            // An unknown field that is null may be a newer build's unit variant.
+            let may_be_variant = !self.variants.is_empty() && value == Value::Null;
+            if (self.is_open || may_be_variant) && !self.known.contains(&field) {
                 extra.push((field, value));
-            } else if value == Value::Null && self.markers.contains(&field) {
+            } else if self.markers.contains(&field) && value == Value::Null.some() {
                 parts.push((names::of_field(field), Value::Bool(true)));
             } else {
                 parts.push((names::of_field(field), value));

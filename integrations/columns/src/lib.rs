@@ -11,6 +11,7 @@
 //! | `names`, `dialect` | names and types in each database |
 //! | `schema`, `layout` | which parts of a record get a column |
 //! | `table` | the statements that create, extend and write a table |
+//! | `identity` | notices that a table was dropped and created again |
 //! | `rows`, `misfit` | the rows of a batch, or why the feed must stop |
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -23,12 +24,14 @@ mod dialect;
 mod schema;
 mod layout;
 mod table;
+mod identity;
 mod rows;
 mod misfit;
 #[cfg(test)]
 mod tests;
 
 pub use dialect::Dialect;
+pub use identity::Identity;
 pub use kind::Cell;
 pub use layout::Layout;
 pub use misfit::Misfit;

@@ -12,9 +12,20 @@ use thiserror::Error;
 pub enum Misfit {
     #[error(
         "the table {table} is gone, or lacks the columns that identify its rows. Bring it back, or reset all groups \
-         of all its feeds with --from {from}. To go on without the earlier rows, run `{remedy}`"
+         of all its feeds with --from {from} (for a view, stop its node and delete its file). To go on without the \
+         earlier rows, run `{remedy}`"
     )]
     TableGone { table: String, from: &'static str, remedy: String },
+    #[error(
+        "the table {table} was created anew, and lacks the earlier rows of this group. Reset all groups of all its \
+         feeds with --from {from} (for a view, stop its node and delete its file). To go on without those \
+         rows, run `{remedy}`"
+    )]
+    TableReplaced { table: String, from: &'static str, remedy: String },
+    #[error(
+        "a load of records and the mirror of a table cannot share the table {table}: give this load its own"
+    )]
+    Shared { table: String },
     #[error(
         "the field {field:?} has no column, and this build does not know its type. The feed goes on once a build that \
          knows it has delivered. If none will, check the guessed type, and run `{remedy}`"

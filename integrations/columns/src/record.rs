@@ -1,5 +1,7 @@
 //! Reads the items of a feed as they were written. Their Rust type would drop the fields that this build does not know.
 
+use std::any::type_name;
+
 use lovebird_core::format::codec::{CodecError, Data};
 use lovebird_feeds::table::{Change, TableKey};
 use lovebird_feeds::{Service, Source};
@@ -27,8 +29,12 @@ pub(crate) struct Key {
 }
 
 impl Record {
+    fn new(value: Value) -> Record {
+        Record { key: None, value: Some(value) }
+    }
+
     pub(crate) fn of(item: &impl Serialize) -> Item {
-        Ok(Record { key: None, value: Some(Value::of(item)?) })
+        Value::of(item).map(Record::new)
     }
 
     pub(crate) fn change(key: &impl TableKey, value: Option<Value>) -> Item {
@@ -43,7 +49,7 @@ impl Record {
 
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Written<T> {
+pub(crate) enum Written<T> {
     SelfDescribing(Value),
     /// Only its type can read bincode. Such a type never gains a field.
     Bincode(T),
@@ -51,22 +57,40 @@ enum Written<T> {
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Written<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match deserializer.is_human_readable() {
-            true => Value::deserialize(deserializer).map(Written::SelfDescribing),
-            false => T::deserialize(deserializer).map(Written::Bincode),
+        if deserializer.is_human_readable() {
+            return Value::deserialize(deserializer).map(Written::SelfDescribing);
+        }
+        if !is_change::<T>() {
+            return T::deserialize(deserializer).map(Written::Bincode);
+        }
+        let change = Change::<Value, Value>::deserialize(deserializer)?;
+        let value = change.value.map_or(Value::Null, Value::some);
+        let fields = vec![("key".to_owned(), change.key), ("value".to_owned(), value)];
+        Ok(Written::SelfDescribing(Value::Map(fields)))
+    }
+}
+
+impl<T: Serialize> Written<T> {
+    pub(crate) fn into_value(self) -> Result<Value, CodecError> {
+        match self {
+            Written::SelfDescribing(value) => Ok(value),
+            Written::Bincode(item) => Value::of(&item),
         }
     }
 }
 
+/// The parts of a [`Change`] describe themselves even within bincode. A `TypeId` cannot ignore a type's parameters.
+fn is_change<T>() -> bool {
+    type_name::<T>().split('<').next() == type_name::<Change<(), ()>>().split('<').next()
+}
+
 /// The source of a load that adds a row for each item.
 pub fn records<S: Service, T: Data>(source: Source<S, T>) -> Source<S, Item> {
-    source.decoded_as(
-        |written: Written<T>| match written {
-            Written::SelfDescribing(value) => Ok(Record { key: None, value: Some(value) }),
-            Written::Bincode(item) => Record::of(&item),
-        },
-        |item| Record::of(&item),
-    )
+    source
+        .decoded_as(|written: Written<T>| written.into_value().map(Record::new), |item| Record::of(&item))
+        .link_replies_decoded_as(|(command, reply): (Written<S::Command>, Written<S::Reply>)| {
+            Ok(Record::new(Value::List(vec![command.into_value()?, reply.into_value()?])))
+        })
 }
 
 /// The source of a load that keeps a row for each key.

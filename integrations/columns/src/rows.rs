@@ -75,7 +75,7 @@ pub(crate) struct Builder<'a> {
     found: BTreeMap<String, usize>,
     /// The number of finished rows.
     count: usize,
-    /// The values of the present row that their columns have rounded.
+    /// The values of the present row that their cells do not show exactly.
     exact: Parts,
     deleted: Vec<Vec<u8>>,
 }
@@ -125,7 +125,10 @@ impl<'a> Builder<'a> {
 
     /// Sets one cell of the present row.
     fn put(&mut self, name: &str, value: Value) -> Result<(), Misfit> {
-        if matches!(value, Value::Null) {
+        if value.has_some() {
+            self.exact.push((name.to_owned(), value.clone().spelled_out()));
+        }
+        if matches!(value, Value::Null | Value::Some(_)) {
             return Ok(());
         }
         let position = self.slot_for(name, &value)?;
@@ -158,7 +161,9 @@ impl<'a> Builder<'a> {
             }
             Fit::Refused(value) => {
                 let declared = self.table.layout.kind_of(name);
-                let new = declared.filter(|kind| *kind == Kind::Decimal).unwrap_or(Kind::of(&value));
+                let new = declared
+                    .filter(|kind| matches!(kind, Kind::Decimal | Kind::Json))
+                    .unwrap_or(Kind::of(&value));
                 let remedy = self.table.dialect.widen(self.table.name(), column, new);
                 Err(Misfit::Type { field: name.to_owned(), type_name: column.type_name.clone(), remedy })
             }
@@ -196,7 +201,7 @@ impl<'a> Builder<'a> {
         let mut columns = Vec::new();
         for Slot { column, mut cells, .. } in self.slots {
             // A column without values is left to the database, unless a default would replace the null of a field.
-            let fills_itself = column.has_default || column.is_generated;
+            let fills_itself = column.default.is_some() || column.is_generated;
             let is_written =
                 !cells.is_empty() || (fills_itself && self.table.layout.kind_of(&column.name).is_some());
             cells.resize(self.count, Cell::Null);

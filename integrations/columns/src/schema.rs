@@ -18,20 +18,27 @@ pub(crate) fn document_of<T: JsonSchema>() -> Json {
 pub(crate) struct Schema<'a> {
     document: &'a Json,
     json: &'a Json,
+    /// Whether it is an entry of a `oneOf`.
+    is_variant: bool,
 }
 
 impl<'a> Schema<'a> {
     pub(crate) fn root(document: &'a Json) -> Self {
-        Schema { document, json: document }
+        Schema { document, json: document, is_variant: false }
     }
 
     fn list(self, keyword: &str) -> impl Iterator<Item = Schema<'a>> {
-        self.json[keyword].as_array().into_iter().flatten().map(move |json| Schema { json, ..self })
+        let is_variant = keyword == "oneOf";
+        self.json[keyword].as_array().into_iter().flatten().map(move |json| Schema {
+            json,
+            is_variant,
+            ..self
+        })
     }
 
     fn referenced(self) -> Option<Schema<'a>> {
         let pointer = percent_encoding::percent_decode_str(self.json["$ref"].as_str()?.strip_prefix('#')?);
-        Some(Schema { json: self.document.pointer(&pointer.decode_utf8_lossy())?, ..self })
+        Some(Schema { json: self.document.pointer(&pointer.decode_utf8_lossy())?, is_variant: false, ..self })
     }
 
     /// The schemas that describe this very value, behind all references, variants and flattened types. Null is left out.
@@ -66,7 +73,7 @@ impl<'a> Schema<'a> {
 
     pub(crate) fn properties(self) -> impl Iterator<Item = (&'a str, Schema<'a>)> {
         let properties = self.json["properties"].as_object().into_iter().flatten();
-        properties.map(move |(name, json)| (name.as_str(), Schema { json, ..self }))
+        properties.map(move |(name, json)| (name.as_str(), Schema { json, is_variant: false, ..self }))
     }
 
     /// Whether this branch is a map, or has a flattened one.
@@ -94,6 +101,14 @@ impl<'a> Schema<'a> {
     /// The names of this branch's variants without content.
     pub(crate) fn unit_variants(self) -> impl Iterator<Item = &'a str> {
         self.list("enum").map(|name| name.json).chain([&self.json["const"]]).filter_map(Json::as_str)
+    }
+
+    /// The name of this branch, if it is a variant of the form `{"Name": content}`.
+    pub(crate) fn variant_with_content(self) -> Option<&'a str> {
+        let mut properties = self.properties();
+        let (name, content) = properties.next()?;
+        let is_tag = content.unit_variants().next().is_some() && content.json["type"] == "string";
+        (self.is_variant && !is_tag && properties.next().is_none()).then_some(name)
     }
 
     /// Whether this is an enum in serde's default form: `"Name"` or `{"Name": content}`.

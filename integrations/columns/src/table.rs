@@ -1,8 +1,10 @@
 //! The statements that create, extend and write the table of a load. None of them drops or changes a column.
 
+use lovebird_core::ports::runtime::random_u64;
+
 use crate::kind::Kind;
 use crate::names::{self, EXACT, FEED, INDEX, ITEM, ROW, SHARD, TIME, quoted};
-use crate::{Dialect, Layout, Misfit, Rows};
+use crate::{Dialect, Layout, Misfit, Rows, identity};
 
 /// A column that the database has.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,8 +15,8 @@ pub struct Column {
     pub type_name: String,
     /// Whether it refuses null.
     pub is_required: bool,
-    /// Whether it has a default.
-    pub has_default: bool,
+    /// Its default, as SQL.
+    pub default: Option<String>,
     /// Whether the database computes or numbers it.
     pub is_generated: bool,
 }
@@ -30,9 +32,7 @@ pub struct Table {
 impl Table {
     /// Both names are plain text.
     pub fn new(dialect: Dialect, schema: Option<String>, name: String, mut layout: Layout) -> Table {
-        if dialect == Dialect::Postgres && layout.columns.iter().any(|(_, kind)| kind.is_time()) {
-            layout.columns.push((EXACT.to_owned(), Kind::Json));
-        }
+        layout.columns.push((EXACT.to_owned(), Kind::Json));
         let path: Vec<_> = schema.into_iter().chain([name]).map(|name| quoted(&names::valid(name))).collect();
         Table { dialect, layout, name: path.join(".") }
     }
@@ -45,6 +45,11 @@ impl Table {
     /// Whether it has a row for each key, and not for each item.
     pub fn is_mirror(&self) -> bool {
         self.layout.has_key()
+    }
+
+    /// The start of a reset that brings all rows back.
+    pub(crate) fn refill_from(&self) -> &'static str {
+        if self.is_mirror() { "state" } else { "first" }
     }
 
     /// The columns that say where a row is from.
@@ -66,12 +71,18 @@ impl Table {
     ///
     /// # Errors
     /// If the feed does not start here, so that the table must have its earlier rows, but the table is not the same.
+    /// Or if the table belongs to the other kind of load.
     pub fn migration(&self, existing: &[Column], is_start: bool) -> Result<Vec<String>, Misfit> {
         let mut taken: Vec<String> = existing.iter().map(|column| column.name.clone()).collect();
-        let mut statements = Vec::from_iter(self.create_or_adopt(&taken));
+        let foreign = if self.is_mirror() { ITEM } else { ROW };
+        if [FEED, foreign].iter().all(|name| taken.iter().any(|it| it == name)) {
+            return Err(Misfit::Shared { table: self.name.clone() });
+        }
+        // The remedy gives the table no identity, so that all sources accept it.
+        let feed_default = if is_start { identity::new_default() } else { String::new() };
+        let mut statements = Vec::from_iter(self.create_or_adopt(&taken, &feed_default));
         if !is_start && let Some(remedy) = statements.pop() {
-            let from = if self.is_mirror() { "state" } else { "first" };
-            return Err(Misfit::TableGone { table: self.name.clone(), from, remedy });
+            return Err(Misfit::TableGone { table: self.name.clone(), from: self.refill_from(), remedy });
         }
         for (name, kind) in &self.layout.columns {
             let name = self.stored_name(name, &taken);
@@ -83,25 +94,32 @@ impl Table {
         Ok(statements)
     }
 
-    fn create_or_adopt(&self, taken: &[String]) -> Option<String> {
+    fn create_or_adopt(&self, taken: &[String], feed_default: &str) -> Option<String> {
+        let default = |name: &str| if name == FEED { feed_default } else { "" };
         let table = &self.name;
         let key = self.primary_key().join(", ");
         let missing = self.origin().into_iter().filter(|(name, _)| !taken.iter().any(|it| it == name));
         if taken.is_empty() {
-            let columns: String =
-                missing.map(|(name, kind)| format!("{name} {}, ", self.dialect.type_name(kind))).collect();
+            let columns: String = missing
+                .map(|(name, kind)| format!("{name} {}{}, ", self.dialect.type_name(kind), default(name)))
+                .collect();
             return Some(format!("CREATE TABLE IF NOT EXISTS {table} ({columns}PRIMARY KEY ({key}))"));
         }
         // The rows that are already there get nulls, which a unique index allows.
-        let additions: String = missing.map(|(name, kind)| self.add_column(name, kind) + "; ").collect();
-        (!additions.is_empty()).then(|| additions + &self.create_index())
+        let additions: String =
+            missing.map(|(name, kind)| self.add_column(name, kind) + default(name) + "; ").collect();
+        (!additions.is_empty()).then(|| additions + &self.index_named_after(&format!("{table} {key}")))
     }
 
-    /// Gives a table that the load has not created the index that [`Table::upsert`] needs.
+    /// Gives the copy of a table the index that [`Table::upsert`] needs. Its name differs from that of the original's.
     pub fn create_index(&self) -> String {
+        self.index_named_after(&random_u64().to_string())
+    }
+
+    fn index_named_after(&self, purpose: &str) -> String {
         let table = &self.name;
         let key = self.primary_key().join(", ");
-        let index = quoted(&names::with_hash("lovebird", &format!("{table} {key}")));
+        let index = quoted(&names::with_hash("lovebird", purpose));
         format!("CREATE UNIQUE INDEX IF NOT EXISTS {index} ON {table} ({key})")
     }
 
@@ -152,8 +170,10 @@ impl Table {
         format!("DELETE FROM {} WHERE {FEED} = $1 AND {ROW} = {deleted}", self.name)
     }
 
-    /// Deletes the rows of the feed `$1` and the shard `$2`.
+    /// Deletes the rows of the feed `$1` and the shard `$2`. The feed has `$3` shards. The rows of further ones go, too,
+    /// because those never begin again.
     pub fn clear(&self) -> String {
-        format!("DELETE FROM {} WHERE {FEED} = $1 AND {SHARD} = CAST($2 AS bigint)", self.name)
+        let shards = format!("{SHARD} = CAST($2 AS bigint) OR {SHARD} >= CAST($3 AS bigint)");
+        format!("DELETE FROM {} WHERE {FEED} = $1 AND ({shards})", self.name)
     }
 }

@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
+use lovebird_core::format::codec::{Bincode, Codec};
+use lovebird_feeds::table::Change;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use crate::kind::{Fit, Kind};
+use crate::record::Written;
 use crate::rows::{Builder, last_of_each_key};
 use crate::value::Value;
 use crate::*;
@@ -23,7 +26,7 @@ fn column(name: &str, type_name: &str) -> Column {
         name: name.to_owned(),
         type_name: type_name.to_owned(),
         is_required: false,
-        has_default: false,
+        default: None,
         is_generated: false,
     }
 }
@@ -33,7 +36,11 @@ fn columns(table: &Table) -> Vec<Column> {
 }
 
 fn types(table: &Table) -> Json {
-    columns(table).into_iter().map(|column| (column.name, column.type_name)).collect()
+    columns(table)
+        .into_iter()
+        .filter(|column| column.name != names::EXACT)
+        .map(|column| (column.name, column.type_name))
+        .collect()
 }
 
 /// The cells that are not null.
@@ -58,7 +65,7 @@ fn row<T: JsonSchema + Serialize>(item: T) -> Json {
     row_in(&table, &columns(&table), item).unwrap()
 }
 
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 struct Sale {
     cents: u32,
 }
@@ -108,7 +115,9 @@ fn the_tag_of_an_enum_is_a_field() {
     enum Tagged {
         Sold(Sale),
         Named { cents: String },
+        Closed,
     }
+    assert_eq!(row(Tagged::Closed), json!({"type": "Closed"}));
     assert_eq!(types(&table_of::<Tagged>()), json!({"type": "text", "cents": "jsonb"}));
     assert_eq!(row(Tagged::Sold(Sale { cents: 1 })), json!({"type": "Sold", "cents": "1"}));
     assert_eq!(row(Tagged::Named { cents: "1".to_owned() }), json!({"type": "Named", "cents": "\"1\""}));
@@ -235,4 +244,82 @@ fn different_fields_get_different_valid_names_in_every_release() {
     assert!(columns.iter().all(|name| name.len() <= 63 && name.contains('~') && !name.contains('\0')));
     assert_eq!(names::of_field("xmin".to_owned()), "xmin~23d0e93041c2");
     assert_eq!(names::of_field("It's \"so\"".to_owned()), "It's \"so\"");
+}
+
+#[test]
+fn some_never_looks_like_none() {
+    #[derive(Serialize, JsonSchema)]
+    struct One<T> {
+        it: T,
+    }
+    assert_eq!(row(One { it: None::<()> }), json!({}));
+    assert_eq!(row(One { it: Some(()) }), json!({"it": 1}));
+    assert_eq!(row(One { it: Some(None::<bool>) }), json!({"_exact": r#"{"it":{"Some":null}}"#}));
+    let nested = json!({"it": "[null,null]", "_exact": r#"{"it":[null,{"Some":null}]}"#});
+    assert_eq!(row(One { it: [None, Some(())] }), nested);
+    assert_eq!(row(Some(())), json!({"_exact": r#"{"_value":{"Some":null}}"#}));
+}
+
+#[test]
+fn a_flattened_variant_shows_even_if_its_content_is_null() {
+    #[derive(Serialize, JsonSchema)]
+    enum State {
+        Open(()),
+        Closed(Option<u8>),
+    }
+    #[derive(Serialize, JsonSchema)]
+    struct Door {
+        locked: Option<()>,
+        #[serde(flatten)]
+        state: State,
+    }
+    let door = |state| row(Door { locked: None, state });
+    assert_eq!(door(State::Open(())), json!({"Open": 1}));
+    assert_eq!(door(State::Closed(None)), json!({"_exact": r#"{"Closed":{"Some":null}}"#}));
+    let table = table_of::<Door>();
+    let newer = row_in(&table, &columns(&table), json!({"Ajar": null})).unwrap();
+    assert_eq!(newer, json!({"_extra": r#"{"Ajar":null}"#}));
+}
+
+#[test]
+fn the_change_of_a_table_is_read_as_it_was_written() {
+    fn check<V: Serialize>(value: Option<V>) {
+        let change = Change::new(7, value);
+        let read: Written<Change<u8, Sale>> = Bincode::decode(&Bincode::encode(&change).unwrap()).unwrap();
+        assert_eq!(read.into_value().unwrap(), Value::of(&change).unwrap());
+    }
+    check(Some(json!({"cents": 1, "coupon": "new"})));
+    check(Some((u128::MAX, f64::INFINITY, BTreeMap::from([(1, 2)]))));
+    check(Some(()));
+    check(None::<()>);
+}
+
+#[test]
+fn records_and_a_mirror_refuse_each_others_table() {
+    for (table, foreign) in [(table_of::<Sale>(), "_row"), (table(Layout::of_table::<u8, Sale>()), "_item")] {
+        let existing = [column("_feed", "text"), column(foreign, "text")];
+        assert!(matches!(table.migration(&existing, true), Err(Misfit::Shared { .. })));
+    }
+}
+
+#[test]
+fn only_a_start_accepts_a_table_with_another_identity() {
+    let table = table_of::<Sale>();
+    assert_ne!(table.migration(&[], true).unwrap(), table.migration(&[], true).unwrap());
+    let created = [Column { default: Some("'none~2'::text".to_owned()), ..column("_feed", "text") }];
+    let identity = Identity::new(&table, &created, "sales", 1);
+    assert_eq!(identity.parameters(), ["table of sales/1", "table of sales/", "none~2"]);
+    assert_eq!(identity.check(Some("none~2"), false).unwrap(), None);
+    for noted in ["none~1", ""] {
+        assert!(matches!(identity.check(Some(noted), false), Err(Misfit::TableReplaced { .. })));
+        assert!(identity.check(Some(noted), true).unwrap().is_some());
+    }
+    let copy = [column("_feed", "text")];
+    assert!(Identity::new(&table, &copy, "sales", 1).check(Some("none~1"), false).unwrap().is_some());
+}
+
+#[test]
+fn the_remedy_for_a_field_that_has_become_json_keeps_strings_apart() {
+    let misfit = row_in(&table_of::<Json>(), &[column("_value", "boolean")], "true").unwrap_err();
+    assert!(misfit.to_string().contains(r#"TYPE jsonb USING to_jsonb("_value")"#), "{misfit}");
 }

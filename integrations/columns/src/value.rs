@@ -12,6 +12,8 @@ const ESCAPE: char = '\u{fdd0}';
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Value {
     Null,
+    /// `Some` around `Null`, or around another such `Some`. Any other value stands for its `Some`, too.
+    Some(Box<Value>),
     Bool(bool),
     Integer(i128),
     /// An integer above `i128::MAX`.
@@ -28,6 +30,32 @@ pub(crate) enum Value {
 impl Value {
     pub(crate) fn of(value: &impl Serialize) -> Result<Value, CodecError> {
         from_cbor(&to_cbor(value)?)
+    }
+
+    pub(crate) fn some(self) -> Value {
+        if matches!(self, Value::Null | Value::Some(_)) { Value::Some(Box::new(self)) } else { self }
+    }
+
+    /// Whether it has a `Some` that SQL and JSON cannot tell from `None`.
+    pub(crate) fn has_some(&self) -> bool {
+        match self {
+            Value::Some(_) => true,
+            Value::List(values) => values.iter().any(Value::has_some),
+            Value::Map(entries) => entries.iter().any(|(_, value)| value.has_some()),
+            _ => false,
+        }
+    }
+
+    /// Turns each such `Some` into `{"Some": …}`.
+    pub(crate) fn spelled_out(self) -> Value {
+        match self {
+            Value::Some(value) => Value::Map(vec![("Some".to_owned(), value.spelled_out())]),
+            Value::List(values) => Value::List(values.into_iter().map(Value::spelled_out).collect()),
+            Value::Map(entries) => {
+                Value::Map(entries.into_iter().map(|(key, value)| (key, value.spelled_out())).collect())
+            }
+            other => other,
+        }
     }
 
     pub(crate) fn json(&self) -> String {
@@ -67,7 +95,7 @@ fn escape_nul(text: &mut String) {
 impl Serialize for Value {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Value::Null => serializer.serialize_unit(),
+            Value::Null | Value::Some(_) => serializer.serialize_unit(),
             Value::Bool(value) => value.serialize(serializer),
             Value::Integer(number) => number.serialize(serializer),
             Value::Huge(number) => number.serialize(serializer),
@@ -128,7 +156,7 @@ impl<'de> Visitor<'de> for AnyValue {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        Value::deserialize(deserializer)
+        Value::deserialize(deserializer).map(Value::some)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
@@ -142,7 +170,7 @@ impl<'de> Visitor<'de> for AnyValue {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
         let mut entries = Vec::new();
         while let Some((key, value)) = map.next_entry::<Value, Value>()? {
-            entries.push((key.into_text(), value));
+            entries.push((key.spelled_out().into_text(), value));
         }
         Ok(Value::Map(entries))
     }

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use lovebird_columns::{Cell, Column, Dialect, Item, JsonSchema, Layout, Rows, Table};
+use futures_util::future::try_join;
+use lovebird_columns::{Cell, Column, Dialect, Identity, Item, JsonSchema, Layout, Rows, Table};
 use lovebird_core::format::codec::Data;
 use lovebird_feeds::table::{Change, TableKey};
 use lovebird_feeds::{Batch, Cursor, Feed, Service, Sink, SinkError, Source, SourceId};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::Type;
+use tokio_postgres::types::{ToSql, Type};
 
 use crate::failures::of_server;
 use crate::sink::Connection;
@@ -20,7 +21,8 @@ const STATEMENT_ROWS_MAX: usize = 1_000;
 /// A feed cuts off its error after 1,000 characters.
 const ADVICE_BYTES_MAX: usize = 700;
 
-const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod), attnotnull, atthasdef,
+const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod), attnotnull,
+        (SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE atthasdef AND adrelid = attrelid AND adnum = attnum),
         attgenerated <> '' OR attidentity <> '' OR (atthasdef AND pg_get_serial_sequence($1, attname) IS NOT NULL)
     FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 
@@ -29,6 +31,10 @@ const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod), a
 /// It creates the table from the [`JsonSchema`] of the records, and adds a column for each new field. It never drops or
 /// changes a column. A value that does not fit stops the feed, whose error names the field and a remedy. Cursors and
 /// connections are those of [`Postgres`]. The guide is `lovebird::guide::loads`.
+///
+/// The items of a state are what the running build's function returns, so they have only the fields that it knows.
+/// Beside a flattened map, a field that this build does not know is an entry of that map, in `_extra`. Beside a
+/// flattened enum, an unknown unit variant goes into `_extra`, too.
 #[derive(Debug)]
 #[must_use = "a load does nothing until it is part of a feed"]
 pub struct Load {
@@ -93,14 +99,20 @@ impl Sink<Item> for LoadSink {
 
     async fn deliver(&self, mut batch: Batch<Item>) -> Result<(), SinkError> {
         let connection = self.sink.take().await.map_err(of_server)?;
-        let columns = self.migrate(&connection, batch.is_beginning || batch.follows_gap).await?;
+        let is_start = batch.is_beginning || batch.follows_gap;
+        let columns = self.migrate(&connection, is_start).await?;
         let rows = self.table.rows(&columns, &batch.source, std::mem::take(&mut batch.items))?;
         let writes = self.writes(&batch, &columns, rows);
         connection.begin(&batch.source, batch.after, batch.cursor).await?;
         connection.write(writes).await.map_err(|error| self.explain(error))?;
+        let identity = Identity::new(&self.table, &columns, batch.source.feed(), batch.source.group());
+        let (columns_now, noted) = try_join(self.columns(&connection), noted(&connection, &identity)).await?;
         // Only the writes have locked out an `ALTER TABLE`. One before them may have made a column round its values.
-        if self.columns(&connection).await? != columns {
+        if columns_now != columns {
             return Err(of_server(format!("the table {} has changed during a batch", self.table.name())));
+        }
+        if let Some(note) = identity.check(noted.as_deref(), is_start).map_err(of_server)? {
+            connection.client.batch_execute(&note).await.map_err(of_server)?;
         }
         self.sink.commit(connection).await
     }
@@ -117,7 +129,7 @@ impl LoadSink {
             name: row.get(0),
             type_name: row.get(1),
             is_required: row.get(2),
-            has_default: row.get(3),
+            default: row.get(3),
             is_generated: row.get(4),
         });
         Ok(columns.collect())
@@ -164,7 +176,8 @@ impl LoadSink {
         let upsert = self.table.upsert(columns, &rows, &format!("SELECT {}", arrays.join(", ")));
         let mut writes = Writes::default();
         if batch.is_beginning && self.table.is_mirror() {
-            writes.push(self.table.clear(), params![feed.to_owned(), i64::from(batch.source.group())]);
+            let shard = i64::from(batch.source.group());
+            writes.push(self.table.clear(), params![feed.to_owned(), shard, i64::from(batch.group_count)]);
         }
         if !rows.deleted.is_empty() {
             writes.push(self.table.delete("ANY($2)"), params![feed.to_owned(), rows.deleted]);
@@ -179,6 +192,14 @@ impl LoadSink {
         }
         writes
     }
+}
+
+/// The identity of the table into which the source has last written.
+async fn noted(connection: &Connection, identity: &Identity<'_>) -> Result<Option<String>, SinkError> {
+    let texts = identity.parameters();
+    let params: Vec<_> = texts.iter().map(|text| (text as &(dyn ToSql + Sync), Type::TEXT)).collect();
+    let rows = connection.client.query_typed(Identity::NOTED, &params).await.map_err(of_server)?;
+    Ok(rows.first().and_then(|row| row.get(0)))
 }
 
 /// As many whole statements as an error can show. Once they have run, the next error shows the next ones.

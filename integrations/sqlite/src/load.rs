@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use lovebird_columns::{Cell, Column, Dialect, Item, JsonSchema, Layout, Table};
+use lovebird_columns::{Cell, Column, Dialect, Identity, Item, JsonSchema, Layout, Table};
 use lovebird_core::format::codec::Data;
 use lovebird_feeds::table::{Change, TableKey};
 use lovebird_feeds::{Batch, Cursor, Feed, Service, Sink, SinkError, SinkFailure, Source, SourceId, View};
-use rusqlite::types::{Null, ValueRef};
-use rusqlite::{Connection, ToSql, TransactionBehavior, params_from_iter};
+use rusqlite::types::Null;
+use rusqlite::{CachedStatement, Connection, ToSql, TransactionBehavior, params_from_iter};
 
 use crate::Sqlite;
 use crate::sink::commit;
@@ -17,6 +17,10 @@ use crate::sink::commit;
 /// It creates the table from the [`JsonSchema`] of the records, and adds a column for each new field. It never drops or
 /// changes a column. A value that does not fit stops the feed, whose error names the field and a remedy. The file and its
 /// cursors are those of [`Sqlite`]. The guide is `lovebird::guide::loads`.
+///
+/// The items of a state are what the running build's function returns, so they have only the fields that it knows.
+/// Beside a flattened map, a field that this build does not know is an entry of that map, in `_extra`. Beside a
+/// flattened enum, an unknown unit variant goes into `_extra`, too.
 ///
 /// A file belongs to one machine. So use the views on the nodes of a cluster, and the feeds in a process that runs them alone.
 #[derive(Debug)]
@@ -103,7 +107,7 @@ impl LoadSink {
                 name: row.get("name")?,
                 type_name: row.get("type")?,
                 is_required: row.get("notnull")?,
-                has_default: row.get_ref("dflt_value")? != ValueRef::Null,
+                default: row.get("dflt_value")?,
                 // The pragma leaves out computed columns. A primary key that no field fills numbers the rows.
                 is_generated: row.get("pk")?,
             })
@@ -120,13 +124,48 @@ impl LoadSink {
         Ok(transaction.commit()?)
     }
 
+    fn check_identity(
+        &self,
+        transaction: &Connection,
+        columns: &[Column],
+        batch: &Batch<Item>,
+    ) -> Result<(), SinkError> {
+        let identity = Identity::new(&self.table, columns, batch.source.feed(), batch.source.group());
+        let noted: Option<String> = transaction
+            .prepare_cached(Identity::NOTED)?
+            .query_row(identity.parameters(), |row| row.get(0))?;
+        if let Some(note) = identity.check(noted.as_deref(), batch.is_beginning || batch.follows_gap)? {
+            transaction.execute_batch(&note)?;
+        }
+        Ok(())
+    }
+
+    /// A copy of the table may lack the index, and SQLite has no error code for that. If the index does not help, it is
+    /// rolled back with the batch.
+    fn prepare_upsert<'a>(
+        &self,
+        transaction: &'a Connection,
+        upsert: &str,
+    ) -> Result<CachedStatement<'a>, SinkError> {
+        match transaction.prepare_cached(upsert) {
+            Ok(statement) => Ok(statement),
+            // Some errors end the transaction.
+            Err(error) if transaction.is_autocommit() => Err(error.into()),
+            Err(_) => {
+                transaction.execute_batch(&self.table.create_index()).map_err(SinkFailure::try_later)?;
+                Ok(transaction.prepare_cached(upsert)?)
+            }
+        }
+    }
+
     fn write(&self, transaction: &Connection, batch: Batch<Item>) -> Result<(), SinkError> {
+        let columns = self.columns(transaction)?;
+        self.check_identity(transaction, &columns, &batch).map_err(SinkFailure::try_later)?;
         let feed = batch.source.feed();
         let is_rebuilt_view = batch.only_adds().is_err();
         if is_rebuilt_view || (batch.is_beginning && self.table.is_mirror()) {
-            transaction.execute(&self.table.clear(), (feed, batch.source.group()))?;
+            transaction.execute(&self.table.clear(), (feed, batch.source.group(), batch.group_count))?;
         }
-        let columns = self.columns(transaction)?;
         let rows = self.table.rows(&columns, &batch.source, batch.items)?;
         let delete = self.table.delete("$2");
         for row in &rows.deleted {
@@ -134,7 +173,8 @@ impl LoadSink {
         }
         if rows.count > 0 {
             let values = format!("VALUES ({})", vec!["?"; rows.columns.len()].join(", "));
-            let mut upsert = transaction.prepare_cached(&self.table.upsert(&columns, &rows, &values))?;
+            let mut upsert =
+                self.prepare_upsert(transaction, &self.table.upsert(&columns, &rows, &values))?;
             for row in 0..rows.count {
                 upsert.execute(params_from_iter(
                     rows.columns.iter().map(|(_, cells)| parameter(&cells[row])),

@@ -3,14 +3,16 @@
 import itertools
 import random
 import re
+import sqlite3
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 from harness.cluster import Cluster
 from harness.ports import HOST, port_of
 from harness.postgres import SERVER_USER, Postgres
-from harness.processes import Process
+from harness.processes import Process, run
 
 
 class Loads(unittest.TestCase):
@@ -152,6 +154,83 @@ class Loads(unittest.TestCase):
         self.advice("is gone")
         self.cluster.tool("feeds", "reset", "mirror", "--from=state")
         self.shows("mirror", "_key", "coupon", expected)
+
+    def fill_mirror(self, cents):
+        expected = dict.fromkeys("abcdefgh", cents)
+        for key in expected:
+            self.put(key, cents=cents)
+        return expected
+
+    def test_no_shard_goes_on_in_a_table_that_another_has_created_again(self):
+        self.start()
+        self.shows("mirror", "_key", "cents", self.fill_mirror(1))
+        first = {row["_key"]: 1 for row in self.rows("mirror") if row["_shard"] == 0}
+        self.sql("DROP TABLE mirror")
+        self.cluster.tool("feeds", "reset", "mirror", "--group=0", "--from=state")
+        self.shows("mirror", "_key", "cents", first)
+        expected = self.fill_mirror(2)
+        self.advice("was created anew")
+        self.shows("mirror", "_key", "cents", dict.fromkeys(first, 2))
+        self.cluster.tool("feeds", "reset", "mirror", "--group=1", "--from=state")
+        self.shows("mirror", "_key", "cents", expected)
+
+    def test_a_table_is_the_same_after_a_dump_and_its_restore(self):
+        self.start()
+        self.shows("mirror", "_key", "cents", self.fill_mirror(1))
+        notes = "SELECT cursor FROM lovebird_cursors WHERE source LIKE 'table of mirror/%'"
+        before = self.sql(notes)
+        self.assertIn("none~", before)
+        dump = self.postgres.folder / "dump"
+        database = f"--dbname={self.postgres.url}"
+        run(self.postgres.programs / "pg_dump", database, "--format=custom", f"--file={dump}")
+        run(self.postgres.programs / "pg_restore", database, "--clean", "--single-transaction", dump)
+        self.shows("mirror", "_key", "cents", self.fill_mirror(2))
+        self.assertEqual(self.sql(notes), before)
+
+    def test_a_reset_of_a_mirror_deletes_the_rows_of_shards_that_are_gone(self):
+        self.start()
+        expected = self.fill_mirror(1)
+        self.shows("mirror", "_key", "cents", expected)
+        self.sql("""INSERT INTO mirror (_feed, _shard, _row, _key)
+            VALUES ('mirror', 2, 'x', 'gone'), ('other', 2, 'x', 'kept')""")
+        self.cluster.tool("feeds", "reset", "mirror", "--group=0", "--from=state")
+        self.shows("mirror", "_key", "cents", {**expected, "kept": None})
+
+    def test_an_old_build_keeps_the_new_fields_of_changes_and_of_linked_commands(self):
+        self.start("--coupons", "--history")
+        sale = {"customer": "ann", "cents": 1, "coupon": "new"}
+        self.put("a", **sale)
+        self.shows("history", "key", "value", {"a": sale})
+        self.shows("replies", "_item", "_value_0", {0: sale})
+
+    def test_sqlite_accepts_a_copy_of_its_table_but_not_a_new_one(self):
+        path = self.postgres.folder / "mirror.db"
+        file = self.enterContext(closing(sqlite3.connect(path, timeout=60, isolation_level=None)))
+
+        def rows(condition="true"):
+            exists = file.execute("SELECT 1 FROM sqlite_schema WHERE name = 'mirror'").fetchall()
+            return exists and dict(file.execute(f"SELECT _key, cents FROM mirror WHERE {condition}"))
+
+        def shows(expected):
+            self.cluster.until(f"the file has {expected}", lambda: rows() == expected)
+
+        self.start(f"--sqlite={path}")
+        shows(self.fill_mirror(1))
+        file.executescript("ALTER TABLE mirror RENAME TO old; CREATE TABLE mirror AS SELECT * FROM old")
+        expected = self.fill_mirror(2)
+        shows(expected)
+
+        file.execute("INSERT INTO mirror (_feed, _shard, _key) VALUES ('file', 2, 'gone')")
+        self.cluster.tool("feeds", "reset", "file", "--group=0", "--from=state")
+        shows(expected)
+
+        first = rows("_shard = 0")
+        file.execute("DROP TABLE mirror")
+        self.cluster.tool("feeds", "reset", "file", "--group=0", "--from=state")
+        shows(first)
+        expected = self.fill_mirror(3)
+        file.execute(self.advice("was created anew"))
+        shows(expected)
 
     def test_extreme_names_and_values_lose_nothing(self):
         name = '"It\'s.""x"'

@@ -2,9 +2,10 @@
 
 mod extremes;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use lovebird::feeds::{FIRST, commands, events};
+use lovebird::feeds::{FIRST, commands, events, link_replies};
 use lovebird::serve::{CommandLine, Server, clap};
 use lovebird::tables::{Table, changes};
 use lovebird::topics::{Retention, Topic};
@@ -27,6 +28,12 @@ struct Flags {
     /// Also loads 2,500 records with extreme names and values, into this schema and a table of the same name.
     #[arg(long, value_name = "NAME")]
     extremes: Option<String>,
+    /// Also mirrors the table into this file of SQLite, as the feed `file`.
+    #[arg(long, value_name = "FILE")]
+    sqlite: Option<PathBuf>,
+    /// Also loads the table's changes, and the replies to a link of them, with the types of the first release.
+    #[arg(long)]
+    history: bool,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -70,10 +77,25 @@ fn release<Sale: Serialize + DeserializeOwned + JsonSchema + Keyed + Send + 'sta
         .feed(Load::new(url, "mirror").table("mirror", changes::<Table<String, Sale>>("rows")))
 }
 
+fn with_history(server: Server<NoService>, url: &str) -> Server<NoService> {
+    let source = changes::<Table<String, NewSale>>("rows");
+    server
+        .feed(source.link::<Topic<NewSale>, _>("link", "sales", |change| change.value))
+        .feed(Load::new(url, "replies").records("replies", link_replies::<Topic<OldSale>>("sales")))
+        .feed(Load::new(url, "history").records("history", changes::<Table<String, OldSale>>("rows")))
+}
+
 pub fn main() -> ExitCode {
     let (command_line, flags) = CommandLine::parse::<Flags>("warehouse");
     let url = flags.postgres;
     let mut server = if flags.coupons { release::<NewSale>(&url) } else { release::<OldSale>(&url) };
+    if flags.history {
+        server = with_history(server, &url);
+    }
+    if let Some(path) = flags.sqlite {
+        let load = lovebird_sqlite::Load::new(path, "mirror");
+        server = server.feed(load.table("file", changes::<Table<String, OldSale>>("rows")));
+    }
     if let Some(name) = flags.extremes {
         let open = move || {
             let url = url.clone();
