@@ -6,7 +6,7 @@ use futures_util::future::try_join;
 use lovebird_columns::{Cell, Column, Dialect, Identity, Item, JsonSchema, Layout, Rows, Table};
 use lovebird_core::format::codec::Data;
 use lovebird_feeds::table::{Change, TableKey};
-use lovebird_feeds::{Batch, Cursor, Feed, Service, Sink, SinkError, Source, SourceId};
+use lovebird_feeds::{Batch, Cursor, Feed, Service, Sink, SinkError, SinkFailure, Source, SourceId};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
@@ -20,6 +20,12 @@ const STATEMENT_ROWS_MAX: usize = 1_000;
 
 /// A feed cuts off its error after 1,000 characters.
 const ADVICE_BYTES_MAX: usize = 700;
+
+/// While an `ALTER TABLE` waits for its lock, all new queries of the table wait behind it.
+const BRIEF_LOCK: &str = "SET LOCAL lock_timeout = '500ms'";
+
+/// The pause after an attempt that has not got its lock.
+const LOCK_PAUSE: Duration = Duration::from_secs(3);
 
 const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod), attnotnull,
         (SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE atthasdef AND adrelid = attrelid AND adnum = attnum),
@@ -143,13 +149,21 @@ impl LoadSink {
         if statements.is_empty() {
             return Ok(columns);
         }
-        match connection.change_schema(&statements.join("; ")).await {
+        match connection.change_schema(&format!("{BRIEF_LOCK}; {}", statements.join("; "))).await {
             Ok(()) => self.columns(connection).await,
             Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Err(of_server(format!(
                 "the role may not create or alter its table. Let an owner run `{}`. The role needs SELECT, INSERT, \
                  UPDATE and DELETE on that table",
                 first_statements(&statements)
             ))),
+            Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
+                let reason = format!(
+                    "the table {} needs a new column, but is in use by a long transaction or a vacuum. The feed goes \
+                     on when that has ended",
+                    self.table.name()
+                );
+                Err(SinkFailure::try_after(LOCK_PAUSE, reason).into())
+            }
             Err(error) => Err(of_server(error)),
         }
     }

@@ -17,7 +17,8 @@ from harness.processes import Process, run
 
 class Loads(unittest.TestCase):
     def setUp(self):
-        self.postgres = self.enterContext(Postgres("log_statement=ddl", "timezone=UTC"))
+        settings = ["log_statement=ddl", "timezone=UTC", "max_prepared_transactions=1"]
+        self.postgres = self.enterContext(Postgres(*settings))
         self.sql = self.postgres.sql
 
     def start(self, *flags, size=1, url=None):
@@ -46,14 +47,18 @@ class Loads(unittest.TestCase):
 
         self.cluster.until(f"{table} has {str(expected)[:200]}", is_equal)
 
-    def advice(self, words):
-        """The statements in the error of any shard."""
+    def error(self, words):
+        """Waits until the error of any shard has these words."""
 
         def error():
             errors = (row["last_error"] or "" for row in self.cluster.tool("feeds")["feeds"])
             return next((error for error in errors if words in error), None)
 
-        return re.findall("`(.*?)`", self.cluster.until(f"a feed says {words}", error))[0]
+        return self.cluster.until(f"a feed says {words}", error)
+
+    def advice(self, words):
+        """The statements in the error of any shard."""
+        return re.findall("`(.*?)`", self.error(words))[0]
 
     def test_a_topic_gains_a_column_in_a_rolling_upgrade_under_kills(self):
         self.start(size=3)
@@ -231,6 +236,17 @@ class Loads(unittest.TestCase):
         expected = self.fill_mirror(3)
         file.execute(self.advice("was created anew"))
         shows(expected)
+
+    def test_a_new_column_waits_for_a_long_reader_and_says_so(self):
+        self.start()
+        self.put("a", cents=1)
+        self.shows("mirror", "_key", "cents", {"a": 1})
+        self.sql("ALTER TABLE mirror DROP customer")
+        self.sql("BEGIN; SELECT FROM mirror; PREPARE TRANSACTION 'reader'")
+        self.put("a", cents=2)
+        self.error("in use by a long transaction")
+        self.sql("COMMIT PREPARED 'reader'")
+        self.shows("mirror", "_key", "cents", {"a": 2})
 
     def test_extreme_names_and_values_lose_nothing(self):
         name = '"It\'s.""x"'
