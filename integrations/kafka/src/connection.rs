@@ -10,8 +10,9 @@ use lovebird_core::ports::access::{Action, Caller, CallerRole, Rejection};
 use lovebird_core::ports::budget::{Account, BUSY, Reservation};
 use lovebird_core::ports::transport::Endpoint;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::sync::Notify;
 use tokio::time::error::Elapsed;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::broker::{Broker, View};
 use crate::fetch::Fetcher;
@@ -118,10 +119,11 @@ impl Connection<'_> {
                 "a request is invalid, or of an unknown kind or version",
             ))?;
             let view = View { broker: self.broker, may_read, caller: &self.caller };
+            let hurry = Notify::new();
             tokio::select! {
                 biased;
-                answered = answer(view, &mut self.fetcher, request, &mut response) => answered?,
-                () = until_closed(&mut self.stream) => return Err(End::Closed),
+                answered = answer(view, &mut self.fetcher, &hurry, request, &mut response) => answered?,
+                () = until_closed(&mut self.stream, &hurry) => return Err(End::Closed),
             }
             response.finish()
         };
@@ -189,17 +191,26 @@ impl Connection<'_> {
     }
 }
 
-/// Notices that the caller has left during a long request.
-async fn until_closed(stream: &mut Stream) {
-    sleep(CHECK_INTERVAL).await;
-    if stream.fill_buf().await.is_ok_and(|next| !next.is_empty()) {
-        std::future::pending().await
+/// Notices that the caller has left during a long request. Notifies `hurry` if a `FindCoordinator` waits behind that request.
+///
+/// librdkafka needs that answer within its `retry.backoff.ms`. A later one fails the commit that it is retrying, so it drops the new
+/// coordinator and asks again, behind the next long poll.
+async fn until_closed(stream: &mut Stream, hurry: &Notify) {
+    let earliest = Instant::now() + CHECK_INTERVAL;
+    let next = stream.fill_buf().await.unwrap_or_default();
+    if next.is_empty() {
+        return sleep_until(earliest).await;
     }
+    if request::is_find_coordinator(next) {
+        hurry.notify_one();
+    }
+    std::future::pending().await
 }
 
 async fn answer(
     view: View<'_>,
     fetcher: &mut Fetcher,
+    hurry: &Notify,
     request: Request<'_>,
     out: &mut Response,
 ) -> Result<(), End> {
@@ -209,7 +220,7 @@ async fn answer(
         Request::FindCoordinator(group) => members::find_coordinator(view, group, out).await,
         Request::ListOffsets(times) => seek::answer(view, times, out).await,
         Request::OffsetForLeaderEpoch(asked) => epochs::answer(view, asked, out).await,
-        Request::Fetch(fetch) => fetcher.answer(view, fetch, out).await,
+        Request::Fetch(fetch) => fetcher.answer(view, fetch, hurry, out).await,
         Request::OffsetCommit { from, offsets } => commits::commit(view, from, offsets, out).await,
         Request::OffsetFetch { group, partitions } => commits::look_up(view, group, partitions, out).await,
         Request::DeleteGroups(groups) => commits::delete(view, groups, out).await,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use lovebird_core::ports::budget::{Account, EACH_BYTES, Reservation};
+use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
@@ -76,7 +77,14 @@ impl Fetcher {
         }
     }
 
-    pub(crate) async fn answer(&mut self, view: View<'_>, fetch: Fetch<'_>, out: &mut Response) {
+    /// `hurry` ends the wait for messages.
+    pub(crate) async fn answer(
+        &mut self,
+        view: View<'_>,
+        fetch: Fetch<'_>,
+        hurry: &Notify,
+        out: &mut Response,
+    ) {
         let deadline = Instant::now() + WAIT_MAX.min(Duration::from_millis(fetch.wait_ms as u64));
         let room = self.account.hold_spare(fetch.bytes_max.min(RESPONSE_BYTES_MAX));
         let bytes_max = room.as_ref().map_or(fetch.bytes_max.min(EACH_BYTES / 2), Reservation::bytes);
@@ -99,6 +107,7 @@ impl Fetcher {
         tokio::select! {
             biased;
             () = collect(cursors, bytes_min, deadline) => {}
+            () = hurry.notified() => {}
             // A shutdown ends a long poll as soon as the metadata of all nodes names another broker.
             () = view.broker.drain.after(PEERS_AGE_MAX) => {}
         }

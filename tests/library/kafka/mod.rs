@@ -79,6 +79,24 @@ async fn a_long_poll_ends_with_enough_bytes_or_at_its_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_search_for_the_coordinator_ends_a_long_poll_early() {
+    const FIND_COORDINATOR: u8 = 10;
+    const METADATA: u8 = 3;
+    let cluster = nodes(1, 1).in_place().await;
+    for (key, body, seconds) in [(FIND_COORDINATOR, b"\0\x02id", 1), (METADATA, &[0; 4], 5)] {
+        let mut consumer = Consumer { wait_ms: 5000, ..connect(&cluster, 1, lines()) };
+        let begun = Instant::now();
+        timeout(Duration::from_secs(1), consumer.fetch(1)).await.unwrap_err();
+        consumer.send(key, 0, body).await;
+        for _ in 0..2 {
+            let mut response = vec![0; consumer.stream.read_u32().await.unwrap() as usize];
+            consumer.stream.read_exact(&mut response).await.unwrap();
+            assert_eq!(begun.elapsed().as_secs(), seconds);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn all_messages_arrive_within_the_size_limit_with_any_budget() {
     for held_bytes in [1, Limits::default().held_bytes] {
         let options = Options { limits: Limits { held_bytes, ..Limits::default() }, ..Options::default() };

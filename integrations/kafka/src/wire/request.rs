@@ -198,3 +198,8 @@ impl<'a> Input<'a> {
         Some(name)
     }
 }
+
+/// Whether these bytes begin with the length and the key of a `FindCoordinator`.
+pub(crate) fn is_find_coordinator(arrived: &[u8]) -> bool {
+    arrived.get(4..6).is_some_and(|key| key == (Api::FindCoordinator as i16).to_be_bytes())
+}
