@@ -70,6 +70,9 @@ class Member(kafka.ConsumerRebalanceListener):
 
     def with_confluent_defaults(self) -> None:
         def on_commit(error: Any, parts: Any) -> None:
+            # librdkafka defers a commit only once, with any broker. A later commit must store these offsets.
+            if error is not None and error.code() == confluent.KafkaError._WAIT_COORD:
+                return
             # librdkafka also reports that there was nothing new to commit.
             assert error is None or error.code() == confluent.KafkaError._NO_OFFSET, error
             assert not any(part.error for part in parts), parts
