@@ -126,14 +126,19 @@ impl Row {
                 return "  If the view starts with a state: stop its node, empty its sink including the cursors, and start it again.".to_owned();
             }
             format!(
-                "  To give this record up: {}",
+                "  The feed goes on by itself once the cause is gone. Only if the record itself is bad, give it up: {}",
                 cluster.command_line(&format!("feeds skip {feed} {record} --group {group}"))
             )
+        });
+        let replay = (self.state == "lost" && self.kind == "exactly-once").then(|| {
+            "  A reset `--from now` leaves a gap in the sink. To fill a load again, use `--from first` for a topic, and \
+             `--from state` for a table."
+                .to_owned()
         });
         let skipped = self.skipped.iter().map(|skipped| {
             format!("{feed} in group {group}: an operator has skipped record {}", skipped.record)
         });
-        error.chain(advice).chain(skipped).collect()
+        error.chain(advice).chain(replay).chain(skipped).collect()
     }
 }
 
