@@ -38,7 +38,9 @@ async fn coordinated(view: View<'_>) -> Result<BTreeMap<String, String>, Code> {
         return Ok(BTreeMap::new());
     }
     let coordinator = election::coordinator(view.broker, &offsets).await.map_err(|_| LATER)?;
-    Ok(stored.into_iter().map(|id| (id, CONSUMER.to_owned())).chain(coordinator.active()).collect())
+    let active = coordinator.active();
+    coordinator.confirm().await.map_err(|_| LATER)?;
+    Ok(stored.into_iter().map(|id| (id, CONSUMER.to_owned())).chain(active).collect())
 }
 
 pub(crate) async fn describe(view: View<'_>, ids: BTreeSet<&str>, out: &mut Response) {
@@ -59,7 +61,10 @@ async fn describe_one(view: View<'_>, id: &str, out: &mut Response) -> Result<()
     };
     let stored = offsets.query(id.to_owned(), Read::Linearizable).await.map_err(|_| Code::NotCoordinator)?;
     let coordinator = election::coordinator(view.broker, &offsets).await?;
-    coordinator.with(id, |group, _| write_group(id, group, roster::has_offsets(&stored.answer), out));
+    // This look can remove a silent member. It must not come back in a failover after it was reported as gone.
+    let group = coordinator.with(id, |group, _| group.clone());
+    coordinator.confirm().await?;
+    write_group(id, &group, roster::has_offsets(&stored.answer), out);
     Ok(())
 }
 

@@ -32,7 +32,7 @@ const INITIAL_DELAY: Duration = Duration::from_secs(1);
 const MEMBER_BYTES: usize = 2048;
 const PROTOCOL_BYTES: usize = 64;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Group {
     pub(super) phase: Phase,
     pub(super) generation: i32,
@@ -61,6 +61,7 @@ pub(super) enum Phase {
     Stable,
 }
 
+#[derive(Clone)]
 pub(super) struct Member {
     pub(super) instance: Option<String>,
     pub(super) client_id: String,
