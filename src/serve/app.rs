@@ -293,7 +293,8 @@ impl<S: Service> App<S> {
         }
     }
 
-    /// Asks a query as `POST /queries` does, with the call's freshness.
+    /// Asks a query with the call's freshness. A query that has a shard key goes to the shard of that key, whereas `POST /queries` lets
+    /// the parameter `group` override the key. To let the caller choose the shard, use [`App::client`].
     pub async fn query(
         &self,
         call: &Call,

@@ -92,7 +92,7 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Com
     let reshape = ReshapeFlags::augment_args(Command::new("reshape"));
     let reshape = (!overlap(&own(Command::new(name)), &reshape)).then(|| {
         own(reshape).mut_arg("cluster", |flag| flag.default_value(name)).about(
-            "Moves the data of a running cluster into the store and the number of shards of this program, with a short stop",
+            "Moves the data of a running cluster into the store and the number of shards of this program. Writes stop until it is done",
         )
     });
     let has_auto_join = !overlap(&own(Command::new(name)), &AutoJoinFlag::augment_args(Command::new(name)));
