@@ -1,4 +1,4 @@
-"""Measures the slow worlds of `docs/sizing.md`, each in a network namespace of its own. Needs Linux, root, iproute2 and a C compiler.
+"""Measures the slow worlds of `docs/benchmarks.md`, each in a network namespace of its own. Needs Linux, root, iproute2 and a C compiler.
 
 python3 -B benchmark/slow_world target/release/examples/arithmetic [WORLD …]
 """
