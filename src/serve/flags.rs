@@ -171,7 +171,7 @@ pub(super) struct ZoneFlag {
 
 #[derive(Args)]
 pub(super) struct RecommendedFlag {
-    /// Use the recommended settings: skip commands that fail, and replace a dead leader sooner. Give this option
+    /// Use the recommended settings: skip commands that fail, and elect a new leader sooner. Give this option
     /// to all nodes. It prevents a rollback to release 0.2.1. --failed-records and --no-repair still apply.
     #[arg(long)]
     pub(super) recommended: bool,
