@@ -288,6 +288,10 @@ bugs! {
     ReplaceNeededDisk = "replace-needed-disk",
     /// A client sends a command before the version that it needs, to a leader whose build cannot tell. Breaks 6.
     SendBeforeVersion = "send-before-version",
+    /// A leader keeps its log for a follower whose disk is full, until its own disk is full, too.
+    HoldLogForFullFollower = "hold-log-for-full-follower",
+    /// The holds on the log do not count the replies that a store keeps. So those fill the disk while a snapshot waits for more log.
+    DelayIgnoresReplies = "delay-ignores-replies",
 }
 
 #[cfg(not(feature = "planted"))]

@@ -39,18 +39,20 @@ impl Groups {
             if std::mem::replace(&mut checked, applied) == applied {
                 continue;
             }
-            let rooms = all.iter().map(|one| &one.snapshots.room);
-            let sizes: Vec<_> = rooms.clone().map(|room| (room, room.bytes())).collect();
+            let holds = all.iter().map(|one| &one.snapshots.holds);
+            let sizes: Vec<_> = holds.clone().map(|holds| (holds, holds.budgeted_bytes())).collect();
             let used_bytes: u64 = sizes.iter().map(|(_, bytes)| bytes).sum();
             share_for_absent(&all, log_bytes.saturating_sub(used_bytes));
             let is_crowded = used_bytes > log_bytes / 4 * 3;
             self.first().history.node.is_log_crowded.store(is_crowded, Ordering::Relaxed);
-            for (room, bytes) in cuts(sizes.into_iter(), log_bytes) {
-                room.shrink(bytes);
+            for (holds, bytes) in cuts(sizes.into_iter(), log_bytes) {
+                holds.shrink(bytes);
             }
             let with_followers = log_bytes.saturating_add(self.parts.options.catch_up_bytes);
-            for (room, bytes) in cuts(rooms.map(|room| (room, room.bytes_for_followers())), with_followers) {
-                room.shrink_for_followers(bytes);
+            for (holds, bytes) in
+                cuts(holds.map(|holds| (holds, holds.bytes_for_followers())), with_followers)
+            {
+                holds.shrink_for_followers(bytes);
             }
             let audited = all.iter().filter_map(|one| one.replica.digests());
             for (digests, bytes) in
@@ -68,7 +70,7 @@ fn share_for_absent(all: &[&Instance], spare_bytes: u64) {
     let sum = sizes.iter().sum::<u64>().max(1);
     for (one, size) in all.iter().zip(sizes) {
         one.snapshots
-            .room
+            .holds
             .allow_for_absent((u128::from(spare_bytes) * u128::from(size.max(1)) / u128::from(sum)) as u64);
     }
 }

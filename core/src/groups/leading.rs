@@ -245,7 +245,7 @@ pub(super) fn keep_state_limit(hosted: &Arc<Hosted>, name: &Name) {
     let Instance { replica, .. } = &*hosted.instance;
     let limit = name.limits.state_bytes.map_or(u64::MAX, |bytes| bytes / u64::from(name.count));
     // Snapshots measure the state, which may grow much faster than the log.
-    hosted.instance.snapshots.room.needs_regular_snapshots.store(limit < u64::MAX, Ordering::Relaxed);
+    hosted.instance.snapshots.holds.needs_regular_snapshots.store(limit < u64::MAX, Ordering::Relaxed);
     let (measured, added) = match replica.store() {
         Some(_) => (replica.telemetry().store_bytes.load(Ordering::Relaxed), 0),
         None => (replica.telemetry().snapshot_bytes.load(Ordering::Relaxed), replica.bytes_since_snapshot()),

@@ -1,6 +1,5 @@
 //! What the backups in progress ask of a node: to keep history, and to delay new records. Both are in memory only, and expire. A node
-//! that forgets either makes a backup try again, and nothing worse. So a node that needs the room lets the holds *yield*: it ignores
-//! them until it has purged its logs.
+//! that forgets either makes a backup try again, and nothing worse. So a node that needs the room lets the holds yield.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -9,7 +8,6 @@ use std::time::Duration;
 
 use crate::collections::SmallMap;
 use crate::format::identity::GroupId;
-use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant, Signal, lock};
 use crate::ports::transport::backups::{BackupHold, HOLD_TIME};
 
@@ -25,7 +23,6 @@ pub(crate) const DELAY_MAX: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(crate) struct Backups {
     holds: Mutex<SmallMap<u64, Held>>,
-    are_yielding: AtomicBool,
     /// The end of the delay of each cut.
     delays: Mutex<SmallMap<u64, Instant>>,
     /// Whether `delays` has an entry. It spares the leaders the lock.
@@ -55,15 +52,6 @@ impl Backups {
         let mut holds = lock(&self.holds);
         holds.retain(|_, held| Instant::now() < held.until);
         holds.values().map(|held| held.copied.get(&group).map_or(0, |last| last.saturating_add(1))).min()
-    }
-
-    /// Sets whether the holds yield.
-    pub(crate) fn set_yielding(&self, are_yielding: bool) {
-        self.are_yielding.store(are_yielding, Ordering::Relaxed);
-    }
-
-    pub(super) fn are_yielding(&self) -> bool {
-        self.are_yielding.load(Ordering::Relaxed) && !planted::is(Bug::HoldForEver)
     }
 
     /// Begins the delay of a cut. A repeated call does not prolong it.

@@ -22,7 +22,6 @@
 //! estimate never ends a stretch sooner than after the same short time.
 
 mod for_backups;
-mod holders;
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -206,19 +205,6 @@ impl Keeper {
         self.past.log.bytes_from(base.next_entry()).saturating_sub(self.past.log.bytes_from(next))
     }
 
-    /// The room that it takes to keep the history from `oldest` on. The newest two snapshots stay anyway, and so do the entries after the
-    /// newest one, or after `outdated`.
-    fn held_bytes(&self, oldest: Base, outdated: Option<u64>) -> u64 {
-        let LivePast { log, snapshots, .. } = &*self.past;
-        let files = snapshots.list();
-        let first_kept = outdated.map_or(0, |last| last + 1).min(files.last().map_or(0, Base::next_entry));
-        let log_bytes = log
-            .bytes_from(oldest.next_entry())
-            .saturating_sub(log.bytes_from(first_kept.max(oldest.next_entry())));
-        let older = files.iter().rev().skip(2).filter(|file| file.next_entry() >= oldest.next_entry());
-        log_bytes + older.map(|file| file.file_bytes).sum::<u64>()
-    }
-
     /// The start of the oldest stretch within these limits.
     fn retained(&self, retention: Retention) -> Base {
         let mut stretches = self.stretches();
@@ -260,10 +246,39 @@ impl Keeper {
     /// The state with which the history should begin. A new replica must get it, and the log after it.
     /// `None` if the node keeps no history now.
     pub(crate) fn promised(&self) -> Option<Base> {
-        let oldest = |keep| self.oldest(keep, self.settings.log_bytes, &self.stretches()).unwrap_or_default();
-        let kept = self.settings.keep.map(oldest);
-        let retained = self.settings.retention.map(|retention| self.retained(retention));
-        kept.into_iter().chain(retained).chain(self.held()).min_by_key(Base::next_entry)
+        self.promised_bases().into_iter().map(|(_, base)| base).min_by_key(Base::next_entry)
+    }
+
+    /// Each holder of history, with the oldest state that it needs.
+    pub(crate) fn held_bases(&self) -> Vec<(Holder, Base)> {
+        let mut bases = self.promised_bases();
+        bases.extend(self.needed_by_backups().map(|base| (Holder::Backup, base)));
+        bases
+    }
+
+    /// Without any stretch, a snapshot is just replacing the log. The initial state then stands for "purge nothing".
+    fn promised_bases(&self) -> Vec<(Holder, Base)> {
+        let KeepSettings { keep, retention, log_bytes, label, .. } = &self.settings;
+        let mut held = Vec::new();
+        if let Some(keep) = *keep {
+            held.push((
+                Holder::History,
+                self.oldest(keep, *log_bytes, &self.stretches()).unwrap_or_default(),
+            ));
+        }
+        if let Some(retention) = *retention {
+            let name = label.split('/').next().unwrap_or_default();
+            held.push((Holder::Retention(name.to_owned()), self.retained(retention)));
+        }
+        let holds = self.named_holds();
+        let stretches = if holds.is_empty() { Vec::new() } else { self.stretches() };
+        let bases: Vec<Base> = stretches.iter().map(|stretch| stretch.base).collect();
+        for (holder, hold) in holds {
+            let hold = Hold { bytes: hold.bytes.min(*log_bytes), ..hold };
+            let place = oldest_held(hold, &bases, |base| self.past.log.bytes_from(base.next_entry()));
+            held.push((holder, bases.get(place).copied().unwrap_or_default()));
+        }
+        held
     }
 
     /// Whether the node's own limits ask for records before a state of this age.
@@ -305,29 +320,6 @@ impl Keeper {
             .unwrap_or_default()
     }
 
-    /// The oldest state that a feed needs. `None` if no feed follows this group.
-    fn held(&self) -> Option<Base> {
-        self.held_by(self.holds())
-    }
-
-    fn held_by(&self, holds: Vec<Hold>) -> Option<Base> {
-        let holds = Some(holds).filter(|holds| !holds.is_empty())?;
-        let bases: Vec<Base> = self.stretches().iter().map(|stretch| stretch.base).collect();
-        let place = |hold: Hold| {
-            let hold = Hold { bytes: hold.bytes.min(self.settings.log_bytes), ..hold };
-            oldest_held(hold, &bases, |base| self.past.log.bytes_from(base.next_entry()))
-        };
-        // Without any base, a snapshot is just replacing the log. The initial state then stands for "purge nothing".
-        Some(
-            holds
-                .into_iter()
-                .map(place)
-                .min()
-                .and_then(|place| bases.get(place).copied())
-                .unwrap_or_default(),
-        )
-    }
-
     pub(crate) fn is_on(&self) -> bool {
         self.settings.keep.is_some()
     }
@@ -353,35 +345,38 @@ impl Keeper {
 
     /// The state with which the history should begin. `None` if the node keeps no history now.
     fn wanted(&self) -> Option<Base> {
-        self.promised().into_iter().chain(self.held_for_backups()).min_by_key(Base::next_entry)
+        self.held_bases().into_iter().map(|(_, base)| base).min_by_key(Base::next_entry)
     }
 
-    /// Deletes the snapshots that the limits and the feeds no longer need. Returns the last entry that the log may purge, if any.
-    pub(crate) async fn trim(&self) -> Option<u64> {
+    /// Deletes the snapshots between stretches that are too short, and warns of subscribers. Call this before [`Keeper::held_bases`].
+    pub(crate) async fn join_stretches(&self) {
         self.stamps.update(&self.past);
         self.warn_of_subscribers();
         if let Some(retention) = self.settings.retention {
             let needless = retention.needless(&self.stretches(), |base| self.applied_bytes(base));
             self.discard(needless.iter().filter_map(|base| base.last).collect()).await;
-        } else if self.keeps_old_snapshots() || self.held_for_backups().is_some() {
+        } else if self.keeps_old_snapshots() || self.needed_by_backups().is_some() {
             self.discard_early_snapshots().await;
         }
-        let wanted = self.wanted();
-        let is_holding = wanted.is_some() && !self.is_on();
-        let last = wanted.map_or(Some(u64::MAX), |oldest| Some(oldest.last?.raft_index));
+    }
+
+    /// Deletes the snapshots before the stretch that begins with the entry `first`. With `None`, no holder needs any history.
+    pub(crate) async fn keep_from(&self, first: Option<u64>) {
+        let is_holding = first.is_some() && !self.is_on();
         let has_moved = {
-            let (mut state, first_entry) =
-                (lock(&self.state), wanted.map_or(0, |oldest| oldest.next_entry()));
+            let mut state = lock(&self.state);
+            let first_entry = first.unwrap_or(0);
             let has_moved = first_entry > state.first_entry || is_holding != state.is_holding;
-            (state.first_entry, state.is_holding) = (first_entry.max(state.first_entry), is_holding);
+            state.first_entry = first_entry.max(state.first_entry);
+            state.is_holding = is_holding;
             has_moved
         };
         if has_moved {
             crate::sometimes!("a node deletes its oldest history");
             let snapshots = self.past.snapshots.clone();
-            runtime::blocking(move || snapshots.keep_from(last.unwrap_or(0))).await;
+            let last = first.map_or(u64::MAX, |first| first.saturating_sub(1));
+            runtime::blocking(move || snapshots.keep_from(last)).await;
         }
-        last
     }
 
     /// Joins stretches; see the module.
@@ -414,7 +409,7 @@ impl Keeper {
         }
     }
 
-    /// The time after which [`Keeper::trim`] has work, even without a new snapshot.
+    /// The time after which a part of the history may go, even without a new snapshot.
     pub(crate) fn next_trim(&self) -> Option<Duration> {
         if let Some(retention) = self.settings.retention {
             let applied = self.past.last_index();

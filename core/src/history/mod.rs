@@ -275,8 +275,10 @@ impl LivePast {
 
     /// What a member gets in place of the log: that snapshot, and the store.
     pub(crate) fn state_bytes(&self) -> u64 {
+        // The replies that the store keeps for the log are no reason to keep more log.
+        let store_bytes = self.replica.telemetry().store_bytes.load(Ordering::Relaxed);
         self.snapshot_bytes()
-            + STATE_BYTE_WEIGHT * self.replica.telemetry().store_bytes.load(Ordering::Relaxed)
+            + STATE_BYTE_WEIGHT * store_bytes.saturating_sub(self.replica.output_bytes_from(0))
     }
 
     fn first(&self) -> u64 {

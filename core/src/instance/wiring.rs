@@ -429,7 +429,7 @@ impl Foundation {
             room.clone(),
         );
         // The directory's records are slow to apply, so a start must find few of them.
-        snapshots.room.needs_regular_snapshots.store(group == DIRECTORY_GROUP, Ordering::Relaxed);
+        snapshots.holds.needs_regular_snapshots.store(group == DIRECTORY_GROUP, Ordering::Relaxed);
         let instance = Arc::new(Instance {
             identity,
             group,

@@ -1,9 +1,11 @@
 //! Watches the [room](crate::ports::room) on the node's disk. A node that lacks room tells its operator and the other
-//! nodes, keeps nothing for backups, shortens its logs, and hands its leaderships to nodes that have room.
+//! nodes, lets the holds on its logs yield, and hands its leaderships to nodes that have room.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+
+use futures_util::FutureExt;
 
 use super::Node;
 use super::handler::Handler;
@@ -15,7 +17,7 @@ use crate::monitoring::journal::Severity;
 use crate::monitoring::metrics;
 use crate::peers::shortage::{REPORT_LIFETIME, Shortage};
 use crate::ports::extension::Holder;
-use crate::ports::room::Room;
+use crate::ports::room::{Measurement, Room};
 use crate::ports::runtime::{self, join_all, lock};
 use crate::ports::transport::{Route, TransportError, TransportResult, calls};
 use crate::service::panics::contain;
@@ -23,17 +25,25 @@ use crate::service::panics::contain;
 /// The time between two looks at the disk.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// The holds of all groups are decided again when the spare room has shrunk by one part in this many.
+const REVIEW_DIVISOR: u64 = 8;
+
 /// The number of groups that hand over their leadership at the same time.
 const HAND_OVERS_AT_ONCE: usize = 32;
 
 const ALARM: &str = "room";
-const BACKUP_ALARM: &str = "room for backups";
 
 impl<S> Node<S> {
     /// The ledger of this node's disk. Use it for large files of your own, such as uploads, so that they never
     /// take the room that the node needs.
     pub fn room(&self) -> Room {
         self.inner.first.room.clone()
+    }
+
+    /// The [available bytes](Room::available_bytes) that a majority of the voters has. Check this before a series of commands that needs
+    /// much room on every node, such as an import. `None` if no majority answers. A node of an older release counts as having any room.
+    pub async fn available_bytes_of_majority(&self) -> Option<u64> {
+        available_bytes_of_majority(&self.inner.first).boxed().await
     }
 }
 
@@ -52,7 +62,12 @@ impl Handler {
         self.running()?;
         let mut all = vec![self.servers.clone()];
         all.extend(self.groups.upgrade().iter().flat_map(|groups| groups.replicas.servers()));
-        Ok(holders(&all).into_iter().map(|(holder, bytes)| (holder.to_string(), bytes)).collect())
+        let holders = holders(&self.instance, &all);
+        Ok(holders.into_iter().map(|(holder, bytes)| (holder.to_string(), bytes)).collect())
+    }
+
+    pub(super) async fn available_bytes(&self, _: Route) -> TransportResult<u64> {
+        Ok(available_bytes(&self.instance).await)
     }
 
     pub(super) async fn report_shortage(&self, route: Route, shortage: u8) -> TransportResult<()> {
@@ -96,17 +111,42 @@ impl Handler {
     }
 }
 
-/// The room that each holder takes in these groups together.
-fn holders(all: &[Arc<Servers>]) -> SmallMap<Holder, u64> {
-    let mut sums = SmallMap::new();
-    for instance in all.iter().map(|servers| &servers.instance) {
-        for (holder, bytes) in instance.history.keeper.holders(instance.snapshots.room.outdated()) {
-            *sums.entry(holder).or_default() += bytes;
+async fn available_bytes(instance: &Instance) -> u64 {
+    let room = instance.room.clone();
+    runtime::blocking(move || room.available_bytes()).await
+}
+
+async fn available_bytes_of_majority(first: &Instance) -> Option<u64> {
+    let peers = &first.peers;
+    let membership = &first.consensus.membership();
+    let asked = membership.members.keys().copied().map(|id| async move {
+        if id == peers.local() {
+            return Some((id, available_bytes(first).await));
         }
-        if let Some(bytes) = instance.snapshots.room.held_for_absent() {
-            *sums.entry(Holder::AbsentMember).or_default() += bytes;
+        let endpoint = peers.endpoint_of(id, membership);
+        match peers
+            .in_time(id, INTERVAL * 2, calls::available_bytes(&*endpoint, peers.route(id)))
+            .await
+            .ok()?
+        {
+            Ok(bytes) => Some((id, bytes)),
+            Err(error) => calls::is_unknown(&error).then_some((id, u64::MAX)),
         }
+    });
+    let asked: Vec<_> = asked.collect();
+    let answers: SmallMap<RaftId, u64> = join_all(asked).await.into_iter().flatten().collect();
+    let majority_has = |bytes: &u64| membership.is_majority(|id| answers.get(&id) >= Some(bytes));
+    answers.values().copied().filter(majority_has).max()
+}
+
+/// The room that each holder takes in these groups together. The usual holders are worth naming only if they help to fill the disk.
+fn holders(first: &Instance, all: &[Arc<Servers>]) -> SmallMap<Holder, u64> {
+    let mut sums: SmallMap<Holder, u64> = SmallMap::new();
+    for (holder, bytes) in all.iter().flat_map(|servers| servers.instance.snapshots.holds.holders()) {
+        *sums.entry(holder).or_default() += bytes;
     }
+    let tight_disk = first.room.latest().filter(|_| first.peers.shortages.is_tight());
+    sums.retain(|holder, bytes| !holder.is_usual() || tight_disk.is_some_and(|disk| *bytes > disk.floor()));
     sums
 }
 
@@ -114,8 +154,9 @@ async fn keep_reporting(first: Arc<Instance>, all: impl Fn() -> Vec<Arc<Servers>
     let shortages = &first.peers.shortages;
     let mut before = Shortage::None;
     while first.stop.get().is_none() {
-        let is_tight = shortages.measure().await.is_some_and(|disk| disk.free < 4 * disk.floor());
-        let mut held = if is_tight || shortages.exist() { holders(&all()) } else { SmallMap::new() };
+        shortages.measure().await;
+        let is_scarce = shortages.is_tight() || shortages.exist();
+        let mut held = if is_scarce { holders(&first, &all()) } else { SmallMap::new() };
         held.retain(|_, bytes| *bytes > 0);
         *lock(&shortages.holders) = held.into_keys().collect();
         let shortage = shortages.own();
@@ -133,22 +174,13 @@ fn tell_operator(first: &Instance, before: Shortage, shortage: Shortage) {
     let telemetry = first.replica.telemetry();
     telemetry.labels.gauge(metrics::DISK_SHORTAGE).set(shortage as u8);
     telemetry.labels.gauge(metrics::DISK_RESERVED_BYTES).set(first.room.job_bytes() as f64);
-    let advice = match shortage {
-        Shortage::None if before == Shortage::None => return,
-        Shortage::None => {
-            telemetry.end_alarm(ALARM);
-            return telemetry.announce(Severity::Info, "the disk has room for commands again".to_owned());
-        }
-        Shortage::OnlyReserve => ": free some space, or run `lovebird use-reserve` and delete data",
-        Shortage::ReserveSpent => ", and its reserve is spent: free some space",
-        Shortage::Full => ", so this node has paused its replication: free some space",
-    };
-    let mut text = format!("the disk has no room for commands{advice}");
-    let holders: Vec<String> = lock(&first.peers.shortages.holders).iter().map(Holder::to_string).collect();
-    if !holders.is_empty() {
-        text += &format!(". Deleting data does not free the log that is held by {}", holders.join(", "));
+    match first.peers.shortages.trouble() {
+        Some(text) => telemetry.raise_alarm(ALARM, text, REPORT_LIFETIME),
+        None => telemetry.end_alarm(ALARM),
     }
-    telemetry.raise_alarm(ALARM, text, REPORT_LIFETIME);
+    if shortage == Shortage::None && before > Shortage::None {
+        telemetry.announce(Severity::Info, "the disk has room for commands again".to_owned());
+    }
 }
 
 async fn tell_others(first: &Instance, shortage: Shortage) {
@@ -167,52 +199,25 @@ async fn tell_others(first: &Instance, shortage: Shortage) {
 }
 
 async fn keep_relieving(first: Arc<Instance>, all: impl Fn() -> Vec<Arc<Servers>>) {
+    // The most spare room since the holds of all groups were last decided. Each group watches its own writes meanwhile.
+    let mut most_spare = 0;
+    let mut before = Shortage::None;
     while first.stop.get().is_none() {
+        let spare = first.room.latest().map_or(u64::MAX, Measurement::bytes_for_copies);
+        let shortage = first.peers.shortages.own();
+        most_spare = spare.max(most_spare);
+        if spare < most_spare - most_spare / REVIEW_DIVISOR || shortage > before {
+            most_spare = spare;
+            all().iter().for_each(|servers| servers.instance.snapshots.holds.review());
+        }
+        before = shortage;
+        if shortage > Shortage::None {
+            for some in all().chunks(HAND_OVERS_AT_ONCE) {
+                let handed: Vec<_> = some.iter().map(|servers| hand_over(&servers.instance)).collect();
+                join_all(handed).await;
+            }
+        }
         runtime::sleep(INTERVAL).await;
-        let Some(disk) = first.room.latest() else { continue };
-        let all = all();
-        let spare_bytes = disk.free.saturating_sub(4 * disk.floor());
-        limit_backups(&first, &all, spare_bytes);
-        if spare_bytes > 0 {
-            continue;
-        }
-        for servers in &all {
-            shorten_log(&servers.instance, disk.floor() / all.len() as u64);
-        }
-        for some in all.chunks(HAND_OVERS_AT_ONCE) {
-            let handed: Vec<_> = some.iter().map(|servers| hand_over(&servers.instance)).collect();
-            join_all(handed).await;
-        }
-    }
-}
-
-/// Lets the holds of backups yield while they take more room than is still spare. So they are gone well before a command is refused.
-fn limit_backups(first: &Instance, all: &[Arc<Servers>], spare_bytes: u64) {
-    let held_by = |instance: &Instance| {
-        instance.history.keeper.bytes_only_for_backups(instance.snapshots.room.outdated())
-    };
-    let held_bytes: u64 = all.iter().map(|servers| held_by(&servers.instance)).sum();
-    let node = &first.history.node;
-    node.backups.set_yielding(held_bytes >= spare_bytes);
-    if let Some(extension) = node.extension.as_ref().filter(|_| spare_bytes == 0) {
-        extension.end_backup_holds();
-    }
-    if held_bytes > spare_bytes {
-        for servers in all {
-            servers.instance.replica.snapshot_due().notify_one();
-        }
-        let text = "a backup or an archive has fallen behind, and the disk has no room to keep the log for it: check `lovebird export`";
-        // The program's subscriber may panic. The monitor reports that.
-        let _ =
-            contain(|| first.replica.telemetry().raise_alarm(BACKUP_ALARM, text.to_owned(), REPORT_LIFETIME));
-    }
-}
-
-/// Asks for an early snapshot and purge, if that frees more than it takes. History, topics and feeds keep their records.
-fn shorten_log(instance: &Instance, bytes_max: u64) {
-    let snapshot_bytes = instance.history.past.snapshots.list().last().map_or(0, |newest| newest.file_bytes);
-    if instance.snapshots.room.bytes() > bytes_max.max(2 * snapshot_bytes) {
-        instance.snapshots.room.shrink(bytes_max / 4);
     }
 }
 

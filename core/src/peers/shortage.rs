@@ -1,4 +1,5 @@
-//! Which nodes lack [room](crate::ports::room) on their disks. All groups of a node share this knowledge.
+//! The verdict on the [room](crate::ports::room) of this node's disk, and what the other nodes have reported of theirs. All groups of a
+//! node share it. The admission of commands, the handover, the metric and the status all read this one verdict.
 //!
 //! A node that lacks room keeps telling the others. Any other node says nothing, and neither does an older release.
 
@@ -19,6 +20,9 @@ pub(crate) const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 
 /// An operator opens the reserve for this long.
 const RESERVE_TIME: Duration = Duration::from_secs(600);
+
+/// Entries that did not fit count in the verdict for this long. If they fit on no node, the leader changes at most this often.
+const REFUSAL_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The least that one write takes in the log.
 const WRITE_BYTES_MIN: u64 = 512;
@@ -42,14 +46,22 @@ impl Shortage {
         [Shortage::None, Shortage::OnlyReserve, Shortage::ReserveSpent, Shortage::Full];
 }
 
+/// Entries that this node has turned down because of their size.
+#[derive(Clone, Copy)]
+struct Refusal {
+    at: Instant,
+    bytes: u64,
+    /// The worst shortage that they were allowed to leave.
+    tolerated: Shortage,
+}
+
 /// See the module.
 pub(crate) struct Shortages {
     room: Room,
-    /// The bytes of the entries since [`Shortages::expect`] last measured the disk.
+    /// The bytes of the entries since [`Shortages::admit`] last measured the disk.
     unmeasured: AtomicU64,
     reserve_open_until: Mutex<Option<Instant>>,
-    /// When this node last turned down entries from a leader, and their size.
-    turned_down: Mutex<Option<(Instant, u64)>>,
+    refusal: Mutex<Option<Refusal>>,
     reports: Mutex<SmallMap<NodeId, (Shortage, Instant)>>,
     /// Who takes room in this node's logs, in order. This is known only while some node is short of room.
     pub(crate) holders: Mutex<Vec<Holder>>,
@@ -63,20 +75,61 @@ impl Shortages {
             room,
             unmeasured: AtomicU64::new(0),
             reserve_open_until: Mutex::default(),
-            turned_down: Mutex::default(),
+            refusal: Mutex::default(),
             reports: Mutex::default(),
             holders: Mutex::default(),
             changed: Notify::new(),
         }
     }
 
-    /// This node's shortage. A follower that cannot take its next entries is full, however large they are.
+    /// This node's shortage. A node that has turned down entries is as short as they would have left it, until they fit.
     pub(crate) fn own(&self) -> Shortage {
-        let waiting = lock(&self.turned_down).filter(|(at, _)| is_recent(*at));
-        match waiting {
-            Some((_, bytes)) if self.after(bytes) == Shortage::Full => Shortage::Full,
-            _ => self.after(0),
+        let refusal =
+            lock(&self.refusal).filter(|refusal| refusal.at.until(Instant::now()) < REFUSAL_LIFETIME);
+        let with_entries = refusal.map(|refusal| (self.after(refusal.bytes), refusal.tolerated));
+        with_entries
+            .filter(|(shortage, tolerated)| shortage > tolerated)
+            .map_or(self.after(0), |(shortage, _)| shortage)
+    }
+
+    /// Whether the disk is below its first mark, or turns down entries.
+    pub(crate) fn is_tight(&self) -> bool {
+        self.room.latest().is_some_and(|disk| disk.spare_bytes() < 0) || self.own() > Shortage::None
+    }
+
+    /// Whether it is inodes that this node lacks.
+    pub(crate) fn lacks_inodes(&self) -> bool {
+        self.room.latest().is_some_and(Measurement::lacks_inodes)
+    }
+
+    /// Tells an operator what the disk lacks, and what to do about it. `None` unless the disk [is tight](Shortages::is_tight).
+    pub(crate) fn trouble(&self) -> Option<String> {
+        if !self.is_tight() {
+            return None;
         }
+        let (cause, remedy) = match self.lacks_inodes() {
+            true => (" (too few inodes are free)", "remove some files"),
+            false => ("", "free some space"),
+        };
+        let mut text = match self.own() {
+            Shortage::None => format!("the disk is almost full{cause}, so backups are refused: {remedy}"),
+            Shortage::OnlyReserve => format!(
+                "the disk has no room for commands{cause}: {remedy}, or run `lovebird use-reserve` and delete data"
+            ),
+            Shortage::ReserveSpent => {
+                format!("the disk has no room for commands{cause}, and its reserve is spent: {remedy}")
+            }
+            Shortage::Full => {
+                format!(
+                    "the disk has no room for commands{cause}, so this node has paused its replication: {remedy}"
+                )
+            }
+        };
+        let holders: Vec<String> = lock(&self.holders).iter().map(Holder::to_string).collect();
+        if !holders.is_empty() {
+            text += &format!(". Deleting data does not free the log that is held by {}", holders.join(", "));
+        }
+        Some(text)
     }
 
     /// The shortage that another node has reported.
@@ -103,31 +156,36 @@ impl Shortages {
         self.changed.notify_one();
     }
 
-    /// Called before entries of this size enter the log. Returns the shortage that they would leave.
-    pub(crate) async fn expect(&self, bytes: u64) -> Shortage {
+    /// Called before entries of this size enter the log. Returns the shortage that they would leave. If that is worse than `tolerated`,
+    /// the caller must turn them down.
+    pub(crate) async fn admit(&self, bytes: u64, tolerated: Shortage) -> Shortage {
         let Some(disk) = self.room.latest() else { return Shortage::None };
         let written = bytes + WRITE_BYTES_MIN;
         let unmeasured = self.unmeasured.fetch_add(written, Ordering::Relaxed) + written;
         let spare = disk.free.saturating_sub(3 * disk.floor()).max(disk.floor());
-        if unmeasured > spare / SPARE_ROOM_DIVISOR {
+        let before = (unmeasured > spare / SPARE_ROOM_DIVISOR).then(|| self.own());
+        if before.is_some() {
             // These entries are not on the disk yet, so they count towards the next measurement.
             self.unmeasured.store(written, Ordering::Relaxed);
-            let before = self.own();
             self.measure().await;
-            if self.own() != before {
-                self.changed.notify_one();
-            }
         }
-        self.after(bytes)
+
+        let shortage = self.after(bytes);
+        // If even the smallest entry would be turned down, the size adds nothing to the verdict.
+        let is_too_large = shortage > tolerated && self.after(0) <= tolerated;
+        let before = before.or_else(|| is_too_large.then(|| self.own()));
+        if is_too_large {
+            *lock(&self.refusal) = Some(Refusal { at: Instant::now(), bytes, tolerated });
+        }
+        if before.is_some_and(|before| before != self.own()) {
+            self.changed.notify_one();
+        }
+        shortage
     }
 
     /// Whether this node, as a follower, has room for entries of this size.
     pub(crate) async fn admits(&self, bytes: u64) -> bool {
-        let fits = self.expect(bytes).await < Shortage::Full;
-        if !fits {
-            *lock(&self.turned_down) = Some((Instant::now(), bytes));
-        }
-        fits
+        self.admit(bytes, Shortage::ReserveSpent).await <= Shortage::ReserveSpent
     }
 
     pub(crate) async fn measure(&self) -> Option<Measurement> {
@@ -139,13 +197,13 @@ impl Shortages {
     fn after(&self, bytes: u64) -> Shortage {
         let Some(disk) = self.room.latest() else { return Shortage::None };
         let free = disk.free.saturating_sub(bytes);
-        match free / disk.floor().max(1) {
+        // A store does not shrink when rows are deleted, but it uses their pages again.
+        let has_third_floor =
+            || free + self.room.reusable_bytes() >= 3 * disk.floor() && disk.inode_floors() >= 3;
+        match (free / disk.floor().max(1)).min(disk.inode_floors()) {
             0 => Shortage::Full,
             1 => Shortage::ReserveSpent,
-            // A store does not shrink when rows are deleted, but it uses their pages again.
-            2 if free + self.room.reusable_bytes() < 3 * disk.floor() && !self.is_reserve_open() => {
-                Shortage::OnlyReserve
-            }
+            2 if !has_third_floor() && !self.is_reserve_open() => Shortage::OnlyReserve,
             _ => Shortage::None,
         }
     }

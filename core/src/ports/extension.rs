@@ -62,9 +62,29 @@ pub enum Holder {
     History,
     /// The members that are away or behind.
     AbsentMember,
+    /// The followers to which this node is sending its log, or a snapshot.
+    SlowMember,
+    /// The next snapshot, which will cover the newest records.
+    NextSnapshot,
+    /// The options `keep_records` and `keep_bytes`.
+    KeptRecords,
 }
 
 impl Holder {
+    /// Whether each log has this holder.
+    pub(crate) fn is_usual(&self) -> bool {
+        matches!(self, Holder::NextSnapshot | Holder::KeptRecords)
+    }
+
+    pub(crate) fn is_member(&self) -> bool {
+        matches!(self, Holder::AbsentMember | Holder::SlowMember)
+    }
+
+    /// Whether the holder also needs the snapshot before its records.
+    pub(crate) fn needs_state(&self) -> bool {
+        !self.is_usual() && !self.is_member()
+    }
+
     /// Describes the holder to a client, who must not learn the names of other tenants.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
@@ -73,6 +93,9 @@ impl Holder {
             Holder::Retention(_) => "retentions",
             Holder::History => "the history",
             Holder::AbsentMember => "a member that is away",
+            Holder::SlowMember => "a member that is catching up",
+            Holder::NextSnapshot => "the wait for the next snapshot",
+            Holder::KeptRecords => "the option keep_records",
         }
     }
 }
@@ -83,7 +106,7 @@ impl fmt::Display for Holder {
             Holder::Feed(name) => write!(f, "the feed {name}"),
             Holder::UnknownFeeds => f.write_str("any feed that this node does not know yet"),
             Holder::Retention(name) => write!(f, "the retention of {name}"),
-            Holder::Backup | Holder::History | Holder::AbsentMember => f.write_str(self.kind()),
+            _ => f.write_str(self.kind()),
         }
     }
 }

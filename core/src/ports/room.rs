@@ -4,7 +4,8 @@
 //! programs reserve nothing. So a job also looks at the disk while it writes, and fails before the disk is full.
 //! A large command on a store does the same, and books what its commit will take.
 //!
-//! All marks are multiples of the *floor*, which is 2 % of the disk, and at most 64 MiB:
+//! All marks are multiples of the *floor*, which is 2 % of the disk, and at most 64 MiB. If the file system limits its inodes, they have a
+//! floor, too, and the scarcer of the two counts:
 //!
 //! | free floors | below this mark |
 //! |---:|---|
@@ -29,7 +30,11 @@ use crate::format::identity::GroupId;
 use crate::planted::{self, Bug};
 
 const FLOOR_BYTES_MAX: u64 = 64 << 20;
+const FLOOR_INODES_MAX: u64 = 64;
 const FLOORS_PER_DISK: u64 = 50;
+
+/// No larger job may take a part of the last floor, on any disk.
+pub(crate) const SMALL_JOB_BYTES_MAX: u64 = FLOOR_BYTES_MAX / 4;
 
 /// A job looks at the disk this many times while it writes as much as one floor.
 const LOOKS_PER_FLOOR: u64 = 16;
@@ -53,7 +58,7 @@ pub trait Volume: Send + Sync + 'static {
 /// A node that a program has built from parts knows its disk only through the folders of its stores.
 impl Volume for Arc<dyn StoreFolders> {
     fn measure(&self) -> Option<Measurement> {
-        self.free_bytes().map(|free| Measurement { free, size: u64::MAX })
+        self.free_bytes().map(|free| Measurement { free, size: u64::MAX, inodes: None })
     }
 
     fn temporary_folder(&self) -> io::Result<Scratch> {
@@ -69,11 +74,34 @@ pub struct Measurement {
     pub free: u64,
     /// The bytes of the whole disk.
     pub size: u64,
+    /// The free inodes, and all inodes. `None` if the file system does not limit them.
+    pub inodes: Option<(u64, u64)>,
 }
 
 impl Measurement {
     pub(crate) fn floor(self) -> u64 {
         FLOOR_BYTES_MAX.min(self.size / FLOORS_PER_DISK)
+    }
+
+    /// The whole floors of inodes that are free.
+    pub(crate) fn inode_floors(self) -> u64 {
+        self.inodes.map_or(u64::MAX, |(free, all)| free / (all / FLOORS_PER_DISK).clamp(1, FLOOR_INODES_MAX))
+    }
+
+    /// Whether the inodes are below the first mark.
+    pub(crate) fn lacks_inodes(self) -> bool {
+        self.inode_floors() < 4
+    }
+
+    /// The free bytes above the first mark. Negative below it. Without inodes, no number of bytes helps.
+    pub(crate) fn spare_bytes(self) -> i64 {
+        let free = i64::try_from(self.free).unwrap_or(i64::MAX);
+        if self.lacks_inodes() { i64::MIN } else { free.saturating_sub_unsigned(4 * self.floor()) }
+    }
+
+    /// The bytes that a copy may take.
+    pub(crate) fn bytes_for_copies(self) -> u64 {
+        self.spare_bytes().max(0).cast_unsigned()
     }
 
     /// The room that a command must leave, if it begins now; see [`Room::command_bytes`].
@@ -122,6 +150,8 @@ struct Ledger {
     owed: AtomicU64,
     latest: Mutex<Option<Measurement>>,
     reusable: Mutex<BTreeMap<GroupId, u64>>,
+    /// The number of all [`Margin`]s, and their sum.
+    margins: Mutex<(u64, u64)>,
 }
 
 impl Room {
@@ -132,6 +162,7 @@ impl Room {
             owed: AtomicU64::new(0),
             latest: Mutex::default(),
             reusable: Mutex::default(),
+            margins: Mutex::default(),
         }))
     }
 
@@ -159,8 +190,7 @@ impl Room {
 
     /// The most that [`Room::reserve`] would grant now.
     pub fn available_bytes(&self) -> u64 {
-        let Some(disk) = self.measure() else { return u64::MAX };
-        disk.free.saturating_sub(4 * disk.floor()).saturating_sub(self.reserved_bytes())
+        self.measure().map_or(u64::MAX, |disk| disk.bytes_for_copies().saturating_sub(self.reserved_bytes()))
     }
 
     /// Creates an empty folder in the data directory. If the process dies, the next start removes the folder.
@@ -188,6 +218,7 @@ impl Room {
             step: disk.floor() / COMMAND_LOOKS_PER_FLOOR,
             since_look: 0,
             owed: 0,
+            has_booked_cache: false,
             spare: disk.free - disk.command_mark(),
         })
     }
@@ -197,14 +228,41 @@ impl Room {
     pub(crate) fn book_commit(&self, booking: &mut Option<TransactionRoom>, bytes: u64) -> bool {
         let more = bytes.saturating_sub(booking.as_ref().map_or(0, |booking| booking.owed));
         let disk = if booking.is_some() { self.latest() } else { self.measure() };
-        let spare = disk.map_or(u64::MAX, |disk| disk.free.saturating_sub(4 * disk.floor()));
-        let is_plentiful = self.reserved_bytes().saturating_add(more) <= spare / POSTPONED_SHARES;
+        let is_plentiful = self.is_plentiful(disk, more);
         if is_plentiful {
-            let new =
-                || TransactionRoom { room: self.clone(), mark: 0, step: 0, since_look: 0, owed: 0, spare };
+            let new = || TransactionRoom {
+                room: self.clone(),
+                mark: 0,
+                step: 0,
+                since_look: 0,
+                owed: 0,
+                has_booked_cache: false,
+                spare: disk.map_or(u64::MAX, Measurement::bytes_for_copies),
+            };
             booking.get_or_insert_with(new).owe(more);
         }
         is_plentiful
+    }
+
+    /// Whether all bookings would stay small beside the spare room, even with `bytes` more.
+    fn is_plentiful(&self, disk: Option<Measurement>, bytes: u64) -> bool {
+        let spare = disk.map_or(u64::MAX, Measurement::bytes_for_copies);
+        self.reserved_bytes().saturating_add(bytes) <= spare / POSTPONED_SHARES
+    }
+
+    /// Adds a group to those that share the spare room.
+    pub(crate) fn margin(&self) -> Margin {
+        lock(&self.0.margins).0 += 1;
+        Margin { room: self.clone(), bytes: AtomicU64::new(0) }
+    }
+
+    /// Adds the likely cause to the text of an error, if the disk is full.
+    pub(crate) fn explain(&self, error: &io::Error) -> String {
+        match self.measure() {
+            Some(disk) if disk.inode_floors() == 0 => format!("{error}. The disk has run out of inodes"),
+            Some(disk) if disk.free < disk.floor() => format!("{error}. The disk is full"),
+            _ => error.to_string(),
+        }
     }
 
     /// Notes how many bytes are unused within the files of a group's store. Never waits.
@@ -248,6 +306,32 @@ impl std::fmt::Debug for Room {
     }
 }
 
+/// The spare room on which the holds of one group rely. It is not reserved, but the holds of the other groups do not count on it.
+pub(crate) struct Margin {
+    room: Room,
+    bytes: AtomicU64,
+}
+
+impl Margin {
+    pub(crate) fn set(&self, bytes: u64) {
+        let (_, sum) = &mut *lock(&self.room.0.margins);
+        *sum = *sum - self.bytes.swap(bytes, Ordering::Relaxed) + bytes;
+    }
+
+    /// The number of all groups, and the sum of the other groups' margins.
+    pub(crate) fn of_others(&self) -> (u64, u64) {
+        let (groups, sum) = &*lock(&self.room.0.margins);
+        (*groups, sum - self.bytes.load(Ordering::Relaxed))
+    }
+}
+
+impl Drop for Margin {
+    fn drop(&mut self) {
+        self.set(0);
+        lock(&self.room.0.margins).0 -= 1;
+    }
+}
+
 /// The room of one open transaction. Drop it after the commit or the rollback.
 ///
 /// The stores of all groups write at the same time, and none knows its needs in advance. So each looks at the disk as it
@@ -261,6 +345,7 @@ pub(crate) struct TransactionRoom {
     since_look: u64,
     /// Its part of [`Ledger::owed`].
     owed: u64,
+    has_booked_cache: bool,
     /// The room above the mark at the last look.
     pub(crate) spare: u64,
 }
@@ -270,6 +355,15 @@ impl TransactionRoom {
     pub(crate) fn owe(&mut self, bytes: u64) {
         self.owed += bytes;
         self.room.0.owed.fetch_add(bytes, Ordering::SeqCst);
+    }
+
+    /// See [`Allowance::book_cache`](crate::service::allowance::Allowance::book_cache).
+    pub(crate) fn book_cache(&mut self, bytes: u64) -> bool {
+        if !self.has_booked_cache && self.room.is_plentiful(self.room.latest(), bytes) {
+            self.has_booked_cache = true;
+            self.owe(bytes);
+        }
+        self.has_booked_cache
     }
 
     /// Counts bytes that are written or owed, and looks at the disk if that is due.
@@ -340,6 +434,12 @@ impl Reservation {
             self.until_look = FLOOR_BYTES_MAX / LOOKS_PER_FLOOR;
             return Ok(());
         };
+        if self.purpose == Purpose::Copy && disk.lacks_inodes() {
+            return Err(io::Error::new(
+                io::ErrorKind::StorageFull,
+                "the disk has no room: too few inodes are free",
+            ));
+        }
         let mut reserved = lock(&self.room.0.reserved);
         let of_others = reserved_before.max(*reserved) - self.booked;
         let buffered = self.spent.min(self.buffer_bytes);

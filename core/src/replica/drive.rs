@@ -64,9 +64,8 @@ impl Replica {
             }
         }
         trace::mark(Point::Applied, last);
-        // A store keeps the outputs of all records in the log. So large outputs must shorten the log, too.
-        let bytes = self.store().map_or(0, |store| store.take_output_bytes()).max(bytes);
-        self.growth.grow(self.applied_index() - before, bytes, last);
+        let output_bytes = self.store().map_or(0, |store| store.take_output_bytes());
+        self.growth.grow(self.applied_index() - before, bytes, output_bytes, last);
         Ok(())
     }
 

@@ -36,6 +36,7 @@ mod pace;
 mod on_disk;
 mod commits;
 mod reads;
+mod kept_outputs;
 mod recent;
 mod key_usage;
 mod replies;
@@ -455,6 +456,21 @@ impl Replica {
     /// Returns a handle that is notified when a snapshot is due.
     pub(crate) fn snapshot_due(&self) -> Arc<Notify> {
         self.growth.due()
+    }
+
+    /// Returns a handle that is notified when the holds on the log should be decided again.
+    pub(crate) fn review_due(&self) -> Arc<Notify> {
+        self.growth.review_due()
+    }
+
+    /// See [`Growth::review_after`].
+    pub(crate) fn review_after(&self, bytes: u64, first_stored: u64) {
+        self.growth.review_after(bytes, first_stored);
+    }
+
+    /// Size of the replies and events that the store keeps for the entries from the raft index `first` on, roughly.
+    pub(crate) fn output_bytes_from(&self, first: u64) -> u64 {
+        self.growth.output_bytes_from(first)
     }
 
     /// The last entry that the log may drop even if a follower still needs this entry.

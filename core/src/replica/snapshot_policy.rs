@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
 
+use super::kept_outputs::KeptOutputs;
 use super::lock;
 use super::recent::RecentEntries;
 use crate::ports::runtime;
@@ -54,6 +55,9 @@ const DELAY_BYTES_MAX: u64 = 2 << 30;
 /// A delayed snapshot is considered again after one part in this many of the policy's limits.
 const DELAY_STEPS: u64 = 16;
 
+/// Each entry takes about this much of the log, beside its records.
+const ENTRY_PADDING_BYTES: u64 = 512;
+
 /// The log that should follow a snapshot of this size before the next one. That is half of the size at the first turn, so
 /// snapshots cost at most twice as many bytes as the log.
 fn delay_bytes(snapshot_bytes: u64, turn: Turn, luck: u64) -> u64 {
@@ -83,6 +87,7 @@ pub(super) struct Growth {
     policy: SnapshotPolicy,
     state: Mutex<State>,
     due: Arc<Notify>,
+    review_due: Arc<Notify>,
 }
 
 struct State {
@@ -94,6 +99,16 @@ struct State {
     recent: RecentEntries,
     /// The recent entries that a follower may need to catch up, up to [`SnapshotPolicy::catch_up_bytes`].
     needed: RecentEntries,
+    outputs: KeptOutputs,
+    /// The bytes that the log and the store may take before the next review of the holds.
+    until_review: u64,
+}
+
+impl State {
+    fn is_due(&self) -> bool {
+        let State { applied, covered, limit, .. } = self;
+        applied.records - covered.records >= limit.records || applied.bytes - covered.bytes >= limit.bytes
+    }
 }
 
 impl Growth {
@@ -107,23 +122,49 @@ impl Growth {
             luck: draw_luck(),
             recent,
             needed,
+            outputs: KeptOutputs::default(),
+            until_review: u64::MAX,
         };
-        Growth { policy, state: Mutex::new(state), due: Arc::new(Notify::new()) }
+        Growth { policy, state: Mutex::new(state), due: Arc::default(), review_due: Arc::default() }
     }
 
-    /// Adds applied records and bytes. `last` is the last applied entry.
-    pub(super) fn grow(&self, records: u64, bytes: u64, last: u64) {
-        {
-            let mut state = lock(&self.state);
-            state.recent.add(bytes, last);
-            state.needed.add(bytes, last);
-            state.applied.records += records;
-            state.applied.bytes += bytes;
-        }
-        if self.is_due() {
-            // `Notify` stores only one permit, so repeated calls do no harm.
+    /// Adds applied records, the size of their entries, and that of the outputs which a store keeps. `last` is the last applied entry.
+    pub(super) fn grow(&self, records: u64, entry_bytes: u64, output_bytes: u64, last: u64) {
+        let mut state = lock(&self.state);
+        // A store keeps the outputs of all records in the log. So large outputs must shorten the log, too.
+        let bytes = entry_bytes.max(output_bytes);
+        state.recent.add(bytes, last);
+        state.needed.add(bytes, last);
+        state.outputs.add(output_bytes, last);
+        state.applied.records += records;
+        state.applied.bytes += bytes;
+        let left = state.until_review.checked_sub(entry_bytes + ENTRY_PADDING_BYTES + output_bytes);
+        state.until_review = left.unwrap_or(u64::MAX);
+        let is_due = state.is_due();
+        drop(state);
+
+        // `Notify` stores only one permit, so repeated calls do no harm.
+        if is_due {
             self.due.notify_one();
         }
+        if left.is_none() {
+            self.review_due.notify_one();
+        }
+    }
+
+    pub(super) fn review_due(&self) -> Arc<Notify> {
+        self.review_due.clone()
+    }
+
+    /// Asks for the next review of the holds after `bytes` more bytes. The log begins at the raft index `first_stored`.
+    pub(super) fn review_after(&self, bytes: u64, first_stored: u64) {
+        let mut state = lock(&self.state);
+        state.until_review = bytes;
+        state.outputs.forget_before(first_stored);
+    }
+
+    pub(super) fn output_bytes_from(&self, first: u64) -> u64 {
+        lock(&self.state).outputs.bytes_from(first)
     }
 
     /// Returns a handle that is notified when a snapshot is due.
@@ -133,11 +174,9 @@ impl Growth {
 
     /// Whether a snapshot is due for a node with this turn. If not, the next notification comes at this turn.
     pub(super) fn is_due_at(&self, turn: Turn) -> bool {
-        {
-            let mut state = lock(&self.state);
-            state.limit = self.policy.limit(turn, state.luck);
-        }
-        self.is_due()
+        let mut state = lock(&self.state);
+        state.limit = self.policy.limit(turn, state.luck);
+        state.is_due()
     }
 
     /// Delays a due snapshot if too little log has followed the last one. Returns whether it has done so.
@@ -149,11 +188,6 @@ impl Growth {
         limit.records = applied.records - covered.records + self.policy.records.div_ceil(DELAY_STEPS);
         limit.bytes = applied.bytes - covered.bytes + self.policy.bytes.div_ceil(DELAY_STEPS);
         true
-    }
-
-    fn is_due(&self) -> bool {
-        let State { applied, covered, limit, .. } = &*lock(&self.state);
-        applied.records - covered.records >= limit.records || applied.bytes - covered.bytes >= limit.bytes
     }
 
     /// The number of records and bytes that were applied since the start of the node.
@@ -203,8 +237,9 @@ mod tests {
                 catch_up_bytes: 1 << 20,
             });
             (1..=100).find(|thousands| {
-                growth.grow(1000, 1, *thousands);
-                growth.is_due() && growth.is_due_at(turn)
+                growth.grow(1000, 1, 0, *thousands);
+                let is_notified = lock(&growth.state).is_due();
+                is_notified && growth.is_due_at(turn)
             })
         };
         let moments: BTreeSet<Option<u64>> = (0..100).map(|_| due_at(Turn::Random)).collect();

@@ -95,6 +95,12 @@ impl Allowance {
         room.spare.max(u64::from(bytes == 0))
     }
 
+    /// Books room for the changes that the store has in its cache, and will write only when it commits. `bytes` is the most that they
+    /// can take. Returns `false` unless room is plentiful. The store must then write them before the call ends, so that they count.
+    pub fn book_cache(&self, bytes: u64) -> bool {
+        lock(&self.room).as_mut().is_none_or(|room| room.book_cache(bytes))
+    }
+
     /// Limits the calls of one transaction to the node's room. Drop the result when that transaction has ended.
     pub(crate) fn share_disk(&self, room: &Room) -> DiskShare<'_> {
         let room = room.for_transaction();

@@ -22,8 +22,7 @@ pub(crate) struct DataVolume {
 
 impl Volume for DataVolume {
     fn measure(&self) -> Option<Measurement> {
-        let free = self.disk.free_bytes(&self.path)?;
-        Some(Measurement { free, size: self.disk.size_bytes(&self.path).unwrap_or(u64::MAX) })
+        self.disk.measure(&self.path)
     }
 
     fn temporary_folder(&self) -> io::Result<Scratch> {

@@ -32,6 +32,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use lovebird_core::ports::room::Measurement;
+
 pub use memory::{Call, Fault, LostSector, MemoryDisk, Space};
 pub use read_only::ReadOnlyDisk;
 pub use real::RealDisk;
@@ -137,6 +139,13 @@ pub trait Disk: Send + Sync + 'static {
     /// The size of the disk that holds a directory. Unknown by default.
     fn size_bytes(&self, _dir: &Path) -> Option<u64> {
         None
+    }
+
+    /// All that the disk tells about the room for a directory. By default, that is the free space and the size.
+    #[doc(hidden)]
+    fn measure(&self, dir: &Path) -> Option<Measurement> {
+        let free = self.free_bytes(dir)?;
+        Some(Measurement { free, size: self.size_bytes(dir).unwrap_or(u64::MAX), inodes: None })
     }
 
     /// Whether the operating system does not know these files, so that a database cannot open them.

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use lovebird_core::ports::room::Measurement;
+
 use super::descriptors::with_reserve;
 use super::system::{FileExt, create_private_dir, open_dir, private_file};
 use super::{Disk, DiskFile, DiskLock, LOST_AND_FOUND};
@@ -74,17 +76,16 @@ impl Disk for RealDisk {
         with_reserve(|| open_dir(dir)).and_then(|file| file.sync_all()).map_err(|e| at(dir, e))
     }
 
-    #[cfg(unix)]
     fn free_bytes(&self, dir: &Path) -> Option<u64> {
-        rustix::fs::statvfs(dir)
-            .ok()
-            .filter(|disk| disk.f_blocks > 0)
-            .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+        self.measure(dir).map(|disk| disk.free)
     }
 
-    #[cfg(unix)]
     fn size_bytes(&self, dir: &Path) -> Option<u64> {
-        rustix::fs::statvfs(dir).ok().map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize))
+        self.measure(dir).map(|disk| disk.size)
+    }
+
+    fn measure(&self, dir: &Path) -> Option<Measurement> {
+        measure(dir)
     }
 
     fn lock(&self, path: &Path) -> io::Result<DiskLock> {
@@ -97,6 +98,22 @@ impl Disk for RealDisk {
             Err(TryLockError::Error(e)) => Err(at(path, e)),
         }
     }
+}
+
+#[cfg(unix)]
+fn measure(dir: &Path) -> Option<Measurement> {
+    let disk = rustix::fs::statvfs(dir).ok().filter(|disk| disk.f_blocks > 0)?;
+    Some(Measurement {
+        free: disk.f_bavail.saturating_mul(disk.f_frsize),
+        size: disk.f_blocks.saturating_mul(disk.f_frsize),
+        // A file system that makes its inodes as it needs them, such as btrfs, reports none.
+        inodes: (disk.f_files > 0).then_some((disk.f_favail, disk.f_files)),
+    })
+}
+
+#[cfg(not(unix))]
+fn measure(_dir: &Path) -> Option<Measurement> {
+    None
 }
 
 /// Unlocks its file when it is dropped. Closing the file is not enough: a child process that another thread is just starting holds a copy

@@ -21,7 +21,7 @@ impl Operator {
         Ok(ask(|| Ok(self.nodes.clone()), None, request, self.timeout, progress).await?)
     }
 
-    /// Asks each given node what keeps it from purging its logs: backups, feeds, retentions and the history. An answer describes each
+    /// Asks each given node what keeps it from purging its logs: backups, feeds, retentions, the history and other members. An answer describes each
     /// holder to people, and has the bytes that it would take if it were the only one. A node of an older release answers with an error.
     pub async fn holds(&self) -> Vec<(String, Result<Vec<(String, u64)>, TransportError>)> {
         self.ask_all(|node| calls::holds(node, 0)).await

@@ -6,19 +6,7 @@ use crate::ports::past::{Base, Past};
 use crate::ports::transport::backups::NeededPast;
 
 impl Keeper {
-    /// The oldest state that stays for a backup in progress. New replicas do not get it.
-    pub(super) fn held_for_backups(&self) -> Option<Base> {
-        self.needed_by_backups().filter(|_| !self.node.backups.are_yielding())
-    }
-
-    /// The room that the node would gain if the backups yielded. Without any hold, it would purge the entries up to `outdated`.
-    pub(crate) fn bytes_only_for_backups(&self, outdated: Option<u64>) -> u64 {
-        let Some(needed) = self.needed_by_backups() else { return 0 };
-        let promised = self.promised().map_or(0, |promised| self.held_bytes(promised, outdated));
-        self.held_bytes(needed, outdated).saturating_sub(promised)
-    }
-
-    /// The oldest state that a backup in progress needs.
+    /// The oldest state that a backup in progress needs. New replicas do not get it.
     pub(super) fn needed_by_backups(&self) -> Option<Base> {
         let first = self.node.backups.first_held(self.settings.group)?;
         let bytes_max = HELD_BYTES.min(self.settings.log_bytes);

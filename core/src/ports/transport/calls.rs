@@ -224,6 +224,9 @@ macro_rules! table_of_calls {
                 /// For whom the node keeps records that it would otherwise purge, and the bytes that each takes in all its groups.
                 holds(first: GroupId) -> Reply<Vec<(String, u64)>>,
                     Monitor, REPEATABLE, "holds";
+                /// The room that the member could reserve for a copy now.
+                available_bytes(route: Route) -> Reply<u64>,
+                    Replicate, REPEATABLE, "available bytes";
                 /// Lets commands use the reserve on all members' disks for a while. Returns the members that have agreed.
                 use_reserve(first: GroupId) -> Reply<Result<Vec<NodeId>, String>>,
                     ChangeMembers, ONCE, "use reserve";

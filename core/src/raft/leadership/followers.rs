@@ -96,6 +96,8 @@ const LINK_BYTES_PER_SECOND_MIN: usize = 32 << 10;
 pub(crate) struct Follower {
     /// Whether an append to this follower has failed since its last reply.
     suspect: AtomicBool,
+    /// Whether an append to this follower has failed since it last acknowledged a new entry.
+    has_stalled: AtomicBool,
     /// The last entry that this follower has acknowledged, and the leader's term at that time.
     acknowledged: Mutex<Option<Acknowledged>>,
     /// The latest request that this follower has answered: the leader's term, and the time at which the leader sent it.
@@ -161,6 +163,16 @@ impl Follower {
 
     pub(crate) fn suspect(&self, suspect: bool) {
         self.suspect.store(suspect, Ordering::Relaxed);
+        self.has_stalled.fetch_or(suspect, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_stalled(&self) -> bool {
+        self.has_stalled.load(Ordering::Relaxed)
+    }
+
+    /// Called when this follower has ended a stream without an answer to all of its entries.
+    pub(crate) fn stall(&self) {
+        self.has_stalled.store(true, Ordering::Relaxed);
     }
 
     /// Called when this follower has answered a request. The leader of `term` sent the request at the time `sent`. The answer shows that
@@ -191,6 +203,7 @@ impl Follower {
         let mut acknowledged = lock(&self.acknowledged);
         if acknowledged.is_none_or(|before| (before.term, before.last) < (term, last)) {
             *acknowledged = Some(Acknowledged { term, last });
+            self.has_stalled.store(false, Ordering::Relaxed);
         }
     }
 

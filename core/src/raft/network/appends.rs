@@ -203,7 +203,12 @@ impl AppendStream {
                     self.ended = true;
                     return Some(Err(connection.error(error)));
                 }
-                Ok(None) => self.ended = true,
+                Ok(None) => {
+                    self.ended = true;
+                    if bytes > 0 {
+                        connection.follower.stall();
+                    }
+                }
                 Err(_) if in_flight && !planted::is(Bug::WaitForever) => {
                     crate::sometimes!("an append stream times out");
                     self.ended = true;

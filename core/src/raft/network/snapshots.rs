@@ -17,8 +17,10 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::{CONGESTED_BYTES_PER_SECOND, Connection};
+use crate::peers::shortage::Shortage;
 use crate::ports::log_store::Vote;
 use crate::ports::past::Base;
+use crate::ports::room::SMALL_JOB_BYTES_MAX;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::snapshot_store::SnapshotId;
 use crate::ports::transport::{
@@ -190,6 +192,14 @@ impl Connection {
     ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
         // A follower that is down must not keep the log from being purged.
         self.greet_if_suspect().await?;
+        // Nor must one with a full disk cost this node one large copy after the other.
+        let state_bytes = self.machine.history.get().map_or(0, |history| history.past.state_bytes());
+        if self.peers.shortages.of(self.target.node) == Shortage::Full && state_bytes > SMALL_JOB_BYTES_MAX {
+            runtime::sleep(self.stall).await;
+            return Err(RPCError::Network(NetworkError::from_string(
+                "the follower has no room for a snapshot",
+            )));
+        }
         self.peers.begin_catch_up(self.target, file.meta().last.1);
         if self.machine.replica.is_suspended() {
             runtime::sleep(self.stall).await;

@@ -1,19 +1,7 @@
-//! Decides when to take snapshots, and how much of the log to purge after each snapshot.
+//! Takes snapshots when the [table of holds](super::holds) or a caller asks for one.
 //!
-//! A replica counts the records and bytes that it applies. When one of these two numbers reaches its limit, the manager takes a snapshot in
-//! the background. The manager captures the state at a moment when no entry is partly applied. Another thread then writes the snapshot.
-//! When the snapshot is durable, the manager purges the log, but keeps the newest records. So a follower that was offline for a short time
-//! needs no snapshot. With a large state, snapshots come less often, and more of the log stays while a member is [away](absent).
-//!
-//! After a follower has restored a snapshot, it still needs the later entries of the leader's log. So the leader keeps those entries, up to
-//! `catch_up_bytes`, until the follower has caught up. Otherwise the follower would need another snapshot as soon as it has restored the
-//! first.
-//!
-//! openraft postpones a purge while it still sends the entries to a slow follower. A later purge replaces the postponed one. So if each
-//! snapshot asked for a new purge, a follower that stays behind would prevent all purges. The manager therefore asks for the next purge
-//! only when the last one is done. If the follower lags by more than `catch_up_bytes`, the leader stops sending it entries.
-//!
-//! The node's budget may ask for a snapshot or a purge before any of these limits ([`LogRoom`]).
+//! The manager captures the state at a moment when no entry is partly applied. Another thread then writes the snapshot. When the snapshot
+//! is durable, the log is purged as far as the table allows.
 //!
 //! Followers take their snapshots before the leader does ([`Turn`]). A leader may also fetch its snapshots from them ([`super::fetch`]).
 //!
@@ -25,63 +13,48 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::{mpsc, oneshot};
 
-use super::absent::{self, AbsentMembers};
-use super::room::LogRoom;
-use super::{EXPORT_BYTES, SnapshotFetcher, export};
+use super::holds::{Purger, Schedule};
+use super::{EXPORT_BYTES, Holds, SnapshotFetcher, export};
 use crate::format::codec::UnfitState;
 use crate::format::entry::EntryId;
-use crate::format::identity::RaftId;
 use crate::history::{History, LivePast};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::budget::Account;
-use crate::ports::log_store::LogStore;
-use crate::ports::room::Room;
+use crate::ports::room::{Measurement, Room};
 use crate::ports::runtime;
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotStore};
 use crate::ports::transport::{Replies, Role, Route, SnapshotPiece, TransportError, TransportResult};
-use crate::raft::{Consensus, Replication, STOPPED};
+use crate::raft::{Consensus, STOPPED};
 use crate::replica::{Replica, Turn};
 
 /// Pause after a failure. The pause doubles with each further failure, up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// After a follower has received a snapshot, the leader keeps the later log entries for this follower. If the follower sends no reply for
-/// this time, the leader may purge these entries.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
-
-/// While a purge waits for an earlier one, the manager checks at this interval whether the earlier one is done.
-const PURGE_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Takes snapshots one at a time, when they are due or requested. Purges the log after each snapshot.
+/// Takes snapshots one at a time, when they are due or requested.
 pub(crate) struct SnapshotManager {
+    maker: Maker,
+    purger: Purger,
+    holds: Arc<Holds>,
+    requests: mpsc::UnboundedReceiver<Request>,
+    room: Room,
+    /// Whether a snapshot was due, and has failed. It stays due, so that the node learns when snapshots work again.
+    is_overdue: bool,
+}
+
+/// Writes or fetches one snapshot.
+struct Maker {
     consensus: Consensus,
     replica: Arc<Replica>,
-    log: Arc<dyn LogStore>,
     peers: Arc<Peers>,
-    keep_records: u64,
     /// `None` if this node takes its own snapshots even while it leads.
     fetcher: Option<SnapshotFetcher>,
-    requests: mpsc::UnboundedReceiver<Request>,
-    history: Arc<History>,
-    room: Arc<LogRoom>,
-    /// `None` if the program has set how much log stays.
-    absent: Option<AbsentMembers>,
-    disk: Room,
-    /// The last entry that only the history needs.
-    purge_allowed: Option<u64>,
-    /// The last entry that the log may drop.
-    purge_wanted: Option<u64>,
-    /// The last entry that consensus was asked to purge.
-    purge_asked: Option<u64>,
 }
 
 /// A request for a snapshot.
@@ -107,155 +80,138 @@ impl SnapshotManager {
         peers: Arc<Peers>,
         keep_records: u64,
         fetcher: Option<SnapshotFetcher>,
-        disk: Room,
+        room: Room,
     ) -> (SnapshotManager, SnapshotManagerHandle) {
-        let LivePast { log, snapshots, replica } = (*history.past).clone();
+        let LivePast { snapshots, replica, .. } = (*history.past).clone();
         let (sender, requests) = mpsc::unbounded_channel();
-        let room = Arc::new(LogRoom::new(log.clone(), replica.clone()));
+        let holds =
+            Arc::new(Holds::new(consensus.clone(), history, peers.clone(), room.clone(), keep_records));
         let handle = SnapshotManagerHandle {
-            room: room.clone(),
+            holds: holds.clone(),
             consensus: consensus.clone(),
             replica: replica.clone(),
             snapshots,
             requests: sender,
         };
-        let (purge_allowed, purge_wanted, purge_asked) = (None, None, None);
-        let absent = AbsentMembers::new(consensus.clone(), peers.clone(), history.past.clone());
-        // A retention says exactly how long records stay.
-        let absent = (history.node.scaling.waits_for_members && !history.keeper.retains()).then_some(absent);
-        let manager = SnapshotManager {
-            absent,
-            disk,
-            consensus,
-            replica,
-            log,
-            peers,
-            keep_records,
-            fetcher,
-            requests,
-            history,
-            room,
-            purge_allowed,
-            purge_wanted,
-            purge_asked,
-        };
-        (manager, handle)
+        let maker = Maker { consensus, replica, peers, fetcher };
+        (
+            SnapshotManager {
+                maker,
+                purger: Purger::new(holds.clone()),
+                holds,
+                requests,
+                room,
+                is_overdue: false,
+            },
+            handle,
+        )
     }
 
     /// Runs until consensus has stopped.
     pub(crate) async fn run(mut self) {
-        let due = self.replica.snapshot_due();
-        let mut pause = None;
-        if let Some(last) =
-            self.history.keeper.keeps_old_snapshots().then(|| self.stored_snapshot()).flatten()
-        {
-            self.purge_allowed = self.purge_point(last.raft_index);
-            self.room.outdate(self.purge_allowed);
-            // The limits may have changed, and a crash may have brought deleted snapshots back.
-            if self.purge().await.is_err() {
-                return;
-            }
+        // The log may have more than its holds need, or than the disk can spare.
+        if self.purger.review(Schedule::NotDue).await.is_err() {
+            return;
         }
+        let due = self.maker.replica.snapshot_due();
+        let mut requests = Vec::new();
+        let mut pause: Option<Duration> = None;
         loop {
-            let mut requests = Vec::new();
-            let purge_waits = self.purge_wanted > self.purge_asked;
-            let check = if purge_waits { Some(PURGE_INTERVAL) } else { self.history.keeper.next_trim() };
-            let check =
-                check.into_iter().chain(self.room.held_for_absent().map(|_| absent::CHECK_INTERVAL)).min();
-            let wake = async {
-                match (pause, check) {
-                    (Some(pause), _) => runtime::sleep(pause).await,
-                    (None, Some(check)) => _ = runtime::timeout(check, due.notified()).await,
-                    (None, None) => due.notified().await,
+            if pause.is_none() {
+                tokio::select! {
+                    biased;
+                    Some(request) = self.requests.recv() => requests.push(request),
+                    () = due.notified() => {}
+                    () = self.purger.until_review_is_due() => {}
                 }
-            };
-            tokio::select! {
-                biased;
-                Some(request) = self.requests.recv() => requests.push(request),
-                () = wake => {}
-                Some(never) = OptionFuture::from(self.absent.as_mut().map(AbsentMembers::notice_returns)) => match never {},
             }
             while let Ok(request) = self.requests.try_recv() {
                 requests.push(request);
             }
-            self.history.keeper.estimate_ages(|| self.consensus.clock().reading());
-            let covered = self.consensus.snapshot();
-            let is_wanted = requests.iter().any(|request| request.last.is_none() || request.last > covered)
-                || self.history.keeper.wants_snapshot()
-                || self.room.outdated() > self.stored_snapshot().map(|last| last.raft_index);
-            let outcome = match is_wanted || self.is_due() {
-                true => self.take(requests.iter().all(|request| request.last.is_some())).await,
-                false => self.purge().await,
-            };
-            match outcome {
+            let disk = self.room.latest();
+            match self.serve(&requests).await {
                 Ok(()) => {
                     pause = None;
-                    let index = self.replica.snapshot_index();
-                    for request in requests {
+                    let index = self.maker.replica.snapshot_index();
+                    for request in requests.drain(..) {
                         // An error only means that the caller no longer waits.
                         let _ = request.done.send(Ok(index));
                     }
                 }
                 Err(Failure::NotWritten(_)) if planted::is(Bug::StopWithoutSnapshot) => {
-                    return self.consensus.shutdown().await;
+                    return self.maker.consensus.shutdown().await;
                 }
                 Err(Failure::NotWritten(error)) => {
-                    crate::sometimes!("a snapshot cannot be taken, and its node goes on");
                     let next = pause.map_or(RETRY_MIN, |pause| (pause * 2).min(RETRY_MAX));
                     pause = Some(next);
-                    *runtime::lock(&self.replica.telemetry().unfit_state) =
-                        UnfitState::caused(&error).then(|| error.to_string());
-                    self.replica.telemetry().snapshot_failed();
-                    crate::throttled!(
-                        error,
-                        %error,
-                        "no snapshot could be taken: the node continues, keeps its log, and tries again in {next:?}"
-                    );
-                    for request in requests {
+                    self.report(&error, next);
+                    for request in requests.drain(..) {
                         let refusal = "no snapshot could be taken; the log of this node says why".to_owned();
                         let _ = request.done.send(Err(TransportError::Refused(refusal)));
                     }
-                    // Old history must still go. That may free the space for the next attempt.
-                    if self.purge().await.is_err() {
-                        return;
-                    }
+                    requests.extend(self.wait_to_retry(next, disk).await);
                 }
                 Err(Failure::Stopped) => return,
             }
         }
     }
 
-    /// The last entry of the newest snapshot. Asks the store, because consensus reports its snapshot only some time after its start.
-    fn stored_snapshot(&self) -> Option<EntryId> {
-        self.history.past.snapshots.list().last()?.last
-    }
-
-    fn is_due(&self) -> bool {
-        let turn = self.turn();
-        self.replica.is_snapshot_due(turn) && !self.delay(turn)
-    }
-
-    /// Lets the snapshot of a large state wait for more log, while the disk has room for both. Returns whether it waits.
-    fn delay(&self, turn: Turn) -> bool {
-        if !self.history.node.scaling.delays_snapshots
-            || self.room.needs_regular_snapshots.load(Ordering::Relaxed)
-        {
-            return false;
+    /// Purges the log. If a snapshot is due or requested, takes it, and purges again.
+    async fn serve(&mut self, requests: &[Request]) -> Result<(), Failure> {
+        // The first purge may free the room for the snapshot.
+        let schedule = if self.is_overdue { Schedule::Due } else { self.holds.schedule(self.maker.turn()) };
+        let is_due = self.purger.review(schedule).await.map_err(|_| Failure::Stopped)?;
+        let covered = self.maker.consensus.snapshot();
+        if !is_due && requests.iter().all(|request| request.last.is_some() && request.last <= covered) {
+            return Ok(());
         }
-        let log_bytes = self.log.bytes_from(self.stored_snapshot().map_or(0, |last| last.raft_index + 1));
-        // The state may have grown by as much as the log.
-        log_bytes < self.spare_bytes()
-            && self.replica.delay_snapshot(turn, self.history.past.snapshot_bytes(), log_bytes)
+
+        let may_fetch = requests.iter().all(|request| request.last.is_some());
+        self.purger.is_snapshot_running = true;
+        let taken = self.purger.beside(self.maker.take(may_fetch)).await;
+        self.purger.is_snapshot_running = false;
+        self.is_overdue = is_due && taken.is_err();
+
+        self.holds.note_snapshot(taken?.raft_index);
+        // The log may have grown a lot meanwhile.
+        if self.purger.review(Schedule::NotDue).await.map_err(|_| Failure::Stopped)? {
+            self.holds.review();
+        }
+        Ok(())
     }
 
-    /// The free space that a longer log may take. It leaves room for the next snapshot, even if that is twice as large as the last.
-    fn spare_bytes(&self) -> u64 {
-        let file_bytes = self.history.past.snapshots.list().last().map_or(0, |newest| newest.file_bytes);
-        self.disk
-            .latest()
-            .map_or(u64::MAX, |disk| disk.free.saturating_sub(4 * disk.floor() + 2 * file_bytes))
+    fn report(&self, error: &io::Error, pause: Duration) {
+        crate::sometimes!("a snapshot cannot be taken, and its node goes on");
+        let telemetry = self.maker.replica.telemetry();
+        *runtime::lock(&telemetry.unfit_state) = UnfitState::caused(error).then(|| error.to_string());
+        telemetry.snapshot_failed();
+        crate::throttled!(
+            error,
+            %error,
+            "no snapshot could be taken: the node continues, keeps its log, and tries again in {pause:?}"
+        );
     }
 
+    /// Waits for the end of `pause`, for a request, or until the disk has a floor more than it had `before` the failed attempt.
+    async fn wait_to_retry(&mut self, pause: Duration, before: Option<Measurement>) -> Option<Request> {
+        let SnapshotManager { purger, requests, room, .. } = self;
+        let has_grown =
+            |(now, before): (Measurement, Measurement)| now.free > before.free.saturating_add(now.floor());
+        let waiting = async {
+            loop {
+                match runtime::timeout(RETRY_MIN, requests.recv()).await {
+                    Ok(Some(request)) => return Some(request),
+                    Ok(None) => return std::future::pending().await,
+                    Err(_) if room.latest().zip(before).is_some_and(has_grown) => return None,
+                    Err(_) => {}
+                }
+            }
+        };
+        purger.beside(async { runtime::timeout(pause, waiting).await.ok().flatten() }).await
+    }
+}
+
+impl Maker {
     fn turn(&self) -> Turn {
         match (self.consensus.leadership().role, &self.fetcher) {
             (Role::Leader, Some(_)) => Turn::First,
@@ -273,124 +229,21 @@ impl SnapshotManager {
         self.peers.shares().in_turn(self.consensus.write_snapshot()).await
     }
 
-    /// Takes or fetches a snapshot of the current state, and then purges the log.
-    async fn take(&mut self, may_fetch: bool) -> Result<(), Failure> {
+    /// Takes or fetches a snapshot of the current state. Returns its last entry.
+    async fn take(&mut self, may_fetch: bool) -> Result<EntryId, Failure> {
         let file = match self.fetch_or_write(may_fetch).await {
             Ok(file) => file,
             Err(_) if self.replica.has_stopped() => return Err(Failure::Stopped),
             Err(error) => return Err(Failure::NotWritten(error)),
         };
-        let last = self.consensus.register_snapshot(file).await.ok_or(Failure::Stopped)?;
-        self.room.outdate(self.purge_point(last.raft_index));
-        self.purge().await
-    }
-
-    /// Asks consensus for the next purge. While the last purge is not done, asks only for the entries that are too old to keep.
-    async fn purge(&mut self) -> Result<(), Failure> {
-        if self.history.keeper.retains() {
-            // Only the retention keeps what a snapshot covers, whoever has taken that snapshot.
-            self.room.outdate(self.consensus.snapshot().map(|last| last.raft_index));
-        }
-        let outdated = self.room.outdated().min(self.consensus.snapshot().map(|last| last.raft_index));
-        if let Some(raft_index) = outdated.filter(|_| outdated > self.purge_allowed) {
-            self.purge_allowed = self.purge_allowed.max(self.keep_for_followers(raft_index));
-        }
-        let before_history = self.purge_allowed.min(self.history.keeper.trim().await);
-        let before_history = self.keep_for_absent(before_history).await;
-        self.purge_wanted =
-            self.purge_wanted.max(before_history.map(|last| self.keep_for_copies_of_history(last)));
-        let too_old = self.room.too_old().min(self.purge_wanted);
-        let is_done = self.log.state().purged.map(|last| last.raft_index) >= self.purge_asked;
-        let next = if is_done { self.purge_wanted } else { too_old };
-        if let Some(raft_index) = next.filter(|_| next > self.purge_asked) {
-            crate::sometimes!("the log is purged after a snapshot");
-            self.consensus.purge(raft_index).await.map_err(|_| Failure::Stopped)?;
-            self.purge_asked = next;
-        }
-        if let Some(raft_index) = too_old {
-            self.consensus.followers.stop_sending_up_to(raft_index);
-        }
-        Ok(())
-    }
-
-    /// Returns the last entry that may be purged, if only absent members could need those up to `last`.
-    async fn keep_for_absent(&mut self, last: Option<u64>) -> Option<u64> {
-        let spare_bytes = self.spare_bytes();
-        let allowed = match (&mut self.absent, last) {
-            (Some(absent), Some(outdated)) if last > self.purge_wanted => {
-                absent.purge_point(outdated, &self.room, spare_bytes).await
-            }
-            _ => last,
-        };
-        self.room.waits_for_member.store(allowed < last, Ordering::Relaxed);
-        allowed
-    }
-
-    /// Returns the last entry that may be purged. The newest snapshot covers the log up to `raft_index`.
-    fn purge_point(&self, raft_index: u64) -> Option<u64> {
-        let by_bytes = self.replica.purge_limit().map(|outdated| outdated.min(raft_index));
-        self.purge_point_by_records(raft_index).max(by_bytes)
-    }
-
-    /// Returns the last entry that may be purged. Usually, the result is `raft_index`. After a follower has received a snapshot, it also
-    /// needs the entries that follow this snapshot. Until the follower has acknowledged all of them, the result may be lower.
-    fn keep_for_followers(&self, raft_index: u64) -> Option<u64> {
-        let mut purge_to = raft_index;
-        for (id, snapshot) in self.peers.catching_up() {
-            match self.reached(id, snapshot) {
-                Some(reached) if reached < raft_index => purge_to = purge_to.min(reached),
-                _ => self.peers.has_caught_up(id),
-            }
-        }
-        crate::sometimes!(
-            purge_to < raft_index,
-            "the log is kept for a follower that has just been sent a snapshot"
-        );
-        // A follower that never catches up must not fill the leader's disk. So the leader purges entries that are too old, even if the
-        // follower still needs them.
-        let too_old = self.room.too_old().map(|too_old| too_old.min(raft_index));
-        Some(purge_to).max(too_old)
-    }
-
-    /// Returns the last entry that may be purged, if the history begins after `raft_index`.
-    ///
-    /// A follower begins to copy the history at its oldest end, which is also the next to go. If the leader purged
-    /// it meanwhile, the follower might begin again and again. So the log may grow to twice its size for it.
-    fn keep_for_copies_of_history(&self, raft_index: u64) -> u64 {
-        if !self.history.keeper.is_on() {
-            return raft_index;
-        }
-        let bytes_max = self.log.bytes_from(raft_index + 1).saturating_mul(2);
-        self.peers
-            .catching_up()
-            .into_iter()
-            .filter_map(|(id, snapshot)| self.reached(id, snapshot))
-            .filter(|reached| self.log.bytes_from(reached + 1) <= bytes_max)
-            .fold(raft_index, u64::min)
-    }
-
-    /// The last entry that a follower has, or will have with the snapshot that ends at `snapshot`. `None` if the
-    /// follower has gone silent.
-    fn reached(&self, id: RaftId, snapshot: u64) -> Option<u64> {
-        let Replication { silent_ms, matched, .. } = self.consensus.replication(id)?;
-        let is_there = Duration::from_millis(silent_ms?) < SILENCE_MAX;
-        is_there.then(|| matched.unwrap_or(0).max(snapshot))
-    }
-
-    fn purge_point_by_records(&self, raft_index: u64) -> Option<u64> {
-        let covered = self.log.numbering_at(raft_index)?.last_index;
-        let first_kept = (covered + 1).checked_sub(self.keep_records).filter(|first| *first > 1)?;
-        if first_kept > covered {
-            return Some(raft_index);
-        }
-        self.log.find(first_kept)?.checked_sub(1)
+        self.consensus.register_snapshot(file).await.ok_or(Failure::Stopped)
     }
 }
 
 /// Asks the [`SnapshotManager`] for snapshots.
 #[derive(Clone)]
 pub(crate) struct SnapshotManagerHandle {
-    pub(crate) room: Arc<LogRoom>,
+    pub(crate) holds: Arc<Holds>,
     consensus: Consensus,
     replica: Arc<Replica>,
     snapshots: Arc<dyn SnapshotStore>,

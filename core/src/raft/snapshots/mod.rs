@@ -1,8 +1,7 @@
 //! Takes, fetches, exports and receives snapshots.
 
 mod manager;
-mod absent;
-mod room;
+mod holds;
 mod metered;
 mod fetch;
 pub(super) mod closed;
@@ -13,6 +12,7 @@ mod provenance;
 
 pub(crate) use export::{EXPORT_BYTES, export};
 pub(crate) use fetch::SnapshotFetcher;
+pub(crate) use holds::Holds;
 pub(crate) use manager::{SnapshotManager, SnapshotManagerHandle};
 pub(crate) use metered::MeteredSnapshots;
 pub(crate) use provenance::Provenance;

@@ -164,7 +164,7 @@ impl LiveStore {
             format!("the store is damaged, so the next start replaces it: {error}")
         } else {
             self.has_disk_failed.store(true, Ordering::SeqCst);
-            format!("the store has failed: {error}")
+            format!("the store has failed: {}", self.setting().room.explain(error))
         };
         crate::sometimes!("a store fails, and its replica stops");
         (self.setting().stop)(Stopped::Storage(text));
@@ -445,16 +445,18 @@ impl View {
     }
 
     pub(crate) fn export(self, out: &mut dyn Write) -> io::Result<()> {
-        self.export_for(Purpose::Copy, out, |view, out| view.export(out))
+        let copy_bytes = self.live.copy_bytes();
+        self.export_for(Purpose::Copy, copy_bytes, out, |view, out| view.export(out))
     }
 
+    /// `copy_bytes` is the room that the export takes on this node's disk.
     fn export_for(
         self,
         purpose: Purpose,
+        copy_bytes: u64,
         out: &mut dyn Write,
         export: fn(Box<dyn AnyView>, &mut dyn Write) -> io::Result<()>,
     ) -> io::Result<()> {
-        let copy_bytes = self.live.copy_bytes();
         let out = self.live.setting().room.reserve_for(purpose, copy_bytes)?.meter(out);
         self.live.exports.fetch_add(1, Ordering::Relaxed);
         let exported = without_panic(|| export(self.inner, &mut UntilClosed(out, &self.live)));
@@ -470,13 +472,15 @@ impl View {
     /// Like [`View::write_image`]. An image that another replica needs may take more of the disk than a backup.
     pub(crate) fn write_image_for(self, purpose: Purpose, index: u64, out: &mut dyn Write) -> io::Result<()> {
         self.write_checkpoint(index, out)?;
-        self.export_for(purpose, out, |view, out| view.export_to_disk(out))
+        let copy_bytes = self.live.copy_bytes();
+        self.export_for(purpose, copy_bytes, out, |view, out| view.export_to_disk(out))
     }
 
     /// Like [`View::write_image`], for a receiver that checks its import.
     pub(super) fn write_unchecked_image(self, index: u64, out: &mut dyn Write) -> io::Result<()> {
         self.write_checkpoint(index, out)?;
-        self.export_for(Purpose::Upkeep, out, |view, out| view.export_unchecked(out))
+        // A stream writes no file here. But the store grows behind its view, so it must end before that costs a command.
+        self.export_for(Purpose::Copy, 0, out, |view, out| view.export_unchecked(out))
     }
 
     fn write_checkpoint(&self, index: u64, out: &mut dyn Write) -> io::Result<()> {

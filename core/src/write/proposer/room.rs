@@ -21,11 +21,11 @@ pub(super) enum Verdict {
 impl Proposer {
     /// The verdict on a batch of this size.
     pub(super) async fn room_for(&self, kind: ProposalKind, bytes: usize) -> Verdict {
-        let own = self.peers.shortages.expect(bytes as u64).await.max(self.peers.shortages.own());
         // A client may need a session to learn the outcome of an earlier command.
         let may_use_reserve =
             kind == ProposalKind::Openings || self.door.as_ref().is_some_and(|door| door.frees_room());
-        self.judge(own, if may_use_reserve { Shortage::OnlyReserve } else { Shortage::None })
+        let tolerated = if may_use_reserve { Shortage::OnlyReserve } else { Shortage::None };
+        self.judge(self.peers.shortages.admit(bytes as u64, tolerated).await, tolerated)
     }
 
     /// Whether this node and a majority have at least their reserve left. Timers may use it, because they often delete data.
@@ -53,9 +53,11 @@ impl Proposer {
         if shortages.own() > Shortage::None && majority_within(Shortage::None) {
             return Verdict::AwaitHandOver;
         }
-        let mut reason = format!(
-            "the disks of the nodes {short:?} have no room for commands: an operator must free some space"
-        );
+        let remedy = match shortages.lacks_inodes() {
+            true => "too few inodes are free, so an operator must remove some files",
+            false => "an operator must free some space",
+        };
+        let mut reason = format!("the disks of the nodes {short:?} have no room for commands: {remedy}");
         let mut kinds: Vec<&str> = lock(&shortages.holders).iter().map(Holder::kind).collect();
         kinds.dedup();
         if !kinds.is_empty() {

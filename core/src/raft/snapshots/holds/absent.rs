@@ -1,4 +1,4 @@
-//! Keeps the log for members that are away or behind, so that a short absence does not cost them a copy of a large state.
+//! Finds the log that members need which are away or behind, so that a short absence does not cost them a copy of a large state.
 //!
 //! Each replica does this, because any of them may lead when the member returns. Before a purge, it asks the other members how far they
 //! have come. A silent one may need anything that is left. The answers only delay purges, so a wrong one cannot lose data.
@@ -7,7 +7,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::room::LogRoom;
 use crate::collections::SmallMap;
 use crate::format::identity::RaftId;
 use crate::history::LivePast;
@@ -35,33 +34,31 @@ pub(super) struct AbsentMembers {
     behind: SmallMap<RaftId, (Option<u64>, Instant)>,
     /// When the members were last asked.
     asked: Instant,
+    /// The last result of [`AbsentMembers::first_needed`], with its argument and its time.
+    latest: Option<(Option<u64>, u64, Instant)>,
 }
 
 impl AbsentMembers {
     pub(super) fn new(consensus: Consensus, peers: Arc<Peers>, past: Arc<LivePast>) -> Self {
-        AbsentMembers { consensus, peers, past, behind: SmallMap::new(), asked: Instant::now() }
+        AbsentMembers { consensus, peers, past, behind: SmallMap::new(), asked: Instant::now(), latest: None }
     }
 
-    /// Returns the last entry that may be purged, if only the other members could need those up to `outdated`.
-    pub(super) async fn purge_point(
-        &mut self,
-        outdated: u64,
-        room: &LogRoom,
-        spare_bytes: u64,
-    ) -> Option<u64> {
-        // Beyond the size of the state, a snapshot is cheaper. The budget and the disk limit only what is kept in addition.
-        let kept_bytes = self.past.log.bytes_from(outdated + 1);
-        let bytes_max =
-            self.past.state_bytes().min(kept_bytes.saturating_add(room.bytes_for_absent().min(spare_bytes)));
-        if bytes_max <= kept_bytes {
-            self.behind = SmallMap::new();
-            return Some(outdated);
-        }
+    /// Called when no log can stay for them.
+    pub(super) fn forget(&mut self) {
+        self.behind = SmallMap::new();
+        self.latest = None;
+    }
 
-        let Some(needed) = self.first_needed(outdated).await else { return Some(outdated) };
-        crate::sometimes!("a replica keeps its log for a member that is away");
-        let fits = self.past.log.bytes_from(needed) <= bytes_max;
-        if fits { needed.checked_sub(1) } else { room.last_before(bytes_max).min(Some(outdated)) }
+    /// The first entry before `first_kept` that a member may still need, and can get from this log.
+    pub(super) async fn first_needed(&mut self, first_kept: u64) -> Option<u64> {
+        match self.latest {
+            Some((needed, of, at)) if of == first_kept && at.until(Instant::now()) < CHECK_INTERVAL => needed,
+            _ => {
+                let needed = self.ask_for_needs(first_kept).await;
+                self.latest = Some((needed, first_kept, Instant::now()));
+                needed
+            }
+        }
     }
 
     /// Forgets each member that has caught up, so that its next absence counts as a new one. The next purge may come too late to see
@@ -90,8 +87,7 @@ impl AbsentMembers {
         join_all(asked).await
     }
 
-    /// The first entry up to `outdated` that a member may still need, and can get from this log.
-    async fn first_needed(&mut self, outdated: u64) -> Option<u64> {
+    async fn ask_for_needs(&mut self, first_kept: u64) -> Option<u64> {
         let answers = self.ask(self.consensus.membership().members.keys().copied().collect()).await;
 
         let earlier = std::mem::take(&mut self.behind);
@@ -100,7 +96,7 @@ impl AbsentMembers {
         for (id, answer) in answers {
             let before = earlier.get(&id).copied();
             let (applied, since) = before.filter(|(known, _)| answer <= *known).unwrap_or((answer, now));
-            let Some(needed) = self.entry_after(applied).filter(|needed| *needed <= outdated) else {
+            let Some(needed) = self.entry_after(applied).filter(|needed| *needed < first_kept) else {
                 // A member that stays silent must not start anew once its records are gone.
                 if answer.is_none() {
                     self.behind.insert(id, (applied, since));
