@@ -122,10 +122,11 @@ impl Limits {
         })
     }
 
-    /// The room that the call may still take.
-    pub(crate) fn disk_bytes_left(&self) -> u64 {
-        lock(&self.call).as_ref().map_or(u64::MAX, |usage| {
-            usage.allowance.disk_bytes().saturating_sub(usage.disk_bytes).min(usage.shared_bytes)
+    /// Whether the call may leave changes in the cache that take up to `bytes` bytes at the commit.
+    pub(crate) fn book_cache(&self, bytes: u64) -> bool {
+        lock(&self.call).as_ref().is_none_or(|usage| {
+            let left = usage.allowance.disk_bytes().saturating_sub(usage.disk_bytes).min(usage.shared_bytes);
+            left >= bytes && usage.allowance.book_cache(bytes)
         })
     }
 

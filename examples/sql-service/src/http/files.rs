@@ -176,6 +176,18 @@ async fn replicate(
     };
     // The connection must stay open while the file is checked.
     long_call(head, hash).await?;
+    // The other nodes may have smaller disks. Without a majority, the first command says what is wrong.
+    let needed = path.metadata().map_err(disk_failure)?.len() * LOAD_COPIES;
+    if let Some(available) =
+        app.node().available_bytes_of_majority().await.filter(|available| *available < needed)
+    {
+        let text = format!(
+            "a majority of the nodes has no room: this needs {} MiB on each, but they can spare only {} MiB",
+            needed.div_ceil(1 << 20),
+            available >> 20
+        );
+        return Err(Failure::new(StatusCode::INSUFFICIENT_STORAGE, text));
+    }
     // This keeps backups and other loads from taking the room that the last command needs.
     let reserve = || app.node().room().reserve(path.metadata()?.len() * LOAD_COPIES / 2);
     let _reservation = block_in_place(reserve).map_err(disk_failure)?;

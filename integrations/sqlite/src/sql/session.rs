@@ -159,9 +159,9 @@ impl Session {
 
     /// Fails if the call has exceeded a limit, or if the machine has failed. The library's own SQL has no limits.
     pub(crate) fn end_call(&self) -> io::Result<()> {
-        // Pages count when they are written. At the commit, it would be too late to blame this call.
+        // Pages count when they are booked or written. At the commit, it would be too late to blame this call.
         if self.is_writer
-            && self.shared.guard.limits.disk_bytes_left() < Session::CACHED_ROOM_BYTES
+            && !self.shared.guard.limits.book_cache(Session::CACHED_ROOM_BYTES)
             && self.admit().is_ok()
         {
             self.must(self.raw.cache_flush()).ok();
