@@ -1,15 +1,19 @@
 //! What holds the log of a node whose disk is small.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lovebird::feeds::{FIRST, FeedOperator};
 use lovebird::{Options, ProposeError};
+use lovebird_core::history::Scaling;
 use lovebird_core::ports::transport::backups::BackupHold;
 use lovebird_core::ports::transport::calls;
-use lovebird_tests::in_memory::{Cluster, steady};
+use lovebird_tests::in_memory::{ALL, Cluster, steady};
+use lovebird_tests::network::{Fault, faulty_network};
 use lovebird_tests::services::shop::*;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 const DISK_BYTES: u64 = 2 << 20;
 const COMMAND_BYTES: u64 = 8 << 10;
@@ -98,4 +102,79 @@ async fn an_operator_sees_each_hold_while_there_is_still_room() {
     let holders: Vec<&str> = holds.iter().map(|(holder, _)| holder.as_str()).collect();
     assert_eq!(holders, ["a backup or an archive", "the retention of news"]);
     assert!((DISK_BYTES / 16..DISK_BYTES / 4).contains(&holds[0].1), "{holds:?}");
+}
+
+/// What keeps node 3 from following.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Trouble {
+    Down,
+    FullDisk,
+    /// Its disk takes small snapshots, but no entries.
+    NearlyFullDisk,
+    SlowLink,
+    /// It answers all messages but those with entries.
+    LostEntries,
+}
+
+async fn writes_outgrow_the_disks_despite(trouble: Trouble, options: Options) {
+    let busy_until = Mutex::new(Instant::now());
+    let has_begun = Arc::new(AtomicBool::new(false));
+    let is_troubled = has_begun.clone();
+    let network = faulty_network(move |message| {
+        let has_entries = (message.to, message.kind) == ("node-3", "append") && message.bytes > 1000;
+        match trouble {
+            _ if !has_entries || !is_troubled.load(Ordering::SeqCst) => None,
+            Trouble::LostEntries => Some(Fault::Delay(Duration::from_secs(3600))),
+            Trouble::SlowLink => {
+                let mut busy_until = busy_until.lock().unwrap();
+                let delay =
+                    Duration::from_millis(300) * message.bytes.div_ceil(COMMAND_BYTES as usize) as u32;
+                *busy_until = Instant::now().max(*busy_until) + delay.min(Duration::from_secs(1));
+                Some(Fault::Delay(*busy_until - Instant::now()))
+            }
+            _ => None,
+        }
+    });
+    let mut cluster = Cluster::new(3, Shop::for_node).with_options(options);
+    cluster.network = network;
+    cluster.scaling = Scaling { delays_snapshots: true, waits_for_members: true, streams_freely: true };
+    ALL.iter().for_each(|id| cluster.disk(*id).set_size(Some(DISK_BYTES)));
+    let mut cluster = cluster.started().await;
+    cluster.make_leader(1).await;
+    write(&cluster, COMMAND_BYTES).await.unwrap();
+
+    has_begun.store(true, Ordering::SeqCst);
+    match trouble {
+        Trouble::Down => cluster.kill(3).await,
+        Trouble::FullDisk => cluster.disk(3).leave_free(DISK_BYTES / 200),
+        Trouble::NearlyFullDisk => cluster.disk(3).leave_free(DISK_BYTES / 52),
+        Trouble::SlowLink | Trouble::LostEntries => {}
+    }
+    sleep(Duration::from_secs(2)).await;
+    write(&cluster, 2 * DISK_BYTES).await.unwrap_or_else(|error| panic!("{trouble:?}: {error}"));
+    assert_eq!(cluster.leader().await, 1, "{trouble:?} has cost the leader its room");
+
+    has_begun.store(false, Ordering::SeqCst);
+    cluster.disk(3).set_size(Some(DISK_BYTES));
+    if trouble == Trouble::Down {
+        cluster.restart(3).await;
+    }
+    cluster.applied(cluster.node(1).status().last).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_with_a_full_disk_costs_no_command() {
+    writes_outgrow_the_disks_despite(Trouble::NearlyFullDisk, steady()).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn no_trouble_of_one_follower_costs_a_command() {
+    use Trouble::*;
+    for trouble in [Down, FullDisk, NearlyFullDisk, SlowLink, LostEntries] {
+        for (snapshot_records, keep_records) in [(10, 2), (100_000, 10_000)] {
+            writes_outgrow_the_disks_despite(trouble, Options { snapshot_records, keep_records, ..steady() })
+                .await;
+        }
+    }
 }

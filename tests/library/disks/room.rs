@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lovebird::{Client, Health, OnceKey, Options, ProposeError, Read};
 use lovebird_storage::Disk;
-use lovebird_tests::in_memory::{ALL, Cluster, List, Sum, increment, on_machine, operator, steady};
+use lovebird_tests::in_memory::{ALL, Cluster, List, Sizes, Sum, increment, on_machine, operator, steady};
 
 const FLOOR: u64 = 32 << 10;
 
@@ -210,4 +210,54 @@ async fn a_node_starts_on_a_disk_that_is_full_to_the_last_byte() {
     cluster.restart(1).await;
     assert_eq!(cluster.client().query((), Read::Linearizable).await.unwrap().answer, 7);
     assert_refused(&cluster.client()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_has_no_room_for_one_large_command_says_so_and_hands_over() {
+    let cluster = Cluster::new(3, Sizes::for_node).with_options(steady());
+    ALL.iter().for_each(|id| cluster.disk(*id).set_size(Some(50 * FLOOR)));
+    let cluster = cluster.started().await;
+    cluster.make_leader(1).await;
+    cluster.disk(1).leave_free(3 * FLOOR + FLOOR / 4);
+    tokio::time::sleep(Duration::from_secs(4)).await;
+
+    cluster.client().propose(Sizes::command(FLOOR as usize / 2)).await.unwrap();
+    assert_ne!(cluster.leader().await, 1);
+    let troubles = cluster.node(1).endpoint().report(0).await.unwrap().troubles.concat();
+    assert!(troubles.contains("no room for commands"), "{troubles}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_fits_on_no_node_harms_no_smaller_one() {
+    let cluster = Cluster::new(3, Sizes::for_node).with_options(steady());
+    ALL.iter().for_each(|id| cluster.disk(*id).set_size(Some(50 * FLOOR)));
+    let cluster = cluster.started().await;
+    ALL.iter().for_each(|id| cluster.disk(*id).leave_free(6 * FLOOR));
+    tokio::time::sleep(Duration::from_secs(4)).await;
+
+    let client = cluster.client();
+    let term = cluster.node(1).status().term;
+    for _ in 0..20 {
+        let error = client.propose(Sizes::command(4 * FLOOR as usize)).await.unwrap_err();
+        assert!(error.to_string().contains("no room for commands"), "{error}");
+        client.propose(Sizes::command(1)).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(2)).await;
+    }
+    assert!(cluster.node(1).status().term <= term + 2, "the leader changes again and again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_tells_the_room_that_a_majority_has() {
+    let mut cluster = on_small_disks(nodes(3)).await;
+    for (id, floors) in [(1, 30.0), (2, 20.0), (3, 10.0)] {
+        leave(&cluster, &[id], floors).await;
+    }
+    let floors = async |cluster: &Cluster<Sum>| {
+        cluster.node(1).available_bytes_of_majority().await.map(|bytes| bytes.div_ceil(FLOOR))
+    };
+    assert_eq!(floors(&cluster).await, Some(16));
+    cluster.kill(2).await;
+    assert_eq!(floors(&cluster).await, Some(6));
+    cluster.kill(3).await;
+    assert_eq!(floors(&cluster).await, None);
 }
