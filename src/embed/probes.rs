@@ -28,23 +28,23 @@ impl Probes {
         Probes { start: node.start.clone(), groups: None }
     }
 
-    /// Names the [groups](crate::NodeBuilder::groups) of your service. The node is not ready before the cluster has created them,
-    /// and `/status` lists them.
+    /// Names the [groups](crate::NodeBuilder::groups) of your service. The node is not ready before the cluster has created them
+    /// and they take commands, and `/status` lists them.
     pub fn groups(self, name: impl Into<String>) -> Self {
         Probes { groups: Some(name.into()), ..self }
     }
 
     /// Whether the node's [health](NodeHandle::health) is `Ready`, its groups exist, and no reshape has replaced its cluster.
     pub fn is_ready(&self) -> bool {
-        self.health() == Health::Ready && !self.is_retired()
+        self.health() == Health::Ready && self.start.node().is_ok_and(|node| node.access().is_ready())
     }
 
     /// `GET /health` succeeds unless the node has stopped. `GET /ready` succeeds while it [is ready](Probes::is_ready). Both fail
-    /// with 503.
+    /// with 503. The answer of `/ready` lists the kinds of the node's troubles.
     pub fn routes<T: Clone + Send + Sync + 'static>(&self) -> Router<T> {
         Router::new()
             .route("/health", self.get(|probes| check(probes.health(), |health| health != Health::Stopped)))
-            .route("/ready", self.get(|probes| ready(probes.health(), probes.is_retired())))
+            .route("/ready", self.get(Probes::ready))
     }
 
     /// `GET /status` shows the node's role, its log indexes, and the members with their addresses, in JSON.
@@ -59,13 +59,20 @@ impl Probes {
 
     fn health(&self) -> Health {
         match (self.start.health(), self.start.node(), &self.groups) {
-            (Health::Ready, Ok(node), Some(name)) if !node.access().has_had(name) => Health::CatchingUp,
+            (Health::Ready, Ok(node), Some(name)) if !node.access().has_founded(name) => Health::CatchingUp,
             (health, ..) => health,
         }
     }
 
-    fn is_retired(&self) -> bool {
-        self.start.node().is_ok_and(|node| node.access().is_retired())
+    /// Anybody may call this route, so it shows only the kinds of the troubles, and not their sentences.
+    fn ready(&self) -> Response {
+        let troubles = self.start.node().map(|node| node.access().trouble_kinds()).unwrap_or_default();
+        let health = match troubles.contains(&"retired") {
+            true => "retired by a reshape".to_owned(),
+            false => self.health().to_string(),
+        };
+        let status = if self.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        (status, Json(json!({ "health": health, "troubles": troubles }))).into_response()
     }
 
     fn status(&self) -> Response {
@@ -83,14 +90,6 @@ impl fmt::Debug for Probes {
 fn check(health: Health, is_good: fn(Health) -> bool) -> Response {
     let status = if is_good(health) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(json!({ "health": health.to_string() }))).into_response()
-}
-
-fn ready(health: Health, is_retired: bool) -> Response {
-    if is_retired {
-        return (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "health": "retired by a reshape" })))
-            .into_response();
-    }
-    check(health, |health| health == Health::Ready)
 }
 
 fn status(status: Status, groups: Option<Vec<Value>>) -> Response {

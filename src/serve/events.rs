@@ -2,6 +2,8 @@
 //!
 //! The id of a message has the [`Position`] in each group of the stream, with commas between them. So it works on any node, and fails
 //! after a restore that has lost its records. Before a group's first message, its part is the log index after which it begins, or empty.
+//!
+//! A comment tells of a node or a group without a quorum. Readers that do not know it ignore it, like the comments that keep a stream alive.
 
 use std::convert::Infallible;
 use std::time::{Duration, UNIX_EPOCH};
@@ -21,7 +23,7 @@ use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{App, Call, Failure};
-use crate::{Client, Data, Health, Output, Position, Service, SubscribeError};
+use crate::{Client, Data, Health, Output, Outputs, Position, Service, SubscribeError};
 
 /// With more groups, an id would be too long for the headers that proxies allow.
 const GROUPS_MAX: u32 = 64;
@@ -35,11 +37,20 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const LEADERLESS_CHECKS_MAX: u32 = 4;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A group without a quorum is reported after this time, and then again and again. The stream goes on with the other groups.
+const QUORUM_WAIT: Duration = Duration::from_secs(4);
+
 /// The reply waits this long for its first message, so that an error there can still set the status.
 const FIRST_WAIT: Duration = Duration::from_millis(500);
 
-/// The number of a group within the stream, the position of a record, and its JSON.
-type Records = BoxStream<'static, Result<(usize, String, String), Failure>>;
+type Records = BoxStream<'static, Result<Item, Failure>>;
+
+enum Item {
+    /// The number of a group within the stream, the position of a record, and its JSON.
+    Record(usize, String, String),
+    /// The stream may be missing new records.
+    NoQuorum(Failure),
+}
 
 /// An event of a type that the server does not know.
 #[derive(Serialize)]
@@ -152,16 +163,25 @@ fn records<S: Service, E: Data>(
         _ if start.is_empty() => client.outputs(1),
         _ => return Err(invalid_id()),
     };
+    // Without groups, the node's own health says the same.
+    let watched = move |outputs: Outputs<S, E>| match group {
+        Some(_) => outputs.fail_without_quorum(QUORUM_WAIT),
+        None => outputs,
+    };
     // Only the search for the oldest record needs the client.
     let records = stream::unfold(
-        (outputs, start.is_empty().then_some(client)),
+        (watched(outputs), start.is_empty().then_some(client)),
         move |(mut outputs, client)| async move {
             let output = loop {
                 match (outputs.next().await, &client) {
                     (Err(SubscribeError::Purged { first, .. }), Some(client))
                         if first > outputs.next_index() =>
                     {
-                        outputs = client.outputs(first)
+                        outputs = watched(client.outputs(first))
+                    }
+                    (Err(error), _) if error.is_retryable() => {
+                        let notice = no_quorum("the group has no quorum").in_group(group);
+                        return Some((Ok(Item::NoQuorum(notice)), (outputs, client)));
                     }
                     (output, _) => break output,
                 }
@@ -177,7 +197,7 @@ fn records<S: Service, E: Data>(
                             format!("record {index} has no JSON: {error}"),
                         )
                     })?;
-                    Ok((
+                    Ok(Item::Record(
                         place,
                         outputs.position().map_or(index.to_string(), |position| position.to_string()),
                         json,
@@ -190,20 +210,26 @@ fn records<S: Service, E: Data>(
     Ok(records.boxed())
 }
 
-/// Ends the records when the node has sent all that it has, and may be missing new ones.
+fn no_quorum(text: &str) -> Failure {
+    Failure::new(StatusCode::SERVICE_UNAVAILABLE, text).with("quorum", false)
+}
+
+/// Ends the records with a notice when the node has sent all that it has, and may be missing new ones.
 fn until_cut_off(records: Records, node: NodeAccess) -> Records {
-    let next = |(mut records, node): (Records, NodeAccess)| async move {
-        let mut leaderless_checks = 0;
+    let next = |state: Option<(Records, NodeAccess, u32)>| async move {
+        let (mut records, node, mut leaderless_checks) = state?;
         while leaderless_checks < LEADERLESS_CHECKS_MAX {
             if let Ok(next) = runtime::timeout(CHECK_INTERVAL, records.next()).await {
-                return Some((next?, (records, node)));
+                // The notice of a group is no sign of life.
+                let checks = if matches!(next, Some(Ok(Item::NoQuorum(_)))) { leaderless_checks } else { 0 };
+                return Some((next?, Some((records, node, checks))));
             }
             let has_leader = matches!(node.health(), Health::Ready | Health::CatchingUp);
             leaderless_checks = if has_leader { 0 } else { leaderless_checks + 1 };
         }
-        None
+        Some((Ok(Item::NoQuorum(no_quorum("this node has no leader: use another node"))), None))
     };
-    stream::unfold((records, node), next).fuse().boxed()
+    stream::unfold(Some((records, node, 0)), next).fuse().boxed()
 }
 
 /// Merges the groups. The first error ends the stream.
@@ -222,7 +248,10 @@ fn respond(
             stream::unfold(Some((stream::iter(first.map(Ok)).chain(records), id)), |state| async move {
                 let (mut records, mut id) = state?;
                 match records.next().await? {
-                    Ok((place, position, json)) => {
+                    Ok(Item::NoQuorum(notice)) => {
+                        Some((Event::default().comment(json!(notice).to_string()), Some((records, id))))
+                    }
+                    Ok(Item::Record(place, position, json)) => {
                         id[place] = position;
                         Some((Event::default().id(id.join(",")).data(json), Some((records, id))))
                     }

@@ -1,13 +1,19 @@
 //! Health, watches and reports of nodes in trouble.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lovebird::{Change, Health, Node, NodeState, NodeWatch, Primary, Report, Service, Standing};
+use lovebird::{
+    Change, FailedRecords, Health, Node, NodeState, NodeWatch, Primary, Read, Report, Service, Standing,
+};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::runtime::unix_time;
 use lovebird_tests::in_memory::{
-    Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, operator, quick, rest, steady, three_nodes, until,
+    ALL, Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, operator, quick, rest, steady, three_nodes, until,
 };
+use lovebird_tests::network::{Fault, faulty_network};
+use lovebird_tests::services::fragile::{self, POISON, Weak};
 
 async fn state_where(watch: &mut NodeWatch, holds: impl Fn(&NodeState) -> bool) -> NodeState {
     loop {
@@ -134,5 +140,77 @@ async fn two_of_three_new_nodes_name_the_third() {
             &format!("no answer comes from node 3 at {}", cluster.address(3)),
         )
         .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_whose_messages_wait_in_a_growing_queue_is_never_ready_with_old_data() {
+    const STEP: Duration = Duration::from_millis(250);
+    let delay_ms = Arc::new(AtomicU64::new(0));
+    let queue = delay_ms.clone();
+    let network = faulty_network(move |message| {
+        let delay = Duration::from_millis(queue.load(Ordering::Relaxed));
+        (message.to.ends_with('3') && !delay.is_zero()).then_some(Fault::Delay(delay))
+    });
+    let cluster = Cluster::start_on(network, 3, lovebird::Options::default(), Sum::for_node).await;
+    cluster.make_leader(1).await;
+    let (client, slow) = (cluster.node(1).client(), cluster.node(3));
+    let mut lag = Duration::ZERO;
+    for _ in 0..80 {
+        let index = client.propose(1).await.unwrap().index;
+        delay_ms.fetch_add(100, Ordering::Relaxed);
+        tokio::time::sleep(STEP).await;
+        lag = STEP * (index - slow.status().applied) as u32;
+        assert!(lag < Duration::from_secs(3) || slow.health() != Health::Ready, "ready, but {lag:?} behind");
+    }
+    assert!(lag > Duration::from_secs(4), "{lag:?}");
+    assert_eq!([1, 2].map(|id| cluster.node(id).health()), [Health::Ready; 2]);
+    delay_ms.store(0, Ordering::Relaxed);
+    state_where(&mut slow.watch(), |state| state.health == Health::Ready).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_that_wait_behind_a_failed_record_name_it() {
+    let cluster = fragile::three(&Weak::new(&ALL), FailedRecords::park()).started().await;
+    let [own, distant] = [cluster.node(2).client(), cluster.client()]
+        .map(|client| client.with_timeout(Duration::from_secs(3)));
+    let command = own.propose(POISON).await.unwrap_err().to_string();
+    assert!(command.contains("waits before record 1"), "{command}");
+    for client in [own, distant] {
+        for read in [Read::Linearizable, Read::Lease, Read::AtLeast(1)] {
+            let query = client.query((), read).await.unwrap_err().to_string();
+            assert!(query.contains("waits before record 1") && !query.contains("majority"), "{query}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscriber_that_asks_for_it_learns_that_its_node_is_cut_off_and_can_go_on() {
+    const LIMIT: Duration = Duration::from_secs(3);
+    let cluster = three_nodes::<Sum>(steady()).await;
+    cluster.make_leader(1).await;
+    let own = cluster.node(3).client();
+    let (mut patient, mut watchful) = (own.subscribe(1), own.subscribe(1).fail_without_quorum(LIMIT));
+    let mut distant = cluster.client_at("reader", &[3, 2, 1]).subscribe(1).fail_without_quorum(LIMIT);
+    assert!(tokio::time::timeout(LIMIT * 3, watchful.next()).await.is_err(), "silence is no outage");
+
+    // A caller may drop the future more often than the nodes are asked.
+    cluster.isolate(3);
+    let begun = tokio::time::Instant::now();
+    let error = loop {
+        match tokio::time::timeout(Duration::from_millis(200), watchful.next()).await {
+            Ok(next) => break next.unwrap_err(),
+            Err(_) => assert!(begun.elapsed() < LIMIT * 3, "the subscriber learns nothing"),
+        }
+    };
+    assert!(error.is_retryable() && error.http_status() == 503, "{error:?}");
+    assert!(tokio::time::timeout(LIMIT * 3, patient.next()).await.is_err());
+    assert!(tokio::time::timeout(LIMIT * 3, distant.next()).await.is_err(), "other nodes have a quorum");
+
+    cluster.heal_all();
+    cluster.client().propose(7).await.unwrap();
+    for subscription in [&mut patient, &mut watchful, &mut distant] {
+        subscription.next().await.unwrap();
+        assert_eq!(subscription.next_index(), 2);
     }
 }

@@ -34,6 +34,7 @@ use crate::format::directory::{GROUPS_MAX, is_on_disk};
 use crate::format::identity::{ClusterName, GroupId, NodeId, RaftId};
 use crate::history::History;
 use crate::monitoring::metrics;
+use crate::monitoring::troubles::Trouble;
 use crate::peers::Peers;
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::log_store::LogStore;
@@ -184,7 +185,7 @@ impl Audited {
     pub(crate) fn suspend(&self, index: u64, text: String) {
         self.stop.suspend(Some(index));
         self.replica.telemetry().labels.gauge(metrics::DIVERGED).set(1);
-        self.replica.telemetry().raise_alarm("audit", text, Duration::MAX);
+        self.replica.telemetry().raise(Trouble::Diverged, "audit", text, Duration::MAX);
         // A leader that sleeps must hand over, too.
         self.consensus.wake();
     }

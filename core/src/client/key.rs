@@ -158,7 +158,11 @@ impl<S: Service> Client<S> {
                 failure @ (Outcome::NotCommitted { reason, .. } | Outcome::Unknown { reason }),
             ) => {
                 let cause = self.cause(failure, &pending);
-                return Err(ProposeError::Unknown { reason: refusal::text(reason), cause, has_key: true });
+                return Err(ProposeError::Unknown {
+                    reason: self.explain(reason, cause),
+                    cause,
+                    has_key: true,
+                });
             }
             Delivery::UnknownForGood(reason) => {
                 return Err(ProposeError::Unknown {
@@ -229,7 +233,7 @@ impl<S: Service> Client<S> {
         // This call has not sent the command yet. But this caller or another caller may have proposed the same key earlier. So the outcome
         // is unknown.
         Err(ProposeError::Unknown {
-            reason: format!("cannot open the session {name:?}: {reason}"),
+            reason: format!("cannot open the session {name:?}: {}", self.explain(&reason, cause)),
             cause,
             has_key: true,
         })

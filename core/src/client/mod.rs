@@ -73,6 +73,7 @@ use crate::client::subscription::reader::Reader;
 use crate::client::subscription::{Outputs, Subscription};
 use crate::error::{Cause, ProposeError};
 use crate::format::codec::{Bincode, Codec, Data};
+use crate::format::drain;
 use crate::format::identity::GroupId;
 use crate::format::position::Position;
 use crate::format::reply::{Reply, replies};
@@ -91,7 +92,7 @@ pub(crate) use groups::NameClients;
 pub use groups::{GroupClient, Keyed, LazyGroups, group_of_command};
 pub use key::{KEYS_KEPT, Key};
 use nodes::Denials;
-pub(crate) use nodes::Nodes;
+pub(crate) use nodes::{Home, Nodes};
 pub use once::OnceKey;
 pub use options::ClientOptions;
 use outcomes::decode_reply;
@@ -324,6 +325,17 @@ impl<S: Service> Client<S> {
         }
     }
 
+    /// The reason of a command's failure, for its caller. A node's own client adds those troubles of the node that can delay a command.
+    fn explain(&self, reason: &str, cause: Cause) -> String {
+        let (nodes, text) = (self.core.nodes(), refusal::text(reason));
+        let is_explained =
+            cause != Cause::Temporary || drain::is_named_in(reason) || Code::of(reason) != Code::Other;
+        match nodes.home.get() {
+            Some(home) if !is_explained => (home.troubles)(nodes.group).explain(&text),
+            _ => text,
+        }
+    }
+
     fn read_outcome(
         &self,
         delivery: Delivery,
@@ -344,11 +356,14 @@ impl<S: Service> Client<S> {
                 self.observe(first_index);
                 decode_reply::<S>(first_index, &replies)
             }
-            Outcome::NotCommitted { ref reason, .. } => Err(ProposeError::NotCommitted {
-                reason: refusal::text(reason),
-                cause: self.cause(&outcome, ticket),
-            }),
-            Outcome::Unknown { ref reason } => Err(unknown(reason, self.cause(&outcome, ticket))),
+            Outcome::NotCommitted { ref reason, .. } => {
+                let cause = self.cause(&outcome, ticket);
+                Err(ProposeError::NotCommitted { reason: self.explain(reason, cause), cause })
+            }
+            Outcome::Unknown { ref reason } => {
+                let cause = self.cause(&outcome, ticket);
+                Err(unknown(&self.explain(reason, cause), cause))
+            }
             Outcome::Expired => Err(ProposeError::Expired {
                 reason: "the command may have taken effect before that, but never will from now on"
                     .to_owned(),

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use super::command::{Command, Numbering};
 use super::command_sender::CommandSender;
-use super::nodes::{KnownNode, Nodes};
+use super::nodes::{Home, KnownNode, Nodes};
 use super::options::ClientOptions;
 use super::query::PendingQuery;
 use super::query::sender::QuerySender;
@@ -96,8 +96,9 @@ impl<T: Queued> Drop for CloseOnDrop<T> {
 }
 
 impl Core {
-    pub(crate) fn share_patience(&self, patience: &Arc<crate::ports::runtime::Patience>) {
-        self.nodes().patience.get_or_init(|| patience.clone());
+    /// Makes this a node's own client.
+    pub(crate) fn set_home(&self, home: Home) {
+        self.nodes().home.get_or_init(|| home);
     }
 
     /// Creates a client that uses these nodes. Must be called within a runtime.

@@ -171,6 +171,7 @@ pub enum SubscribeError {
         /// The reason, as a sentence.
         reason: String,
         /// [`Cause::Closed`] or [`Cause::Denied`]. [`Cause::Refused`] if no node can compute the next reply and events.
+        /// [`Cause::Temporary`] only after [`fail_without_quorum`](crate::client::subscription::Subscription::fail_without_quorum).
         cause: Cause,
     },
     /// The cluster was created again during the subscription: from a backup, from one node's disk, or without data. The log of the new

@@ -136,18 +136,18 @@ impl QueryError {
 }
 
 impl SubscribeError {
-    /// Whether the same subscription may succeed if you try again. This is `false` for all errors, because a subscription retries after
-    /// temporary failures by itself.
+    /// Whether the same subscription may succeed if you try again. A subscription retries after temporary failures by itself. So this is
+    /// `true` only for the error that [`fail_without_quorum`](crate::client::subscription::Subscription::fail_without_quorum) asks for.
     ///
     /// | error | HTTP | gRPC |
     /// |---|---|---|
     /// | `Purged` | 410 | `OUT_OF_RANGE` |
     /// | `OtherCluster` | 410 | `FAILED_PRECONDITION` |
-    /// | `Ended`, [`Cause::Closed`] | 503 | `UNAVAILABLE` |
+    /// | `Ended`, [`Cause::Closed`] or [`Cause::Temporary`] | 503 | `UNAVAILABLE` |
     /// | `Ended`, [`Cause::Denied`] | 403 | `PERMISSION_DENIED` |
     /// | `Ended`, [`Cause::Refused`]; `Codec` | 500 | `INTERNAL` |
     pub fn is_retryable(&self) -> bool {
-        false
+        matches!(self, SubscribeError::Ended { cause: Cause::Temporary, .. })
     }
 
     /// The matching HTTP status, as in the [table](Self::is_retryable).

@@ -19,6 +19,7 @@ use crate::format::identity::{GroupId, Identity, RaftId};
 use crate::history::{MakeService, Retention};
 use crate::instance::{Foundation, GroupKind, Instance, Lifecycle, Options, spawn_critical};
 use crate::monitoring::journal::Severity;
+use crate::monitoring::troubles::Trouble;
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
 use crate::peers::shares::{NodeShares, Shares};
@@ -232,7 +233,12 @@ impl SharedParts {
                 let command = format!("lovebird repair {} --group {label}", self.first.identity.id.node);
                 let text =
                     format!("the files of the group {label} are damaged on this node: run `{command}`");
-                self.first.replica.telemetry().raise_alarm(&damage_subject(group), text, Duration::MAX);
+                self.first.replica.telemetry().raise(
+                    Trouble::Damaged,
+                    &damage_subject(group),
+                    text,
+                    Duration::MAX,
+                );
             }
             Stopped::Storage(cause) => {
                 self.first.stop.set(Stopped::Storage(format!("in the group {label}: {cause}")))

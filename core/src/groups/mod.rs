@@ -83,6 +83,7 @@ pub use definition::{Group, GroupDefinition, LibraryGroup};
 pub use directory::read_directory;
 use directory::{DirectoryMachine, LocalDirectory, Settled};
 pub(crate) use hosted::SharedParts;
+use readiness::FoundingWait;
 use replicas::Replicas;
 pub(crate) use stores::OpenStores;
 
@@ -155,6 +156,7 @@ pub(crate) struct Groups {
     silent: Mutex<SmallMap<RaftId, bool>>,
     /// Whether the further groups have caught up since the node's start. The node's monitor reads this.
     are_ready: Arc<AtomicBool>,
+    founding_wait: Mutex<FoundingWait>,
     /// Held from reading the limits of a name until their change is committed.
     changing_limits: tokio::sync::Mutex<()>,
     tasks: Tasks,
@@ -201,6 +203,7 @@ impl Groups {
             declined: Mutex::default(),
             silent: Mutex::default(),
             are_ready,
+            founding_wait: Mutex::new(if holds_none { FoundingWait::NotBegun } else { FoundingWait::Over }),
             changing_limits: tokio::sync::Mutex::default(),
             tasks: Tasks::default(),
         });

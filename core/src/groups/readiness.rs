@@ -3,6 +3,8 @@
 //!
 //! A group that has no majority anyway does not count, because it would keep the rolling restart from repairing it. But this excuse lasts
 //! only as long as its reason. A node whose groups have all caught up stays ready.
+//!
+//! In a new cluster, a server also waits until the groups are founded, and take idempotency keys.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,12 +14,25 @@ use super::Groups;
 use super::hosted::Hosted;
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Placement, is_on_disk};
 use crate::format::identity::{GroupId, RaftId};
+use crate::format::versions::KEYS_VERSION;
 use crate::instance::Instance;
-use crate::ports::runtime::lock;
+use crate::ports::runtime::{Instant, lock};
 use crate::ports::transport::Role;
 
 /// A replica has caught up if it lacks at most this many entries. Under load, some are always in flight.
 const LAG_MAX: u64 = 16;
+
+/// Longest wait for new groups. A hold or a node with an older release can keep the version for keys from coming into force.
+const FOUNDING_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// How far a server has waited for the groups of a new cluster.
+#[derive(Clone, Copy)]
+pub(super) enum FoundingWait {
+    NotBegun,
+    Until(Instant),
+    /// Also for a node that has started with replicas on its disk.
+    Over,
+}
 
 #[derive(Default)]
 pub(super) struct Readiness {
@@ -29,6 +44,30 @@ pub(super) struct Readiness {
 }
 
 impl Groups {
+    /// Whether the cluster has created this name, and its groups take all kinds of commands, as far as waiting can help.
+    pub(crate) fn has_founded(&self, name: &str) -> bool {
+        if !self.has_had(name) {
+            return false;
+        }
+        let (mut wait, now) = (lock(&self.founding_wait), Instant::now());
+        let end = match *wait {
+            FoundingWait::NotBegun => now + FOUNDING_WAIT_MAX,
+            FoundingWait::Until(end) => end,
+            FoundingWait::Over => return true,
+        };
+        let needed = if self.first().history.node.expects_keys { KEYS_VERSION } else { 0 };
+        // A version comes into force only while all members of its group answer.
+        let is_awaited = |placement: &Placement| {
+            (!placement.founders.is_empty() || placement.versions.library < needed)
+                && !placement.voters.is_empty()
+                && placement.replicas().all(|replica| self.parts.liveness.is_node_up(replica))
+        };
+        let directory = self.local.get();
+        let is_over = now >= end || (directory.index > 0 && !directory.placements.values().any(is_awaited));
+        *wait = if is_over { FoundingWait::Over } else { FoundingWait::Until(end) };
+        is_over
+    }
+
     /// Whether the cluster has a directory. Before its first commit, a node that is down does not count. That node may have founded the
     /// directory and lost its disk at once. The cluster must then be able to remove it without a directory.
     pub(super) fn has_directory_anywhere(&self) -> bool {
@@ -141,7 +180,7 @@ fn is_joining(placement: &Placement, replicas: &[Arc<Hosted>], group: GroupId) -
 fn has_caught_up(instance: &Instance, lag_max: u64) -> bool {
     let leadership = instance.consensus.leadership();
     let applied = instance.replica.position().last.map(|last| last.raft_index);
-    let target = instance.leader_contact.target(leadership.term, Duration::MAX);
+    let target = instance.leader_contact.latest(leadership.term).map(|followed| followed.last);
     leadership.role == Role::Leader
         || target.zip(applied).is_some_and(|(target, applied)| applied + lag_max >= target.raft_index)
 }

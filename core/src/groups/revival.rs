@@ -24,6 +24,7 @@ use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::format::position::TERMS_PER_LIFE;
 use crate::instance::Instance;
 use crate::monitoring::journal::Severity;
+use crate::monitoring::troubles::Trouble;
 use crate::ports::runtime::{self, join_all};
 use crate::ports::transport::calls::{self, LogEnd};
 use crate::ports::transport::{Change, ChangeReply, ChangeRequest};
@@ -103,7 +104,7 @@ impl Groups {
             labels.len(),
             labels[..labels.len().min(NAMED_MAX)].join(" ")
         );
-        telemetry.raise_alarm(ALARM, text, Duration::MAX);
+        telemetry.raise(Trouble::LeaderlessGroups, ALARM, text, Duration::MAX);
     }
 
     /// The labels of those groups, as far as this node can tell without asking another one.

@@ -146,6 +146,9 @@ impl Groups {
     fn set_gauges(&self, directory: &Directory, measured: &mut SmallMap<String, Name>) {
         let mut statuses = self.statuses();
         statuses.retain(|group, _| directory.placements.contains_key(group));
+        let leaderless = statuses.values().filter(|status| state(status) == "no_leader");
+        *lock(&self.first().replica.telemetry().leaderless_groups) =
+            leaderless.map(|status| directory.label(status.group)).collect();
         let live = directory.live_names().map(|(text, name)| (text.clone(), name.clone())).collect();
         let before = std::mem::replace(measured, live);
         let hosted =

@@ -7,6 +7,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::{Instance, Servers, Tasks, spawn_critical};
 use crate::audit::Audited;
+use crate::monitoring::troubles::Trouble;
 use crate::ports::runtime;
 use crate::raft::snapshots::Provenance;
 use crate::repair::lenders::Lenders;
@@ -73,7 +74,8 @@ impl Healer {
         while let Some(damage) = self.store.damage() {
             let text = format!("the store is damaged: {}", damage.text);
             if pause == PAUSE {
-                telemetry.raise_alarm(
+                telemetry.raise(
+                    Trouble::Damaged,
                     ALARM,
                     format!("{text}. Asking the other nodes for a copy"),
                     Duration::MAX,
@@ -90,7 +92,7 @@ impl Healer {
                     let text = format!(
                         "{text}. It is not repaired yet: {reason}. Keep this node running, because it tries again"
                     );
-                    telemetry.raise_alarm(ALARM, text, Duration::MAX);
+                    telemetry.raise(Trouble::Damaged, ALARM, text, Duration::MAX);
                 }
             }
             if damage.extent == Extent::Reads {

@@ -10,6 +10,7 @@
 //! | `skips` | agrees with the other members on a record that cannot be applied |
 //! | `healer` | borrows an image for a running replica whose store is damaged |
 //! | `supervisor` | watches the instance's role and membership |
+//! | `troubles` | lists what is wrong with the replica |
 //! | `tasks` | tasks that end together |
 
 mod options;
@@ -23,6 +24,7 @@ mod heirs;
 pub(crate) mod skips;
 pub(crate) mod supervisor;
 mod tasks;
+mod troubles;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +51,6 @@ use crate::read::round::RoundRunner;
 use crate::read::subscription_server::Source;
 use crate::repair::Upkeep;
 use crate::replica::Replica;
-use crate::replica::guard::Obstacle;
 use crate::replica::stop::Stop;
 use crate::service::context::Context;
 use crate::service::machine::nanos_of;
@@ -197,14 +198,8 @@ impl Instance {
             self.replica.wait_applied(raft_index).await;
             Ok(())
         };
-        runtime::timeout(timeout, caught_up).await.unwrap_or_else(|_| {
-            Err(self.parked_notice().unwrap_or_else(|| "no leader has answered in time".to_owned()))
-        })
-    }
-
-    /// Says why the replica does not catch up, if it waits before a record that has failed.
-    pub(crate) fn parked_notice(&self) -> Option<String> {
-        let index = self.replica.gate().stall().filter(|stall| stall.obstacle != Obstacle::Uncleared)?.index;
-        Some(format!("the replica waits before record {index}, which cannot be applied: see `lovebird skip`"))
+        runtime::timeout(timeout, caught_up)
+            .await
+            .unwrap_or_else(|_| Err(self.troubles().explain("the replica has not caught up in time")))
     }
 }

@@ -94,6 +94,12 @@ pub(super) fn start_servers(
         trusts_leader,
     });
     let audit = Audited::new(*group, identity.id, options.build, consensus.clone(), &source, stop.clone());
-    let query_server = QueryServer::new(replica.clone(), reads.clone(), lease_reads, stop.clone());
+    let query_server = QueryServer::new(
+        replica.clone(),
+        reads.clone(),
+        lease_reads,
+        stop.clone(),
+        instance.look_up_troubles(),
+    );
     Servers { instance, query_server, rounds, receiving: Arc::new(receiving), source, audit: Arc::new(audit) }
 }

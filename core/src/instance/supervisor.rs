@@ -26,8 +26,17 @@ use crate::write::planner::Planner;
 #[derive(Debug)]
 pub(crate) struct LeaderContact {
     heard: Mutex<Instant>,
-    /// The last message from the leader that this node follows: its arrival, its term, and the end of the leader's log.
-    followed: Mutex<Option<(Instant, u64, EntryId)>>,
+    followed: Mutex<Option<Followed>>,
+}
+
+/// A message from the leader that this node follows.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Followed {
+    pub(crate) arrived: Instant,
+    pub(crate) term: u64,
+    /// The end of the leader's log when the message left, and the log time then.
+    pub(crate) last: EntryId,
+    pub(crate) log_time_ns: u64,
 }
 
 impl Default for LeaderContact {
@@ -45,19 +54,23 @@ impl LeaderContact {
     /// Records a message from the leader that this node follows.
     pub(crate) fn follow(&self, request: &AppendRequest) {
         if let Some(last) = request.held.max(request.committed) {
-            *lock(&self.followed) = Some((Instant::now(), request.vote.term, last));
+            *lock(&self.followed) = Some(Followed {
+                arrived: Instant::now(),
+                term: request.vote.term,
+                last,
+                log_time_ns: request.log_time_ns,
+            });
         }
     }
 
-    /// The end of the leader's log. `None` if the leader of `term` has sent nothing within this time.
-    pub(crate) fn target(&self, term: u64, within: Duration) -> Option<EntryId> {
-        let (at, of_term, last) = (*lock(&self.followed))?;
-        (of_term == term && at.until(Instant::now()) <= within).then_some(last)
+    /// The last message from the leader of `term`.
+    pub(crate) fn latest(&self, term: u64) -> Option<Followed> {
+        lock(&self.followed).filter(|followed| followed.term == term)
     }
 
     /// Whether the leader of `term` has sent a message since this time.
     pub(crate) fn has_followed_since(&self, term: u64, since: Instant) -> bool {
-        lock(&self.followed).is_some_and(|(at, of_term, _)| of_term == term && at >= since)
+        self.latest(term).is_some_and(|followed| followed.arrived >= since)
     }
 
     fn silence(&self) -> Duration {

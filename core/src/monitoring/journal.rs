@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use super::troubles::{Sample, Trouble};
+use super::sample::Sample;
+use super::troubles::Trouble;
 use crate::collections::SmallMap;
 use crate::ports::throttle::LOG_INTERVAL;
 
@@ -49,7 +50,7 @@ impl Journal {
             let lasts = troubles.contains_key(trouble) || now < open.last_seen + trouble.ends_after();
             if !lasts
                 && open.has_begun
-                && let Some(text) = trouble.end(sample)
+                && let Some(text) = sample.describe_end(*trouble)
             {
                 lines.log.extend(open.is_logged.then(|| (Severity::Info, text.clone())));
                 lines.dashboard.push((Severity::Info, text));
@@ -77,34 +78,27 @@ impl Journal {
         lines
     }
 
-    /// One sentence for each current trouble.
-    pub(crate) fn troubles(&self) -> Vec<String> {
-        self.open.values().filter(|open| open.has_begun).map(|open| open.text.clone()).collect()
+    /// The current troubles. Each has its sentence once it has lasted long enough for operators to be told.
+    pub(crate) fn findings(&self) -> Vec<(Trouble, Option<String>)> {
+        self.open
+            .iter()
+            .map(|(trouble, open)| (*trouble, open.has_begun.then(|| open.text.clone())))
+            .collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::transport::Health;
 
     /// Takes one sample a second. Returns the log, and the number of lines for dashboards.
     fn run(seconds: u64, change: impl Fn(u64, &mut Sample)) -> (Vec<String>, usize) {
         let (mut journal, mut log, mut shown) = (Journal::default(), Vec::new(), 0);
         for second in 0..seconds {
             let mut sample = Sample {
-                health: Health::Ready,
-                delay: None,
-                is_member: true,
-                absent_members: Vec::new(),
                 silences: [(2, Duration::ZERO)].into_iter().collect(),
                 silence_max: Duration::from_secs(1),
-                longest_sync: Duration::ZERO,
-                slowness: None,
-                free_disk_bytes: None,
-                snapshot_fails: false,
-                clock_ahead_ms: 0,
-                certificate_seconds_left: None,
+                ..Sample::default()
             };
             change(second, &mut sample);
             let lines = journal.update(Duration::from_secs(second), &sample);
@@ -133,9 +127,7 @@ mod tests {
 
     #[test]
     fn a_short_election_is_no_trouble() {
-        let lines = run(9, |second, sample| {
-            sample.health = if second < 3 { Health::NoLeader } else { Health::Ready }
-        });
+        let lines = run(9, |second, sample| sample.lacks_leader = second < 3);
         assert_eq!(lines, (Vec::new(), 0));
     }
 

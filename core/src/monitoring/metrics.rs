@@ -12,6 +12,7 @@ pub(crate) const ROLE: Metric =
     Metric("lovebird_role", "1 for the current role of the node, 0 for the other roles");
 pub(crate) const READY: Metric =
     Metric("lovebird_ready", "1 if the node has a leader and is caught up, unless its cluster is retired");
+pub(crate) const TROUBLE: Metric = Metric("lovebird_trouble", "1 while the node has a trouble of this kind");
 pub(crate) const LEADER: Metric = Metric("lovebird_leader", "Id of the leader, or 0 if the node has none");
 pub(crate) const TERM: Metric = Metric("lovebird_term", "Current term");
 pub(crate) const ELECTIONS: Metric =

@@ -10,6 +10,7 @@ use ::metrics::Counter;
 use super::journal::Severity;
 use super::load::Load;
 use super::metrics::{self, Labels};
+use super::troubles::Trouble;
 use crate::format::identity::NodeId;
 use crate::ports::access::Rejection;
 use crate::ports::runtime::{self, Instant, lock};
@@ -53,9 +54,16 @@ pub(crate) struct Telemetry {
     events: Mutex<VecDeque<(Instant, NodeEvent)>>,
     /// All groups of a node share their alarms.
     alarms: Arc<Mutex<BTreeMap<AlarmKey, Alarm>>>,
-    /// The monitor's latest results.
-    pub(crate) summary: Mutex<Summary>,
+    /// The troubles in the monitor's latest sample, as its journal has them. All groups of a node share them.
+    findings: Arc<Mutex<Vec<Finding>>>,
+    /// The labels of the further groups that had no leader at their last survey.
+    pub(crate) leaderless_groups: Mutex<Vec<String>>,
+    /// The load in the monitor's latest sample.
+    pub(crate) measurements: Mutex<Measurements>,
 }
+
+/// A trouble that the monitor has found, and its sentence if operators are to see it yet.
+type Finding = (Trouble, Option<String>);
 
 /// The subject of an alarm, and the label of its group. In this order, the alarms of the audit come before those of subscribers.
 type AlarmKey = (String, Option<String>);
@@ -63,19 +71,13 @@ type AlarmKey = (String, Option<String>);
 /// A trouble that another task than the monitor has found.
 #[derive(Debug)]
 struct Alarm {
+    trouble: Trouble,
     text: String,
     until: Instant,
 }
 
 /// A report lists at most this many alarms.
 const ALARMS_SHOWN_MAX: usize = 8;
-
-/// The part of a report that the monitor computes.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Summary {
-    pub(crate) measurements: Measurements,
-    pub(crate) troubles: Vec<String>,
-}
 
 impl Telemetry {
     pub(crate) fn new(node: NodeId, labels: Labels) -> Self {
@@ -111,7 +113,9 @@ impl Telemetry {
             fetch_warnings: Throttle::new(),
             events: Mutex::default(),
             alarms: Arc::default(),
-            summary: Mutex::default(),
+            findings: Arc::new(Mutex::new(vec![(Trouble::NoLeader, None)])),
+            leaderless_groups: Mutex::default(),
+            measurements: Mutex::default(),
         }
     }
 
@@ -120,6 +124,7 @@ impl Telemetry {
         Telemetry {
             group: Some(label),
             alarms: self.alarms.clone(),
+            findings: self.findings.clone(),
             load: self.load.clone(),
             ..Telemetry::new(self.node, self.labels.clone())
         }
@@ -185,7 +190,7 @@ impl Telemetry {
         // The monitor looks only at the first group. The manager tries again within a minute.
         if !self.is_of_first_group() {
             let text = "no snapshot can be taken, so the log grows; this node's log says why".to_owned();
-            self.raise_alarm("snapshot", text, Duration::from_secs(120));
+            self.raise(Trouble::NoSnapshot, "snapshot", text, Duration::from_secs(120));
         }
         self.snapshot_fails.store(true, Ordering::Relaxed);
         self.labels.counter(metrics::SNAPSHOT_FAILURES).increment(1);
@@ -207,10 +212,16 @@ impl Telemetry {
         }
     }
 
-    /// Shows a trouble in the node's reports for the time `lasts`. Announces it, unless the same text still shows for this subject.
+    /// Like [`Telemetry::raise`], for a trouble that has no kind of its own.
     pub(crate) fn raise_alarm(&self, subject: &str, text: String, lasts: Duration) {
+        self.raise(Trouble::Other, subject, text, lasts);
+    }
+
+    /// Adds a trouble to the node's list for the time `lasts`. Announces it, unless the same text still shows for this subject.
+    pub(crate) fn raise(&self, trouble: Trouble, subject: &str, text: String, lasts: Duration) {
         let (key, now) = ((subject.to_owned(), self.group.clone()), Instant::now());
-        let before = lock(&self.alarms).insert(key, Alarm { text: text.clone(), until: now + lasts });
+        let before =
+            lock(&self.alarms).insert(key, Alarm { trouble, text: text.clone(), until: now + lasts });
         if before.is_none_or(|before| before.text != text || before.until < now) {
             self.announce(Severity::Warning, text);
         }
@@ -232,8 +243,38 @@ impl Telemetry {
         lock(&self.alarms).remove(&(subject.to_owned(), self.group.clone()));
     }
 
+    /// Replaces the monitor's part of the node's troubles.
+    pub(crate) fn set_findings(&self, findings: Vec<Finding>) {
+        *lock(&self.findings) = findings;
+    }
+
+    /// The monitor's findings and the alarms, as far as they concern this group.
+    pub(crate) fn troubles(&self) -> Vec<Trouble> {
+        let mut troubles = Vec::from_iter(lock(&self.findings).iter().map(|(trouble, _)| *trouble));
+        troubles.retain(|trouble| self.is_of_first_group() || trouble.affects_all_groups());
+        troubles.extend(self.alarms_where(&|group| *group == self.group));
+        troubles
+    }
+
     /// The alarms of all groups of this node.
-    pub(crate) fn alarms(&self) -> Vec<String> {
+    pub(crate) fn alarms_of_node(&self) -> Vec<Trouble> {
+        self.alarms_where(&|_| true)
+    }
+
+    fn alarms_where(&self, is_wanted: &dyn Fn(&Option<String>) -> bool) -> Vec<Trouble> {
+        let (alarms, now) = (lock(&self.alarms), Instant::now());
+        let wanted = alarms.iter().filter(|((_, group), alarm)| alarm.until >= now && is_wanted(group));
+        wanted.map(|(_, alarm)| alarm.trouble).collect()
+    }
+
+    /// One sentence for each trouble of the node, for operators.
+    pub(crate) fn describe_troubles(&self) -> Vec<String> {
+        let mut texts = Vec::from_iter(lock(&self.findings).iter().filter_map(|(_, text)| text.clone()));
+        texts.extend(self.describe_alarms());
+        texts
+    }
+
+    fn describe_alarms(&self) -> Vec<String> {
         let (mut alarms, now) = (lock(&self.alarms), Instant::now());
         alarms.retain(|_, alarm| alarm.until >= now);
         let show = |((_, group), Alarm { text, .. }): (&AlarmKey, &Alarm)| {

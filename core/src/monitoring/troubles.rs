@@ -1,42 +1,162 @@
-//! Finds the troubles in a sample of a node, and describes them in plain words.
+//! The kinds of trouble that a node can have, and what follows from each.
+//!
+//! Health, readiness, the metric `lovebird_trouble` and the hints in a request's error are all functions of one list, [`Troubles`]. To
+//! report a new kind of trouble, add a variant, and fill in its row in each function here.
 
 use std::time::Duration;
 
-use crate::collections::SmallMap;
+use crate::collections::SharedSort;
 use crate::format::identity::NodeId;
 use crate::ports::transport::Health;
 
-/// A disk is slow if a write needs this long to become durable.
-const SYNC_MAX: Duration = Duration::from_millis(200);
-
-/// A disk is almost full below this free space. The log alone needs 128 MiB for its next two files.
-const FREE_DISK_BYTES_MIN: u64 = 256 << 20;
-
-/// A wall clock is wrong if it differs from log time by more than this. Log time itself loses a little at each election under load.
-const CLOCK_DIFFERENCE_MS_MAX: u64 = 5000;
-
-/// The node warns this long before its certificate expires.
-const CERTIFICATE_SECONDS_MIN: i64 = 7 * 24 * 3600;
-
-/// A problem that lasts for a while.
+/// A problem that lasts for a while. A cause comes before its symptoms, so that people read it first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Trouble {
-    NoLeader,
-    CatchingUp,
-    LostPeer(NodeId),
-    SlowDisk,
-    SlowWorld,
+    /// The replica has stopped, or the audit has suspended it.
+    Stopped,
+    /// A reshape has replaced the cluster.
+    Retired,
+    /// A reshape has stopped the service.
+    Reshape,
+    /// The replica waits before the record with this log index.
+    FailedRecord(u64),
+    Damaged,
+    /// A majority has outvoted a replica of any group.
+    Diverged,
+    HangingDisk,
+    /// The disk has no room for commands.
     FullDisk,
+    /// The disk will soon have no room for commands.
+    LowRoom,
+    SlowDisk,
+    /// This node and the given one do not accept each other.
+    RefusedCertificate(NodeId),
+    NoLeader,
+    /// The node's new disk does not vote yet.
+    Replacement,
+    /// The node's further groups have not caught up since its start.
+    WaitsForGroups,
+    Behind,
+    /// Further groups on this node have no leader.
+    LeaderlessGroups,
+    LostPeer(NodeId),
+    SlowWorld,
     NoSnapshot,
     WrongClock,
     CertificateEnds,
+    /// It matters to operators, but nothing else follows from it.
+    Other,
 }
 
 impl Trouble {
-    /// A trouble counts only after it has lasted this long. So a normal start or election causes no warning.
+    /// One trouble of each kind.
+    pub(crate) const KINDS: [Trouble; 22] = [
+        Trouble::Stopped,
+        Trouble::Retired,
+        Trouble::Reshape,
+        Trouble::FailedRecord(0),
+        Trouble::Damaged,
+        Trouble::Diverged,
+        Trouble::HangingDisk,
+        Trouble::FullDisk,
+        Trouble::LowRoom,
+        Trouble::SlowDisk,
+        Trouble::RefusedCertificate(0),
+        Trouble::NoLeader,
+        Trouble::Replacement,
+        Trouble::WaitsForGroups,
+        Trouble::Behind,
+        Trouble::LeaderlessGroups,
+        Trouble::LostPeer(0),
+        Trouble::SlowWorld,
+        Trouble::NoSnapshot,
+        Trouble::WrongClock,
+        Trouble::CertificateEnds,
+        Trouble::Other,
+    ];
+
+    /// The name in the metrics and in `/ready`. Alerts rely on it.
+    pub(crate) fn kind(self) -> &'static str {
+        match self {
+            Trouble::Stopped => "stopped",
+            Trouble::Retired => "retired",
+            Trouble::Reshape => "reshape",
+            Trouble::FailedRecord(_) => "failed_record",
+            Trouble::Damaged => "damaged",
+            Trouble::Diverged => "diverged",
+            Trouble::HangingDisk => "hanging_disk",
+            Trouble::FullDisk => "full_disk",
+            Trouble::LowRoom => "low_room",
+            Trouble::SlowDisk => "slow_disk",
+            Trouble::RefusedCertificate(_) => "refused_certificate",
+            Trouble::NoLeader => "no_leader",
+            Trouble::Replacement => "replacement",
+            Trouble::WaitsForGroups => "waits_for_groups",
+            Trouble::Behind => "behind",
+            Trouble::LeaderlessGroups => "leaderless_groups",
+            Trouble::LostPeer(_) => "lost_peer",
+            Trouble::SlowWorld => "slow_cluster",
+            Trouble::NoSnapshot => "no_snapshot",
+            Trouble::WrongClock => "wrong_clock",
+            Trouble::CertificateEnds => "certificate_expires",
+            Trouble::Other => "other",
+        }
+    }
+
+    /// The best health that a replica with this trouble can have.
+    ///
+    /// A load balancer drops the nodes that are not ready. So a trouble that all nodes can have while they still serve, such as a full
+    /// disk or one group without a leader, must leave them ready. If it makes a node fall behind, `Behind` says so.
+    fn health(self) -> Health {
+        match self {
+            Trouble::Stopped => Health::Stopped,
+            Trouble::NoLeader => Health::NoLeader,
+            Trouble::HangingDisk | Trouble::Replacement | Trouble::WaitsForGroups | Trouble::Behind => {
+                Health::CatchingUp
+            }
+            _ => Health::Ready,
+        }
+    }
+
+    /// Whether the monitor's finding holds for all groups of the node, and not only for the first one.
+    pub(super) fn affects_all_groups(self) -> bool {
+        matches!(
+            self,
+            Trouble::HangingDisk | Trouble::FullDisk | Trouble::SlowDisk | Trouble::RefusedCertificate(_)
+        )
+    }
+
+    /// What a caller is told if its request times out. Unlike the sentences for operators, this names no files and no user data. `None` if
+    /// the trouble delays no request, or if the node refuses requests with a reason of its own.
+    pub(crate) fn hint(self) -> Option<String> {
+        let text = match self {
+            Trouble::FailedRecord(index) => {
+                return Some(format!(
+                    "the replica waits before record {index}, which cannot be applied: see `lovebird skip`"
+                ));
+            }
+            Trouble::Damaged => "a file of this node is damaged",
+            Trouble::HangingDisk => "this node's disk does not finish a write",
+            Trouble::FullDisk => "this node's disk is full",
+            Trouble::SlowDisk => "this node's disk is slow",
+            Trouble::RefusedCertificate(_) => "a certificate is refused between this node and another",
+            Trouble::NoLeader => "this replica has no leader",
+            Trouble::Behind => "this replica is behind",
+            _ => return None,
+        };
+        Some(text.to_owned())
+    }
+
+    /// Operators are told of a trouble only after it has lasted this long. So a normal start or election causes no warning.
     pub(super) fn begins_after(self) -> Duration {
         match self {
-            Trouble::NoLeader | Trouble::CatchingUp | Trouble::SlowWorld => Duration::from_secs(3),
+            Trouble::NoLeader
+            | Trouble::Replacement
+            | Trouble::WaitsForGroups
+            | Trouble::Behind
+            | Trouble::LeaderlessGroups
+            | Trouble::RefusedCertificate(_)
+            | Trouble::SlowWorld => Duration::from_secs(3),
             Trouble::WrongClock => Duration::from_secs(1),
             _ => Duration::ZERO,
         }
@@ -49,151 +169,84 @@ impl Trouble {
             _ => Duration::ZERO,
         }
     }
+}
 
-    /// The sentence for the end of the trouble. `None` if the node can no longer tell whether the trouble lasts.
-    pub(super) fn end(self, sample: &Sample) -> Option<String> {
-        Some(match self {
-            Trouble::NoLeader => "this node has a leader now".to_owned(),
-            Trouble::CatchingUp if sample.health != Health::Ready => return None,
-            Trouble::CatchingUp => "this node has caught up".to_owned(),
-            Trouble::LostPeer(peer) if !sample.silences.contains_key(&peer) => return None,
-            Trouble::LostPeer(peer) => format!("regained contact with node {peer}"),
-            Trouble::SlowDisk => "the disk is no longer slow".to_owned(),
-            Trouble::SlowWorld if sample.longest_sync >= SYNC_MAX => return None,
-            Trouble::SlowWorld => "the cluster is no longer slow".to_owned(),
-            Trouble::FullDisk => "the disk has enough free space again".to_owned(),
-            Trouble::NoSnapshot => "snapshots work again".to_owned(),
-            Trouble::WrongClock => "the clock of this node agrees with log time again".to_owned(),
-            Trouble::CertificateEnds => "this node has a new certificate".to_owned(),
-        })
+/// The present troubles of a replica or of a node, in their order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Troubles(Vec<Trouble>);
+
+impl FromIterator<Trouble> for Troubles {
+    fn from_iter<I: IntoIterator<Item = Trouble>>(troubles: I) -> Self {
+        let mut troubles = Vec::from_iter(troubles);
+        troubles.shared_sort_by_key(|trouble| *trouble);
+        troubles.dedup();
+        Troubles(troubles)
     }
 }
 
-/// Why a node is not ready, however far it has applied the log of its first group.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Delay {
-    HangingDisk,
-    Replacement,
-    Groups,
-}
+impl Troubles {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Trouble> {
+        self.0.iter().copied()
+    }
 
-impl Delay {
-    fn text(self) -> &'static str {
-        match self {
-            Delay::HangingDisk => "this node is not ready, because its disk does not finish a write",
-            Delay::Replacement => {
-                "this node is not ready, because its new disk has not replaced the former one yet"
-            }
-            Delay::Groups => {
-                "this node is not ready, because it waits for some of its groups: see `lovebird groups`"
-            }
-        }
+    pub(crate) fn health(&self) -> Health {
+        let is_implied = |health: &Health| self.iter().any(|trouble| trouble.health() == *health);
+        [Health::Stopped, Health::NoLeader, Health::CatchingUp]
+            .into_iter()
+            .find(is_implied)
+            .unwrap_or(Health::Ready)
+    }
+
+    /// Whether clients should be sent to this node. The nodes of a retired cluster are healthy, but refuse all requests.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.health() == Health::Ready && !self.0.contains(&Trouble::Retired)
+    }
+
+    pub(crate) fn kinds(&self) -> Vec<&'static str> {
+        let mut kinds = Vec::from_iter(self.iter().map(Trouble::kind));
+        kinds.dedup();
+        kinds
+    }
+
+    /// Adds the hints to the reason why a request has timed out.
+    pub(crate) fn explain(&self, reason: &str) -> String {
+        let mut parts = vec![reason.to_owned()];
+        parts.extend(self.iter().filter_map(Trouble::hint));
+        parts.dedup();
+        parts.join("; ")
     }
 }
 
-/// The facts about a node that may show a trouble.
-#[derive(Clone, Debug)]
-pub(crate) struct Sample {
-    pub(crate) health: Health,
-    pub(crate) delay: Option<Delay>,
-    /// Whether the node is a member of a formed cluster.
-    pub(crate) is_member: bool,
-    /// The initial members for which a new cluster waits, with their addresses.
-    pub(crate) absent_members: Vec<(NodeId, String)>,
-    /// Time since each peer's last answer. Empty unless this node leads.
-    pub(crate) silences: SmallMap<NodeId, Duration>,
-    /// A peer is lost after this silence.
-    pub(crate) silence_max: Duration,
-    /// The longest recent wait for the disk.
-    pub(crate) longest_sync: Duration,
-    /// Says what else stretches the timeouts.
-    pub(crate) slowness: Option<String>,
-    pub(crate) free_disk_bytes: Option<u64>,
-    pub(crate) snapshot_fails: bool,
-    pub(crate) clock_ahead_ms: i64,
-    pub(crate) certificate_seconds_left: Option<i64>,
-}
+/// Returns the present troubles of one replica. It serves the parts that lie below the instance, which knows them.
+pub(crate) type LookUp = std::sync::Arc<dyn Fn() -> Troubles + Send + Sync>;
 
-impl Sample {
-    /// Returns each trouble with a sentence that describes it.
-    pub(super) fn troubles(&self) -> SmallMap<Trouble, String> {
-        let mut troubles = SmallMap::new();
-        let mut add = |trouble, text: &str| drop(troubles.insert(trouble, text.to_owned()));
-        match self.health {
-            Health::NoLeader if self.is_member => {
-                add(
-                    Trouble::NoLeader,
-                    "this node has no leader: check that it can reach a majority of the voters",
-                );
-            }
-            Health::NoLeader if !self.absent_members.is_empty() => {
-                let absent: Vec<String> = self
-                    .absent_members
-                    .iter()
-                    .map(|(node, address)| format!("node {node} at {address}"))
-                    .collect();
-                let text = format!(
-                    "this node is not a member yet: a new cluster needs all its initial members, and no answer comes from {}",
-                    absent.join(" and ")
-                );
-                add(Trouble::NoLeader, &text);
-            }
-            Health::NoLeader => add(
-                Trouble::NoLeader,
-                "this node is not a member yet: it waits until the cluster forms or adds it",
-            ),
-            Health::CatchingUp => add(
-                Trouble::CatchingUp,
-                self.delay.map_or("this node has not applied the latest commands yet", Delay::text),
-            ),
-            Health::Ready | Health::Stopped => {}
-        }
-        for (peer, _) in self.silences.iter().filter(|(_, silence)| **silence > self.silence_max) {
-            add(Trouble::LostPeer(*peer), &format!("lost contact with node {peer}"));
-        }
-        if self.longest_sync >= SYNC_MAX {
-            let ms = self.longest_sync.as_millis();
-            add(Trouble::SlowDisk, &format!("the disk is slow: a write has waited for {ms} ms"));
-        } else if let Some(slowness) = &self.slowness {
-            add(Trouble::SlowWorld, slowness);
-        }
-        if let Some(free @ ..FREE_DISK_BYTES_MIN) = self.free_disk_bytes {
-            let mib = free >> 20;
-            add(
-                Trouble::FullDisk,
-                &format!(
-                    "the disk is almost full: {mib} MiB are free; a cluster without room refuses commands"
-                ),
-            );
-        }
-        if self.snapshot_fails {
-            add(Trouble::NoSnapshot, "this node cannot take snapshots, so its log grows");
-        }
-        if self.clock_ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MS_MAX {
-            let (direction, remedy) = match self.clock_ahead_ms > 0 {
-                true => ("ahead of", ". If they are right, run `lovebird correct-time`"),
-                false => ("behind", ""),
-            };
-            let difference = format!("{:.1} s {direction}", self.clock_ahead_ms.unsigned_abs() as f64 / 1e3);
-            add(
-                Trouble::WrongClock,
-                &format!(
-                    "the clock of this node is {difference} log time: check the clocks of all nodes{remedy}"
-                ),
-            );
-        }
-        if let Some(left @ ..CERTIFICATE_SECONDS_MIN) = self.certificate_seconds_left {
-            let state = match left {
-                ..0 => "has expired".to_owned(),
-                _ => format!("expires within {} h", left / 3600 + 1),
-            };
-            add(
-                Trouble::CertificateEnds,
-                &format!(
-                    "the certificate of this node {state}: renew it. This also counts each CA that the node trusts"
-                ),
-            );
-        }
-        troubles
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn troubles_under_which_all_nodes_can_still_serve_leave_them_ready() {
+        let unready =
+            Trouble::KINDS.into_iter().filter(|trouble| !Troubles::from_iter([*trouble]).is_ready());
+        assert_eq!(
+            Troubles::from_iter(unready).kinds(),
+            ["stopped", "retired", "hanging_disk", "no_leader", "replacement", "waits_for_groups", "behind"]
+        );
+    }
+
+    #[test]
+    fn the_worst_trouble_decides_the_health() {
+        let troubles = Troubles::from_iter([Trouble::HangingDisk, Trouble::NoLeader, Trouble::LowRoom]);
+        assert_eq!(troubles.health(), Health::NoLeader);
+    }
+
+    #[test]
+    fn an_error_names_each_cause_once_and_before_its_symptom() {
+        let refused = [2, 3].map(Trouble::RefusedCertificate);
+        let troubles = Troubles::from_iter([Trouble::NoLeader, Trouble::WrongClock, refused[0], refused[1]]);
+        assert_eq!(
+            troubles.explain("timed out"),
+            "timed out; a certificate is refused between this node and another; this replica has no leader"
+        );
     }
 }

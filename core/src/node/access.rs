@@ -107,6 +107,11 @@ impl NodeAccess {
         self.further().is_some_and(|groups| groups.has_had(name))
     }
 
+    /// Like [`NodeAccess::has_had`]. In a new cluster, the groups must also have begun to take commands with keys.
+    pub fn has_founded(&self, name: &str) -> bool {
+        self.further().is_some_and(|groups| groups.has_founded(name))
+    }
+
     /// This node's state of the directory. It may be outdated, or still be that of the cluster before a restore.
     pub fn directory(&self) -> Option<Arc<Directory>> {
         Some(self.further()?.local_directory())
@@ -180,14 +185,19 @@ impl NodeAccess {
         self.inner().handler.health()
     }
 
+    /// Whether the node's troubles allow clients to be sent to it.
+    pub fn is_ready(&self) -> bool {
+        self.inner().handler.instance.troubles().is_ready()
+    }
+
+    /// The kinds of the node's troubles, as in the metric `lovebird_trouble`.
+    pub fn trouble_kinds(&self) -> Vec<&'static str> {
+        self.inner().handler.instance.troubles_of_node().kinds()
+    }
+
     /// Whether a reshape has moved the service out of the first group.
     pub fn is_vacated(&self) -> bool {
         self.inner().handler.instance.replica.drain().is_vacated
-    }
-
-    /// Whether a reshape has replaced this cluster.
-    pub fn is_retired(&self) -> bool {
-        self.inner().handler.instance.replica.stage() == crate::format::drain::Stage::Retired
     }
 
     /// The store of a group, if this node has a running replica whose state is on disk.

@@ -12,7 +12,7 @@ use super::mender::Mender;
 use super::permissions::Origin;
 use crate::format::codec::{Bincode, Codec, Data};
 use crate::format::directory::{DIRECTORY_GROUP, LimitChange};
-use crate::format::drain::{Drain, Order, Stage};
+use crate::format::drain::{Drain, Order};
 use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
@@ -101,8 +101,8 @@ impl Handler {
         Ok((self.instance.replica.drain(), self.instance.replica.applied_index()))
     }
 
-    async fn is_retired(&self, _: GroupId) -> TransportResult<bool> {
-        Ok(self.instance.replica.stage() == Stage::Retired)
+    async fn is_ready(&self, _: GroupId) -> TransportResult<bool> {
+        Ok(self.instance.troubles().is_ready())
     }
 
     async fn drain(&self, _: GroupId, order: Order) -> TransportResult<Result<Order, (String, bool)>> {

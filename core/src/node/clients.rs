@@ -1,13 +1,14 @@
 //! The clients that a node gives to its own program. They reach this node without the network, and end with it.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use tokio::sync::oneshot;
 
 use super::handler::Handler;
-use crate::client::{ClientOptions, Core, NameClients};
+use crate::client::{ClientOptions, Core, Home, NameClients};
 use crate::collections::SmallMap;
 use crate::error::{GroupsError, Stopped};
+use crate::groups::Groups;
 use crate::instance::Instance;
 use crate::ports::runtime::{self, Spawner, lock};
 use crate::ports::transport::{Endpoint, Transport};
@@ -15,10 +16,11 @@ use crate::ports::transport::{Endpoint, Transport};
 /// Creates a client that uses this handler without the network.
 pub(super) fn local_client(handler: Handler, options: ClientOptions) -> Core {
     let options = ClientOptions { group: handler.instance.group, ..options };
-    let patience = handler.instance.peers.patience().clone();
+    let (patience, troubles) =
+        (handler.instance.peers.patience().clone(), handler.instance.look_up_troubles());
     let endpoint: Arc<dyn Endpoint> = Arc::new(handler);
     let core = Core::new(vec![(String::new(), endpoint)], options);
-    core.share_patience(&patience);
+    core.set_home(Home { patience, troubles: Arc::new(move |_| troubles()) });
     core
 }
 
@@ -28,14 +30,21 @@ pub(super) struct OwnClients {
     names: Mutex<SmallMap<String, Arc<NameClients>>>,
     transport: Arc<dyn Transport>,
     pub(super) options: ClientOptions,
+    /// Set once the further groups are open.
+    groups: Arc<OnceLock<Weak<Groups>>>,
     /// The node's runtime.
     spawner: Spawner,
 }
 
 impl OwnClients {
-    pub(super) fn new(first: Handler, transport: Arc<dyn Transport>, options: ClientOptions) -> Self {
+    pub(super) fn new(
+        first: Handler,
+        transport: Arc<dyn Transport>,
+        options: ClientOptions,
+        groups: Arc<OnceLock<Weak<Groups>>>,
+    ) -> Self {
         let first = local_client(first, options);
-        OwnClients { first, names: Mutex::default(), transport, options, spawner: Spawner::current() }
+        OwnClients { first, names: Mutex::default(), transport, options, groups, spawner: Spawner::current() }
     }
 
     /// A transport that reaches this node, which has `address` and the endpoint `own`, without the network.
@@ -81,7 +90,12 @@ impl OwnClients {
                 reason: "the node's runtime has ended".to_owned(),
             })??,
         };
-        connected.share_patience(first.peers.patience());
+        let groups = self.groups.clone();
+        let troubles = move |group| {
+            let servers = groups.get().and_then(|groups| groups.upgrade()?.replicas.servers_of(group).ok());
+            servers.map(|servers| servers.instance.troubles()).unwrap_or_default()
+        };
+        connected.set_home(Home { patience: first.peers.patience().clone(), troubles: Arc::new(troubles) });
         let mut clients = lock(&self.names);
         match first.stop.get() {
             Some(reason) => Err(stopped(reason)),

@@ -15,7 +15,7 @@ use crate::format::entry::EntryId;
 use crate::format::identity::{ClusterName, GroupId};
 use crate::groups::Groups;
 use crate::instance::{Instance, Servers};
-use crate::monitoring::{NodeState, Summary};
+use crate::monitoring::NodeState;
 use crate::node::permissions::{Origin, Permissions};
 use crate::ports::access::{Action, Caller, CallerRole, Rejection};
 use crate::ports::budget::{Account, Budget};
@@ -153,13 +153,7 @@ impl Handler {
     }
 
     pub(crate) fn health(&self) -> Health {
-        match self.instance.consensus.on_demand() {
-            _ if self.instance.stop.refusal().is_some() => Health::Stopped,
-            None => self.states.borrow().health,
-            // The further groups have no monitor.
-            Some(_) if self.instance.seems_available() => Health::Ready,
-            Some(_) => Health::NoLeader,
-        }
+        self.instance.troubles().health()
     }
 
     /// Checks whether the caller may make this change now.
@@ -411,14 +405,13 @@ impl Handler {
     async fn report(&self, group: GroupId) -> TransportResult<Report> {
         self.check_group(group)?;
         let telemetry = self.instance.replica.telemetry();
-        let Summary { measurements, mut troubles } = lock(&telemetry.summary).clone();
-        troubles.extend(telemetry.alarms());
-        let measurements = Measurements { log_bytes: self.instance.log.bytes(), ..measurements };
+        let measurements =
+            Measurements { log_bytes: self.instance.log.bytes(), ..*lock(&telemetry.measurements) };
         Ok(Report {
             status: self.instance.status_now(),
             health: self.health(),
             measurements,
-            troubles,
+            troubles: telemetry.describe_troubles(),
             events: telemetry.events(),
         })
     }

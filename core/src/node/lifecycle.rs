@@ -335,11 +335,12 @@ async fn open(
     handler.permissions.tenants = tenants.map(Arc::new);
     let budgets = [handler.budget.clone(), handler.operator_budget.clone()];
     let are_ready = Arc::new(AtomicBool::new(hosting.is_none()));
-    let monitor = Monitor::new(first.clone(), budgets, are_ready.clone(), publisher, options.election);
+    let monitor = Monitor::new(first.clone(), budgets, are_ready.clone(), publisher, &options);
     life.tasks.add(runtime::spawn(monitor.run()));
     let open_groups = Arc::new(std::sync::OnceLock::new());
     life.tasks.add(runtime::spawn(Pacer::new(first.clone(), &options).run(open_groups.clone())));
-    let clients = Arc::new(OwnClients::new(handler.clone(), transport.clone(), options.client));
+    let clients =
+        Arc::new(OwnClients::new(handler.clone(), transport.clone(), options.client, open_groups.clone()));
     let closing = clients.clone();
     life.watch(move |reason| closing.close(&reason));
     let mut node = UntypedNode { first, handler, clients, groups: None, life };

@@ -166,13 +166,7 @@ impl Handler {
         let left = || Instant::now().until(deadline);
         let failed = |reason: &str| queries.unavailable(reason, Cause::Temporary);
 
-        let fresh = runtime::timeout(left(), queries.until_fresh(read, deadline)).await;
-        fresh.map_err(|_| match read {
-            Read::AtLeast(index) | Read::AsOf(index) => {
-                failed(&format!("timed out before this replica had applied log index {index}"))
-            }
-            _ => failed("timed out before this replica had caught up with a majority of the members"),
-        })??;
+        queries.until_fresh(read, deadline).await?;
 
         let looking = async {
             match read {

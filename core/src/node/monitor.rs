@@ -5,15 +5,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+
 use crate::collections::SmallMap;
-use crate::format::drain::Stage;
 use crate::format::identity::{NodeId, Standing};
-use crate::instance::Instance;
+use crate::instance::{Instance, Options};
 use crate::members::replace_lost_disk::is_replacing;
+use crate::monitoring::freshness::{Freshness, LogEnd};
 use crate::monitoring::journal::{Journal, Severity};
 use crate::monitoring::keys::KeyGauges;
-use crate::monitoring::troubles::{Delay, Sample};
-use crate::monitoring::{NodeState, Summary, Telemetry, metrics};
+use crate::monitoring::sample::Sample;
+use crate::monitoring::troubles::{Trouble, Troubles};
+use crate::monitoring::{NodeState, Telemetry, metrics};
+use crate::peers::shortage::Shortage;
 use crate::ports::access::Rejection;
 use crate::ports::budget::Budget;
 use crate::ports::runtime::watch::{self, WatchSender};
@@ -22,20 +26,27 @@ use crate::ports::throttle::Throttle;
 use crate::ports::transport::{Health, Measurements, Member, Role, Status, Timings};
 use crate::service::panics::contain;
 
-/// A node is not ready while a write of any group has waited this long for the disk.
-const SYNC_WAIT_MAX: Duration = Duration::from_secs(10);
-
 /// Longest time between two samples.
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// The timings in a report cover this time.
 const TIMINGS_WINDOW: Duration = Duration::from_secs(1);
 
-/// A ready node has applied everything that the leader held this long ago. A slow world adds to it.
+/// A ready node has applied everything that the leader held this long ago.
 const LAG_MAX: Duration = Duration::from_secs(2);
+
+/// The leader gets this long to tell its log time.
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A node that cannot measure its own disk warns if its program reports less free space than this. The log alone needs 128 MiB for its
+/// next two files.
+const REPORTED_FREE_BYTES_MIN: u64 = 256 << 20;
 
 /// If a sample is this late, the process was paused or overloaded.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// The leader's term, the time at which this node asked, and the leader's log time.
+type ClockAnswer = (u64, Duration, u64);
 
 /// The task that takes the samples. Dropping it tells all watches that the node has stopped.
 pub(super) struct Monitor {
@@ -47,11 +58,15 @@ pub(super) struct Monitor {
     groups_are_ready: Arc<AtomicBool>,
     telemetry: Arc<Telemetry>,
     states: watch::Sender<NodeState>,
+    heartbeat: Duration,
     election: Duration,
     began: Instant,
     journal: Journal,
-    /// Recent samples of the leader's last raft index, oldest first.
-    targets: VecDeque<(Instant, u64)>,
+    freshness: Freshness,
+    /// The open question for the leader's log time.
+    clock_question: Option<BoxFuture<'static, Option<ClockAnswer>>>,
+    /// The kinds of trouble that the metrics show. `None` before the first sample.
+    shown_kinds: Option<Vec<&'static str>>,
     /// The recent timings of replies and of syncs, oldest first.
     timings: VecDeque<(Instant, Timings, Timings)>,
     /// For each peer of this leader: the time of its first sample, and the leader's last log index at that time.
@@ -68,7 +83,7 @@ impl Monitor {
         budgets: [Budget; 2],
         groups_are_ready: Arc<AtomicBool>,
         states: watch::Sender<NodeState>,
-        election: Duration,
+        &Options { heartbeat, election, .. }: &Options,
     ) -> Self {
         Monitor {
             telemetry: instance.replica.telemetry().clone(),
@@ -76,10 +91,13 @@ impl Monitor {
             budgets,
             groups_are_ready,
             states,
+            heartbeat,
             election,
             began: Instant::now(),
             journal: Journal::default(),
-            targets: VecDeque::new(),
+            freshness: Freshness::default(),
+            clock_question: None,
+            shown_kinds: None,
             timings: VecDeque::new(),
             peers: BTreeMap::new(),
             announced_term: None,
@@ -97,8 +115,12 @@ impl Monitor {
             if let Err(panic) = contain(|| self.take_sample(now)) {
                 crate::throttled!(error, %panic, "cannot update the metrics of this node");
             }
-            // A timeout only means that the leader and the members have not changed.
-            let _ = runtime::timeout(INTERVAL, leadership.changed()).await;
+            tokio::select! {
+                biased;
+                // A timeout only means that the leader and the members have not changed.
+                _ = runtime::timeout(INTERVAL, leadership.changed()) => {}
+                () = self.take_clock_answer() => {}
+            }
             let delay = (now + INTERVAL).until(Instant::now());
             if delay >= PAUSE_MIN {
                 self.announce_pause(delay);
@@ -121,84 +143,147 @@ impl Monitor {
     }
 
     fn take_sample(&mut self, now: Instant) {
+        // Find the troubles first. The later steps call the program's exporter and subscriber, which may panic.
         let status = self.instance.status_now();
-        let health = self.health(&status, now);
+        let (measurements, peers) = (self.measure(now), self.sample_peers(&status, now));
+        let sample = self.sample(&status, &measurements, &peers, now);
+        let lines = self.journal.update(self.began.until(now), &sample);
+        self.telemetry.set_findings(self.journal.findings());
+        *lock(&self.telemetry.measurements) = measurements;
+
+        // Tell the watches, the metrics, the log and the dashboards.
+        let troubles = self.instance.troubles_of_node();
         let state = NodeState {
             role: status.role,
             term: status.term,
-            leader: status.leader.filter(|_| health != Health::NoLeader),
+            leader: status.leader.filter(|_| matches!(troubles.health(), Health::Ready | Health::CatchingUp)),
             voters: status.voters(),
             learners: status.learners(),
-            health,
+            health: troubles.health(),
         };
-        self.publish(&state);
+        self.publish(&state, &troubles);
         self.announce_changes(&state, &status);
-        self.instance.replica.report_stage();
-        let measurements = self.measure(now);
-        let wall_s = status.clock.map_or(0, |clock| clock.wall_ns / 1_000_000_000);
-        let sample = Sample {
-            health,
-            delay: self.delay(now),
-            is_member: status.members.iter().any(|member| member.id == status.id),
-            absent_members: self.instance.formation.absent_members(),
-            silences: self.sample_peers(&status, now),
-            silence_max: self.silence_max(),
-            longest_sync: Duration::from_micros(measurements.sync.longest_us),
-            slowness: lock(&self.instance.peers.pace.warning).clone(),
-            free_disk_bytes: measurements.free_disk_bytes,
-            snapshot_fails: self.telemetry.snapshot_fails.load(Ordering::Relaxed),
-            clock_ahead_ms: status.clock.and_then(|clock| clock.ahead_ms()).unwrap_or(0),
-            certificate_seconds_left: self
-                .instance
-                .peers
-                .certificate_expiry_s()
-                .map(|end| end as i64 - wall_s as i64),
-        };
-        let lines = self.journal.update(self.began.until(now), &sample);
         lines.log.iter().for_each(|(severity, text)| self.telemetry.log(*severity, text));
         lines.dashboard.into_iter().for_each(|(severity, text)| self.telemetry.keep(severity, text));
-        *lock(&self.telemetry.summary) = Summary { measurements, troubles: self.journal.troubles() };
+        self.count_refusals();
+        for peer in self.peers.keys() {
+            self.set_peer_gauges(*peer, peers.get(peer).copied().unwrap_or_default());
+        }
+        self.peers.retain(|peer, _| peers.contains_key(peer));
         self.set_gauges(&status, &measurements, &sample, now);
     }
 
-    fn health(&mut self, status: &Status, now: Instant) -> Health {
-        let Instance { consensus, log, leader_contact, replica, identity, .. } = &*self.instance;
-        if replica.is_suspended() {
-            return Health::Stopped;
-        }
-        let target = match status.role {
-            Role::Leader if consensus.has_majority(identity.id, self.silence_max()) => log.state().last,
-            Role::Leader | Role::Candidate => None,
-            Role::Follower | Role::Learner => {
-                status.leader.and(leader_contact.target(status.term, self.silence_max()))
-            }
-        };
-        let Some(target) = target.map(|entry| entry.raft_index) else {
-            self.targets.clear();
-            return Health::NoLeader;
-        };
-        // A new leader may have a shorter log. And after a pause, the old targets say nothing.
-        let lag_max = LAG_MAX.max(self.silence_max() - self.election * 2);
-        self.targets.retain(|(at, earlier)| at.until(now) <= lag_max && *earlier <= target);
-        self.targets.push_back((now, target));
-        let applied = replica.position().last.map(|entry| entry.raft_index);
-        if applied >= Some(self.targets[0].1) && self.delay(now).is_none() {
-            Health::Ready
-        } else {
-            Health::CatchingUp
+    fn sample(
+        &mut self,
+        status: &Status,
+        measurements: &Measurements,
+        progress: &SmallMap<NodeId, (Duration, u64)>,
+        now: Instant,
+    ) -> Sample {
+        let is_fresh = self.is_fresh(status, now);
+        let Instance { identity, consensus, formation, peers, replica, .. } = &*self.instance;
+        let wall_s = status.clock.map_or(0, |clock| clock.wall_ns / 1_000_000_000);
+        Sample {
+            stage: replica.stage(),
+            lacks_leader: is_fresh.is_none(),
+            // A suspended replica serves nobody, however far it is.
+            is_behind: is_fresh == Some(false) && !replica.is_suspended(),
+            hears_late: self.freshness.seems_late(),
+            // A node that replaces its disk has no vote yet. A rolling restart must wait for it.
+            is_replacing_disk: is_replacing(identity.id, &consensus.membership()),
+            waits_for_groups: !self.groups_are_ready.load(Ordering::Relaxed),
+            leaderless_groups: lock(&self.telemetry.leaderless_groups).clone(),
+            is_outsider: status.members.iter().all(|member| member.id != status.id),
+            absent_members: formation.absent_members(),
+            silences: progress.iter().map(|(peer, (silence, _))| (*peer, *silence)).collect(),
+            silence_max: self.silence_max(),
+            denials: lock(&peers.pace.denials).clone(),
+            longest_sync: Duration::from_micros(measurements.sync.longest_us),
+            sync_wait: self.telemetry.load.sync_wait(now),
+            slowness: lock(&peers.pace.warning).clone(),
+            room: self.room(measurements.free_disk_bytes),
+            snapshot_fails: self.telemetry.snapshot_fails.load(Ordering::Relaxed),
+            clock_ahead_ms: status.clock.and_then(|clock| clock.ahead_ms()).unwrap_or(0),
+            certificate_seconds_left: peers.certificate_expiry_s().map(|end| end as i64 - wall_s as i64),
         }
     }
 
-    fn delay(&self, now: Instant) -> Option<Delay> {
-        // An idle first group does not notice a disk that hangs.
-        if self.telemetry.load.sync_wait(now) >= SYNC_WAIT_MAX {
-            return Some(Delay::HangingDisk);
+    fn room(&self, reported_bytes: Option<u64>) -> Option<(Trouble, String)> {
+        let shortages = &self.instance.peers.shortages;
+        if self.instance.room.latest().is_some() {
+            let trouble =
+                if shortages.own() == Shortage::None { Trouble::LowRoom } else { Trouble::FullDisk };
+            return Some((trouble, shortages.trouble()?));
         }
-        // A node that replaces its disk has no vote yet. A rolling restart must wait for it.
-        if is_replacing(self.instance.identity.id, &self.instance.consensus.membership()) {
-            return Some(Delay::Replacement);
+        let mib = reported_bytes.filter(|free| *free < REPORTED_FREE_BYTES_MIN)? >> 20;
+        Some((Trouble::LowRoom, format!("the disk is almost full: {mib} MiB are free")))
+    }
+
+    /// Whether the replica has applied all that the leader held a moment ago. `None` if there is no leader.
+    fn is_fresh(&mut self, status: &Status, now: Instant) -> Option<bool> {
+        let Some(end) = self.end_of_leaders_log(status, now) else {
+            self.freshness.lose_leader();
+            return None;
+        };
+        let applied = self.instance.replica.position().last.map(|entry| entry.raft_index);
+        let since = self.began.until(now).saturating_sub(self.lag_max(status.role));
+        let is_fresh = self.freshness.update(end, applied, since);
+        if self.freshness.seems_late() && self.clock_question.is_none() {
+            self.clock_question = Some(self.ask_for_log_time());
         }
-        (!self.groups_are_ready.load(Ordering::Relaxed)).then_some(Delay::Groups)
+        Some(is_fresh)
+    }
+
+    fn end_of_leaders_log(&self, status: &Status, now: Instant) -> Option<LogEnd> {
+        let Instance { consensus, log, leader_contact, identity, .. } = &*self.instance;
+        let (last, arrived, log_time_ns) = match status.role {
+            Role::Leader if consensus.has_majority(identity.id, self.silence_max()) => {
+                (log.state().last?, now, 0)
+            }
+            Role::Leader | Role::Candidate => return None,
+            Role::Follower | Role::Learner => {
+                let message = status.leader.and(leader_contact.latest(status.term))?;
+                (message.last, message.arrived, message.log_time_ns)
+            }
+        };
+        (arrived.until(now) <= self.silence_max()).then(|| LogEnd {
+            term: status.term,
+            raft_index: last.raft_index,
+            arrived: self.began.until(arrived),
+            log_time_ns,
+        })
+    }
+
+    /// How old the state of a ready node may be.
+    fn lag_max(&self, role: Role) -> Duration {
+        // No state is newer than the leader's. So in a slow world the leader stays ready, and the service keeps at least one node.
+        if role == Role::Leader {
+            return LAG_MAX.max(self.silence_max() - self.election * 2);
+        }
+        // A follower's own slow link or disk is no excuse. But if most disks are slow, so is each commit, and each heartbeat.
+        let commit = *lock(&self.instance.peers.pace.majority_disk_delay);
+        LAG_MAX.max(self.heartbeat * 3).max(commit * 3)
+    }
+
+    fn ask_for_log_time(&self) -> BoxFuture<'static, Option<ClockAnswer>> {
+        let (instance, began) = (self.instance.clone(), self.began);
+        Box::pin(async move {
+            let (leader, asked) = (instance.consensus.leadership().leader?, began.until(Instant::now()));
+            let status =
+                instance.peers.status(leader, &instance.consensus.membership(), CLOCK_TIMEOUT).await?;
+            Some((status.term, asked, status.clock?.log_time_ns?))
+        })
+    }
+
+    /// Never returns. Dropping the future leaves the question open.
+    async fn take_clock_answer(&mut self) {
+        if let Some(question) = &mut self.clock_question {
+            if let Some((term, asked, log_time_ns)) = question.await {
+                self.freshness.compare_clocks(term, asked, log_time_ns);
+            }
+            self.clock_question = None;
+        }
+        std::future::pending().await
     }
 
     /// Announces a new leader and new members.
@@ -220,15 +305,15 @@ impl Monitor {
         }
     }
 
+    fn count_refusals(&self) {
+        if let refusals @ 1.. = self.budgets.iter().map(Budget::take_refusals).sum() {
+            let text = "its requests or unread replies use too much memory";
+            self.telemetry.reject(Rejection::Memory, refusals, text);
+        }
+    }
+
     fn measure(&mut self, now: Instant) -> Measurements {
         let telemetry = &self.telemetry;
-        if let refusals @ 1.. = self.budgets.iter().map(Budget::take_refusals).sum() {
-            telemetry.reject(
-                Rejection::Memory,
-                refusals,
-                "its requests or unread replies use too much memory",
-            );
-        }
         self.timings.retain(|(at, ..)| at.until(now) < TIMINGS_WINDOW);
         self.timings.push_back((now, telemetry.load.replies.take(), telemetry.load.syncs.take()));
         let unfinished =
@@ -244,8 +329,8 @@ impl Monitor {
         }
     }
 
-    /// Sets the metrics of this leader's peers. Returns the time since each peer's last answer.
-    fn sample_peers(&mut self, status: &Status, now: Instant) -> SmallMap<NodeId, Duration> {
+    /// For each peer of this leader: the time since its last answer, and the number of records that it lacks.
+    fn sample_peers(&mut self, status: &Status, now: Instant) -> SmallMap<NodeId, (Duration, u64)> {
         let mut sampled = BTreeMap::new();
         for member in &status.members {
             let Some(progress) = member.following else { continue };
@@ -260,11 +345,7 @@ impl Monitor {
             // While a disk is replaced, its node is a member twice. The incarnation that answers counts.
             sampled.entry(member.id).and_modify(|other| *other = peer.min(*other)).or_insert(peer);
         }
-        for peer in self.peers.keys() {
-            self.set_peer_gauges(*peer, sampled.get(peer).copied().unwrap_or_default());
-        }
-        self.peers.retain(|peer, _| sampled.contains_key(peer));
-        sampled.into_iter().map(|(peer, (silence, _))| (peer, silence)).collect()
+        sampled.into_iter().collect()
     }
 
     fn set_peer_gauges(&self, peer: NodeId, (silence, lag): (Duration, u64)) {
@@ -287,6 +368,7 @@ impl Monitor {
             (metrics::DISK_FREE_BYTES, measurements.free_disk_bytes),
             (metrics::SNAPSHOT_BYTES, Some(self.telemetry.snapshot_bytes.load(Ordering::Relaxed))),
             (metrics::TIMEOUT_FACTOR, Some(self.instance.peers.patience().factor().into())),
+            (metrics::RESHAPE_STAGE, Some(sample.stage as u64)),
             (metrics::SESSIONS, self.instance.replica.session_count()),
             (metrics::HELD_BYTES, Some(self.budgets[0].held() as u64)),
             (metrics::CERTIFICATE_EXPIRY, self.instance.peers.certificate_expiry_s()),
@@ -306,14 +388,20 @@ impl Monitor {
     }
 
     /// Passes the state to the metrics and the watches.
-    fn publish(&self, state: &NodeState) {
+    fn publish(&mut self, state: &NodeState, troubles: &Troubles) {
         self.states.send_if_modified(|current| std::mem::replace(current, state.clone()) != *state);
         let labels = &self.telemetry.labels;
         for role in [Role::Leader, Role::Follower, Role::Candidate, Role::Learner] {
             labels.and("role", role).gauge(metrics::ROLE).set(u8::from(role == state.role));
         }
-        let is_ready = state.health == Health::Ready && self.instance.replica.stage() != Stage::Retired;
-        labels.gauge(metrics::READY).set(u8::from(is_ready));
+        labels.gauge(metrics::READY).set(u8::from(troubles.is_ready()));
+        let kinds = troubles.kinds();
+        if self.shown_kinds.as_ref() != Some(&kinds) {
+            for kind in Trouble::KINDS.map(Trouble::kind) {
+                labels.and("kind", kind).gauge(metrics::TROUBLE).set(u8::from(kinds.contains(&kind)));
+            }
+            self.shown_kinds = Some(kinds);
+        }
         labels.gauge(metrics::LEADER).set(state.leader.unwrap_or(0) as f64);
         labels.gauge(metrics::TERM).set(state.term as f64);
         labels.gauge(metrics::VOTERS).set(state.voters.len() as f64);
@@ -323,9 +411,11 @@ impl Monitor {
 impl Drop for Monitor {
     fn drop(&mut self) {
         let last = self.states.borrow().clone();
+        self.telemetry.set_findings(vec![(Trouble::Stopped, None)]);
         // If the exporter panics, the panic has been printed, and the watches have their last state.
         let _ = contain(|| {
-            self.publish(&NodeState { role: Role::Follower, leader: None, health: Health::Stopped, ..last });
+            let state = NodeState { role: Role::Follower, leader: None, health: Health::Stopped, ..last };
+            self.publish(&state, &Troubles::from_iter([Trouble::Stopped]));
             self.peers.keys().for_each(|peer| self.set_peer_gauges(*peer, Default::default()));
         });
     }

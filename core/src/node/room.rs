@@ -13,9 +13,8 @@ use super::lifecycle::UntypedNode;
 use crate::collections::SmallMap;
 use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::instance::{Instance, Servers};
-use crate::monitoring::journal::Severity;
 use crate::monitoring::metrics;
-use crate::peers::shortage::{REPORT_LIFETIME, Shortage};
+use crate::peers::shortage::Shortage;
 use crate::ports::extension::Holder;
 use crate::ports::room::{Measurement, Room};
 use crate::ports::runtime::{self, join_all, lock};
@@ -30,8 +29,6 @@ const REVIEW_DIVISOR: u64 = 8;
 
 /// The number of groups that hand over their leadership at the same time.
 const HAND_OVERS_AT_ONCE: usize = 32;
-
-const ALARM: &str = "room";
 
 impl<S> Node<S> {
     /// The ledger of this node's disk. Use it for large files of your own, such as uploads, so that they never
@@ -161,7 +158,7 @@ async fn keep_reporting(first: Arc<Instance>, all: impl Fn() -> Vec<Arc<Servers>
         *lock(&shortages.holders) = held.into_keys().collect();
         let shortage = shortages.own();
         // The program's exporter or subscriber may panic. The monitor reports that.
-        let _ = contain(|| tell_operator(&first, before, shortage));
+        let _ = contain(|| set_gauges(&first, shortage));
         if shortage.max(before) > Shortage::None {
             tell_others(&first, shortage).await;
         }
@@ -170,17 +167,10 @@ async fn keep_reporting(first: Arc<Instance>, all: impl Fn() -> Vec<Arc<Servers>
     }
 }
 
-fn tell_operator(first: &Instance, before: Shortage, shortage: Shortage) {
+fn set_gauges(first: &Instance, shortage: Shortage) {
     let telemetry = first.replica.telemetry();
     telemetry.labels.gauge(metrics::DISK_SHORTAGE).set(shortage as u8);
     telemetry.labels.gauge(metrics::DISK_RESERVED_BYTES).set(first.room.job_bytes() as f64);
-    match first.peers.shortages.trouble() {
-        Some(text) => telemetry.raise_alarm(ALARM, text, REPORT_LIFETIME),
-        None => telemetry.end_alarm(ALARM),
-    }
-    if shortage == Shortage::None && before > Shortage::None {
-        telemetry.announce(Severity::Info, "the disk has room for commands again".to_owned());
-    }
 }
 
 async fn tell_others(first: &Instance, shortage: Shortage) {

@@ -10,6 +10,7 @@ use super::mender::Mender;
 use crate::format::entry::EntryId;
 use crate::instance::Instance;
 use crate::monitoring::metrics;
+use crate::monitoring::troubles::Trouble;
 use crate::ports::medium::Scrubbed;
 use crate::ports::runtime::{self, Instant};
 
@@ -62,7 +63,7 @@ impl Scrub {
                 scrub.check_store(&servers.instance).await;
             }
             match scrub.trouble.take() {
-                Some(text) => scrub.mender.telemetry().raise_alarm("scrub", text, Duration::MAX),
+                Some(text) => scrub.mender.telemetry().raise(Trouble::Damaged, "scrub", text, Duration::MAX),
                 None => scrub.mender.telemetry().end_alarm("scrub"),
             }
         }

@@ -16,6 +16,10 @@ pub(crate) struct Pace {
     pub(crate) links: Mutex<SmallMap<NodeId, Arc<LinkPace>>>,
     /// A sentence about the slowest part, if it deserves a warning.
     pub(crate) warning: Mutex<Option<String>>,
+    /// How long the disks of a majority of the voters take for a write.
+    pub(crate) majority_disk_delay: Mutex<Duration>,
+    /// The reason of each node whose last probe was denied.
+    pub(crate) denials: Mutex<SmallMap<NodeId, String>>,
     /// The number of probes that each node has answered since any node has probed this one.
     pub(crate) answers_since_probed: Mutex<SmallMap<NodeId, u32>>,
 }

@@ -58,14 +58,15 @@ pub(super) async fn answer(
 }
 
 async fn status(node: &dyn Endpoint, service: &str) -> i32 {
-    match (service, node.report(0).await.map_or(Health::Stopped, |report| report.health)) {
-        // The nodes of a retired cluster are healthy, but refuse all requests. A program's own endpoint may not know this call.
-        ("", Health::Ready) => match calls::is_retired(node, 0).await {
-            Ok(true) => NOT_SERVING,
-            Ok(false) | Err(_) => SERVING,
+    let health = || async move { node.report(0).await.map_or(Health::Stopped, |report| report.health) };
+    let serves = match service {
+        "" => match calls::is_ready(node, 0).await {
+            Ok(is_ready) => is_ready,
+            // A program's own endpoint may not know this call.
+            Err(_) => health().await == Health::Ready,
         },
-        ("", _) | ("liveness", Health::Stopped) => NOT_SERVING,
-        ("liveness", _) => SERVING,
-        _ => SERVICE_UNKNOWN,
-    }
+        "liveness" => health().await != Health::Stopped,
+        _ => return SERVICE_UNKNOWN,
+    };
+    if serves { SERVING } else { NOT_SERVING }
 }

@@ -24,7 +24,7 @@ const GAPS_MAX: usize = 16;
 impl CommandSender {
     pub(super) fn answer_timeout(&self) -> Duration {
         let of_node =
-            self.nodes.patience.get().map_or(Duration::ZERO, |node| node.stretch(ANSWER_TIMEOUT / 4));
+            self.nodes.home.get().map_or(Duration::ZERO, |home| home.patience.stretch(ANSWER_TIMEOUT / 4));
         self.answer_timeout.max(of_node)
     }
 

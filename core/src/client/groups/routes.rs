@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
-use crate::client::nodes::{KnownNode, NameCheck, Nodes, discover};
+use crate::client::nodes::{Home, KnownNode, NameCheck, Nodes, discover};
 use crate::client::{ClientOptions, Core};
 use crate::collections::{SharedSort, SmallMap};
 use crate::error::GroupsError;
@@ -119,8 +119,8 @@ impl NameClients {
     }
 
     /// Call this before the first use.
-    pub(crate) fn share_patience(&self, patience: &Arc<runtime::Patience>) {
-        self.routes.nodes.patience.get_or_init(|| patience.clone());
+    pub(crate) fn set_home(&self, home: Home) {
+        self.routes.nodes.home.get_or_init(|| home);
     }
 
     pub(super) fn bind_to_cluster(&self) {
@@ -152,8 +152,8 @@ impl NameClients {
                     ClientOptions { group, ..self.options },
                 )
             });
-            if let Some(patience) = self.routes.nodes.patience.get() {
-                core.share_patience(patience);
+            if let Some(home) = self.routes.nodes.home.get() {
+                core.set_home(home.clone());
             }
             core.nodes().belong_to(self.routes.clone());
             lock(&self.routes.of_groups).insert(group, Arc::downgrade(core.nodes()));

@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 
 use super::ClientOptions;
 use crate::format::identity::{ClusterName, GroupId};
+use crate::monitoring::troubles::Troubles;
 use crate::ports::runtime::{Patience, lock};
 use crate::ports::transport::{Endpoint, TransportError, TransportResult};
 
@@ -20,6 +21,15 @@ pub(super) use discovery::discover;
 /// The address of a node, and the proxy for it.
 pub(crate) type KnownNode = (String, Arc<dyn Endpoint>);
 
+/// What a node's own clients learn from their node.
+#[derive(Clone)]
+pub(crate) struct Home {
+    /// They are as patient as their node.
+    pub(crate) patience: Arc<Patience>,
+    /// The troubles of the node's replica of a group.
+    pub(crate) troubles: Arc<dyn Fn(GroupId) -> Troubles + Send + Sync>,
+}
+
 /// The nodes that a client knows.
 pub(crate) struct Nodes {
     pub(crate) cluster: ClusterName,
@@ -27,8 +37,8 @@ pub(crate) struct Nodes {
     ring: Mutex<Ring>,
     slow: hedging::SlowNodes,
     pub(super) open_timeout: open_timeout::OpenTimeout,
-    /// Set for a node's own client, which is as patient as its node.
-    pub(crate) patience: OnceLock<Arc<Patience>>,
+    /// Set for a node's own client.
+    pub(crate) home: OnceLock<Home>,
     /// Counts the calls of [`Nodes::redirect`].
     redirects: AtomicUsize,
     /// The reason why no node will ever answer again. Not set while a node may still answer.
@@ -62,7 +72,7 @@ impl Nodes {
             ring,
             slow: Default::default(),
             open_timeout: Default::default(),
-            patience: OnceLock::new(),
+            home: OnceLock::new(),
             redirects: AtomicUsize::new(0),
             end: OnceLock::new(),
             name: OnceLock::new(),

@@ -14,6 +14,7 @@
 #[doc(hidden)]
 pub mod reader;
 mod outputs;
+mod quorum;
 mod registration;
 
 use std::marker::PhantomData;
@@ -27,6 +28,7 @@ use crate::ports::transport::IfPurged;
 use crate::service::encoding::Values;
 use crate::service::{Model, Service};
 pub use outputs::{Output, Outputs};
+use quorum::QuorumWatch;
 use reader::{Item, RawRecord, Reader};
 
 /// A record as a subscriber sees it.
@@ -104,6 +106,7 @@ impl<S: Service> std::fmt::Debug for Event<S> {
 /// To continue after a crash, store [`Subscription::position`], and pass it to [`Client::subscribe_after`](crate::client::Client::subscribe_after).
 pub struct Subscription<S: Service> {
     reader: Reader,
+    quorum: Option<QuorumWatch>,
     types: PhantomData<fn() -> S>,
 }
 
@@ -115,13 +118,26 @@ impl<S: Service> std::fmt::Debug for Subscription<S> {
 
 impl<S: Service> Subscription<S> {
     pub(crate) fn new(reader: Reader) -> Self {
-        Subscription { reader, types: PhantomData }
+        Subscription { reader, quorum: None, types: PhantomData }
     }
 
     /// Makes the subscription return the state if no node holds the next record any more. Without this setting, the subscription returns
     /// [`SubscribeError::Purged`]. The subscriber needs memory for the whole encoded state.
     pub fn or_state(mut self) -> Self {
         self.reader.if_purged = IfPurged::SendState;
+        self
+    }
+
+    /// Makes [`Subscription::next`] fail if none of the client's nodes has had a quorum for the time `limit`. Without this setting, an
+    /// outage looks like a time in which nobody writes. The subscription first returns the records that its node already has.
+    ///
+    /// The error is [`SubscribeError::Ended`] with [`Cause::Temporary`](crate::error::Cause::Temporary). It comes within about twice the
+    /// limit, and a second or two later if nodes do not answer. You can then call `next` again to go on waiting. The client of
+    /// [`Node::client`](crate::node::Node::client) knows only its own node, so it also fails while that node is cut off.
+    ///
+    /// Choose a limit that is longer than an election, such as five seconds.
+    pub fn fail_without_quorum(mut self, limit: Duration) -> Self {
+        self.quorum = Some(QuorumWatch::new(limit));
         self
     }
 
@@ -152,11 +168,12 @@ impl<S: Service> Subscription<S> {
     /// - [`SubscribeError::Codec`]: this build cannot decode the record. The next call continues with the following record.
     ///   If this build cannot read the state, the next call fetches the state again.
     /// - [`SubscribeError::Ended`]: the node of this client has stopped, or the async runtime of this client has ended. Subscribe through
-    ///   another client. The subscription also ends if most nodes deny this client access.
+    ///   another client. The subscription also ends if most nodes deny this client access, and
+    ///   [if you ask for it](Subscription::fail_without_quorum), when they have no quorum.
     /// - [`SubscribeError::OtherCluster`]: the nodes now belong to a new cluster, in which each log index refers to another record.
     ///   Subscribe again, and call [`Subscription::or_state`] to begin with the state.
     pub async fn next(&mut self) -> Result<Event<S>, SubscribeError> {
-        match self.reader.next_unskipped().await? {
+        match self.reader.next_watched(&mut self.quorum).await? {
             Item::Record(record) => decode(record),
             Item::State { index, version, bytes } => {
                 let unreadable = |error| SubscribeError::Codec {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 #[allow(unused_imports, reason = "for the documentation")]
 use super::Subscription;
+use super::quorum::QuorumWatch;
 use super::reader::{Item, RawRecord, Reader};
 use crate::client::operator::OperatorError;
 use crate::error::{Cause, SubscribeError};
@@ -66,6 +67,7 @@ impl<S: Service, E> std::fmt::Debug for Output<S, E> {
 /// ```
 pub struct Outputs<S: Service, E> {
     reader: Reader,
+    quorum: Option<QuorumWatch>,
     types: PhantomData<fn() -> (S, E)>,
 }
 
@@ -77,7 +79,13 @@ impl<S: Service, E> std::fmt::Debug for Outputs<S, E> {
 
 impl<S: Service, E: Data> Outputs<S, E> {
     pub(in crate::client) fn new(reader: Reader) -> Self {
-        Outputs { reader: reader.with_outputs(), types: PhantomData }
+        Outputs { reader: reader.with_outputs(), quorum: None, types: PhantomData }
+    }
+
+    /// See [`Subscription::fail_without_quorum`].
+    pub fn fail_without_quorum(mut self, limit: Duration) -> Self {
+        self.quorum = Some(QuorumWatch::new(limit));
+        self
     }
 
     /// Waits for the next record, without a timeout. You can drop the future and call this again without losing a record.
@@ -89,7 +97,7 @@ impl<S: Service, E: Data> Outputs<S, E> {
     /// After [`SubscribeError::Codec`], the next call continues with the following record.
     pub async fn next(&mut self) -> Result<Output<S, E>, SubscribeError> {
         let Item::Record(RawRecord { index, term, time_ns, payload, reply, events, .. }) =
-            self.reader.next_unskipped().await?
+            self.reader.next_watched(&mut self.quorum).await?
         else {
             let reason = "the node has sent a state instead".to_owned();
             return Err(SubscribeError::Codec { index: self.reader.next, reason });

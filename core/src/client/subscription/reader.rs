@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 
 use super::outputs::Failures;
+use super::quorum::QuorumWatch;
 use super::registration::Registration;
 use crate::client::{Denials, Nodes};
 use crate::error::{Cause, SubscribeError};
@@ -319,8 +320,24 @@ impl Reader {
         }
     }
 
+    /// Like [`Reader::next_unskipped`], but fails if the watch notices an outage first.
+    pub(super) async fn next_watched(
+        &mut self,
+        quorum: &mut Option<QuorumWatch>,
+    ) -> Result<Item, SubscribeError> {
+        let Some(quorum) = quorum else { return self.next_unskipped().await };
+        let nodes = self.nodes.clone();
+        let next = tokio::select! {
+            biased;
+            next = self.next_unskipped() => next,
+            outage = quorum.outage(&nodes) => Err(outage),
+        };
+        quorum.reset();
+        next
+    }
+
     /// Like [`Reader::next`], but passes over the records that the group has skipped.
-    pub(super) async fn next_unskipped(&mut self) -> Result<Item, SubscribeError> {
+    async fn next_unskipped(&mut self) -> Result<Item, SubscribeError> {
         loop {
             let item = self.next().await?;
             let Item::Record(record) = &item else { return Ok(item) };

@@ -7,6 +7,7 @@ use super::case::{Authority, Hindrance};
 use super::jump::{jump, take_received_snapshot};
 use crate::format::skip::FailureKind;
 use crate::instance::Instance;
+use crate::monitoring::troubles::Trouble;
 use crate::monitoring::{Telemetry, metrics};
 use crate::ports::runtime;
 use crate::raft::snapshots::Provenance;
@@ -33,7 +34,7 @@ impl<'a> Notice<'a> {
         let reason =
             obstacle.failure().map_or("it fails on another node".to_owned(), |failure| failure.to_string());
         let text = format!("this replica waits before record {index}, because {reason}. {outlook}");
-        self.0.raise_alarm(ALARM, text, Duration::MAX);
+        self.0.raise(Trouble::FailedRecord(index), ALARM, text, Duration::MAX);
     }
 }
 

@@ -133,7 +133,7 @@ impl Handler {
         let reason = if scope.directory.is_some() {
             let stuck = scope.groups.iter().find(|group| !look.can_settle(**group))?;
             let local = self.groups.upgrade().and_then(|groups| groups.replicas.servers_of(*stuck).ok());
-            match local.and_then(|servers| servers.instance.parked_notice()) {
+            match local.and_then(|servers| servers.instance.failed_record()?.hint()) {
                 Some(notice) => format!("in {}, {notice}", scope.label(*stuck)),
                 None => format!("{} has no leader, or does not apply its records", scope.label(*stuck)),
             }

@@ -25,14 +25,14 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 
-use crate::collections::SmallMap;
+use crate::collections::{SharedSort, SmallMap};
 use crate::format::identity::NodeId;
 use crate::groups::Groups;
 use crate::instance::{Instance, Options};
 use crate::peers::Peers;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::refusal::Code;
-use crate::ports::transport::{Endpoint, Role, Route, TransportError, calls};
+use crate::ports::transport::{Endpoint, Role, Route, TransportError, TransportResult, calls};
 use delay::{Delay, factor};
 
 /// A heartbeat on a new stream, or a read on a follower, needs up to this many round trips.
@@ -180,6 +180,8 @@ impl Pacer {
             peer.asked = peer.asked.filter(runs);
             peer.queued = peer.asked.map_or(Duration::ZERO, |asked| asked.until(now) * STEPS);
         }
+        *lock(&pace.majority_disk_delay) = self.majority_disk_delay(disk);
+        lock(&pace.denials).retain(|node, _| self.peers.contains_key(node));
         let own = (disk, Cause::Disk).max((self.processor.at(now), Cause::Processor));
         let (delay, cause) = self.delays_of_voters(now).fold(own, Ord::max);
         let of_node = factor(delay, usual);
@@ -203,6 +205,15 @@ impl Pacer {
     fn fresh_answer(&self, peer: &Peer, now: Instant) -> Option<Duration> {
         let (arrived, disk) = peer.answered?;
         (arrived.until(now) < self.election * 5 / 4 + self.heartbeat + peer.delay(now)).then_some(disk)
+    }
+
+    /// The median of this node's disk and those of the other voters, as they have last told it.
+    fn majority_disk_delay(&self, own: Duration) -> Duration {
+        let voters = self.peers.values().filter(|peer| peer.is_voter);
+        let mut delays = vec![own];
+        delays.extend(voters.map(|peer| peer.answered.map_or(Duration::ZERO, |(_, disk)| disk)));
+        delays.shared_sort_by_key(|delay| *delay);
+        delays[delays.len() / 2]
     }
 
     fn delays_of_voters(&self, now: Instant) -> impl Iterator<Item = (Duration, Cause)> {
@@ -239,17 +250,36 @@ async fn probe(
     node: Arc<dyn Endpoint>,
     route: Option<Route>,
 ) -> Option<Duration> {
-    let Some(route) = route else { return node.status(0).await.ok().map(|_| Duration::ZERO) };
-    match calls::disk_delay(&*node, route).await {
+    let answer = match route {
+        Some(route) => ask_for_disk_delay(&peers, id, &*node, route).await,
+        None => node.status(0).await.map(|_| Duration::ZERO),
+    };
+    let mut denials = lock(&peers.pace.denials);
+    match &answer {
+        Err(TransportError::Denied(reason)) => drop(denials.insert(id, reason.clone())),
+        // A node that refuses a certificate may close the connection before its reason is read.
+        Err(TransportError::Broken { .. }) => {}
+        _ => drop(denials.remove(&id)),
+    }
+    answer.ok()
+}
+
+async fn ask_for_disk_delay(
+    peers: &Peers,
+    id: NodeId,
+    node: &dyn Endpoint,
+    route: Route,
+) -> TransportResult<Duration> {
+    match calls::disk_delay(node, route).await {
         Ok(ms) => {
             *lock(&peers.pace.answers_since_probed).entry(id).or_default() += 1;
-            Some(Duration::from_millis(ms.into()))
+            Ok(Duration::from_millis(ms.into()))
         }
         Err(TransportError::Refused(reason)) if Code::of(&reason) == Code::UnknownCall => {
             // A program's own transport may have refused without asking the node.
-            node.status(0).await.ok().map(|_| Duration::ZERO)
+            node.status(0).await.map(|_| Duration::ZERO)
         }
-        Err(_) => None,
+        Err(error) => Err(error),
     }
 }
 

@@ -153,9 +153,9 @@ macro_rules! table_of_calls {
                 /// The group's drain and its last log index, after all commands that were acknowledged before the call.
                 drain_status(group: GroupId) -> Reply<(Drain, u64)>,
                     Monitor, REPEATABLE, "drain status";
-                /// Whether the replica knows that a reshape has retired its cluster. Unlike `drain_status`, it asks no leader.
-                is_retired(group: GroupId) -> Reply<bool>,
-                    Status, REPEATABLE, "is retired";
+                /// Whether the replica's troubles allow clients to be sent to it. Asks no other node.
+                is_ready(group: GroupId) -> Reply<bool>,
+                    Status, REPEATABLE, "is ready";
                 /// Gives the group an order, and returns the one that is in force then. The error is a sentence, and
                 /// whether a later call may succeed.
                 drain(group: GroupId, order: Order) -> Reply<Result<Order, (String, bool)>>,

@@ -2,11 +2,11 @@
 
 use std::any::Any;
 
-use super::QueryServer;
+use super::{Awaited, QueryServer};
 use crate::error::{Cause, QueryError};
 use crate::history::{History, ReplayError, jobs};
 use crate::ports::budget::Account;
-use crate::ports::runtime::Instant;
+use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{Read, refusal};
 use crate::replica::{JobSize, Readable};
 use crate::service::allowance::Allowance;
@@ -17,22 +17,31 @@ use crate::service::on_disk::live::Unanswered;
 pub(crate) type Look = Box<dyn FnOnce(&dyn Any, &Context) + Send>;
 
 impl QueryServer {
-    /// Waits until the state is fresh enough for `read`. The caller limits the time.
+    /// Waits until the state is fresh enough for `read`, but no longer than until the deadline.
     pub(crate) async fn until_fresh(&self, read: Read, deadline: Instant) -> Result<(), QueryError> {
-        let caught_up = match read {
-            Read::Linearizable => self.catch_up(&self.reads, deadline).await,
-            Read::Lease => self.catch_up(&self.lease_reads, deadline).await,
+        let failed = |reason: &str| self.unavailable(&(self.troubles)().explain(reason), Cause::Temporary);
+        let late = |awaited: Awaited, index| failed(&awaited.describe_timeout(index));
+        let left = || Instant::now().until(deadline);
+        match read {
+            Read::Linearizable | Read::Lease => {
+                let reads = if read == Read::Lease { &self.lease_reads } else { &self.reads };
+                let found = runtime::timeout(left(), reads.read_index(deadline)).await;
+                let raft_index =
+                    found.map_err(|_| late(Awaited::ReadIndex, 0))?.map_err(|reason| failed(&reason))?;
+                runtime::timeout(left(), self.catch_up(raft_index))
+                    .await
+                    .map_err(|_| late(Awaited::Replica, 0))?;
+            }
             Read::AtLeast(index) => {
-                self.replica.wait_reached(index).await;
-                Ok(())
+                let reached = runtime::timeout(left(), self.replica.wait_reached(index)).await;
+                reached.map_err(|_| late(Awaited::LogIndex, index))?;
             }
             Read::AsOf(index) => {
-                self.replica.wait_index(index).await;
-                Ok(())
+                let applied = runtime::timeout(left(), self.replica.wait_index(index)).await;
+                applied.map_err(|_| late(Awaited::LogIndex, index))?;
             }
-            Read::Stale => Ok(()),
-        };
-        caught_up.map_err(|reason| self.unavailable(&reason, Cause::Temporary))?;
+            Read::Stale => {}
+        }
         self.replica
             .reason_not_to_read()
             .map_or(Ok(()), |reason| Err(self.unavailable(reason, Cause::Refused)))

@@ -34,6 +34,7 @@ use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::format::query_batch::take_query;
+use crate::monitoring::troubles::LookUp;
 use crate::planted::{self, Bug};
 use crate::ports::access::Rejection;
 use crate::ports::budget::{Account, Reservation, held_until_sent};
@@ -94,6 +95,8 @@ pub(crate) struct QueryServer {
     pub(crate) reads: Arc<ReadRounds>,
     pub(crate) lease_reads: Arc<ReadRounds>,
     pub(crate) stop: Arc<Stop>,
+    /// Tells why a query has waited in vain.
+    pub(crate) troubles: LookUp,
     /// Permits for jobs of the replica. The task that asks first gets the first permit.
     jobs: Arc<Semaphore>,
 }
@@ -104,9 +107,10 @@ impl QueryServer {
         reads: Arc<ReadRounds>,
         lease_reads: Arc<ReadRounds>,
         stop: Arc<Stop>,
+        troubles: LookUp,
     ) -> Self {
         let jobs = Arc::new(Semaphore::new(if replica.store().is_some() { VIEWS_MAX } else { JOBS_MAX }));
-        QueryServer { replica, reads, lease_reads, stop, jobs }
+        QueryServer { replica, reads, lease_reads, stop, troubles, jobs }
     }
 
     /// Serves one stream until the client ends it or the node stops.
@@ -135,9 +139,8 @@ impl QueryServer {
         held_until_sent(outgoing).take_until(stopped).chain(refusal).boxed()
     }
 
-    /// Waits until this replica has applied everything that was acknowledged before this call.
-    async fn catch_up(&self, reads: &ReadRounds, deadline: Instant) -> Result<(), String> {
-        let raft_index = reads.read_index(deadline).await?;
+    /// Waits until this replica has applied the log up to a read index.
+    async fn catch_up(&self, raft_index: u64) {
         crate::sometimes!(
             self.replica.position().last.is_none_or(|last| last.raft_index < raft_index),
             "a read waits until its replica has applied what was committed"
@@ -145,7 +148,26 @@ impl QueryServer {
         if !planted::is(Bug::ReadBeforeApplied) {
             self.replica.wait_applied(raft_index).await;
         }
-        Ok(())
+    }
+}
+
+/// What a query waits for.
+#[derive(Clone, Copy)]
+enum Awaited {
+    ReadIndex,
+    /// A majority has answered, and the replica must apply the log up to the read index.
+    Replica,
+    /// The log index that the query names.
+    LogIndex,
+}
+
+impl Awaited {
+    fn describe_timeout(self, at_least: u64) -> String {
+        match self {
+            Awaited::ReadIndex => "timed out before a majority of the members answered".to_owned(),
+            Awaited::Replica => "timed out before this replica had applied the latest commands".to_owned(),
+            Awaited::LogIndex => format!("timed out before this replica had applied log index {at_least}"),
+        }
     }
 }
 
@@ -258,13 +280,18 @@ impl Message {
             None => None,
         };
         if let Some(reads) = reads {
-            match self.wait_or_expire(confirm, &mut waiting, self.server.catch_up(reads, last)).await? {
-                Some(Ok(())) => {}
-                Some(Err(reason)) => {
-                    let all = waiting.take_all();
-                    return self.fail(all.map(|part| (part, reason.clone(), false)).collect()).await;
-                }
-                None => return Ok(()),
+            let raft_index =
+                match self.wait_or_expire(Awaited::ReadIndex, &mut waiting, reads.read_index(last)).await? {
+                    Some(Ok(raft_index)) => raft_index,
+                    Some(Err(reason)) => {
+                        let (all, reason) = (waiting.take_all(), (self.server.troubles)().explain(&reason));
+                        return self.fail(all.map(|part| (part, reason.clone(), false)).collect()).await;
+                    }
+                    None => return Ok(()),
+                };
+            let catching_up = self.server.catch_up(raft_index);
+            if self.wait_or_expire(Awaited::Replica, &mut waiting, catching_up).await?.is_none() {
+                return Ok(());
             }
         }
         loop {
@@ -280,7 +307,11 @@ impl Message {
             self.answer(ready).await?;
             let Some(lowest) = waiting.lowest_index() else { return Ok(()) };
             crate::sometimes!("a read waits for the log index that it asks for");
-            if self.wait_or_expire(None, &mut waiting, replica.wait_reached(lowest)).await?.is_none() {
+            if self
+                .wait_or_expire(Awaited::LogIndex, &mut waiting, replica.wait_reached(lowest))
+                .await?
+                .is_none()
+            {
                 return Ok(());
             }
         }
@@ -290,7 +321,7 @@ impl Message {
     /// `None` if all parts have timed out.
     async fn wait_or_expire<F: Future>(
         &self,
-        confirm: Option<Confirm>,
+        awaited: Awaited,
         waiting: &mut PendingParts,
         ready: F,
     ) -> Result<Option<F::Output>, ClientGone> {
@@ -299,13 +330,9 @@ impl Message {
             if let Ok(output) = runtime::timeout(Instant::now().until(next), &mut ready).await {
                 return Ok(Some(output));
             }
+            let troubles = (self.server.troubles)();
             let late = waiting.take_late(Instant::now()).into_iter().map(|part| {
-                let reason = match confirm {
-                    None => {
-                        format!("timed out before this replica had applied log index {}", part.at_least)
-                    }
-                    _ => "timed out before a majority of the members answered".to_owned(),
-                };
+                let reason = troubles.explain(&awaited.describe_timeout(part.at_least));
                 // If the client has asked for a longer timeout than a node allows, the client may send the query again.
                 let retry = part.is_cut_short;
                 (part, reason, retry)

@@ -11,6 +11,7 @@ use crate::format::entry::{Entry, EntryKind};
 use crate::format::identity::{ClusterId, Identity, RaftId};
 use crate::format::query_batch::push_query;
 use crate::format::reply::{Reply, replies};
+use crate::monitoring::troubles::Troubles;
 use crate::ports::budget::BUSY;
 use crate::ports::budget::Budget;
 use crate::ports::transport::QueryPart;
@@ -62,7 +63,7 @@ fn server() -> QueryServer {
         stop.clone(),
         crate::replica::Surroundings::of_first_group(&identity),
     );
-    QueryServer::new(Arc::new(replica), Arc::default(), Arc::default(), stop)
+    QueryServer::new(Arc::new(replica), Arc::default(), Arc::default(), stop, Arc::new(Troubles::default))
 }
 
 /// A client with one stream to a node.

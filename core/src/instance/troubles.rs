@@ -1,0 +1,41 @@
+//! Puts together the [troubles](crate::monitoring::troubles) of one replica.
+
+use std::sync::Arc;
+
+use super::Instance;
+use crate::format::drain::Stage;
+use crate::monitoring::troubles::{LookUp, Trouble, Troubles};
+use crate::replica::guard::Obstacle;
+
+impl Instance {
+    /// All that troubles this replica now. Asks no other node, and wakes no group.
+    pub(crate) fn troubles(&self) -> Troubles {
+        // The further groups have no monitor. The pulses tell whether they have a leader.
+        let lacks_leader = self.consensus.on_demand().is_some() && !self.seems_available();
+        // The replica knows these for certain, so they need not wait for the monitor's next sample.
+        let own = [
+            self.stop.refusal().map(|_| Trouble::Stopped),
+            (self.replica.stage() == Stage::Retired).then_some(Trouble::Retired),
+            self.failed_record(),
+            lacks_leader.then_some(Trouble::NoLeader),
+        ];
+        own.into_iter().flatten().chain(self.replica.telemetry().troubles()).collect()
+    }
+
+    /// For the first group: its own troubles, and the alarms of all other groups of the node.
+    pub(crate) fn troubles_of_node(&self) -> Troubles {
+        self.troubles().iter().chain(self.replica.telemetry().alarms_of_node()).collect()
+    }
+
+    /// [`Instance::troubles`] as a function that does not keep the instance alive.
+    pub(crate) fn look_up_troubles(self: &Arc<Self>) -> LookUp {
+        let instance = Arc::downgrade(self);
+        Arc::new(move || instance.upgrade().map(|instance| instance.troubles()).unwrap_or_default())
+    }
+
+    /// Set while the replica waits before a record that has failed.
+    pub(crate) fn failed_record(&self) -> Option<Trouble> {
+        let stall = self.replica.gate().stall().filter(|stall| stall.obstacle != Obstacle::Uncleared)?;
+        Some(Trouble::FailedRecord(stall.index))
+    }
+}
