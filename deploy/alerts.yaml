@@ -1,4 +1,5 @@
 # Alert rules for Prometheus. Add this file to `rule_files`, and scrape the /metrics of all nodes, ready or not, in a job named `lovebird`.
+# Clusters with the same name must differ in `job` or `namespace`. If another label tells yours apart, add it to each `by`.
 # Each `manual` is a page in Lovebird's repository.
 groups:
   - name: lovebird-nodes
@@ -27,7 +28,7 @@ groups:
           summary: No node answers. Their last log lines give the reason.
           manual: docs/recovery.md
       - alert: LovebirdNoLeader
-        expr: max by (cluster) (lovebird_leader) == 0
+        expr: max by (job, namespace, cluster) (lovebird_leader) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -35,7 +36,7 @@ groups:
           manual: docs/recovery.md#no-majority
       # This also catches a member that Prometheus no longer knows.
       - alert: LovebirdMemberSilent
-        expr: max by (cluster, peer) (lovebird_peer_silence_seconds) > 180
+        expr: max by (job, namespace, cluster, peer) (lovebird_peer_silence_seconds) > 180
         labels: { severity: warning }
         annotations:
           summary: "Node {{ $labels.peer }} of {{ $labels.cluster }} does not answer its leader."
@@ -47,8 +48,16 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.cluster }} is not ready. `lovebird status` gives the reason."
           manual: docs/monitoring.md#warnings
+      # The other kinds of trouble have rules of their own.
+      - alert: LovebirdNodeInTrouble
+        expr: lovebird_trouble{kind=~"hanging_disk|slow_disk|damaged|refused_certificate|behind|wrong_clock"} > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.cluster }} has the trouble {{ $labels.kind }}. `lovebird status` describes it."
+          manual: docs/monitoring.md#troubles
       - alert: LovebirdStoppedByReshape
-        expr: max by (cluster) (lovebird_reshape_stage) > 0
+        expr: max by (job, namespace, cluster) (lovebird_reshape_stage) > 0
         for: 10m
         labels: { severity: critical }
         annotations:
@@ -63,9 +72,9 @@ groups:
 
   - name: lovebird-data
     rules:
-      # Raise this mark to what your cluster writes in a day.
+      # The trouble also covers a lack of inodes. Raise the mark to what your cluster writes in a day.
       - alert: LovebirdDiskNearlyFull
-        expr: lovebird_disk_free_bytes < 256 * 1024 * 1024
+        expr: lovebird_trouble{kind="low_room"} > 0 or ignoring (kind) lovebird_disk_free_bytes < 256 * 1024 * 1024
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -85,7 +94,7 @@ groups:
           summary: "Node {{ $labels.node }} of {{ $labels.cluster }} has failed to take a snapshot."
           manual: docs/monitoring.md#warnings
       - alert: LovebirdLogWentBack
-        expr: max by (cluster) (lovebird_commit_index and lovebird_ready == 1) < max by (cluster) (lovebird_commit_index offset 1h)
+        expr: max by (job, namespace, cluster) (lovebird_commit_index and lovebird_ready == 1) < max by (job, namespace, cluster) (lovebird_commit_index offset 1h)
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -111,7 +120,7 @@ groups:
           summary: "Node {{ $labels.node }} of {{ $labels.cluster }} has repaired a file or a replica."
           manual: docs/recovery.md#a-file-is-damaged
       - alert: LovebirdKeyBudgetNearlyFull
-        expr: max by (cluster, name, budget) (lovebird_key_budget_used_ratio{budget!="session_reply_bytes"}) > 0.75
+        expr: max by (job, namespace, cluster, name, budget) (lovebird_key_budget_used_ratio{budget!="session_reply_bytes"}) > 0.75
         labels: { severity: warning }
         annotations:
           summary: "The budget {{ $labels.budget }} of {{ $labels.cluster }} is nearly used up."
@@ -120,7 +129,7 @@ groups:
   - name: lovebird-shards
     rules:
       - alert: LovebirdGroupWithoutLeader
-        expr: max by (cluster, name) (lovebird_groups{state="no_leader"}) > 0
+        expr: max by (job, namespace, cluster, name) (lovebird_groups{state="no_leader"}) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -128,7 +137,7 @@ groups:
           manual: docs/recovery.md#a-group-has-lost-its-majority
       # A shard without a running replica has nobody to report it, so this rule counts the leaders.
       - alert: LovebirdGroupUnserved
-        expr: max by (cluster, name) (lovebird_groups_defined) > sum by (cluster, name) (lovebird_groups{state="leader"})
+        expr: max by (job, namespace, cluster, name) (lovebird_groups_defined) > sum by (job, namespace, cluster, name) (lovebird_groups{state="leader"})
         for: 3m
         labels: { severity: critical }
         annotations:
@@ -147,7 +156,7 @@ groups:
     rules:
       # This covers sources, too. The lag also catches a feed whose process is down.
       - alert: LovebirdFeedStopped
-        expr: max by (cluster, feed) (lovebird_feed_stopped) > 0 or max by (cluster, feed) (lovebird_feed_lag_seconds) > 300
+        expr: max by (job, namespace, cluster, feed) (lovebird_feed_stopped) > 0 or max by (job, namespace, cluster, feed) (lovebird_feed_lag_seconds) > 300
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -155,28 +164,28 @@ groups:
           manual: docs/guide/feeds.md#operate
       # Choose a limit well below the database's free disk space, and below PostgreSQL's max_slot_wal_keep_size.
       - alert: LovebirdSourceRetainsMuch
-        expr: max by (cluster, feed) (lovebird_source_retained_bytes) > 2^30
+        expr: max by (job, namespace, cluster, feed) (lovebird_source_retained_bytes) > 2^30
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "The source {{ $labels.feed }} of {{ $labels.cluster }} makes its database retain over 1 GiB."
           manual: docs/guide/sources.md#retained-bytes
       - alert: LovebirdJobResultsWrong
-        expr: max by (cluster, name) (lovebird_job_missed_records + lovebird_job_reset_inputs) > 0
+        expr: max by (job, namespace, cluster, name) (lovebird_job_missed_records + lovebird_job_reset_inputs) > 0
         labels: { severity: warning }
         annotations:
           summary: "The job {{ $labels.name }} of {{ $labels.cluster }} may have missed or repeated records."
           manual: docs/guide/jobs.md#missed-or-repeated-input
       # Allow for the job's lateness, and for twice its idle_after.
       - alert: LovebirdJobWatermarkStuck
-        expr: max by (cluster, name) (lovebird_job_timer_delay_seconds) > 900
+        expr: max by (job, namespace, cluster, name) (lovebird_job_timer_delay_seconds) > 900
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "The timers of the job {{ $labels.name }} of {{ $labels.cluster }} wait for its watermark."
           manual: docs/guide/jobs.md#metrics
       - alert: LovebirdJobLateRecords
-        expr: sum by (cluster, name) (increase(lovebird_job_late_records[15m])) > 0
+        expr: sum by (job, namespace, cluster, name) (increase(lovebird_job_late_records[15m])) > 0
         labels: { severity: warning }
         annotations:
           summary: "The job {{ $labels.name }} of {{ $labels.cluster }} gets late records."

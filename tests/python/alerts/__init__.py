@@ -1,1 +1,4 @@
-"""Tests the rules in `deploy/alerts.yaml`. Needs promtool on the PATH, and user namespaces."""
+"""Tests the rules in `deploy/alerts.yaml`, and the places that show troubles.
+
+Needs promtool on the PATH, gcc, curl and user namespaces.
+"""

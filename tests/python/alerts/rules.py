@@ -54,8 +54,16 @@ def scrape(cluster: Cluster) -> Scrape:
     return series
 
 
+def in_namespace(series: str, namespace: str) -> str:
+    name, _, labels = series.removesuffix("}").partition("{")
+    return f'{name}{{namespace="{namespace}",{labels}}}'
+
+
 def check(before: Scrape, after: Scrape, *alerts: str) -> None:
-    """Fails unless no rule fires before the change, and these rules fire after it."""
+    """Fails unless no rule fires before the change, and these rules fire after it.
+
+    A cluster with the same name runs in another namespace, and stays healthy. It must not hide an alert.
+    """
 
     def values(name: str) -> str:
         first = f"{before[name]:f}+0x{MINUTES_BEFORE}" if name in before else f"_x{MINUTES_BEFORE + 1}"
@@ -65,13 +73,20 @@ def check(before: Scrape, after: Scrape, *alerts: str) -> None:
     quiet = {"expr": "ALERTS", "eval_time": f"{MINUTES_BEFORE}m", "exp_samples": []}
     firing = [
         {
-            "expr": f'group(ALERTS{{alertname="{alert}",alertstate="firing"}})',
+            "expr": f'group(ALERTS{{alertname="{alert}",alertstate="firing",namespace!="staging"}})',
             "eval_time": f"{MINUTES_BEFORE + MINUTES_AFTER}m",
             "exp_samples": [{"labels": "{}", "value": 1}],
         }
         for alert in alerts
     ]
-    series = [{"series": name, "values": values(name)} for name in before | after]
+    series = [{"series": in_namespace(name, "production"), "values": values(name)} for name in before | after]
+    # No rule can tell that all targets of one namespace have vanished.
+    if after:
+        steady = f"+0x{MINUTES_BEFORE + MINUTES_AFTER + 1}"
+        series += [
+            {"series": in_namespace(name, "staging"), "values": f"{value:f}{steady}"}
+            for name, value in before.items()
+        ]
     test = {"interval": "1m", "input_series": series, "promql_expr_test": [quiet, *firing]}
     with tempfile.NamedTemporaryFile("w", suffix=".yaml") as file:
         # JSON is YAML, too.

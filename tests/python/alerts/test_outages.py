@@ -12,6 +12,7 @@ from harness.programs import ROOT
 from harness.waiting import eventually
 from sql.cluster import CONFINE
 
+from .places import serves_grpc
 from .rules import METRICS, RULES, check, scrape
 
 
@@ -37,16 +38,6 @@ def flip_bit(process, number):
                 continue
             for found in re.finditer(re.escape(old), content):
                 os.pwrite(memory.fileno(), new, start + found.start())
-
-
-def serves_grpc(cluster, service):
-    """Asks node 1 with gRPC's health check. The last byte of the reply is the status."""
-    request = cluster.folder / "request"
-    request.write_bytes(bytes([0, 0, 0, 0, len(service) + 2, 10, len(service)]) + service.encode())
-    url = f"http://{cluster.raft[1]}/grpc.health.v1.Health/Check"
-    flags = ["--silent", "--noproxy", "*", "--http2-prior-knowledge", "-H", "content-type: application/grpc"]
-    reply = run("curl", *flags, "--data-binary", f"@{request}", url)
-    return {1: True, 2: False}[ord(reply[-1])]
 
 
 class Manual(unittest.TestCase):
@@ -229,7 +220,7 @@ class Outages(unittest.TestCase):
 
     def test_a_reshape_has_retired_the_cluster(self):
         cluster = self.start(size=1)
-        self.assertTrue(serves_grpc(cluster, ""))
+        self.assertTrue(serves_grpc(cluster, 1))
         run(
             cluster.program,
             "reshape",
@@ -237,8 +228,8 @@ class Outages(unittest.TestCase):
             f"--node={cluster.raft[1]}",
             f"--data={cluster.folder}/new",
         )
-        self.assertFalse(serves_grpc(cluster, ""))
-        self.assertTrue(serves_grpc(cluster, "liveness"))
+        self.assertFalse(serves_grpc(cluster, 1))
+        self.assertTrue(serves_grpc(cluster, 1, "liveness"))
         self.assert_fires("LovebirdStoppedByReshape", "LovebirdNodeNotReady")
 
     def test_a_certificate_expires(self):

@@ -31,6 +31,15 @@ class Rules(unittest.TestCase):
             with self.subTest(series):
                 check(healthy, healthy | {series: alarming}, alert)
 
+    def test_each_aggregation_keeps_namespaces_apart(self) -> None:
+        for labels in re.findall(r" by \((.*?)\)", RULES.read_text()):
+            self.assertTrue(labels.startswith("job, namespace"), labels)
+
+    def test_a_healthy_namesake_does_not_hide_a_lost_quorum(self) -> None:
+        leader = 'lovebird_leader{cluster="seats",node="1"}'
+        up: Scrape = {'up{job="lovebird"}': 1}
+        check(up | {leader: 1}, up | {leader: 0}, "LovebirdNoLeader")
+
     def test_each_rule_fires_in_some_test(self) -> None:
         tests = "".join(path.read_text() for path in Path(__file__).parent.glob("test_*.py"))
         alerts = re.findall(r"alert: (\w+)", RULES.read_text())
