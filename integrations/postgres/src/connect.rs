@@ -15,7 +15,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::hosts::Endpoint;
 use crate::settings::{Mode, TlsSettings};
-use crate::tls;
+use crate::{connection_string, settings, tls};
 
 /// The time for each of several hosts, unless `connect_timeout` is set. A silent one must not hide the others.
 const HOST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ static IN_PLAIN_TEXT: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 /// A parsed connection string.
 pub(crate) struct Database {
     pub(crate) config: Config,
-    tls: TlsSettings,
+    pub(crate) tls: TlsSettings,
 }
 
 /// The way to one server. Further connections take it too, so none of them has less encryption than the first.
@@ -47,8 +47,9 @@ pub(crate) struct Connection {
 
 impl Database {
     pub(crate) fn parse(config: &str) -> Result<Database, SinkError> {
-        let (tls, rest) = TlsSettings::take_from(config)?;
-        Ok(Database { config: rest.parse()?, tls })
+        let read = connection_string::parse(config).and_then(settings::read);
+        let (config, tls) = read.map_err(|reason| format!("invalid connection string: {reason}"))?;
+        Ok(Database { config, tls })
     }
 
     /// Tries the hosts in their order, but that of `known` first. The error has the cause for each.

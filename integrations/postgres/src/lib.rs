@@ -8,6 +8,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod connect;
+mod connection_string;
 mod failures;
 mod hosts;
 mod settings;

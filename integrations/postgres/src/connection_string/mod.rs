@@ -1,0 +1,165 @@
+//! Splits a connection string into its options, by the rules of libpq. All connections of this crate begin here.
+//!
+//! tokio-postgres has a parser of its own, which never sees the user's text. It ends the credentials at the first `@` of
+//! a whole URL, and so takes a host from a parameter such as `user=ada@corp.example`.
+//!
+//! The errors are sentences. They quote no value, because any part of a wrong string may be a password.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use percent_encoding::percent_decode_str;
+
+/// The value of each option, by its name. A later value has replaced an earlier one.
+pub(crate) type Options = BTreeMap<String, Vec<u8>>;
+
+const SCHEMES: [&str; 2] = ["postgres://", "postgresql://"];
+
+const UNCLEAR_AT: &str = "it is unclear which @ ends the user and the password: write each other @ as %40, and in a \
+                          password write / as %2F and ? as %3F";
+
+pub(crate) fn parse(text: &str) -> Result<Options, String> {
+    let text = text.trim();
+    match SCHEMES.iter().find_map(|scheme| text.strip_prefix(scheme)) {
+        Some(url) => parse_url(url),
+        None => parse_pairs(text),
+    }
+}
+
+/// Reads `[USER[:PASSWORD]@][HOST[:PORT][,…]][/DBNAME][?NAME=VALUE[&…]]`.
+fn parse_url(url: &str) -> Result<Options, String> {
+    let (credentials, rest) = split_credentials(url)?;
+    let (user, password) = cut(credentials, ':');
+    let (place, parameters) = cut(rest, '?');
+    let (servers, dbname) = cut(place, '/');
+    let (hosts, ports) = split_servers(servers)?;
+
+    let mut options = Options::new();
+    let parts =
+        [("user", user), ("password", password), ("host", &hosts), ("port", &ports), ("dbname", dbname)];
+    for (name, value) in parts.into_iter().filter(|(_, value)| !value.is_empty()) {
+        set(&mut options, name, decode(value))?;
+    }
+    for parameter in parameters.split_terminator('&') {
+        let (name, value) = parameter.split_once('=').ok_or("each parameter of a URL must be NAME=VALUE")?;
+        set(&mut options, &String::from_utf8_lossy(&decode(name)), decode(value))?;
+    }
+    Ok(options)
+}
+
+/// Returns the credentials, which may be empty, and the text from the hosts on.
+///
+/// For libpq, the credentials end at the first `@`, unless a `/` comes before it. In two cases its users may mean
+/// something else, and a wrong guess would send a password to a stranger. So those are refused.
+fn split_credentials(url: &str) -> Result<(&str, &str), String> {
+    let Some((before, after)) = url.split_once('@') else { return Ok(("", url)) };
+    let (place, parameters) = cut(before, '?');
+    let (servers, _) = cut(place, '/');
+    // A colon begins a password, unless a port follows it.
+    let is_port = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    let has_colon = servers.contains(':') && !servers.contains('[');
+    let has_password = has_colon && !is_port(cut(cut(servers, ':').1, ',').0);
+
+    match (before.contains('/'), before.contains('?')) {
+        // `db/shop?user=ada@corp`
+        (true, true) => Ok(("", url)),
+        // `ada:se/cret@db`, in which libpq would find no valid port.
+        (true, false) if has_password => Ok((before, after)),
+        // `db:5432/shop@corp`, or `ada:12/cret@db`
+        (true, false) if has_colon => Err(UNCLEAR_AT.to_owned()),
+        // `db/shop@corp`
+        (true, false) => Ok(("", url)),
+        // `db?user=ada@corp`, in which libpq would take `corp` for the host.
+        (false, true) if parameters.contains('=') && (!has_password || servers.ends_with(':')) => {
+            Err(UNCLEAR_AT.to_owned())
+        }
+        // `ada:secret@db`, or `ada:se?cret@db`
+        (false, _) => Ok((before, after)),
+    }
+}
+
+/// Turns `a:1,[::1]` into the lists `a,::1` and `1,`.
+fn split_servers(servers: &str) -> Result<(String, String), String> {
+    // With `ada:p@ss@db`, a part of the password would go to the name server, and into the errors.
+    if servers.contains('@') {
+        return Err(UNCLEAR_AT.to_owned());
+    }
+    let (mut hosts, mut ports) = (Vec::new(), Vec::new());
+    for server in servers.split(',') {
+        let (host, port) = match server.strip_prefix('[').map(|rest| rest.split_once(']')) {
+            None => cut(server, ':'),
+            Some(Some((host, rest))) if !host.is_empty() && (rest.is_empty() || rest.starts_with(':')) => {
+                (host, cut(rest, ':').1)
+            }
+            Some(_) => return Err("write an IPv6 address as [ADDRESS] or [ADDRESS]:PORT".to_owned()),
+        };
+        hosts.push(host);
+        ports.push(port);
+    }
+    Ok((hosts.join(","), ports.join(",")))
+}
+
+/// Reads `NAME=VALUE NAME='VALUE' …`. A backslash keeps the next character as it is.
+fn parse_pairs(mut pairs: &str) -> Result<Options, String> {
+    if cut(pairs, '=').0.contains([':', '@']) {
+        return Err("a URL must begin with postgres:// or postgresql://, without quotes or a driver's name"
+            .to_owned());
+    }
+    let mut options = Options::new();
+    while !pairs.is_empty() {
+        let (name, rest) =
+            pairs.split_once('=').ok_or("expected NAME=VALUE: quote a value that has spaces")?;
+        let (value, rest) = first_value(rest.trim_ascii_start())?;
+        set(&mut options, name.trim_ascii_end(), value.into_bytes())?;
+        pairs = rest.trim_ascii_start();
+    }
+    Ok(options)
+}
+
+/// Reads a value, with or without single quotes. Also returns the text after it.
+fn first_value(text: &str) -> Result<(String, &str), String> {
+    let quoted = text.strip_prefix('\'');
+    let mut letters = quoted.unwrap_or(text).chars();
+    let mut value = String::new();
+    loop {
+        match (letters.next(), quoted.is_some()) {
+            (Some('\\'), _) => value.extend(letters.next()),
+            (None, true) => return Err("a value lacks its closing quote".to_owned()),
+            (Some('\''), true) | (None, false) => break,
+            (Some(letter), false) if letter.is_ascii_whitespace() => break,
+            (Some(letter), _) => value.push(letter),
+        }
+    }
+    Ok((value, letters.as_str()))
+}
+
+fn set(options: &mut Options, name: &str, value: Vec<u8>) -> Result<(), String> {
+    // Later errors quote the name, so it must be no stray part of a value.
+    if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphabetic() || byte == b'_') {
+        return Err("an option has an invalid name: quote or encode the value before it".to_owned());
+    }
+    // In a login, the zero would end the value, and the rest would count as further settings.
+    if value.contains(&0) {
+        return Err(format!("the value of {name} has a zero byte"));
+    }
+    if name == "ssl" && value == b"true" {
+        // This is JDBC's way to require TLS. Unlike in libpq, it never turns off a check of the certificate.
+        if !options.get("sslmode").is_some_and(|mode| mode.starts_with(b"verify-")) {
+            options.insert("sslmode".to_owned(), b"require".to_vec());
+        }
+    } else {
+        options.insert(name.to_owned(), value);
+    }
+    Ok(())
+}
+
+/// Splits at the first `mark`. Without one, the second part is empty.
+fn cut(text: &str, mark: char) -> (&str, &str) {
+    text.split_once(mark).unwrap_or((text, ""))
+}
+
+fn decode(text: &str) -> Vec<u8> {
+    percent_decode_str(text).collect()
+}
