@@ -18,7 +18,7 @@ use lovebird_storage::snapshot::inspect::open_snapshot;
 use lovebird_storage::{SnapshotDirectory, SnapshotOptions};
 use tokio::sync::oneshot;
 
-use super::files::{Paths, Snapshots, Workspace, cannot};
+use super::files::{NEW, Paths, Snapshots, Workspace, cannot};
 use super::plan::{Child, Plan};
 use crate::GroupId;
 
@@ -65,12 +65,12 @@ impl Conversion {
         [FEEDS_NAME, JOBS_NAME, KAFKA_NAME].into_iter().filter_map(|name| self.plan.group_of(name))
     }
 
-    /// Converts the first child of each name, and deletes the results.
-    pub(super) async fn try_out(&self) -> Result<(), String> {
-        let folder = self.workspace.fresh("new")?;
+    /// Converts the first child of each name.
+    pub(super) async fn try_out(&self) -> Result<Snapshots, String> {
+        let folder = self.workspace.fresh(NEW)?;
         let children = self.plan.children.iter().filter(|child| child.is_first).cloned().collect();
-        self.write_children(&folder, children, &|_| ()).await?;
-        self.workspace.remove(&folder)
+        let paths = self.write_children(&folder, children, &|_| ()).await?;
+        Ok(Snapshots { disk: self.workspace.disk.clone(), paths })
     }
 
     /// Returns the snapshots of all new groups. `offsets` is the new state of Kafka's offsets, if it changes.
@@ -79,7 +79,7 @@ impl Conversion {
         offsets: Option<Vec<u8>>,
         progress: &(dyn Fn(&str) + Sync),
     ) -> Result<Snapshots, String> {
-        let folder = self.workspace.fresh("new")?;
+        let folder = self.workspace.fresh(NEW)?;
         let children = self.write_children(&folder, self.plan.children.clone(), progress).await?;
         let this = self.clone();
         let others = on_worker(move || this.write_others(&folder, offsets)).await?;

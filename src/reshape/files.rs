@@ -16,6 +16,10 @@ use crate::{Directory, GroupId};
 
 const FOLDER: &str = "lovebird-reshape";
 
+/// The folders in it, for the snapshots of the old cluster and of the new one.
+pub(super) const OLD: &str = "old";
+pub(super) const NEW: &str = "new";
+
 pub(super) fn cannot(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
     move |error| format!("cannot {verb} {}: {error}", path.display())
 }
@@ -30,9 +34,14 @@ pub(super) fn check_writable(disk: &dyn Disk, data: &Path) -> Result<(), String>
     if let Some(outer) = data.ancestors().skip(1).find(is_data) {
         return Err(format!("{} is a data directory: choose a folder outside of it", outer.display()));
     }
-    let existing = data.ancestors().find(|folder| disk.exists(folder).unwrap_or(false)).unwrap_or(&data);
+    let existing = nearest_existing(disk, &data);
     let probe = existing.join(format!(".{FOLDER}-probe"));
     disk.create_dir(&probe).and_then(|()| disk.remove_dir(&probe)).map_err(cannot("write into", existing))
+}
+
+/// The folder itself, or the one in which it will be created. `folder` must be absolute.
+pub(super) fn nearest_existing<'a>(disk: &dyn Disk, folder: &'a Path) -> &'a Path {
+    folder.ancestors().find(|folder| disk.exists(folder).unwrap_or(false)).unwrap_or(folder)
 }
 
 /// Snapshots by their groups: those of a whole backup, or the first one of each name.
@@ -115,6 +124,11 @@ impl Workspace {
         self.remove(&path)?;
         self.disk.create_dir(&path).map_err(cannot("create", &path))?;
         Ok(path)
+    }
+
+    /// Deletes the snapshots of both clusters.
+    pub(super) fn clear(&self) -> Result<(), String> {
+        [OLD, NEW].into_iter().try_for_each(|name| self.remove(&self.path.join(name)))
     }
 
     pub(super) fn remove(&self, path: &Path) -> Result<(), String> {

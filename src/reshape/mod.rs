@@ -19,11 +19,11 @@
 //!
 //! | step | the old cluster | after a crash |
 //! |---|---|---|
-//! | 1. checks the program, and tries its methods on one group | serves | nothing has happened |
+//! | 1. checks the program and the room, and tries its methods on one group | serves | nothing has happened |
 //! | 2. lets the links and feeds finish | answers queries and retries | run it again, or abort it |
-//! | 3. takes a backup, and converts it | the same | the same |
+//! | 3. takes a backup, converts it, and writes the data directory | the same | the same |
 //! | 4. retires the old cluster | refuses everything but retries | run it again |
-//! | 5. writes the data directory | the same | run it again |
+//! | 5. marks the data directory as complete | the same | run it again |
 //!
 //! After an error before step 4, the old cluster continues by itself. The data directory is complete only after step 4,
 //! and an abort makes that step fail. So the two clusters never both take commands.
@@ -36,6 +36,7 @@ mod old_cluster;
 mod plan;
 mod preflight;
 mod report;
+mod room;
 mod steps;
 
 use std::fmt;

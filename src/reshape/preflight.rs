@@ -1,4 +1,4 @@
-//! The first step of a reshape, which changes nothing.
+//! The first step of a reshape, which changes nothing in the old cluster.
 
 use std::sync::Arc;
 
@@ -7,8 +7,9 @@ use lovebird_core::ports::runtime;
 use lovebird_storage::rescue::{Import, check_import};
 
 use super::convert::Conversion;
-use super::files::check_writable;
+use super::files::{OLD, check_writable};
 use super::plan::Plan;
+use super::room::Need;
 use super::steps::{Run, make_plan};
 
 impl Run {
@@ -19,9 +20,9 @@ impl Run {
         check_import(&*self.settings.disk, &self.settings.config.data_dir, &import)
             .map_err(|error| error.to_string())?;
         check_writable(&*self.settings.disk, &self.settings.config.data_dir)?;
-        let folder = self.workspace.fresh("old")?;
+        self.discard_unfinished_data().await?;
         let is_first = |_, label: &str| !label.contains('/') || label.ends_with("/0");
-        let sample = Arc::new(self.old.copy(folder.clone(), is_first).await?);
+        let sample = Arc::new(self.old.copy(self.workspace.fresh(OLD)?, is_first).await?);
         let plan = make_plan(&self.wish, &sample).await?;
         let model = self.old.status.cluster.model;
         if model != import.model && plan.children.iter().all(|child| child.group != 0) {
@@ -38,10 +39,11 @@ impl Run {
             offsets.check_nobody_is_behind()?;
         }
         plan.changes.iter().for_each(|change| self.show(change));
-        Conversion { plan: plan.clone(), old: sample, workspace: self.workspace.clone(), cut_time: 0 }
-            .try_out()
-            .await?;
-        self.workspace.remove(&folder).map(|()| (plan, import))
+        let conversion =
+            Conversion { plan: plan.clone(), old: sample, workspace: self.workspace.clone(), cut_time: 0 };
+        let need = Need::at_least(&plan, &conversion.old, &conversion.try_out().await?)?;
+        self.workspace.clear()?;
+        need.check(&*self.settings.disk, &self.settings.config.data_dir).map(|()| (plan, import))
     }
 
     /// Describes the first node of the new cluster.

@@ -7,15 +7,18 @@ use std::time::UNIX_EPOCH;
 use futures_util::future::BoxFuture;
 use lovebird_core::format::drain::Stage;
 use lovebird_core::ports::runtime::Instant;
-use lovebird_storage::rescue::{Import, import_groups, verify_groups};
+use lovebird_storage::rescue::{
+    Import, PreparedImport, RescueError, discard_import, prepare_import, verify_groups,
+};
 use lovebird_storage::{DataDirectory, ReadOnlyDisk};
 
 use super::convert::{Conversion, on_worker};
 use super::draining::check_at_rest;
-use super::files::{Snapshots, Workspace, cannot};
+use super::files::{OLD, Snapshots, Workspace, cannot};
 use super::old_cluster::{OVERTAKEN, OldCluster};
 use super::plan::{Plan, Wish};
 use super::report::Aftermath;
+use super::room::Need;
 use super::{Error, Report, Reshape};
 
 /// A reshape of a running cluster. The errors of its steps are sentences.
@@ -88,10 +91,17 @@ pub(super) fn run(settings: Reshape, addresses: Vec<String>) -> BoxFuture<'stati
         let stopped = Instant::now();
         let finished = async {
             let (files, warnings) = run.stop_and_convert(&plan).await?;
+            let prepared = run.write_data_directory(files, import.clone()).await?;
             run.retire(&plan).await?;
-            run.write_data_directory(files, import.clone()).await.map(|()| warnings)
+            run.finish_data_directory(prepared).await.map(|()| warnings)
         };
-        match finished.await {
+        let finished = finished.await;
+        if finished.is_err()
+            && let Err(reason) = run.discard_unfinished_data().await
+        {
+            tracing::warn!("{reason}");
+        }
+        match finished {
             Ok(mut warnings) => {
                 warnings.extend(plan.warnings.iter().cloned());
                 let twice = "An earlier reshape had retired the cluster. If it has finished, too, only one result may ever run.";
@@ -129,9 +139,9 @@ impl Run {
             self.freeze(plan).await?;
         }
 
-        self.show("Step 3 of 5: taking a backup, and converting it.");
+        self.show("Step 3 of 5: taking a backup, converting it, and writing the new data.");
         let progress = |done: usize, count: usize| self.show(&format!("Copied {done} of {count} groups."));
-        let backup = self.old.back_up(self.workspace.fresh("old")?, progress).await?;
+        let backup = self.old.back_up(self.workspace.fresh(OLD)?, progress).await?;
         let paths = backup.groups.iter().map(|group| (group.id, group.snapshot.clone())).collect();
         let files = Arc::new(Snapshots { disk: self.workspace.disk.clone(), paths });
         let cut_time = backup.time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64;
@@ -160,26 +170,51 @@ impl Run {
         ))
     }
 
+    /// Writes the data while the old cluster can still continue, so that no lack of room shows only after its retirement.
+    /// No node starts from the directory yet.
+    async fn write_data_directory(&self, files: Snapshots, import: Import) -> Result<PreparedImport, String> {
+        let (data, workspace) = (self.settings.config.data_dir.clone(), self.workspace.clone());
+        on_worker(move || {
+            let (disk, need) = (&workspace.disk, Need::to_start(&files)?);
+            let files: Vec<PathBuf> = files.paths.into_values().collect();
+            let prepared = prepare_import(&**disk, &files, disk.clone(), &data, &import)
+                .map_err(|error| match error {
+                    RescueError::Disk(error) => format!(
+                        "cannot write the new data into {}: {error}. If its volume is full, make room, or choose another \
+                         data directory",
+                        data.display()
+                    ),
+                    error => error.to_string(),
+                })?;
+            // The temporary files may lie on the same volume, and will be gone when the node starts.
+            workspace.clear()?;
+            need.check(&**disk, &data).map(|()| prepared)
+        })
+        .await
+    }
+
+    /// Frees the room of a data directory that this reshape, or an interrupted one, has not finished.
+    pub(super) async fn discard_unfinished_data(&self) -> Result<(), String> {
+        let (disk, data) = (self.settings.disk.clone(), self.settings.config.data_dir.clone());
+        on_worker(move || {
+            discard_import(&*disk, &data)
+                .map_err(|error| format!("cannot delete the unfinished data in {}: {error}", data.display()))
+        })
+        .await
+    }
+
     async fn retire(&mut self, plan: &Plan) -> Result<(), String> {
         self.show("Step 4 of 5: retiring the old cluster.");
         self.enter(plan, Stage::Retired).await
     }
 
-    async fn write_data_directory(&self, files: Snapshots, import: Import) -> Result<(), String> {
-        let data = self.settings.config.data_dir.clone();
-        self.show(&format!("Step 5 of 5: writing {}.", data.display()));
-        let (files, workspace): (Vec<PathBuf>, _) =
-            (files.paths.into_values().collect(), self.workspace.clone());
-        on_worker(move || {
-            import_groups(&*workspace.disk, &files, workspace.disk.clone(), &data, &import)
-                .map(drop)
-                .map_err(|error| error.to_string())
-        })
-        .await?;
+    async fn finish_data_directory(&self, prepared: PreparedImport) -> Result<(), String> {
+        let data = &self.settings.config.data_dir;
+        self.show(&format!("Step 5 of 5: marking {} as complete.", data.display()));
+        on_worker(move || prepared.finish().map(drop).map_err(|error| error.to_string())).await?;
 
         // After somebody has gone back, the old cluster takes commands, so this data is out of date.
         if self.old.is_overtaken().await {
-            let data = &self.settings.config.data_dir;
             DataDirectory::remove(&*self.settings.disk, data).map_err(cannot("delete", data))?;
             return Err(OVERTAKEN.to_owned());
         }

@@ -89,12 +89,12 @@ impl Measurement {
     }
 
     /// Whether the inodes are below the first mark.
-    pub(crate) fn lacks_inodes(self) -> bool {
+    pub fn lacks_inodes(self) -> bool {
         self.inode_floors() < 4
     }
 
     /// The free bytes above the first mark. Negative below it. Without inodes, no number of bytes helps.
-    pub(crate) fn spare_bytes(self) -> i64 {
+    pub fn spare_bytes(self) -> i64 {
         let free = i64::try_from(self.free).unwrap_or(i64::MAX);
         if self.lacks_inodes() { i64::MIN } else { free.saturating_sub_unsigned(4 * self.floor()) }
     }

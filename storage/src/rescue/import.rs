@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use lovebird_core::collections::CollectMap;
@@ -36,9 +36,9 @@ use super::records::{self, Restored};
 use super::restored_log::{self, RestoredLog, Target};
 use super::{FIRST_GROUP, single_node};
 use crate::directory::identity::{self, IDENTITY, IdentityFile, UnfinishedTask};
-use crate::directory::metadata::{METADATA, MetadataFile};
+use crate::directory::metadata::{METADATA, METADATA_NEW, MetadataFile};
 use crate::directory::{self, SNAPSHOTS, skips};
-use crate::disk::Disk;
+use crate::disk::{Disk, DiskLock};
 use crate::log::IfMissing;
 use crate::snapshot::inspect::{Depth, FileView, inspect_file, open_file};
 use crate::snapshot::{SnapshotDirectory, SnapshotOptions};
@@ -111,6 +111,65 @@ pub fn import_groups(
     path: &Path,
     import: &Import,
 ) -> Result<ImportReport, RescueError> {
+    prepare_import(from, files, disk, path, import)?.finish()
+}
+
+/// An import that has written all its data. The directory is locked, and no node starts from it yet.
+#[must_use = "the directory stays unfinished"]
+pub struct PreparedImport {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    report: ImportReport,
+    _lock: DiskLock,
+}
+
+impl PreparedImport {
+    /// Lets a node start from the directory. This only replaces the small identity file.
+    pub fn finish(self) -> Result<ImportReport, RescueError> {
+        let ImportReport { identity, last_index, .. } = &self.report;
+        let done = IdentityFile { identity: identity.clone(), unfinished: None };
+        identity::write(&*self.disk, &self.path, &done).map_err(RescueError::Disk)?;
+        tracing::info!(directory = %self.path.display(), cluster = %identity.cluster, last_index, "made a data directory from a snapshot");
+        Ok(self.report)
+    }
+}
+
+/// Frees the room that an unfinished import has taken at `path`. Leaves any other directory as it is.
+pub fn discard_import(disk: &dyn Disk, path: &Path) -> Result<(), RescueError> {
+    let is_unfinished =
+        || identity::read(disk, path).is_ok_and(|file| file.unfinished == Some(UnfinishedTask::Import));
+    if !is_unfinished() {
+        return Ok(());
+    }
+    // The import may have finished before the lock was free.
+    let _lock = directory::lock(disk, path)?;
+    if !is_unfinished() {
+        return Ok(());
+    }
+    let remove_all = || {
+        skips::remove(disk, path)?;
+        directory::remove_stores(disk, path)?;
+        // The identity goes last. Without it, the other files would make the next import refuse the directory.
+        for name in [METADATA_NEW, METADATA, IDENTITY] {
+            if disk.exists(&path.join(name))? {
+                disk.remove(&path.join(name))?;
+                disk.sync_dir(path)?;
+            }
+        }
+        Ok(())
+    };
+    remove_all().map_err(RescueError::Disk)
+}
+
+/// Does all of [`import_groups`] but its last step. A caller can thus learn whether the data fits, before it does
+/// something that it cannot undo.
+pub fn prepare_import(
+    from: &dyn Disk,
+    files: &[impl AsRef<Path>],
+    disk: Arc<dyn Disk>,
+    path: &Path,
+    import: &Import,
+) -> Result<PreparedImport, RescueError> {
     let Verified { files, bases, restored, logs } = Verified::of(from, files)?;
     files.values().try_for_each(|file| check(import, &file.meta))?;
     let old = &files[&FIRST_GROUP].meta;
@@ -118,7 +177,7 @@ pub fn import_groups(
     let fork = (files.len() > 1).then_some(if is_one_cut { Fork::AtCut } else { Fork::Uneven });
     check_target(&*disk, path)?;
     disk.create_dir(path).map_err(RescueError::Disk)?;
-    let _lock = directory::lock(&*disk, path)?;
+    let lock = directory::lock(&*disk, path)?;
     // Check the directory again while the lock is held. Another process may have used it since the first check.
     check_target(&*disk, path)?;
     let identity = Identity {
@@ -129,8 +188,8 @@ pub fn import_groups(
         model: import.model,
         starts: 1,
     };
-    let done = IdentityFile { identity: identity.clone(), unfinished: None };
-    let unfinished_file = IdentityFile { unfinished: Some(UnfinishedTask::Import), ..done.clone() };
+    let unfinished_file =
+        IdentityFile { identity: identity.clone(), unfinished: Some(UnfinishedTask::Import) };
     let write_all = || {
         identity::write(&*disk, path, &unfinished_file)?;
         skips::remove(&*disk, path)?;
@@ -139,15 +198,12 @@ pub fn import_groups(
         begin_logs(&disk, path, &bases, identity.id, fork)?;
         records::append(from, &restored, &disk, path)?;
         restored_log::write_all(&Target { from, disk: &disk, path, import, fork }, &logs)?;
-        list_groups(&disk, path, &files, identity.id)?;
-        identity::write(&*disk, path, &done)
+        list_groups(&disk, path, &files, identity.id)
     };
     write_all().map_err(RescueError::Disk)?;
-    let last_index = old.numbering.last_index;
-    tracing::info!(directory = %path.display(), cluster = %import.cluster, last_index, "made a data directory from a snapshot");
-    Ok(ImportReport {
+    let report = ImportReport {
         identity,
-        last_index,
+        last_index: old.numbering.last_index,
         time: old.numbering.time,
         entry: old.last_entry(),
         old_cluster: (old.cluster, old.membership.clone()),
@@ -155,7 +211,8 @@ pub fn import_groups(
             .range(DIRECTORY_GROUP..)
             .map(|(group, file)| (*group, SnapshotPoint::of(&file.meta)))
             .collect_map(),
-    })
+    };
+    Ok(PreparedImport { disk, path: path.to_owned(), report, _lock: lock })
 }
 
 /// Makes the checks of [`import_groups`] on the files, and writes nothing.

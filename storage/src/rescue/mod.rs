@@ -85,7 +85,7 @@ pub use force_new_cluster::{RescueReport, rescue};
 pub use group_survey::{GroupSurvey, SnapshotPoint};
 pub use import::{Import, ImportReport, import, import_groups};
 #[doc(hidden)]
-pub use import::{check_import, verify_groups};
+pub use import::{PreparedImport, check_import, discard_import, prepare_import, verify_groups};
 pub use join::{Join, JoinedGroup};
 pub use stored_past::{StoredHistory, StoredPast};
 pub use survey::{Survey, survey};

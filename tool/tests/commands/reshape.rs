@@ -98,3 +98,87 @@ fn a_server_without_keyed_commands_stays_unsharded() {
     let error = run_program(program::named("noisy"), &line).refused();
     assert!(error.contains("call `Server::groups`. Nothing was changed."), "{error}");
 }
+
+/// A volume that only this test sees.
+#[cfg(target_os = "linux")]
+struct Volume(std::path::PathBuf);
+
+#[cfg(target_os = "linux")]
+impl Volume {
+    fn mount(&self, options: &str) {
+        run_program("mount", &format!("-t tmpfs -o {options} tmpfs {}", self.0.display())).done();
+    }
+}
+
+#[cfg(target_os = "linux")]
+impl Drop for Volume {
+    fn drop(&mut self) {
+        run_program("umount", &self.0.display().to_string());
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+#[cfg(target_os = "linux")]
+fn a_reshape_without_room_leaves_the_old_cluster_serving() {
+    use std::io::{BufRead, BufReader};
+    use std::process::{Command, Stdio};
+
+    const AMPLE: &str = "size=64m,nr_inodes=1000";
+
+    lovebird_tests::own_process::with_own_mounts(|| {
+        let mut cluster = Cluster::start(1, &[]);
+        let mut sum = add(&cluster, "first", "a").1;
+        let volume = Volume(cluster.directory().join("volume"));
+        std::fs::create_dir(&volume.0).unwrap();
+        volume.mount(AMPLE);
+        let resize = |options: &str| volume.mount(&format!("remount,{options}"));
+        let (node, data) = (format!("--cluster test {}", at(&cluster, &[1])), volume.0.join("new"));
+        let line = format!(
+            "{node} --groups 8 --data {} --scratch {}",
+            data.display(),
+            cluster.directory().display()
+        );
+
+        // The volume is too small from the start, or has become so by the time that the cluster has stopped. With 36
+        // inodes, the data itself fits, but a node could not run on it.
+        let shortages = [
+            (1, "size=64k", "more KiB"),
+            (1, "nr_inodes=8", "more inodes"),
+            (3, "size=64k", "No space left"),
+            (3, "nr_inodes=8", "No space left"),
+            (3, "nr_inodes=36", "more inodes"),
+        ];
+        for (step, options, reason) in shortages {
+            resize(if step == 1 { options } else { AMPLE });
+            let mut command = Command::new(program::arithmetic());
+            let mut child =
+                command.arg("reshape").args(line.split(' ')).stderr(Stdio::piped()).spawn().unwrap();
+            let mut said = String::new();
+            for line in BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap) {
+                if line.starts_with("Step 2") {
+                    resize(options);
+                }
+                said += &line;
+            }
+            assert_eq!(child.wait().unwrap().code(), Some(1), "{options}: {said}");
+            assert!(
+                said.contains(reason) && !said.contains(&format!("Step {}", step + 1)),
+                "{options}: {said}"
+            );
+            assert!(!data.join("identity").exists() && !data.join("snapshots").exists());
+            sum += 5;
+            assert_eq!(add(&cluster, &format!("{step}-{options}"), "a").1, sum);
+            reshape(&format!("{node} --abort")).done();
+            resize(AMPLE);
+        }
+
+        reshape(&line).done();
+        assert!(cluster.node(1).terminate().success());
+        cluster.node(1).data = data;
+        cluster.node(1).set_flags("--groups 8 --auto-join");
+        cluster.node(1).start();
+        assert_eq!(add(&cluster, "last", "a").1, sum + 5);
+        cluster.kill_all();
+    });
+}
