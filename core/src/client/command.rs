@@ -14,7 +14,7 @@ use crate::planted::{self, Bug};
 use crate::ports::queue::{Queue, Queued, too_late};
 use crate::ports::runtime::Instant;
 use crate::ports::transport::outcome::{not_committed, unknown};
-use crate::ports::transport::refusal::Code;
+use crate::ports::transport::refusal::{Code, NO_KEYS_YET};
 use crate::ports::transport::{Outcome, ProposalKind};
 
 /// Says who chooses the sequence number of a command: the client, the caller, or nobody.
@@ -62,8 +62,16 @@ impl Command {
 
     /// Keeps the reason of a refusal that may outlast the deadline, so that the caller learns it then.
     pub(crate) fn note_refusal(&mut self, reason: &str) {
-        if drain::is_named_in(reason) {
+        if drain::is_named_in(reason) || reason.ends_with(NO_KEYS_YET) {
             self.failure = Some(reason.into());
+        }
+    }
+
+    /// Keeps the reason why a node could not be asked. A group's first key waits for just such a node, so the
+    /// leader's refusal of that key says more, and stays.
+    pub(crate) fn note_failure(&mut self, failure: &Arc<str>) {
+        if !self.failure.as_ref().is_some_and(|known| known.ends_with(NO_KEYS_YET)) {
+            self.failure = Some(failure.clone());
         }
     }
 

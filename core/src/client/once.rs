@@ -7,7 +7,6 @@ use sha2::{Digest, Sha256};
 use super::payload::Payload;
 use super::{Client, Committed, refused};
 use crate::error::{Cause, ProposeError};
-use crate::format::drain;
 use crate::format::once::Once;
 use crate::ports::runtime::Instant;
 use crate::service::Service;
@@ -159,10 +158,6 @@ impl<S: Service> Client<S> {
             ProposeError::Expired { .. } => {
                 let reason = "the leader does not know this kind of key: upgrade all nodes".to_owned();
                 ProposeError::Unknown { reason, cause: Cause::Refused, has_key: true }
-            }
-            ProposeError::Unknown { reason, cause: cause @ Cause::Temporary, has_key } if !drain::is_named_in(&reason) => {
-                let reason = format!("{reason}. A group's first such key also needs an upgraded, running node for each member");
-                ProposeError::Unknown { reason, cause, has_key }
             }
             error => error,
         })

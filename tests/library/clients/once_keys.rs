@@ -76,6 +76,33 @@ async fn a_name_continues_in_a_group_in_which_it_has_expired() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_key_that_waits_for_a_version_speaks_of_releases() {
+    let mut cluster = Cluster::start_with(3, steady(), Sum::for_node).await;
+    let followers = cluster.others(cluster.leader().await);
+    let client = cluster.client();
+    client.propose(1).await.unwrap();
+    let failure = async |timeout_ms| {
+        let client = client.with_timeout(Duration::from_millis(timeout_ms));
+        client.propose_once(&OnceKey::plain("late"), 10).await.unwrap_err().to_string()
+    };
+
+    // The client asks each node in turn. Whichever it has asked last, the leader's reason is the one that helps.
+    cluster.kill(followers[0]).await;
+    for timeout_ms in (2000..3000).step_by(70) {
+        let error = failure(timeout_ms).await;
+        assert!(error.contains("all its members must run a release that has it, and answer"), "{error}");
+    }
+    cluster.restart(followers[0]).await;
+    add(&client, &OnceKey::plain("first")).await;
+
+    for follower in followers {
+        cluster.kill(follower).await;
+    }
+    let error = failure(2000).await;
+    assert!(!error.contains("upgrade") && !error.contains("release"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_first_key_waits_for_no_timer() {
     let options = lovebird::Options { heartbeat: HOUR / 600, election: HOUR / 120, ..steady() };
     for size in [1, 3] {

@@ -204,7 +204,7 @@ impl CommandSender {
                 Ok(Err(error)) => {
                     tracing::debug!(%error, "a client tries another node");
                     let failure: Arc<str> = error.to_string().into();
-                    self.waiting.update_all(|command| command.failure = Some(failure.clone()));
+                    self.waiting.update_all(|command| command.note_failure(&failure));
                     if self.denials.are_final(&nodes, endpoint, &error) {
                         self.waiting.deny_all(&failure);
                         self.drop_abandoned();

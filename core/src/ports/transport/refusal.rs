@@ -24,6 +24,10 @@ pub(crate) const LIMIT_REACHED: &str = "has reached its limit of";
 /// The text of [`Code::NoReplayFree`]. Older clients compare it, so never change it.
 pub(crate) const NO_REPLAY_FREE: &str = "no replay is free";
 
+/// A leader's refusal of a key until its group has switched. Clients look for it, so never change it.
+pub(crate) const NO_KEYS_YET: &str = "the first plain or timed key of a group needs version 4 of Lovebird's rules: all its members must run a \
+                                      release that has it, and answer, and no hold may be set";
+
 const TAG: &str = " [refusal: ";
 
 /// Longest name of a code.

@@ -13,7 +13,7 @@ use crate::ports::limits::BATCH_BYTES_MAX;
 use crate::ports::runtime::Instant;
 use crate::ports::transport::Outcome;
 use crate::ports::transport::outcome::not_committed;
-use crate::ports::transport::refusal::{Code, SESSIONS_FULL};
+use crate::ports::transport::refusal::{Code, NO_KEYS_YET, SESSIONS_FULL};
 use crate::service::machine::check_version;
 use crate::service::panics::contain;
 use crate::session::Admission;
@@ -25,9 +25,6 @@ use crate::write::planner::ExecutionTimer;
 /// message. Without this limit, small requests with large outcomes could make an entry too large for a message. Such an entry would be
 /// appended, but could never be replicated.
 const OUTCOME_BYTES_MAX: usize = BATCH_BYTES_MAX - PAYLOAD_BYTES_MAX - RECORD_HEADER_BYTES;
-
-const NO_KEYS_YET: &str = "the first plain or timed key of a group needs version 4 of Lovebird's rules: all its members must run a \
-                           release that has it, and answer, and no hold may be set";
 
 const KEYS_FULL: &str =
     "the budget for plain and timed keys is full: try again later, or raise it with `lovebird keys`";
