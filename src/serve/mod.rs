@@ -32,6 +32,7 @@ mod signals;
 mod output;
 mod listener;
 mod places;
+mod removal;
 mod usage;
 mod access;
 mod origins;

@@ -15,8 +15,8 @@ use super::flags::NodeFlags;
 use super::listener::{Listener, Visitor};
 use super::origins::{Origins, origin};
 use super::signals::{reload_on_hangup, shutdown_signal, survive_other_signals};
-use super::{App, Outcome, Server, routes};
-use crate::embed::{Metrics, Probes};
+use super::{App, Outcome, Server, removal, routes};
+use crate::embed::{Metrics, Probes, RunError};
 use crate::feeds::FIRST;
 use crate::{NoService, NodeBuilder, Service, Tls};
 
@@ -79,7 +79,7 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     let node = tokio::select! {
         biased;
         () = &mut stop_request => return Ok(()),
-        node = handle.started() => node?,
+        node = handle.started() => node.inspect_err(|error| removal::note_if_removed(&RunError::Start(error.clone())))?,
     };
     let access = Access {
         rules,
@@ -111,7 +111,10 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     #[cfg(feature = "schemas")]
     let (router, access) = super::openapi::publish(document, router, access);
     let router = routes::guarded(router, access, flags.body_bytes as usize);
-    Ok(handle.run(stop_request, |closing| serve(listener, router, closing)).await?)
+    Ok(handle
+        .run(stop_request, |closing| serve(listener, router, closing))
+        .await
+        .inspect_err(removal::note_if_removed)?)
 }
 
 fn origins(mut trusted: Option<Vec<String>>, flags: &NodeFlags) -> Outcome<Origins> {
