@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
-use lovebird_core::ports::access::Authorizer;
+use lovebird_core::ports::access::{Authorizer, Rejection};
 
 use super::Failure;
 use super::origins::Origins;
@@ -35,13 +35,14 @@ impl Access {
             return Ok(());
         }
         self.origins.check(request)?;
-        let caller = caller.map_err(|reason| Failure::new(StatusCode::FORBIDDEN, reason))?;
+        let caller = caller
+            .map_err(|reason| Failure::refusal(StatusCode::FORBIDDEN, Rejection::Certificate, reason))?;
         let method = request.method();
         let reads_document =
             self.document_path == Some(path) && matches!(*method, Method::GET | Method::HEAD);
         if !reads_document {
             self.judge(&caller, method, path)
-                .map_err(|denied| Failure::new(StatusCode::FORBIDDEN, denied))?;
+                .map_err(|denied| Failure::refusal(StatusCode::FORBIDDEN, Rejection::Denied, denied))?;
         }
         if self.tenants.is_some() {
             request.extensions_mut().insert(Tenants::keys_of(&caller));

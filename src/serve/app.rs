@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use lovebird_core::client::group_of_command;
 use lovebird_core::format::versions::SURVIVAL_VERSION;
+use lovebird_core::ports::access::Rejection;
 use lovebird_core::ports::runtime::{self, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -203,7 +204,7 @@ impl<S: Service> App<S> {
             .streams
             .clone()
             .try_acquire_owned()
-            .map_err(|_| Failure::new(StatusCode::SERVICE_UNAVAILABLE, text))
+            .map_err(|_| Failure::refusal(StatusCode::SERVICE_UNAVAILABLE, Rejection::Connections, text))
     }
 
     /// This node.

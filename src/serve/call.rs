@@ -9,6 +9,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use lovebird_core::format::record::SEQUENCE_MAX;
+use lovebird_core::ports::access::Rejection;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::session::scope::KeyScope;
 use serde::Deserialize;
@@ -249,8 +250,9 @@ async fn body(request: Request) -> Result<Vec<u8>, Failure> {
     if !body.is_empty() || !head.headers.contains_key(EXPECT) {
         let _ = runtime::timeout(DRAIN_MAX, async { while let Some(Ok(_)) = pieces.next().await {} }).await;
     }
-    Err(Failure::new(
+    Err(Failure::refusal(
         StatusCode::PAYLOAD_TOO_LARGE,
+        Rejection::Malformed,
         format!("the body is too large: at most {limit} bytes are allowed"),
     ))
 }

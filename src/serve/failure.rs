@@ -2,9 +2,10 @@
 
 use std::fmt::Display;
 
-use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use lovebird_core::ports::access::Rejection;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -17,12 +18,21 @@ pub struct Failure {
     #[serde(skip)]
     status: StatusCode,
     body: Value,
+    #[serde(skip)]
+    rejection: Option<Box<Rejected>>,
+}
+
+/// Marks a response as a refusal of its caller, which the node counts and logs.
+#[derive(Clone, Debug)]
+pub(super) struct Rejected {
+    pub(super) reason: Rejection,
+    pub(super) text: String,
 }
 
 impl Failure {
     /// Creates a failure.
     pub fn new(status: StatusCode, error: impl Display) -> Self {
-        Failure { status, body: json!({ "error": error.to_string() }) }
+        Failure { status, body: json!({ "error": error.to_string() }), rejection: None }
     }
 
     /// A failure with the status 400.
@@ -48,6 +58,16 @@ impl Failure {
         self.status
     }
 
+    /// A failure that the node counts and logs as a refusal of the caller.
+    pub(super) fn refusal(status: StatusCode, reason: Rejection, error: impl Display) -> Self {
+        Failure::new(status, &error).counted_as(reason, error)
+    }
+
+    /// Lets the node count this failure as a refusal. The log gets `text`, so it must not quote the request's data.
+    pub(super) fn counted_as(self, reason: Rejection, text: impl Display) -> Self {
+        Failure { rejection: Some(Box::new(Rejected { reason, text: text.to_string() })), ..self }
+    }
+
     /// This attempt had no effect, but an earlier one with the same key may have had one.
     pub(super) fn under_key(mut self) -> Self {
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
@@ -63,7 +83,7 @@ impl Failure {
 
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
-        (self.status, Json(self.body)).into_response()
+        (self.status, self.rejection.map(|rejected| Extension(*rejected)), Json(self.body)).into_response()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Reads the JSON of a request, and says where it is wrong.
 
+use lovebird_core::ports::access::Rejection;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -17,6 +18,7 @@ pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
     let body = without_mark(body);
     serde_json::from_slice(if body.trim_ascii().is_empty() { b"null" } else { body })
         .map_err(|error| explain(body, &error, |body| serde_json::from_slice::<T>(body).err()))
+        .map_err(|failure| failure.counted_as(Rejection::Malformed, "the body of a request is invalid"))
 }
 
 type Check = fn(&[u8]) -> Option<serde_json::Error>;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use axum::extract::connect_info::Connected;
 use axum::serve::{self, IncomingStream};
+use lovebird_core::ports::access::Rejection;
 use lovebird_core::ports::transport::Endpoint;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -19,6 +20,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
 
 use super::places::{Place, Places};
+use super::refusals::Refusals;
 use super::usage::Usage;
 use crate::{Caller, Tls};
 
@@ -48,6 +50,16 @@ pub(super) struct Visitor {
     pub(super) timeout_ms: Arc<AtomicU64>,
     pub(super) usage: Arc<Usage>,
     pub(super) places: Arc<Places>,
+    address: SocketAddr,
+    refusals: Refusals,
+}
+
+impl Visitor {
+    /// Counts a refused request. The log names who has sent it.
+    pub(super) fn count_refusal(&self, reason: Rejection, text: &str) {
+        let name = self.caller.as_ref().map(|caller| format!("{caller} at ")).unwrap_or_default();
+        self.refusals.count(reason, &format!("{text} ({name}{})", self.address));
+    }
 }
 
 impl Connected<IncomingStream<'_, Listener>> for Visitor {
@@ -72,6 +84,7 @@ struct Door {
     allows_plain: bool,
     callers: Arc<Places>,
     strangers: Arc<Places>,
+    refusals: Refusals,
 }
 
 /// A connection whose caller is known.
@@ -90,14 +103,17 @@ impl Listener {
         allows_plain: bool,
         connections_max: usize,
     ) -> Self {
-        let callers = Places::new(connections_max);
-        let door = Arc::new(Door { tls, allows_plain, callers, strangers: Places::new(STRANGERS_MAX) });
+        let refusals = Refusals::default();
+        let callers = Places::new(connections_max, refusals.clone());
+        // A stranger is counted when its request is refused, and a probe is no refused caller.
+        let strangers = Places::new(STRANGERS_MAX, Refusals::default());
+        let door = Arc::new(Door { tls, allows_plain, callers, strangers, refusals });
         Listener { listener, door, new: JoinSet::new(), oldest: VecDeque::new(), waiting: JoinSet::new() }
     }
 
-    /// Lets the node count the callers that lose their place.
+    /// Lets the node count and log the callers that this port refuses.
     pub(super) fn report_to(&self, node: Arc<dyn Endpoint>) {
-        self.door.callers.node.get_or_init(|| node);
+        self.door.refusals.report_to(node);
     }
 
     /// On all interfaces, the host is that of `node_address`.
@@ -119,19 +135,28 @@ impl Listener {
             && let Some((task, _)) = self.oldest.pop_front()
         {
             task.abort();
+            self.door.refusals.count(Rejection::Connections, "there are too many new connections");
         }
         let door = self.door.clone();
         let grace = if door.allows_plain { NEW_GRACE } else { Duration::ZERO };
-        let task =
-            self.new.spawn(async move { timeout(IDLE_MAX, door.identify(socket, address)).await.ok()? });
+        let task = self.new.spawn(async move {
+            timeout(IDLE_MAX, door.identify(socket, address)).await.unwrap_or_else(|_| {
+                door.refusals
+                    .count(Rejection::Timeout, &format!("{address} has connected, but stays silent"));
+                None
+            })
+        });
         self.oldest.push_back((task, Instant::now() + grace));
     }
 
     fn let_wait(&mut self, arrival: Arrival) {
         // A port with only TLS never stops accepting, so there the callers must leave room for probes.
         if self.door.allows_plain || self.waiting.len() < NEW_MAX - STRANGERS_MAX {
-            let callers = self.door.callers.clone();
-            self.waiting.spawn(async move { arrival.enter(callers.take().await) });
+            let door = self.door.clone();
+            self.waiting.spawn(async move { arrival.enter(door.callers.take().await, &door) });
+        } else {
+            let text = "all --http-connections are taken, and too many callers wait for one";
+            self.door.refusals.count(Rejection::Connections, text);
         }
     }
 }
@@ -141,9 +166,17 @@ impl Door {
         let mut first = [0; 16];
         let count = socket.peek(&mut first).await.ok().filter(|count| *count > 0)?;
         let (stream, mut caller): (Box<dyn Socket>, _) = match &self.tls {
-            Some(tls) if first[0] == TLS_HANDSHAKE => {
-                tls.accept_http(socket).await.map(|(stream, caller)| (Box::new(stream) as _, caller)).ok()?
-            }
+            Some(tls) if first[0] == TLS_HANDSHAKE => match tls.accept_http(socket).await {
+                Ok((stream, caller)) => (Box::new(stream), caller),
+                Err(error) => {
+                    // Any other error says that the caller has closed the connection, as a probe of the port does.
+                    if error.kind() == io::ErrorKind::InvalidData {
+                        let text = format!("the TLS handshake with {address} failed: {error}");
+                        self.refusals.count(Rejection::Certificate, &text);
+                    }
+                    return None;
+                }
+            },
             _ if self.allows_plain => (Box::new(socket), Ok(Caller::default())),
             _ => (
                 Box::new(socket),
@@ -168,7 +201,7 @@ fn is_probe(request: &[u8]) -> bool {
 }
 
 impl Arrival {
-    fn enter(self, place: Place) -> (Connection, SocketAddr) {
+    fn enter(self, place: Place, door: &Door) -> (Connection, SocketAddr) {
         let Arrival { stream, address, mut caller, .. } = self;
         if let Ok(caller) = &mut caller {
             caller.address = Some(address);
@@ -179,6 +212,8 @@ impl Arrival {
             timeout_ms: Arc::default(),
             usage: place.usage.clone(),
             places: place.places.clone(),
+            address,
+            refusals: door.refusals.clone(),
         };
         (Connection { stream, visitor, idle, _place: place }, address)
     }
@@ -210,7 +245,7 @@ impl serve::Listener for Listener {
                 Some(identified) = self.new.join_next() => {
                     let Ok(Some(mut arrival)) = identified else { continue };
                     match arrival.place.take() {
-                        Some(place) => return arrival.enter(place),
+                        Some(place) => return arrival.enter(place, &self.door),
                         None => self.let_wait(arrival),
                     }
                     continue;
@@ -226,7 +261,8 @@ impl serve::Listener for Listener {
                 && let Some(place) = self.door.callers.try_take()
             {
                 let caller = Ok(Caller::default());
-                return Arrival { stream: Box::new(socket), address, caller, place: None }.enter(place);
+                return Arrival { stream: Box::new(socket), address, caller, place: None }
+                    .enter(place, &self.door);
             }
             self.identify(socket, address);
         }

@@ -32,6 +32,7 @@ mod signals;
 mod output;
 mod listener;
 mod places;
+mod refusals;
 mod removal;
 mod usage;
 mod access;

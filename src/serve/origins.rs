@@ -8,6 +8,7 @@ use axum::extract::Request;
 use axum::http::header::{CONTENT_TYPE, HOST, ORIGIN};
 use axum::http::{Method, StatusCode, Uri, Version};
 use clap::Args;
+use lovebird_core::ports::access::Rejection;
 
 use super::Failure;
 
@@ -73,7 +74,9 @@ impl Origins {
             let text = format!(
                 "web pages from {origin} may not write here: if they are yours, add --trusted-origin"
             );
-            Failure::new(StatusCode::FORBIDDEN, text).with("outcome", "not-committed")
+            Failure::new(StatusCode::FORBIDDEN, text)
+                .counted_as(Rejection::Denied, "a web page may not write here without --trusted-origin")
+                .with("outcome", "not-committed")
         })
     }
 }

@@ -3,15 +3,15 @@
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lovebird_core::ports::access::Rejection;
-use lovebird_core::ports::transport::Endpoint;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::lock;
+use super::refusals::Refusals;
 use super::usage::Usage;
 
 /// A waiting caller looks for an unused connection at this interval.
@@ -21,8 +21,8 @@ pub(super) struct Places {
     free: Arc<Semaphore>,
     taken: Mutex<Vec<Arc<Usage>>>,
     waiting: AtomicUsize,
-    /// Counts and logs the connections that lose their place.
-    pub(super) node: OnceLock<Arc<dyn Endpoint>>,
+    /// Gets the connections that lose their place.
+    refusals: Refusals,
 }
 
 /// The place of one connection. Dropping it frees the place.
@@ -36,14 +36,9 @@ pub(super) struct Place {
 struct Waiting<'a>(&'a Places);
 
 impl Places {
-    pub(super) fn new(count: usize) -> Arc<Places> {
+    pub(super) fn new(count: usize, refusals: Refusals) -> Arc<Places> {
         let free = Arc::new(Semaphore::new(count));
-        Arc::new(Places {
-            free,
-            taken: Mutex::default(),
-            waiting: AtomicUsize::new(0),
-            node: OnceLock::new(),
-        })
+        Arc::new(Places { free, taken: Mutex::default(), waiting: AtomicUsize::new(0), refusals })
     }
 
     pub(super) fn are_awaited(&self) -> bool {
@@ -63,11 +58,9 @@ impl Places {
         let _waiting = Waiting(self);
         let mut turn = pin!(self.free.clone().acquire_owned());
         loop {
-            if self.close_one_unused()
-                && let Some(node) = self.node.get()
-            {
+            if self.close_one_unused() {
                 let text = "all --http-connections are taken, so an unused connection is closed";
-                node.count_rejection(Rejection::Connections, text);
+                self.refusals.count(Rejection::Connections, text);
             }
             if let Ok(permit) = timeout(SEARCH_INTERVAL, &mut turn).await {
                 return self.occupy(permit.expect("the semaphore is never closed"));

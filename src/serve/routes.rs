@@ -12,6 +12,7 @@ use axum::routing::{MethodRouter, post};
 
 use super::access::Access;
 use super::call::BodyLimit;
+use super::failure::Rejected;
 use super::listener::Visitor;
 use super::{App, Call, Failure, json};
 use crate::Service;
@@ -24,7 +25,7 @@ pub(super) fn all<S: Service>(own: Router<App<S>>, events: MethodRouter<App<S>>)
         .merge(own)
 }
 
-/// Adds the checks of the caller and of the body's size.
+/// Adds the checks of the caller and of the body's size, and counts the refusals.
 pub(super) fn guarded(router: Router, access: Access, body_bytes: usize) -> Router {
     let mounts: String = access.mounts.iter().map(|(path, _)| format!(", and routes at {path}")).collect();
     let access = Arc::new(access);
@@ -37,6 +38,9 @@ pub(super) fn guarded(router: Router, access: Access, body_bytes: usize) -> Rout
                 Ok(()) => next.run(request.map(|body| open.receive(body))).await,
                 Err(refusal) => refusal.into_response(),
             };
+            if let Some(Rejected { reason, text }) = response.extensions_mut().remove() {
+                visitor.count_refusal(reason, &text);
+            }
             visitor.timeout_ms.store(0, std::sync::atomic::Ordering::Relaxed);
             if response.status() == StatusCode::SERVICE_UNAVAILABLE {
                 response.headers_mut().entry(RETRY_AFTER).or_insert(HeaderValue::from_static("1"));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::http::{Method, StatusCode};
 use axum::routing::get;
 use axum::{Extension, Json, Router};
+use lovebird_core::ports::access::Rejection;
 use serde_json::{Value, json};
 
 use super::document::drop_unused_components;
@@ -45,7 +46,7 @@ fn part_for(caller: &Caller, document: &Value, access: &Access) -> Result<Value,
     if paths == json!({}) {
         let text =
             format!("{caller} may use none of the routes in this document: use a client's certificate");
-        return Err(Failure::new(StatusCode::FORBIDDEN, text));
+        return Err(Failure::refusal(StatusCode::FORBIDDEN, Rejection::Denied, text));
     }
     let mut part = document.clone();
     part["paths"] = paths;

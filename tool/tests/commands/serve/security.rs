@@ -111,3 +111,46 @@ fn other_identities_get_roles_and_a_standard_client_checks_the_health() {
     until("the node has no leader", || check(&operator, "").contains(not_serving).then_some(()));
     assert!(check(&operator, "liveness").contains(serving));
 }
+
+#[test]
+fn the_http_port_counts_each_refusal_and_logs_each_reason_once() {
+    let mut cluster = stopped(1);
+    let [certificates, former] =
+        ["certs", "former"].map(|name| Certificates::create_in(cluster.directory().join(name)));
+    let folder = cluster.directory();
+    run(&format!("certificates --cluster other --clients other --out {}", folder.join("certs").display()))
+        .done();
+    fs::copy(folder.join("certs/ca.pem"), folder.join("former/ca.pem")).unwrap();
+    certificates.give_to(&mut cluster, 1, "--body-bytes 1024");
+    start(&mut cluster);
+    let node = &cluster.nodes[0];
+    let ask = |flags: &str, path: &str, more: &[&str]| {
+        let url = format!("https://{}/{path}", node.http.address());
+        send(curl_as(flags).arg("--insecure").arg(url).args(more)).0
+    };
+    let [app, stranger] = ["client-app", "client-other"].map(|owner| certificates.flags(owner));
+    let (old_app, command, large) = (former.flags("client-app"), create(1).to_string(), "1".repeat(2000));
+
+    // A probe needs no certificate of this cluster.
+    assert_eq!([ask(&app, "status", &[]), ask(&stranger, "health", &[])], [200, 200]);
+    assert!(!node.output().contains("refused a caller"), "{}", node.output());
+
+    let refusals: [(&str, &str, &[&str], u16, &str); 7] = [
+        (&old_app, "status", &[], 0, "certificate"),
+        (&stranger, "status", &[], 403, "certificate"),
+        (&app, "metrics", &[], 403, "denied"),
+        (&certificates.flags("operator-admin"), "commands", &["-d", &command], 403, "denied"),
+        (&app, "commands", &["-d", &command, "-H", "Origin: https://other.test"], 403, "denied"),
+        (&app, "commands", &["-d", r#"{"type":"private"}"#], 400, "malformed"),
+        (&app, "commands", &["-d", &large], 413, "malformed"),
+    ];
+    for (flags, path, more, status, reason) in refusals {
+        let before = node.metric("rejections_total", reason).unwrap_or(0.0);
+        assert_eq!(ask(flags, path, more), status, "{flags} {path} {more:?}");
+        node.wait_for_metric("rejections_total", reason, before + 1.0);
+    }
+    node.wait_for_line("the body of a request is invalid");
+    let log = node.output();
+    assert_eq!(log.matches("refused a caller: on the HTTP port").count(), 3, "{log}");
+    assert!(log.contains("(client app at 127.") && !log.contains("private"), "{log}");
+}
