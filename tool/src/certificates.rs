@@ -66,7 +66,8 @@ impl Authority {
         {
             return Err(at(
                 &certificate_file,
-                "this tool has not created this CA from ca.key: choose another directory",
+                "this tool has not created this CA from ca.key: if you have changed the CA, copy its ca.key here, too. \
+                 Otherwise choose another directory",
             ));
         }
         Ok(Authority { directory: directory.to_owned(), issuer: Issuer::new(params, key) })

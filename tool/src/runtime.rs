@@ -1,7 +1,7 @@
 //! Runs the asynchronous part of a command.
 
 use tokio::runtime::Builder;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::failure::Failure;
 
@@ -16,8 +16,6 @@ pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Res
 pub(crate) async fn until_interrupted<T>(
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<Option<T>, Failure> {
-    let listen =
-        |kind| signal(kind).map_err(|error| Failure::File(format!("cannot wait for signals: {error}")));
     let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
     tokio::select! {
         biased;
@@ -25,6 +23,21 @@ pub(crate) async fn until_interrupted<T>(
         _ = terminate.recv() => Ok(None),
         done = work => done.map(Some),
     }
+}
+
+/// Calls `reload` at each SIGHUP. From now on, that signal no longer ends the process.
+pub(crate) fn on_hangup(mut reload: impl FnMut() + Send + 'static) -> Result<(), Failure> {
+    let mut hangups = listen(SignalKind::hangup())?;
+    tokio::spawn(async move {
+        while hangups.recv().await.is_some() {
+            reload();
+        }
+    });
+    Ok(())
+}
+
+fn listen(kind: SignalKind) -> Result<Signal, Failure> {
+    signal(kind).map_err(|error| Failure::File(format!("cannot wait for signals: {error}")))
 }
 
 /// Runs `work`. A signal drops it, so that it deletes its temporary files, and is a failure.

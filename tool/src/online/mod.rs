@@ -31,12 +31,13 @@ use clap::error::ErrorKind;
 use lovebird::directory::DIRECTORY_GROUP;
 use lovebird::{Change, Operator, OperatorError, Status, Tls};
 use lovebird_transport::{GrpcTransport, Security};
+use serde_json::json;
 
 use crate::args::{Args, GlobalOptions, GroupsCommand, Online};
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
 use crate::partial_file::IfExists;
-use crate::runtime::{block_on, until_interrupted};
+use crate::runtime::{block_on, on_hangup, until_interrupted};
 use groups::{Holds, Target};
 
 /// The cluster that the given nodes belong to.
@@ -148,6 +149,9 @@ pub(crate) fn run(options: &GlobalOptions, command: Online, mut output: Output) 
     }
     let (tls, tls_flags) = load_tls(options)?.unzip();
     block_on(async {
+        if runs_until_stopped(&command) {
+            reload_on_hangup(tls.clone(), Output::new(options.format()))?;
+        }
         let transport = transport(tls.clone());
         let operator =
             Operator::over(&transport, options.nodes.iter().cloned()).with_timeout(options.timeout());
@@ -174,6 +178,27 @@ pub(crate) fn run(options: &GlobalOptions, command: Online, mut output: Output) 
             source.release().await;
         }
         outcome
+    })
+}
+
+fn runs_until_stopped(command: &Online) -> bool {
+    match command {
+        Online::Dashboard { .. } | Online::Top { once: false } => true,
+        Online::Export { every, archive, .. } => archive.follow || every.is_some(),
+        _ => false,
+    }
+}
+
+/// Treats SIGHUP as a node does, so that the same signal reloads the certificates of all that runs on a machine.
+fn reload_on_hangup(tls: Option<Tls>, mut output: Output) -> Result<(), Failure> {
+    on_hangup(move || match tls.as_ref().map(Tls::reload) {
+        Some(Ok(())) => {
+            let text = "Reloaded the certificates.".to_owned();
+            // The command must continue even if nobody reads the output any more.
+            let _ = output.note(&Answer { text, json: json!({ "event": "reloaded" }) });
+        }
+        Some(Err(error)) => output.warn(&Failure::File(format!("the old certificates stay in use: {error}"))),
+        None => {}
     })
 }
 

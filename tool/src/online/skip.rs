@@ -1,6 +1,7 @@
 //! `skip`: lists the records that could not be applied, or skips one.
 
 use lovebird::{FailedRecord, OperatorError};
+use lovebird_core::ports::transport::TransportError;
 use serde_json::json;
 
 use super::Cluster;
@@ -49,11 +50,9 @@ async fn list(cluster: &Cluster) -> Result<Answer, Failure> {
     let errors: Vec<String> =
         answers.iter().filter_map(|(_, answer)| Some(answer.as_ref().err()?.to_string())).collect();
     if errors.len() == answers.len() {
-        return Err(cluster.failure(
-            "list the failed records",
-            OperatorError::Unavailable(errors.join("; ")),
-            "status",
-        ));
+        let is_denied = answers.iter().any(|(_, answer)| matches!(answer, Err(TransportError::Denied(_))));
+        let kind = if is_denied { OperatorError::Refused } else { OperatorError::Unavailable };
+        return Err(cluster.failure("list the failed records", kind(errors.join("; ")), "status"));
     }
     let mut records: Vec<FailedRecord> =
         answers.into_iter().flat_map(|(_, answer)| answer.unwrap_or_default()).collect();

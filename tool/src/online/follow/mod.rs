@@ -1,7 +1,7 @@
 //! `export --follow`: keeps an archive up to date.
 //!
 //! A mistake in the command line must end the command while the operator still watches: a place that cannot
-//! be written, or a cluster that refuses the tool. After the first restore point, only a signal ends it.
+//! be written, or a cluster that refuses the tool. After the first restore point, only Ctrl-C or SIGTERM ends it.
 
 mod journal;
 mod metrics;

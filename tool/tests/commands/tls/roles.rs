@@ -168,6 +168,50 @@ fn each_caller_may_do_exactly_its_part() {
 
 #[test]
 #[ignore = "slow"]
+fn the_tool_lets_a_client_only_look_and_never_advises_it_to_retry() {
+    let mut cluster = Cluster::stopped_shared(1, &[]);
+    let certificates = Certificates::create(&cluster, "certs");
+    certificates.give_to(&mut cluster, 1, "--groups 2 --history-hours 1");
+    cluster.start_all();
+    cluster.node(1).wait_for_readiness(200);
+    let flags = format!("--patience 5 {} {}", at(&cluster, &[1]), certificates.flags("client-app"));
+    let tool = |line: &str| run(&format!("{line} {flags}"));
+    let backups = cluster.directory().join("backups").display().to_string();
+
+    let allowed = ["status", "members", "groups", "versions", "history", "history --forget reader", "audit"];
+    let denied = [
+        "top --once",
+        "skip",
+        "skip 1",
+        "keys",
+        "feeds",
+        "feeds pause report",
+        "jobs",
+        "jobs switch turnover 2",
+        "snapshot",
+        "transfer 1",
+        "promote 1",
+        "rebalance",
+        "repair 1",
+        "correct-time",
+        "use-reserve",
+        "versions --hold-all",
+        &format!("export {backups}.snapshot --group 0"),
+        &format!("export --out {backups}"),
+        &format!("export --follow --out {backups}"),
+    ];
+    let mut wrong: Vec<_> = allowed.map(|line| (line, tool(line))).into();
+    wrong.retain(|(_, output)| output.code != 0);
+    wrong.extend(denied.map(|line| (line, tool(line))).into_iter().filter(|(_, output)| {
+        output.code != 1
+            || !output.err.contains("needs an operator certificate")
+            || output.err.contains("retry")
+    }));
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+#[ignore = "slow"]
 fn each_caller_may_do_exactly_its_part_with_many_groups() {
     let folder = tempfile::tempdir().unwrap();
     let certificates = Certificates::create_in(folder.path().join("certs"));

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::UNIX_EPOCH;
 
-use lovebird_tests::harness::process::Signal;
+use lovebird_tests::harness::process::{Process, Signal};
 use lovebird_tests::harness::{Load, until};
 
 use super::*;
 use crate::archive::{FOLLOW, catch_up, stop};
-use crate::support::{at, spawn};
+use crate::support::{at, command, finish, spawn};
 
 #[test]
 #[ignore = "slow"]
@@ -67,6 +67,62 @@ fn all_certificates_and_the_ca_change_without_a_failed_request() {
     let histories = load.stop();
     histories.check(&cluster);
     assert_eq!(histories.unsuccessful(), 0);
+}
+
+/// The commands of each numbered step in a section of the manual.
+fn steps_of(heading: &str) -> Vec<&'static str> {
+    let (_, rest) = include_str!("../../../../docs/security.md").split_once(heading).unwrap();
+    let section = rest.split("\n## ").next().unwrap();
+    let steps = section.lines().filter(|line| line.starts_with(|first: char| first.is_ascii_digit()));
+    steps.map(|step| step.rsplit('`').nth(1).unwrap()).collect()
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_manual_changes_the_ca_of_a_node_and_of_all_commands_that_keep_running() {
+    let (mut cluster, live, _runtime) = start(1);
+    let folder = cluster.directory().to_owned();
+    Certificates::create(&cluster, "new");
+    let flags = format!("{} {}", at(&cluster, &[1]), live.flags("operator-admin"));
+    let commands = [
+        (format!("{FOLLOW} --out archive"), "\"point\""),
+        ("export --every 1h --out backups".to_owned(), "Check:"),
+        ("dashboard --listen 127.0.0.1:0".to_owned(), "The dashboard is at"),
+        ("top".to_owned(), "commands/s"),
+    ];
+    let mut tools = Vec::new();
+    for (number, (line, greeting)) in commands.into_iter().enumerate() {
+        let log = folder.join(format!("tool-{number}.log"));
+        let tool = Process::logged(command(&format!("{line} {flags}")).current_dir(&folder), &log);
+        until(&format!("{line} has begun"), || tool.output().find(greeting));
+        tools.push(tool);
+    }
+    let hang_up = |tool: &mut Process, text: &str, count: usize| {
+        tool.signal(Signal::HUP);
+        until(text, || {
+            assert_eq!(tool.ended(), None, "{}", tool.output());
+            (tool.output().to_lowercase().matches(text).count() == count).then_some(())
+        });
+    };
+
+    let steps = steps_of("## Change the CA");
+    assert_eq!(steps.len(), 3);
+    for (number, step) in steps.into_iter().enumerate() {
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-ec", step]).current_dir(&folder);
+        finish(shell).done();
+        hang_up(cluster.node(1).process(), "reloaded", number + 1);
+        tools.iter_mut().for_each(|tool| hang_up(tool, "reloaded", number + 1));
+    }
+    catch_up(&tools[0]);
+    run(&format!("certificates --cluster test --operators later --out {}", live.0.display())).done();
+    run(&format!("snapshot {} {}", at(&cluster, &[1]), live.flags("operator-later"))).done();
+
+    // A broken file changes nothing.
+    fs::write(live.0.join("ca.pem"), "").unwrap();
+    tools.iter_mut().for_each(|tool| hang_up(tool, "the old certificates stay in use", 1));
+    catch_up(&tools[0]);
+    tools.into_iter().for_each(stop);
 }
 
 #[test]
