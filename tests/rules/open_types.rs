@@ -24,9 +24,6 @@ const PUBLISHED: [(&str, &str); 13] = [
 /// The paths of the closed types that are released already.
 const RELEASED_CLOSED: &str = include_str!("../promises/api/closed_types.txt");
 
-/// This wrapper is built and matched as `Proto(message)`, and never holds anything but its message.
-const WRAPPER: &str = "lovebird::services::Proto";
-
 /// The lint `unreachable_pub` makes sure that each type with `pub` is really public.
 #[test]
 fn new_public_types_are_open() {
@@ -36,8 +33,7 @@ fn new_public_types_are_open() {
         let hidden: Vec<String> = sources.iter().flat_map(hidden_modules).collect();
         let is_hidden = |path: &str| hidden.iter().any(|module| path.replace(".rs", "/").starts_with(module));
         // A released type may move to another file. But each released name excuses only one type.
-        let released =
-            RELEASED_CLOSED.lines().chain([WRAPPER]).filter(|path| path.starts_with(&format!("{name}::")));
+        let released = RELEASED_CLOSED.lines().filter(|path| path.starts_with(&format!("{name}::")));
         let mut released: Vec<&str> = released.filter_map(|path| path.rsplit("::").next()).collect();
         for Source { path, code } in sources.iter().filter(|source| !is_hidden(&source.path)) {
             for (line, name) in closed_types(code) {

@@ -67,6 +67,17 @@ mod failed_records {
     ];
 }
 
+/// Programs cannot name the bound of this function.
+#[cfg(featured)]
+mod statuses {
+    use lovebird::embed::status;
+    use lovebird::{InvalidPosition, ProposeError, QueryError, SubscribeError};
+
+    fn of(a: ProposeError, b: QueryError, c: SubscribeError, d: InvalidPosition) -> [tonic::Status; 4] {
+        [status(a), status(b), status(c), status(d)]
+    }
+}
+
 /// The generator knows only the paths of macros.
 mod macros {
     fn marks(condition: bool) {

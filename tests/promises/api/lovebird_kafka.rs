@@ -1,4 +1,4 @@
-// Written by `scripts/generate.py c6d1059e`. Do not edit.
+// Written by `scripts/generate.py bd48c8b6`. Do not edit.
 
 #[cfg(any(plain, featured))]
 mod plain_featured {

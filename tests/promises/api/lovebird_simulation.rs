@@ -1,4 +1,4 @@
-// Written by `scripts/generate.py c6d1059e`. Do not edit.
+// Written by `scripts/generate.py bd48c8b6`. Do not edit.
 
 #[cfg(any(madsim))]
 mod madsim {
@@ -261,6 +261,7 @@ const _: () = { fn f<'this>(a0: &'this lovebird_simulation::cluster::sync_latenc
 const _: () = { fn f<'this>(a0: &'this lovebird_simulation::run::Outcome) -> Exactly<std::option::Option<lovebird_simulation::check::Invariant>> { call1(Exactly((a0, )), <lovebird_simulation::run::Outcome>::broken) } };
 const _: () = { fn f<'this>(a0: &'this lovebird_simulation::run::Scenario) -> Exactly<&'this str> { call1(Exactly((a0, )), <lovebird_simulation::run::Scenario>::name) } };
 const _: () = { fn f<'this>(a0: &'this lovebird_simulation::run::Scenario, a1: lovebird_simulation::plan::Plan) -> Exactly<lovebird_simulation::run::Run> { call2(Exactly((a0, a1, )), <lovebird_simulation::run::Scenario>::plan) } };
+const _: () = { fn f<'this>(a0: &'this lovebird_simulation::run::Scenario, a1: u64) -> Exactly<lovebird_simulation::run::Run> { call2(Exactly((a0, a1, )), <lovebird_simulation::run::Scenario>::mixed_seed) } };
 const _: () = { fn f<'this>(a0: &'this lovebird_simulation::run::Scenario, a1: u64) -> Exactly<lovebird_simulation::run::Run> { call2(Exactly((a0, a1, )), <lovebird_simulation::run::Scenario>::seed) } };
 const _: () = { fn f<'this>(a0: &'this mut lovebird_simulation::check::Stats, a1: &lovebird_simulation::check::Stats) -> Exactly<()> { call2(Exactly((a0, a1, )), <lovebird_simulation::check::Stats>::add) } };
 const _: () = { fn f<A>() where A: serde::ser::Serialize { fn g<A>() where A: serde::ser::Serialize, lovebird_simulation::service::Answer<A>: serde::ser::Serialize {} g::<A>() } };

@@ -1,4 +1,16 @@
-// Written by `scripts/generate.py c6d1059e`. Do not edit.
+// Written by `scripts/generate.py bd48c8b6`. Do not edit.
+
+#[cfg(any(featured))]
+mod featured {
+use crate::*;
+const _: () = { fn f() where lovebird_sqlite::Load: std::fmt::Debug + std::marker::Send + std::marker::Sync + std::marker::Unpin + std::panic::RefUnwindSafe + std::panic::UnwindSafe {} };
+const _: () = { fn f(a0: impl std::convert::Into<std::path::PathBuf>, a1: impl std::convert::Into<std::string::String>) -> Exactly<lovebird_sqlite::Load> { call2(Exactly((a0, a1, )), <lovebird_sqlite::Load>::new) } };
+const _: () = { fn f<S, K, V>(a0: lovebird_sqlite::Load, a1: impl std::convert::Into<std::string::String>, a2: lovebird_feeds::Source<S, lovebird_feeds::table::Change<K, V>>) -> Exactly<lovebird_feeds::Feed> where S: lovebird_core::service::Service, K: lovebird_feeds::table::TableKey + schemars::JsonSchema, V: lovebird_core::format::codec::Data + schemars::JsonSchema { call3(Exactly((a0, a1, a2, )), <lovebird_sqlite::Load>::table::<S, K, V>) } };
+const _: () = { fn f<S, K, V>(a0: lovebird_sqlite::Load, a1: impl std::convert::Into<std::string::String>, a2: lovebird_feeds::Source<S, lovebird_feeds::table::Change<K, V>>) -> Exactly<lovebird_feeds::View> where S: lovebird_core::service::Service, K: lovebird_feeds::table::TableKey + schemars::JsonSchema, V: lovebird_core::format::codec::Data + schemars::JsonSchema { call3(Exactly((a0, a1, a2, )), <lovebird_sqlite::Load>::view_of_table::<S, K, V>) } };
+const _: () = { fn f<S, T>(a0: lovebird_sqlite::Load, a1: impl std::convert::Into<std::string::String>, a2: lovebird_feeds::Source<S, T>) -> Exactly<lovebird_feeds::Feed> where S: lovebird_core::service::Service, T: lovebird_core::format::codec::Data + schemars::JsonSchema { call3(Exactly((a0, a1, a2, )), <lovebird_sqlite::Load>::records::<S, T>) } };
+const _: () = { fn f<S, T>(a0: lovebird_sqlite::Load, a1: impl std::convert::Into<std::string::String>, a2: lovebird_feeds::Source<S, T>) -> Exactly<lovebird_feeds::View> where S: lovebird_core::service::Service, T: lovebird_core::format::codec::Data + schemars::JsonSchema { call3(Exactly((a0, a1, a2, )), <lovebird_sqlite::Load>::view_of_records::<S, T>) } };
+use lovebird_sqlite::Load as _;
+}
 
 #[cfg(any(plain, featured))]
 mod plain_featured {

@@ -1,4 +1,4 @@
-// Written by `scripts/generate.py c6d1059e`. Do not edit.
+// Written by `scripts/generate.py bd48c8b6`. Do not edit.
 
 #[cfg(any(featured))]
 mod featured {
@@ -396,6 +396,7 @@ const _: () = { fn f<'this>(a0: &'this lovebird_storage::rescue::GroupComparison
 const _: () = { fn f<'this>(a0: &'this lovebird_storage::rescue::Join) -> Exactly<&'this lovebird_core::format::identity::Identity> { call1(Exactly((a0, )), <lovebird_storage::rescue::Join>::identity) } };
 const _: () = { fn f<'this>(a0: &'this lovebird_storage::rescue::Join) -> Exactly<&'this std::collections::BTreeMap<lovebird_core::format::identity::GroupId, lovebird_storage::rescue::JoinedGroup>> { call1(Exactly((a0, )), <lovebird_storage::rescue::Join>::groups) } };
 const _: () = { fn f<'this>(a0: &'this lovebird_storage::rescue::Join) -> Exactly<&'this std::path::Path> { call1(Exactly((a0, )), <lovebird_storage::rescue::Join>::directory) } };
+const _: () = { fn f<'this>(a0: &'this lovebird_storage::rescue::Join, a1: &(dyn lovebird_storage::Disk), a2: &std::path::Path) -> Exactly<bool> { call3(Exactly((a0, a1, a2, )), <lovebird_storage::rescue::Join>::adds_skips_to) } };
 const _: () = { fn f<'this>(a0: &'this lovebird_storage::rescue::StoredHistory, a1: lovebird_core::format::identity::GroupId) -> Exactly<std::io::Result<std::option::Option<lovebird_storage::rescue::StoredPast>>> { call2(Exactly((a0, a1, )), <lovebird_storage::rescue::StoredHistory>::past) } };
 const _: () = { fn f<'this>(a0: &'this lovebird_storage::rescue::StoredPast) -> Exactly<u64> { call1(Exactly((a0, )), <lovebird_storage::rescue::StoredPast>::uncertain_records) } };
 const _: () = { fn f<'this>(a0: &'this lovebird_storage::rescue::Survey) -> Exactly<bool> { call1(Exactly((a0, )), <lovebird_storage::rescue::Survey>::is_usable) } };

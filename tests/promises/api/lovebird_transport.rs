@@ -1,4 +1,4 @@
-// Written by `scripts/generate.py c6d1059e`. Do not edit.
+// Written by `scripts/generate.py bd48c8b6`. Do not edit.
 
 #[cfg(any(featured))]
 mod featured {
@@ -59,12 +59,16 @@ const _: () = { async fn f(a0: &mut (impl lovebird_transport::conformance::Fixtu
 const _: () = { async fn f<'this>(a0: &'this mut lovebird_transport::conformance::Events) -> Exactly<()> { let it = Exactly(call1(Exactly((a0, )), <lovebird_transport::conformance::Events>::expect_drop).0.await); it } };
 const _: () = { async fn f<'this>(a0: &'this mut lovebird_transport::conformance::Events) -> Exactly<lovebird_transport::conformance::Event> { let it = Exactly(call1(Exactly((a0, )), <lovebird_transport::conformance::Events>::next).0.await); it } };
 const _: () = { async fn f<'this>(a0: &'this mut lovebird_transport::conformance::Events, a1: &str, a2: &(impl std::fmt::Debug)) -> Exactly<()> { let it = Exactly(call3(Exactly((a0, a1, a2, )), <lovebird_transport::conformance::Events>::expect_request).0.await); it } };
+const _: () = { fn f() -> Exactly<lovebird_transport::SharedPort> { call0(Exactly(()), <lovebird_transport::SharedPort>::new) } };
+const _: () = { fn f() -> Exactly<tonic::transport::server::Server> { call0(Exactly(()), <lovebird_transport::SharedPort>::tonic_server) } };
 const _: () = { fn f() -> lovebird_transport::conformance::Behavior { lovebird_transport::conformance::Behavior::Answer } };
 const _: () = { fn f() -> lovebird_transport::conformance::Behavior { lovebird_transport::conformance::Behavior::Hang } };
 const _: () = { fn f() -> lovebird_transport::conformance::Behavior { lovebird_transport::conformance::Behavior::Ignore } };
 const _: () = { fn f() -> lovebird_transport::conformance::Event { lovebird_transport::conformance::Event::Dropped } };
 const _: () = { fn f() -> lovebird_transport::conformance::Event { lovebird_transport::conformance::Event::EndOfRequests } };
 const _: () = { fn f() -> lovebird_transport::conformance::Event { lovebird_transport::conformance::Event::ReplySent } };
+const _: () = { fn f() where lovebird_transport::ConnectionInfo: std::clone::Clone + std::cmp::Eq + std::cmp::PartialEq + std::fmt::Debug + std::hash::Hash + std::marker::Send + std::marker::Sync + std::marker::Unpin + std::panic::RefUnwindSafe + std::panic::UnwindSafe {} };
+const _: () = { fn f() where lovebird_transport::SharedPort: std::clone::Clone + std::default::Default + std::fmt::Debug + std::marker::Send + std::marker::Sync + std::marker::Unpin + std::panic::RefUnwindSafe + std::panic::UnwindSafe {} };
 const _: () = { fn f() where lovebird_transport::conformance::Behavior: std::clone::Clone + std::fmt::Debug + std::marker::Send + std::marker::Sync + std::marker::Unpin + std::panic::RefUnwindSafe + std::panic::UnwindSafe {} };
 const _: () = { fn f() where lovebird_transport::conformance::Event: std::clone::Clone + std::cmp::Eq + std::cmp::PartialEq + std::fmt::Debug + std::marker::Send + std::marker::Sync + std::marker::Unpin + std::panic::RefUnwindSafe + std::panic::UnwindSafe {} };
 const _: () = { fn f() where lovebird_transport::conformance::Events: std::fmt::Debug + std::marker::Send + std::marker::Sync + std::marker::Unpin + std::panic::RefUnwindSafe + std::panic::UnwindSafe {} };
@@ -128,6 +132,7 @@ const _: () = { fn f(a0: &mut (impl lovebird_transport::conformance::Fixture + S
 const _: () = { fn f(a0: &mut (impl lovebird_transport::conformance::Fixture + Send + Sync)) { send(lovebird_transport::conformance::queries_are_pipelined(a0, )) } };
 const _: () = { fn f(a0: &mut (impl lovebird_transport::conformance::Fixture + Send + Sync)) { send(lovebird_transport::conformance::queries_may_be_refused_at_once_or_later(a0, )) } };
 const _: () = { fn f(a0: lovebird_transport::conformance::Behavior) -> Exactly<(std::sync::Arc<lovebird_transport::conformance::ScriptedNode>, lovebird_transport::conformance::Events,)> { call1(Exactly((a0, )), <lovebird_transport::conformance::ScriptedNode>::new) } };
+const _: () = { fn f(a0: std::net::SocketAddr, a1: impl std::iter::IntoIterator<Item = impl std::convert::AsRef<[u8]>>) -> Exactly<lovebird_transport::ConnectionInfo> { call2(Exactly((a0, a1, )), <lovebird_transport::ConnectionInfo>::new) } };
 const _: () = { fn f(it: lovebird_transport::conformance::Behavior) -> (lovebird_core::ports::transport::TransportError, ) { let lovebird_transport::conformance::Behavior::Fail { 0: _0, .. } = it else { loop {} }; let fields = (_0, ); fields } };
 const _: () = { fn f(it: lovebird_transport::conformance::Behavior) -> (lovebird_core::ports::transport::TransportError, ) { let lovebird_transport::conformance::Behavior::FailLater { 0: _0, .. } = it else { loop {} }; let fields = (_0, ); fields } };
 const _: () = { fn f(it: lovebird_transport::conformance::Behavior) -> (usize, ) { let lovebird_transport::conformance::Behavior::Gather { 0: _0, .. } = it else { loop {} }; let fields = (_0, ); fields } };
@@ -138,7 +143,10 @@ const _: () = { fn f(it: lovebird_transport::conformance::Event) { match it { lo
 const _: () = { fn f<'life0, 'async_trait, This>(a0: &'life0 mut This, a1: std::sync::Arc<dyn lovebird_core::ports::transport::Endpoint>) -> Exactly<std::pin::Pin<std::boxed::Box<dyn std::future::Future<Output = std::string::String> + std::marker::Send + 'async_trait>>> where This: lovebird_transport::conformance::Fixture, This: 'async_trait, 'life0: 'async_trait { call2(Exactly((a0, a1, )), <This as lovebird_transport::conformance::Fixture>::start) } };
 const _: () = { fn f<'life0, 'life1, 'async_trait, This>(a0: &'life0 mut This, a1: &'life1 str) -> Exactly<std::pin::Pin<std::boxed::Box<dyn std::future::Future<Output = ()> + std::marker::Send + 'async_trait>>> where This: lovebird_transport::conformance::Fixture, This: 'async_trait, 'life0: 'async_trait, 'life1: 'async_trait { call2(Exactly((a0, a1, )), <This as lovebird_transport::conformance::Fixture>::stop) } };
 const _: () = { fn f<'life0, 'life1, 'async_trait, This>(a0: &'life0 mut This, a1: &'life1 str, a2: std::sync::Arc<dyn lovebird_core::ports::transport::Endpoint>) -> Exactly<std::pin::Pin<std::boxed::Box<dyn std::future::Future<Output = ()> + std::marker::Send + 'async_trait>>> where This: lovebird_transport::conformance::Fixture, This: 'async_trait, 'life0: 'async_trait, 'life1: 'async_trait { call3(Exactly((a0, a1, a2, )), <This as lovebird_transport::conformance::Fixture>::restart) } };
+const _: () = { fn f<'this, T>(a0: &'this lovebird_transport::SharedPort) -> Exactly<axum::Router<T>> where T: std::clone::Clone + std::marker::Send + std::marker::Sync + 'static { call1(Exactly((a0, )), <lovebird_transport::SharedPort>::router::<T>) } };
 const _: () = { fn f<'this, This>(a0: &'this This) -> Exactly<std::sync::Arc<dyn lovebird_core::ports::transport::Transport>> where This: lovebird_transport::conformance::Fixture { call1(Exactly((a0, )), <This as lovebird_transport::conformance::Fixture>::transport) } };
+const _: () = { fn f<'this>(a0: &'this lovebird_transport::SharedPort) -> Exactly<tonic::service::Routes> { call1(Exactly((a0, )), <lovebird_transport::SharedPort>::routes) } };
+const _: () = { fn f<'this>(a0: &'this lovebird_transport::SharedPort, a1: &lovebird_transport::Tls) -> Exactly<std::result::Result<tonic::transport::server::Router, lovebird_transport::TlsError>> { call2(Exactly((a0, a1, )), <lovebird_transport::SharedPort>::tls_server) } };
 const _: () = { fn f<'this>(a0: &'this lovebird_transport::conformance::ScriptedNode, a1: lovebird_transport::conformance::Behavior) -> Exactly<()> { call2(Exactly((a0, a1, )), <lovebird_transport::conformance::ScriptedNode>::set_behavior) } };
 const _: () = { fn f<'this>(a0: &'this mut lovebird_transport::conformance::Events) { send(<lovebird_transport::conformance::Events>::expect_drop(a0, )) } };
 const _: () = { fn f<'this>(a0: &'this mut lovebird_transport::conformance::Events) { send(<lovebird_transport::conformance::Events>::next(a0, )) } };
@@ -147,6 +155,8 @@ const _: () = { fn f<This>() where This: lovebird_transport::conformance::Fixtur
 const _: () = { fn f<This>(it: &This) -> &(dyn lovebird_transport::conformance::Fixture + '_) where This: lovebird_transport::conformance::Fixture { it } };
 const _: () = { struct It<This>(This, PhantomData<fn()>); impl<This> lovebird_transport::conformance::Fixture for It<This> where Self: std::marker::Send { fn start<'life0, 'async_trait>(self: &'life0 mut Self, _: std::sync::Arc<dyn lovebird_core::ports::transport::Endpoint>) -> std::pin::Pin<std::boxed::Box<dyn std::future::Future<Output = std::string::String> + std::marker::Send + 'async_trait>> where Self: 'async_trait, 'life0: 'async_trait { loop {} } fn stop<'life0, 'life1, 'async_trait>(self: &'life0 mut Self, _: &'life1 str) -> std::pin::Pin<std::boxed::Box<dyn std::future::Future<Output = ()> + std::marker::Send + 'async_trait>> where Self: 'async_trait, 'life0: 'async_trait, 'life1: 'async_trait { loop {} } fn restart<'life0, 'life1, 'async_trait>(self: &'life0 mut Self, _: &'life1 str, _: std::sync::Arc<dyn lovebird_core::ports::transport::Endpoint>) -> std::pin::Pin<std::boxed::Box<dyn std::future::Future<Output = ()> + std::marker::Send + 'async_trait>> where Self: 'async_trait, 'life0: 'async_trait, 'life1: 'async_trait { loop {} } fn transport(self: &Self) -> std::sync::Arc<dyn lovebird_core::ports::transport::Transport> { loop {} } } };
 const _: std::time::Duration = lovebird_transport::conformance::TIMEOUT;
+use lovebird_transport::ConnectionInfo as _;
+use lovebird_transport::SharedPort as _;
 use lovebird_transport::conformance as _;
 use lovebird_transport::conformance::Behavior as _;
 use lovebird_transport::conformance::Event as _;

@@ -46,14 +46,27 @@ def has_tests(folder: Path) -> bool:
     return any(re.search(r"#\[(tokio::)?test\b", file.read_text()) for file in folder.rglob("*.rs"))
 
 
+def run_build_script(built: Built, example: Path, out: Path, environment: dict[str, str]) -> None:
+    """Lets an example generate its code into OUT_DIR."""
+    out.mkdir(parents=True)
+    script = out / "build-script"
+    subprocess.run(built.rustc(example / "build.rs", built.crates(example.name), "-o", str(script)), check=True)
+    subprocess.run([script], cwd=example, check=True, stdout=subprocess.DEVNULL, env=environment)
+
+
 def check(built: Built, example: Path, out: Path) -> bool:
     out = out / example.name
     is_simulated = any("madsim" in flag for flag in built.flags)
     is_package = (example / "Cargo.toml").exists()
     if is_simulated and not (is_package and "#[cfg(madsim)]" in (example / "src/main.rs").read_text()):
         return True
+    has_build_script = (example / "build.rs").exists()
+    # The simulated build of the tests has no generator of code.
+    if is_simulated and has_build_script:
+        return True
     crates = built.crates(example.name if is_package else "lovebird")
     told = os.environ | {"CARGO_PKG_NAME": example.name, "CARGO_PKG_VERSION": "0.0.0", "CARGO_MANIFEST_DIR": str(example)}
+    told["OUT_DIR"] = str(out)
 
     def rustc(source: Path, name: str, *arguments: str) -> None:
         command = built.rustc(source, crates, f"--crate-name={name}", f"--out-dir={out}", "--cap-lints=allow", "-Cmetadata=old", *arguments)
@@ -66,6 +79,8 @@ def check(built: Built, example: Path, out: Path) -> bool:
         done.check_returncode()
 
     try:
+        if has_build_script:
+            run_build_script(built, example, out, told)
         if is_package:
             name = crate_of(example.name)
             crates.pop(name, None)

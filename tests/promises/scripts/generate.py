@@ -21,7 +21,7 @@ from syntax import Api, Generics, Json, Syntax, Unnameable, angled, kind_of
 OUT = ROOT / "tests/promises/api"
 
 # Only Lovebird's own crates use these, so their interfaces may change.
-INTERNAL = ("lovebird-backup", "lovebird-sqlite-vfs")
+INTERNAL = ("lovebird-backup", "lovebird-columns", "lovebird-sqlite-vfs")
 PROMISED = [package for package in find_published(ROOT) if package not in INTERNAL]
 CRATES = [crate_of(package) for package in PROMISED]
 
@@ -29,7 +29,12 @@ CRATES = [crate_of(package) for package in PROMISED]
 UNSTABLE = ("Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone")
 
 # Traits that programs get from a blanket impl, and cannot implement.
-SEALED = ("lovebird_core::service::Service", "lovebird_core::format::codec::Data", "lovebird_feeds::jobs::JobStore")
+SEALED = (
+    "lovebird_core::service::Service",
+    "lovebird_core::format::codec::Data",
+    "lovebird_feeds::jobs::JobStore",
+    "lovebird::serve::Described",
+)
 
 
 class Guess(str):

@@ -18,6 +18,8 @@ FOREIGN = {
     "tokio::net": "tokio::net",
     "axum_core::response": "axum::response",
     "axum_core::extract": "axum::extract",
+    "tonic::transport::server": "tonic::transport::server",
+    "tonic::service": "tonic::service",
     "proptest::strategy": "proptest::strategy",
     "madsim::sim::task": "madsim::task",
     "madsim::sim::runtime": "madsim::runtime",
