@@ -42,6 +42,11 @@ CHANCE = (".states.asleep", ".states.awake")
 TYPES = {bool: "a boolean", int: "a number", float: "a number", str: "a string", list: "a list", dict: "an object"}
 
 
+def field(key: str) -> str:
+    """Some objects have a field for each node's address, which differs from run to run."""
+    return "ADDRESS" if re.fullmatch(r"[\d.]+:\d+", key) else key
+
+
 def shape(value: Any, path: str = "", depth: int = 99) -> Iterator[str]:
     """The facts about a JSON value."""
     if path.endswith(CHANCE):
@@ -53,7 +58,7 @@ def shape(value: Any, path: str = "", depth: int = 99) -> Iterator[str]:
     if isinstance(value, str) and path.rsplit(".")[-1] in WORDS and re.fullmatch(r"[\w-]+", value):
         yield f"{path} can be {value}"
     if isinstance(value, dict | list) and depth > 0:
-        parts = [(f".{key}", part) for key, part in value.items()] if isinstance(value, dict) else [("[]", part) for part in value]
+        parts = [(f".{field(key)}", part) for key, part in value.items()] if isinstance(value, dict) else [("[]", part) for part in value]
         for step, part in parts:
             yield from shape(part, path + step, depth - 1)
 

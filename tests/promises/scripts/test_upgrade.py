@@ -4,7 +4,8 @@
 
 Each folder has the programs `lovebird`, `ledger`, `sql-service` and `pipeline`. `.ci/upgrade` builds them.
 From release 0.2.2 on, an archive follows each cluster, and there is the workload `source`. That one needs
-the program `pgbench`, and Debian's packages postgresql and kcat. PYTHONPATH must have `tests/python`.
+the program `pgbench`, and Debian's packages postgresql and kcat. From 0.2.3 on, there is also the workload
+`mirror`, with the program `relay`. PYTHONPATH must have `tests/python`.
 
 A client repeats each write with its key until it is acknowledged, so each result can be checked exactly.
 """
@@ -29,7 +30,7 @@ from harness.postgres import Postgres
 from harness.processes import Process, run
 from harness.programs import program
 from harness.waiting import eventually, until
-from tours import ACCOUNTS
+from tours import ACCOUNTS, MIRRORED
 
 NODES = (1, 2, 3)
 
@@ -187,7 +188,34 @@ class Pipeline(Workload):
         return sorted(f"{item} {start} {total}" for (item, start), total in sums.items())
 
 
-class Source(Workload):
+class FromPostgres(Workload):
+    """The client writes to PostgreSQL, which the cluster follows. A subclass defines `table`."""
+
+    # The slots in PostgreSQL are ahead of a restored cluster.
+    continues_after_restore = False
+    is_restored = False
+
+    def set_up(self, cluster):
+        self.postgres = cluster.enter_context(Postgres("fsync=off"))
+        self.postgres.sql(self.table)
+        # A process for each write would take more processor time than the nodes do.
+        psql = [self.postgres.programs / "psql", "-XqAt", "--set=ON_ERROR_STOP=1", self.postgres.url]
+        self.psql = cluster.enter_context(Process(*psql, stdout=PIPE, bufsize=0))
+        self.flags = (f"--postgres={self.postgres.url}",)
+
+    def execute(self, statements):
+        self.psql.stdin.write(f"{statements}; SELECT 'done';\n".encode())
+        assert_equal(self.psql.stdout.readline(), b"done\n")
+
+    def slots(self):
+        return self.postgres.sql("SELECT slot_name FROM pg_replication_slots ORDER BY 1").split()
+
+    def end_clients(self):
+        self.postgres.stop()
+        self.is_restored = True
+
+
+class Source(FromPostgres):
     """Two sources follow a table of PostgreSQL. One feeds a job on disk, and one a topic that Kafka's consumers read.
 
     The consumer group `steady` has two members that run all the time. The group `rounds` reads only at rest, so
@@ -197,20 +225,13 @@ class Source(Workload):
     program = "pgbench"
     group = "lookup.v1/0"
     further_groups = ("lovebird.sources/0", "lovebird.kafka/0", "accounts/0", "changes/0")
-
-    # The slots in PostgreSQL are ahead of a restored cluster.
-    continues_after_restore = False
+    table = ACCOUNTS
 
     def set_up(self, cluster):
-        self.postgres = cluster.enter_context(Postgres("fsync=off"))
-        self.postgres.sql(ACCOUNTS)
-        # A process for each write would take more processor time than the nodes do.
-        psql = [self.postgres.programs / "psql", "-XqAt", "--set=ON_ERROR_STOP=1", self.postgres.url]
-        self.psql = cluster.enter_context(Process(*psql, stdout=PIPE, bufsize=0))
-        self.flags = (f"--postgres={self.postgres.url}", "--with=accounts,changes,job")
+        super().set_up(cluster)
+        self.flags += ("--with=accounts,changes,job",)
         self.kafka = cluster.reserve_addresses()
         self.read_in_rounds = 0
-        self.is_restored = False
 
     def node_flags(self, node):
         return [f"--kafka={self.kafka[node]}"]
@@ -229,9 +250,6 @@ class Source(Workload):
                 member = Process(*self.consumer("steady"), stdout=file, stderr=DEVNULL)
             self.members.append(cluster.enter_context(member))
 
-    def slots(self):
-        return self.postgres.sql("SELECT slot_name FROM pg_replication_slots ORDER BY 1").split()
-
     def consumer(self, group, *flags):
         settings = ["auto.offset.reset=earliest", "fetch.wait.max.ms=100", "reconnect.backoff.max.ms=500"]
         settings += ["session.timeout.ms=10000", "heartbeat.interval.ms=1000"]
@@ -247,9 +265,8 @@ class Source(Workload):
 
     def write(self, cluster, number):
         if not self.is_restored:
-            insert = f"INSERT INTO pgbench_accounts VALUES ({number}, 1, {7 * number}) ON CONFLICT DO NOTHING"
-            self.psql.stdin.write(f"{insert}; SELECT 'done';\n".encode())
-            assert_equal(self.psql.stdout.readline(), b"done\n")
+            row = f"({number}, 1, {7 * number})"
+            self.execute(f"INSERT INTO pgbench_accounts VALUES {row} ON CONFLICT DO NOTHING")
 
     def operate(self, cluster):
         cluster.operate("feeds pause accounts", build="old")
@@ -289,8 +306,78 @@ class Source(Workload):
     def end_clients(self):
         for member in self.members:
             member.close()
-        self.postgres.stop()
-        self.is_restored = True
+        super().end_clients()
+
+
+class Mirror(FromPostgres):
+    """A mirror follows a table of PostgreSQL, and two loads write it back. `relay.rs` is the program.
+
+    Each node has only one port. Its peers and the tool share that port with the program's own routes.
+    """
+
+    program = "relay"
+    group = "accounts/0"
+    further_groups = ("lovebird.sources/0", "lovebird.feeds/0", "accounts/1")
+    table = MIRRORED
+
+    def set_up(self, cluster):
+        super().set_up(cluster)
+        cluster.http = cluster.raft
+
+    def prepare(self, cluster):
+        self.first_slots = until("the mirror has a slot", self.slots)
+        cluster.feed("import", lambda row: row["state"] == "running")
+
+    def note(self, number):
+        """Every third note is long enough to lie outside its row."""
+        return f"{number:04}" * (1 if number % 3 else 600)
+
+    def write(self, cluster, number):
+        """Inserts a row, and updates the one before. Every fifth row is deleted two writes later."""
+        if number > cluster.written:
+            self.execute(f"""
+                INSERT INTO accounts VALUES ({number}, 0, '{self.note(number)}');
+                UPDATE accounts SET balance = 7 * id WHERE id = {number - 1};
+                DELETE FROM accounts WHERE id = {number - 2} AND id % 5 = 0""")
+
+    def rows(self, count):
+        """The table after `count` writes."""
+        ids = [number for number in range(1, count + 1) if number % 5 or number > count - 2]
+        return [{"id": at, "balance": 7 * at * (at < count), "note": self.note(at)} for at in ids]
+
+    def loaded(self, query):
+        return self.postgres.rows(f"({query})")
+
+    def copies(self, last):
+        return self.loaded(f"SELECT id, balance, note FROM copies WHERE id <= {last} ORDER BY id")
+
+    def operate(self, cluster):
+        for feed, builds in (("import", ("old", "new")), ("copy", ("new", "old"))):
+            cluster.operate(f"feeds pause {feed}", build=builds[0])
+            cluster.wait_for_writes()
+            cluster.operate(f"feeds resume {feed}", build=builds[1])
+
+    def check(self, cluster, node, count):
+        assert_equal(cluster.call("/accounts", node=node), self.rows(count))
+
+    def check_output(self, cluster, count):
+        if self.is_restored:
+            return
+        # Later writes still change the last two rows.
+        last = count - 2
+        assert_equal(self.copies(last), [row for row in self.rows(count) if row["id"] <= last])
+        changes = self.loaded(f"SELECT key, value->'balance' AS balance FROM history WHERE key <= {last}")
+        seen = Counter((change["key"], change["balance"]) for change in changes)
+        # The mirror may merge the changes of a row within a batch. So only the last change must be there.
+        last_changes = {(at, 7 * at if at % 5 else None) for at in range(1, last + 1)}
+        assert_equal(last_changes - set(seen), set())
+        assert_equal([change for change, times in seen.items() if times > 1], [])
+
+    def check_at_rest(self, cluster):
+        if not self.is_restored:
+            eventually(lambda: assert_equal(self.copies(cluster.written), self.rows(cluster.written)))
+            # A mirror that had made a fresh copy would have another slot.
+            assert_equal(self.slots(), self.first_slots)
 
 
 @dataclass
@@ -537,6 +624,8 @@ def main(release, old, new, *names):
     }
     if release != "0.2.1":
         workloads["source"] = Source()
+    if release not in ("0.2.1", "0.2.2"):
+        workloads["mirror"] = Mirror()
     for name in names or workloads:
         print(f"the workload {name}, from release {release}", flush=True)
         with Deployment(release, {"old": Path(old), "new": Path(new)}, workloads[name]) as cluster:

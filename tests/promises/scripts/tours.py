@@ -16,6 +16,11 @@ ACCOUNTS = """
     CREATE TABLE pgbench_accounts (aid int PRIMARY KEY, bid int DEFAULT 1, abalance int DEFAULT 0, filler text);
     ALTER TABLE pgbench_accounts REPLICA IDENTITY FULL"""
 
+# The table that the program `relay` mirrors. A long note lies outside its row, so PostgreSQL leaves it out of an update.
+MIRRORED = """
+    CREATE TABLE accounts (id int PRIMARY KEY, balance int NOT NULL, note text NOT NULL);
+    ALTER TABLE accounts ALTER note SET STORAGE EXTERNAL"""
+
 
 def flags(tour: Tour) -> None:
     for program in ("arithmetic", "lovebird", "lovebird-log"):
@@ -201,6 +206,10 @@ def until_shown(tour: Tour, command: str, text: str) -> None:
     until(f"`{command}` shows {text}", lambda: text in tour.quietly(f"lovebird {command} --json --node {{raft1}}").stdout)
 
 
+def status(tour: Tour) -> Any:
+    return json.loads(tour.quietly("lovebird status --json --node {raft1}").stdout)
+
+
 def server(tour: Tour) -> None:
     """The flags and routes of `lovebird::serve`, and a table as JSON."""
     tour.flags("table")
@@ -249,8 +258,8 @@ def sql(tour: Tour) -> None:
     tool(tour, "status", "export state")
     tour.run("lovebird unpack state state.sqlite --json")
     tour.run("lovebird unpack nowhere other.sqlite --json")
-    status, content, text = tour.send("http1", "POST /db/load " + (tour.folder / "state.sqlite").read_bytes().decode("latin-1"))
-    tour.note("POST /db/load", [f"answers {status} with {content}", *shape(json.loads(text))])
+    code, content, text = tour.send("http1", "POST /db/load " + (tour.folder / "state.sqlite").read_bytes().decode("latin-1"))
+    tour.note("POST /db/load", [f"answers {code} with {content}", *shape(json.loads(text))])
     tour.stop("node1", "sql-service node")
     log_files(tour, "data1")
 
@@ -272,6 +281,8 @@ def feeds(tour: Tour) -> None:
     (tour.folder / "sink/next").mkdir()
     record = json.loads(tour.send("http1", ENTRY)[2])["index"]
     tool(tour, "feeds", case="paused")
+    until_shown(tour, "status", '"holder"')
+    tour.note("lovebird status --json (a feed holds the log)", shape(status(tour)["holds"], ".holds"))
     backup = tour.folder / tool(tour, "export --out backups")[-1]["file"]
     tour.note("backup.json", shape(json.loads((backup / "backup.json").read_text())))
     tool(tour, "feeds resume entries")
@@ -342,6 +353,18 @@ def mounts(tour: Tour) -> None:
         tour.ask("http1", order, f"Origin: {origin}", {"Origin": origin})
     tool(tour, "keys --all", "keys --group orders --max-keys 2000000", "keys --max-keys 2000000", "use-reserve")
     tool(tour, "status", "members", "groups --all", case="with zones")
+    openapi(tour)
+
+
+def openapi(tour: Tour) -> None:
+    """A generated client names its functions after the operations, and its types after the schemas."""
+    code, content, text = tour.send("http1", "GET /openapi.json")
+    document = json.loads(text)
+    facts = [f"answers {code} with {content}", *shape(document, depth=1)]
+    facts += [f"has the schema {name}" for name in document["components"]["schemas"]]
+    for path, operations in document["paths"].items():
+        facts += [f"{method} {path} is {operation['operationId']}" for method, operation in operations.items()]
+    tour.note("GET /openapi.json", facts)
 
 
 def archives(tour: Tour) -> None:
@@ -417,6 +440,26 @@ def sources(tour: Tour) -> None:
         tool(tour, "feeds pause accounts", "feeds resume accounts", "feeds reset accounts --from first")
         tool(tour, "feeds remove accounts")
         until_shown(tour, "feeds", '"state":"removed"')
+
+
+def embedded(tour: Tour) -> None:
+    """The probes on a shared port, a mirror, and the columns of loads. This tour needs PostgreSQL."""
+    with Postgres() as postgres:
+        postgres.sql(f"{MIRRORED}; INSERT INTO accounts VALUES (1, 1, '')")
+        tour.addresses["http1"] = tour.address("raft1")
+        start_server(tour, "relay", f"--postgres {postgres.url}")
+        columns = """
+            SELECT table_name || ' has the column ' || column_name || ' of the type ' || data_type
+            FROM information_schema.columns WHERE table_name IN ('copies', 'history')"""
+        for table in ("copies", "history"):
+            until(f"the table {table} exists", lambda: postgres.sql(f"SELECT to_regclass('{table}')"))
+            until(f"the table {table} has the row", lambda: postgres.rows(table))
+        tour.note("a load", postgres.sql(columns).splitlines())
+        for request in ("GET /health", "GET /ready", "GET /status", "GET /metrics"):
+            tour.ask("http1", request)
+        tool(tour, "feeds", "members")
+        tool(tour, "feeds pause copy", "feeds resume copy", "feeds reset copy --from state")
+        tour.stop("node1", "relay node")
 
 
 def user_simulator(tour: Tour) -> None:

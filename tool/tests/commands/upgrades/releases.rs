@@ -84,6 +84,20 @@ fn use_the_older_tool(release: &str, deployment: &Deployment) {
 
 #[test]
 #[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
+fn an_older_program_of_0_2_3_is_upgraded_with_one_group() {
+    let use_its_tool = |deployment: &Deployment| use_the_older_tool("0.2.3", deployment);
+    use_its_tool(&upgrade_from("0.2.3", Layout::OneGroup, use_its_tool));
+}
+
+#[test]
+#[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
+fn an_older_program_of_0_2_3_is_upgraded_with_many_groups() {
+    let use_its_tool = |deployment: &Deployment| use_the_older_tool("0.2.3", deployment);
+    upgrade_from("0.2.3", Layout::FewGroups, use_its_tool);
+}
+
+#[test]
+#[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
 fn an_older_program_of_0_2_2_is_upgraded_with_one_group() {
     let use_its_tool = |deployment: &Deployment| use_the_older_tool("0.2.2", deployment);
     use_its_tool(&upgrade_from("0.2.2", Layout::OneGroup, use_its_tool));
