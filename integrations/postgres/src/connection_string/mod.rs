@@ -12,8 +12,11 @@ use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
 
-/// The value of each option, by its name. A later value has replaced an earlier one.
+/// The value of each option, by its name. A later value has replaced an earlier one, except in [`LISTS`].
 pub(crate) type Options = BTreeMap<String, Vec<u8>>;
+
+/// These options may be repeated, and then form a list. libpq would keep only the last value, but released programs rely on the list.
+const LISTS: [&str; 3] = ["host", "hostaddr", "port"];
 
 const SCHEMES: [&str; 2] = ["postgres://", "postgresql://"];
 
@@ -42,10 +45,12 @@ fn parse_url(url: &str) -> Result<Options, String> {
     for (name, value) in parts.into_iter().filter(|(_, value)| !value.is_empty()) {
         set(&mut options, name, decode(value))?;
     }
+    let mut overrides = Options::new();
     for parameter in parameters.split_terminator('&') {
         let (name, value) = parameter.split_once('=').ok_or("each parameter of a URL must be NAME=VALUE")?;
-        set(&mut options, &String::from_utf8_lossy(&decode(name)), decode(value))?;
+        set(&mut overrides, &String::from_utf8_lossy(&decode(name)), decode(value))?;
     }
+    options.extend(overrides);
     Ok(options)
 }
 
@@ -149,6 +154,9 @@ fn set(options: &mut Options, name: &str, value: Vec<u8>) -> Result<(), String> 
         if !options.get("sslmode").is_some_and(|mode| mode.starts_with(b"verify-")) {
             options.insert("sslmode".to_owned(), b"require".to_vec());
         }
+    } else if let Some(list) = options.get_mut(name).filter(|_| LISTS.contains(&name)) {
+        list.push(b',');
+        list.extend(value);
     } else {
         options.insert(name.to_owned(), value);
     }

@@ -25,6 +25,14 @@ fn assert_meanings(forms: &[(&str, &str)]) {
 }
 
 #[test]
+fn repeated_servers_form_a_list_as_in_earlier_releases() {
+    assert_meanings(&[
+        ("postgres:///?host=a&host=b", "a:5432,b:5432||||Prefer"),
+        ("host=a port=1 host=b port=2", "a:1,b:2||||Prefer"),
+    ]);
+}
+
+#[test]
 fn each_form_means_what_it_means_to_libpq() {
     assert_meanings(&[
         // The parts of a URL.
@@ -60,7 +68,7 @@ fn each_form_means_what_it_means_to_libpq() {
         // A parameter replaces what came before it.
         ("postgres://ada@db/shop?port=7", "db:7|ada||shop|Prefer"),
         ("postgres://a:b@c:1/d?user=ada&password=secret&host=db&dbname=shop", "db:1|ada|secret|shop|Prefer"),
-        ("postgres:///?host=a&host=b&sslmode=disable&sslmode=require&", "b:5432||||Require"),
+        ("postgres:///?host=b&sslmode=disable&sslmode=require&", "b:5432||||Require"),
         ("postgres://ada:secret@db:7?password=&port=", "db:5432|ada|||Prefer"),
         ("postgres://:7?host=/run/postgresql", "/run/postgresql:7||||Prefer"),
         // Lists, and the names of parameters.
@@ -75,7 +83,7 @@ fn each_form_means_what_it_means_to_libpq() {
         ("host=a,b port=1,2 user=ada@corp", "a:1,b:2|ada@corp|||Prefer"),
         (r"sslmode = verify-full password='a?sslmode=x \'' host=db", "db:5432||a?sslmode=x '||VerifyFull"),
         (r"user=a\ b\\ dbname='x\' host=\'other'host=db", r"db:5432|a b\||x' host='other|Prefer"),
-        ("host=a port=1\thost=b\nport=2 user='' password=", "b:2||||Prefer"),
+        ("user=a port=2\thost=b\nuser='' password=", "b:2||||Prefer"),
     ]);
 }
 
