@@ -141,7 +141,16 @@ impl AppendStream {
         connection: &Connection,
     ) -> BoxStream<'_, Result<AppendResult<Types>, RPCError<Types>>> {
         stream::unfold(self, move |mut stream| async move {
-            let reply = match stream.next(connection).await? {
+            let Some(reply) = stream.next(connection).await else {
+                // A full follower ends the stream without an answer. openraft would send the same entries again and again, and
+                // would postpone each purge for their sake. Only an error makes it let go of them.
+                let unanswered = std::mem::take(&mut *lock(&stream.sent.in_flight));
+                let refusal = || format!("node {} takes no entries", connection.target.node);
+                let has_entries = unanswered.iter().any(|request| request.bytes > 0);
+                return has_entries
+                    .then(|| (Err(connection.error(TransportError::Refused(refusal()))), stream));
+            };
+            let reply = match reply {
                 Ok(Ok(Some(last))) if connection.follower.is_too_far_behind(last.index) => {
                     let node = connection.target.node;
                     crate::throttled!(
