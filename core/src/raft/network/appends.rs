@@ -145,10 +145,12 @@ impl AppendStream {
                 // A full follower ends the stream without an answer. openraft would send the same entries again and again, and
                 // would postpone each purge for their sake. Only an error makes it let go of them.
                 let unanswered = std::mem::take(&mut *lock(&stream.sent.in_flight));
-                let refusal = || format!("node {} takes no entries", connection.target.node);
-                let has_entries = unanswered.iter().any(|request| request.bytes > 0);
-                return has_entries
-                    .then(|| (Err(connection.error(TransportError::Refused(refusal()))), stream));
+                if unanswered.iter().all(|request| request.bytes == 0) {
+                    return None;
+                }
+                connection.follower.stall();
+                let refusal = format!("node {} takes no entries", connection.target.node);
+                return Some((Err(connection.error(TransportError::Refused(refusal))), stream));
             };
             let reply = match reply {
                 Ok(Ok(Some(last))) if connection.follower.is_too_far_behind(last.index) => {
@@ -212,12 +214,7 @@ impl AppendStream {
                     self.ended = true;
                     return Some(Err(connection.error(error)));
                 }
-                Ok(None) => {
-                    self.ended = true;
-                    if bytes > 0 {
-                        connection.follower.stall();
-                    }
-                }
+                Ok(None) => self.ended = true,
                 Err(_) if in_flight && !planted::is(Bug::WaitForever) => {
                     crate::sometimes!("an append stream times out");
                     self.ended = true;
