@@ -33,9 +33,18 @@ impl State {
 
     /// Fails if the disk is full. Called before every change that needs more space.
     pub(super) fn has_space(&self, path: &Path, bytes: u64) -> io::Result<()> {
+        let bytes = bytes.saturating_sub(self.replaced_bytes(path));
         match self.space {
             Space::Free if self.free_bytes().is_none_or(|free| bytes <= free) => Ok(()),
             Space::Free | Space::Full => Err(error_at(path, io::ErrorKind::StorageFull)),
         }
+    }
+
+    /// On this disk, each sync of a store replaces a whole image. That stands for a database which changes its file in
+    /// place, so the new image needs room only as far as it is longer than the old one.
+    fn replaced_bytes(&self, path: &Path) -> u64 {
+        let is_new_image = path.ends_with("image.partial");
+        let old = is_new_image.then(|| self.names.get(&path.with_extension(""))).flatten();
+        old.map_or(0, |file| self.files[&file].len())
     }
 }
