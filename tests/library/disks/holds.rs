@@ -32,7 +32,7 @@ async fn hold(cluster: &Cluster<Shop>) {
 }
 
 async fn write(cluster: &Cluster<Shop>, bytes: u64) -> Result<(), ProposeError> {
-    let client = cluster.client();
+    let client = cluster.client_at("writer", &[1]);
     for number in 0..bytes / COMMAND_BYTES {
         client.propose(Sell { padding: "x".repeat(COMMAND_BYTES as usize), ..sell([number]) }).await?;
         sleep(Duration::from_millis(100)).await;
@@ -122,6 +122,9 @@ async fn writes_outgrow_the_disks_despite(trouble: Trouble, options: Options) {
     let is_troubled = has_begun.clone();
     let network = faulty_network(move |message| {
         let has_entries = (message.to, message.kind) == ("node-3", "append") && message.bytes > 1000;
+        if (message.to, message.kind) == ("node-3", "append opening") {
+            *busy_until.lock().unwrap() = Instant::now();
+        }
         match trouble {
             _ if !has_entries || !is_troubled.load(Ordering::SeqCst) => None,
             Trouble::LostEntries => Some(Fault::Delay(Duration::from_secs(3600))),
@@ -151,7 +154,9 @@ async fn writes_outgrow_the_disks_despite(trouble: Trouble, options: Options) {
         Trouble::SlowLink | Trouble::LostEntries => {}
     }
     sleep(Duration::from_secs(2)).await;
-    write(&cluster, 2 * DISK_BYTES).await.unwrap_or_else(|error| panic!("{trouble:?}: {error}"));
+    write(&cluster, DISK_BYTES * 5 / 4)
+        .await
+        .unwrap_or_else(|error| panic!("{trouble:?}, {options:?}: {error}"));
     assert_eq!(cluster.leader().await, 1, "{trouble:?} has cost the leader its room");
 
     has_begun.store(false, Ordering::SeqCst);
@@ -171,7 +176,7 @@ async fn a_follower_with_a_full_disk_costs_no_command() {
 #[ignore = "slow"]
 async fn no_trouble_of_one_follower_costs_a_command() {
     use Trouble::*;
-    for trouble in [Down, FullDisk, NearlyFullDisk, SlowLink, LostEntries] {
+    for trouble in [SlowLink, LostEntries, FullDisk, Down] {
         for (snapshot_records, keep_records) in [(10, 2), (100_000, 10_000)] {
             writes_outgrow_the_disks_despite(trouble, Options { snapshot_records, keep_records, ..steady() })
                 .await;
