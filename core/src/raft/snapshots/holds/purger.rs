@@ -14,6 +14,7 @@ use super::table::{Decision, Schedule, Table, decide};
 use crate::peers::shortage::REPORT_LIFETIME;
 use crate::ports::extension::Holder;
 use crate::ports::runtime::{self, lock};
+use crate::ports::transport::Role;
 use crate::raft::ProposeFailure;
 use crate::service::panics::contain;
 
@@ -28,6 +29,8 @@ pub(in crate::raft::snapshots) struct Purger {
     absent: Option<AbsentMembers>,
     /// Consensus was asked to purge the entries before this one.
     first_asked: u64,
+    /// Whether this node was the leader at that time.
+    has_asked_as_leader: bool,
     /// The time after which the table may have changed by itself.
     interval: Option<Duration>,
     /// Whether a snapshot is being written. It has taken or reserved its room then.
@@ -40,7 +43,14 @@ impl Purger {
         // A retention says exactly how long records stay.
         let absent = (history.node.scaling.waits_for_members && !history.keeper.retains())
             .then(|| AbsentMembers::new(holds.consensus.clone(), holds.peers.clone(), history.past.clone()));
-        Purger { holds, absent, first_asked: 0, interval: None, is_snapshot_running: false }
+        Purger {
+            holds,
+            absent,
+            first_asked: 0,
+            has_asked_as_leader: false,
+            interval: None,
+            is_snapshot_running: false,
+        }
     }
 
     /// Returns when the table may have changed. May be cancelled at any time.
@@ -107,6 +117,7 @@ impl Purger {
         keeper.keep_from(staying.filter(|row| row.holder.needs_state()).map(|row| row.first).min()).await;
         if decision.first_kept > self.first_asked.max(holds.first_stored()) {
             crate::sometimes!("the log is purged after a snapshot");
+            self.has_asked_as_leader = holds.consensus.leadership().role == Role::Leader;
             holds.consensus.purge(decision.first_kept - 1).await?;
             self.first_asked = decision.first_kept;
         }
@@ -125,7 +136,18 @@ impl Purger {
         } else {
             is_held_by(Holder::AbsentMember).then_some(absent::CHECK_INTERVAL)
         };
-        Ok(decision.is_snapshot_due)
+        Ok(decision.is_snapshot_due || self.needs_snapshot_to_purge())
+    }
+
+    /// A leader may step down while openraft postpones its purge. openraft then tries again only after the next snapshot, and ignores a
+    /// repeated request. A node without room cannot wait for that snapshot, because it may be the reason why no commands come.
+    fn needs_snapshot_to_purge(&self) -> bool {
+        let holds = &self.holds;
+        self.has_asked_as_leader
+            && holds.first_stored() < self.first_asked
+            && holds.consensus.leadership().role != Role::Leader
+            && holds.space().spare < 0
+            && holds.first_unapplied() > holds.first_uncovered()
     }
 
     fn table(&self, schedule: Schedule) -> Table {
