@@ -117,6 +117,9 @@
 //! before its version. A snapshot keeps its version, and the build of this version can read it. No version above an acknowledged hold comes
 //! into force. Under a hold at the older version, a node with the older build does not stop.
 //!
+//! *Room*: while a connected majority of a group has room, no client of the group is refused for lack of room for 15 seconds.
+//! `cluster/room.rs` computes from the simulated disks who has room.
+//!
 //! *At the end*, no log has gaps. If two logs have an entry at the same raft index, both entries have the same bytes. The logs contain the
 //! commands that the replicas applied. Each node serves a command within a time limit.
 //!

@@ -115,6 +115,20 @@ fn tight_disks_take_commands_exactly_if_a_majority_has_room() {
     assert_prints(&["replay", "--plan", &plan], 0, &["exact checks of tight disks"]);
 }
 
+/// `tests/plans.rs` runs the same plans without their bugs.
+#[cfg(feature = "planted")]
+#[test]
+fn refusals_in_spite_of_room_are_found() {
+    for bug in ["hold-log-for-full-follower", "delay-ignores-replies"] {
+        let plan = format!("{}/tests/kept/{bug}.json", env!("CARGO_MANIFEST_DIR"));
+        assert_prints(
+            &["replay", "--plan", &plan, "--bug", bug],
+            1,
+            &["although a connected majority has room"],
+        );
+    }
+}
+
 #[test]
 fn cluster_recovers_from_a_reshape_and_from_the_incident_after_it() {
     let folder = tempfile::tempdir().unwrap();

@@ -229,6 +229,7 @@ impl Checker {
             let message = format!("a caller got a result for {name}, which no client has sent");
             return state.report(Invariant::RefusedIsGone, Vec::new(), message);
         };
+        state.on_own_outcome(name.client, result.as_ref().err());
         let stage = match result {
             Ok(ack) => {
                 state.on_ack(name, &mut sent, ack);

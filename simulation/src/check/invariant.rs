@@ -48,7 +48,7 @@ pub enum Invariant {
     #[serde(rename = "patience")]
     NoEarlyError,
     /// After all faults are healed, the cluster answers requests again within a time limit. All replicas and subscribers reach the end of
-    /// the log.
+    /// the log. Even during faults, no command is refused for lack of room for long, while a connected majority has room.
     Liveness,
     /// A node stops by itself or refuses to start only for one of these reasons: its disk failed, its data was damaged, or the node was
     /// removed.

@@ -22,6 +22,7 @@ mod log_time;
 mod groups;
 mod history;
 mod feeds;
+mod room;
 mod shipped;
 mod notes;
 #[cfg(test)]
@@ -216,6 +217,8 @@ struct State {
     whole_run: Option<(GroupId, Weak<Mutex<State>>)>,
     /// In the checker of the directory: its state at each index.
     directories: BTreeMap<u64, Directory>,
+    /// In the checker of group 0: the clients that any group refuses for lack of room.
+    refusals: room::Refusals,
 }
 
 impl State {
@@ -337,6 +340,7 @@ impl Checker {
             further: BTreeMap::new(),
             whole_run: None,
             directories: BTreeMap::new(),
+            refusals: room::Refusals::default(),
         };
         Checker { state: Arc::new(Mutex::new(state)), group: 0 }
     }

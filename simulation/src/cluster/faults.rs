@@ -180,6 +180,9 @@ impl Cluster {
         let run = self.machines[&node].run();
         let state = self.machines[&node].clone();
         Handle::current().pause(id);
+        let until = runtime::Instant::now() + Duration::from_millis(for_ms);
+        let earlier = *lock(&state.pause);
+        *lock(&state.pause) = earlier.max(Some((run, until)));
         madsim::task::spawn(async move {
             runtime::sleep(Duration::from_millis(for_ms)).await;
             if state.runs.load(Ordering::Relaxed) == run {

@@ -56,6 +56,11 @@ pub(super) fn apply(config: &mut Config, env: &Environment, state: &NodeState, r
         config.scaling.delays_snapshots = of_cluster.coin_flip();
         config.scaling.waits_for_members = !of_start.once_in(6);
     }
+    if has(Feature::SmallDisks) {
+        // These are the defaults of a program.
+        config.scaling.delays_snapshots = true;
+        config.scaling.waits_for_members = true;
+    }
     if has(Feature::AutoJoin) {
         config.admits_nodes = true;
         // The initial members form their cluster without it, and get it with a later restart.

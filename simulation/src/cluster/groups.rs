@@ -55,7 +55,7 @@ impl Replica {
     }
 
     /// The same node's replica of another group.
-    fn of_group(self, group: GroupId) -> Option<Replica> {
+    pub(super) fn of_group(self, group: GroupId) -> Option<Replica> {
         if group == 0 {
             return Some(self);
         }

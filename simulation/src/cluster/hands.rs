@@ -84,7 +84,7 @@ impl Cluster {
     /// Ends all faults of a stopped node's disk, so that a tool can write to it.
     pub(crate) fn mend_disk(&self, node: u64) {
         self.inject(&Fault::FreeSpace { node });
-        self.machines[&node].disk.leave_free(u64::MAX);
+        self.machines[&node].leave_free(u64::MAX);
     }
 
     /// Starts the nodes again after [`Cluster::close`], as they were.

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use lovebird_core::error::Stopped;
 use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::ports::runtime::Instant;
 use tokio::sync::Notify;
 
 use super::{Environment, Replica};
@@ -52,6 +53,10 @@ pub(crate) struct NodeState {
     pub(super) downtimes: AtomicU64,
     /// Whether the machine may ever have lost a write, even one that it had not synced.
     pub(super) has_lost_writes: AtomicBool,
+    /// The run of the node that was last paused, and the end of that pause.
+    pub(super) pause: Mutex<Option<(u64, Instant)>>,
+    /// The size of the node's stores when another program last took room on its disk, or gave it back.
+    pub(super) settled_store_bytes: AtomicU64,
     pub(super) running: Mutex<Option<Replica>>,
 }
 
@@ -93,6 +98,8 @@ impl NodeState {
             message: Mutex::default(),
             downtimes: AtomicU64::new(0),
             has_lost_writes: AtomicBool::new(false),
+            pause: Mutex::default(),
+            settled_store_bytes: AtomicU64::new(0),
             running: Mutex::default(),
         }
     }
@@ -133,6 +140,10 @@ impl NodeState {
     /// Whether a fault of the disk, and not its content, may have stopped the node.
     pub(crate) fn has_failing_disk(&self) -> bool {
         self.has_disk_fault.load(Ordering::Relaxed) || self.full.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        lock(&self.pause).is_some_and(|(run, until)| run == self.run() && Instant::now() < until)
     }
 
     pub(super) fn may_stop(&self) -> bool {

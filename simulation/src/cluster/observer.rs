@@ -69,6 +69,7 @@ pub(crate) async fn observe_nodes(
             cluster.statuses_of(further.group()).iter().for_each(|status| check_status(&further, status));
         }
         cluster.observe_groups();
+        cluster.observe_room();
         for (node, replica) in cluster.replicas() {
             let status = replica.node.status();
             cluster.record_term(node, status.term);

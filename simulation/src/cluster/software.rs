@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use lovebird::GroupId;
 use lovebird::host::Program;
 
 use crate::service::{Build, Builds};
@@ -21,6 +22,20 @@ pub(crate) trait Releases: Send + Sync {
 
     /// The newest version of the first group's service that the previous release supports.
     fn older_version(&self) -> u32;
+
+    /// What a group needs on a disk. Only the library's own workloads run on disks with a size, so no other must tell.
+    fn demand(&self, _group: GroupId) -> Demand {
+        Demand::default()
+    }
+}
+
+/// What the program of a group asks of each disk.
+#[derive(Default)]
+pub(crate) struct Demand {
+    /// The size of the service's own data, without sessions, replies and events.
+    pub(crate) state_bytes: u64,
+    /// Whether a feed or a retention holds the group's log.
+    pub(crate) is_held: bool,
 }
 
 impl From<Builds> for Software {
@@ -35,6 +50,13 @@ impl Software {
         match self {
             Software::Wrapped(builds) => (builds.newest)(Build::Older),
             Software::Shipped(releases) => releases.older_version(),
+        }
+    }
+
+    pub(super) fn demand(&self, group: GroupId) -> Demand {
+        match self {
+            Software::Wrapped(_) => Demand::default(),
+            Software::Shipped(releases) => releases.demand(group),
         }
     }
 

@@ -39,6 +39,8 @@ const RARE: &[Bug] = &[
     Bug::KeepJumpedTime,
     Bug::TrustOwnTimeout,
     Bug::ReplaceNeededDisk,
+    Bug::HoldLogForFullFollower,
+    Bug::DelayIgnoresReplies,
 ];
 
 /// Bugs that show only in a cluster with many groups.
@@ -85,6 +87,8 @@ const IN_PRESETS: &[(Bug, &str)] = &[
     (Bug::TrustOwnTimeout, "world"),
     (Bug::ReplaceNeededDisk, "world"),
     (Bug::SendBeforeVersion, "world"),
+    (Bug::HoldLogForFullFollower, "world"),
+    (Bug::DelayIgnoresReplies, "world"),
 ];
 
 #[derive(Args, Clone, Debug)]

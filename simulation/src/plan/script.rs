@@ -62,6 +62,9 @@ pub(crate) enum Feature {
     LeaderTask,
     /// Most nodes delay their snapshots and keep their logs for absent members, as with a large state.
     LargeStates,
+    /// The nodes have the default settings for large states. A flood may consist of large replies, and may meet a member
+    /// that is absent, slow or full.
+    SmallDisks,
     /// The incidents follow each other, and the cluster must recover from each.
     OneByOne,
     /// The nodes keep production's timeouts, against which a drill measures.

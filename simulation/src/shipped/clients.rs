@@ -43,6 +43,7 @@ pub(super) struct Caller {
     all: Arc<Clients>,
     address: u64,
     handles: Vec<Client<Untyped>>,
+    group_ids: Vec<GroupId>,
 }
 
 /// A proposal on its way.
@@ -81,7 +82,12 @@ impl Clients {
         let handle = |group: &GroupId| {
             cluster.client(plan.address, *group, nodes.clone()).retyped().with_timeout(timeout)
         };
-        Caller { all: self.clone(), address: plan.address, handles: groups.iter().map(handle).collect() }
+        Caller {
+            all: self.clone(),
+            address: plan.address,
+            handles: groups.iter().map(handle).collect(),
+            group_ids: groups.to_vec(),
+        }
     }
 
     /// Each caller ends after its current operation.
@@ -171,7 +177,11 @@ impl Caller {
         });
 
         let end = |stage, detail: String| checker.end_operation(self.address, operation, stage, || detail);
-        match send(&self.handles[position], kind, Encoded(bytes.to_vec())).await {
+        let outcome = send(&self.handles[position], kind, Encoded(bytes.to_vec())).await;
+        if let Some(result) = &outcome {
+            checker.on_outcome(self.group_ids[position], self.address, result.as_ref().err());
+        }
+        match outcome {
             Some(Ok(Committed { index, reply, .. })) => {
                 let reply = Bytes::from(reply.0);
                 end(Stage::Succeeded(index), Types::show(types.reply, &reply));

@@ -1,12 +1,12 @@
 //! A machine with one disk and one clock. It runs at most one process at a time.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use lovebird::host::{Config, Host, Program};
-use lovebird_storage::{LogOptions, MemoryDisk};
+use lovebird_storage::{Disk, LogOptions, MemoryDisk};
 use lovebird_transport::MemoryNetwork;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::NodeId;
@@ -151,4 +151,12 @@ impl Machine {
     pub(super) fn tasks(&self) -> NodeHandle {
         Handle::current().get_node(self.simulated).expect("the machine belongs to this run")
     }
+}
+
+/// The file at `path`, or all files in that folder and below it.
+pub(crate) fn files_in(disk: &MemoryDisk, path: &Path) -> Vec<PathBuf> {
+    if disk.open(path).is_ok() {
+        return vec![path.to_owned()];
+    }
+    disk.list(path).unwrap_or_default().iter().flat_map(|name| files_in(disk, &path.join(name))).collect()
 }

@@ -25,7 +25,7 @@ use lovebird_transport::{MemoryNetwork, MemoryTransport};
 
 pub(crate) use clocks::true_time;
 pub(crate) use driver::drive;
-pub(crate) use machine::{Crash, Machine};
+pub(crate) use machine::{Crash, Machine, files_in};
 use network::Links;
 pub(crate) use network::address;
 pub(crate) use platform::Observer;

@@ -137,6 +137,21 @@ impl Links {
         lock(&self.0.narrow).insert((from, to), (bytes_per_second, Duration::ZERO));
     }
 
+    /// Ends the limit on the rate of a link.
+    pub(crate) fn widen(&self, from: u64, to: u64) {
+        lock(&self.0.narrow).remove(&(from, to));
+    }
+
+    pub(crate) fn is_narrow(&self, from: u64, to: u64) -> bool {
+        lock(&self.0.narrow).contains_key(&(from, to))
+    }
+
+    /// Whether the link has no fault at all.
+    pub(crate) fn is_sound(&self, from: u64, to: u64) -> bool {
+        let is_faulty = self.condition(from, to) != Condition::default() || self.is_narrow(from, to);
+        !self.is_muted(from) && (from == to || !is_faulty)
+    }
+
     /// Loses all messages from `node`, or ends this. The conditions of its links stay as they are.
     pub(crate) fn set_muted(&self, node: u64, is_muted: bool) {
         let mut muted = lock(&self.0.muted);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use lovebird::{Cause as ErrorCause, ProposeError};
-use lovebird_core::client::{Client, ClientOptions, GroupClient, OnceKey};
+use lovebird_core::client::{Client, ClientOptions, Committed, GroupClient, OnceKey};
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime;
 use madsim::task::JoinHandle;
@@ -186,8 +186,10 @@ impl<'a> Caller<'a> {
             Some(key) => connection.client.propose_once(key, command.clone()).await,
             None => connection.client.propose(command.clone()).await,
         };
+        checker.on_outcome(group, self.id, result.as_ref().err());
         let error = match result {
-            Ok(committed) => {
+            Ok(Committed { index, reply }) => {
+                let committed = Committed { index, reply: reply.row };
                 checker.end_operation(self.id, operation, Stage::Succeeded(committed.index), String::new);
                 checker.count(|stats| stats.acknowledged += 1);
                 diaries.judge(Invariant::AcknowledgedIsKept, group, |lives| {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use lovebird_core::client::Committed;
 use lovebird_core::client::{Answered, Positioned};
 use lovebird_core::error::ProposeError;
 use lovebird_core::format::identity::GroupId;
@@ -52,7 +53,8 @@ async fn propose(diaries: &Diaries, leader: &Leader<InMemory>, group: GroupId) {
         .propose(Command { cause, action: Action::NeedTerm(leader.term()), text: String::new() })
         .await
     {
-        Ok(committed) => {
+        Ok(Committed { index, reply }) => {
+            let committed = Committed { index, reply: reply.row };
             diaries.checker.tally("commands of leaders");
             diaries.judge(Invariant::AcknowledgedIsKept, group, |lives| {
                 lives.on_reply(ticket, cause, &committed)

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use lovebird::host::Program;
-use lovebird::{OnDisk, Service};
+use lovebird::{GroupId, OnDisk, Service};
 use lovebird_core::node::groups::{Group, GroupDefinition};
 use lovebird_core::service::OfBuild;
 use lovebird_core::service::primary_backup::Primary;
@@ -12,7 +12,7 @@ use lovebird_feeds::{FIRST, events};
 use super::service::{Diary, Pages};
 use super::{Action, Cause, Command, Diaries, InMemory, NAME, Row};
 use crate::check::{Checker, Invariant};
-use crate::cluster::Releases;
+use crate::cluster::{Demand, Releases};
 use crate::lock;
 use crate::mixed::check::lives::Lives;
 use crate::plan::{FIRST_NAMED_GROUP, Feature};
@@ -36,6 +36,17 @@ impl Releases for Builds {
 
     fn older_version(&self) -> u32 {
         1
+    }
+
+    fn demand(&self, group: GroupId) -> Demand {
+        let Diaries { plan, jobs, .. } = &*self.0;
+        let groups = self.0.groups();
+        // The feeds read the shards if there are any, and otherwise the first group.
+        let is_read = groups.contains(&group) && (group != 0 || groups == [0]);
+        Demand {
+            state_bytes: (self.0.lives().present().rows(group).count() * size_of::<u64>()) as u64,
+            is_held: jobs.is_some() || (is_read && (plan.has(Feature::Link) || plan.has(Feature::Sink))),
+        }
     }
 }
 

@@ -94,7 +94,8 @@ pub(super) async fn follow(scene: &Scene, id: u64) -> Result<(), Broken> {
                 Ok(output) => output?,
             };
             scene.checker.tally("outputs");
-            diaries.lives().on_output(group, next..=output.index, output.reply, &output.events)?;
+            let reply = output.reply.map(|reply| reply.row);
+            diaries.lives().on_output(group, next..=output.index, reply, &output.events)?;
             next = output.index + 1;
         }
     }

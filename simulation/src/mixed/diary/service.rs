@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
 use lovebird::{Context, DiskStateMachine, Encoding, GroupId, Keyed, NodeId, StateMachine};
 use lovebird_core::service::on_disk::Result;
 use lovebird_core::service::primary_backup::PrimaryBackup;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::Diaries;
 use super::store::{Content, ModelStore, Transaction};
 use crate::check::Invariant;
+use crate::plan::Rng;
 use crate::service::{Build, faults, nanos};
 use crate::trace::EventKind;
 use crate::workload::mix;
@@ -44,6 +46,8 @@ pub(crate) enum Action {
     NeedVersion2,
     /// Comes from the task of the leader of this term.
     NeedTerm(u64),
+    /// Adds so many bytes to the reply.
+    Reply(u64),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -60,7 +64,7 @@ impl Keyed for Command {
     }
 }
 
-/// A row is also the reply to its command, and an event.
+/// A row is also an event, and part of the reply to its command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Row {
     pub(crate) cause: Cause,
@@ -87,6 +91,21 @@ impl Row {
             Action::Forward => Some(Cause::Link(self.digest())),
             _ => None,
         }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Reply {
+    pub(crate) row: Row,
+    /// Random bytes, so that no snapshot can compress them.
+    filler: Bytes,
+}
+
+impl From<Row> for Reply {
+    fn from(row: Row) -> Reply {
+        let Action::Reply(bytes) = row.action else { return Reply { row, filler: Bytes::new() } };
+        let mut rng = Rng::new(row.random, 0);
+        Reply { row, filler: (0..bytes / 8).flat_map(|_| rng.any().to_le_bytes()).collect() }
     }
 }
 
@@ -237,7 +256,7 @@ impl Clone for InMemory {
 
 impl StateMachine for InMemory {
     type Command = Command;
-    type Reply = Row;
+    type Reply = Reply;
     type Query = ();
     type Answer = Summary;
     type Snapshot = Pages;
@@ -248,11 +267,11 @@ impl StateMachine for InMemory {
         version_needed(command)
     }
 
-    fn apply(&mut self, context: &Context, command: Command) -> Row {
-        match command.action {
+    fn apply(&mut self, context: &Context, command: Command) -> Reply {
+        Reply::from(match command.action {
             Action::Undo => self.pages.next_row(context, command.cause, Action::Undo),
             _ => self.diary.execute(&mut self.pages, context, command),
-        }
+        })
     }
 
     fn query(&self, context: &Context, (): ()) -> Summary {
@@ -287,7 +306,7 @@ impl PrimaryBackup for InMemory {
 impl DiskStateMachine for Diary {
     type Store = ModelStore;
     type Command = Command;
-    type Reply = Row;
+    type Reply = Reply;
     type Query = ();
     type Answer = Summary;
 
@@ -314,12 +333,12 @@ impl DiskStateMachine for Diary {
         Ok(())
     }
 
-    fn apply(&self, transaction: &mut Transaction, context: &Context, command: Command) -> Result<Row> {
+    fn apply(&self, transaction: &mut Transaction, context: &Context, command: Command) -> Result<Reply> {
         let pages = &mut transaction.content.tables;
         let is_migrated = pages.migrations.iter().copied().eq(1..=context.version());
         self.require(is_migrated, Invariant::Versions, context, "a migration is missing, or has run twice");
         transaction.is_rolled_back |= command.action == Action::Undo;
-        Ok(self.execute(pages, context, command))
+        Ok(self.execute(pages, context, command).into())
     }
 
     fn query(&self, view: &Arc<Content>, context: &Context, (): ()) -> Result<Summary> {

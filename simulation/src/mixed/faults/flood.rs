@@ -1,16 +1,21 @@
-//! More bytes pass through the logs than the disks have room for, perhaps while the archive takes nothing. The nodes
-//! must purge in time, because no backup may harm its cluster.
+//! More bytes pass through the nodes than their disks have room for, perhaps while the archive takes nothing. With the
+//! feature `SmallDisks`, the bytes may be those of replies, and one member may be absent, slow or full meanwhile.
+//!
+//! The nodes must give up in time what they keep only for convenience. The [check of room](crate::cluster::room) sees to that.
 
 use std::time::Duration;
 
+use futures_util::future::join;
+use lovebird::{GroupId, NodeId};
 use lovebird_core::ports::runtime::{self, Instant};
+use tokio::sync::Notify;
 
 use super::{Kind, VISITOR};
 use crate::cluster::features::FLOOR_BYTES;
 use crate::lock;
 use crate::mixed::diary::{Action, Caller, Command};
-use crate::mixed::operator::{Weather, describe_nodes};
-use crate::mixed::scene::{Broken, RECOVERY_TIMEOUT, Scene, pause, until};
+use crate::mixed::operator::Weather;
+use crate::mixed::scene::{Broken, INTERVAL, RECOVERY_TIMEOUT, Scene, pause, until};
 use crate::plan::{Feature, Rng};
 
 pub(crate) const KIND: Kind = Kind {
@@ -21,43 +26,142 @@ pub(crate) const KIND: Kind = Kind {
     play: |scene, rng| Box::pin(play(scene, rng)),
 };
 
-const COMMAND_BYTES: u64 = FLOOR_BYTES / 16;
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The operator frees the disks if a command has waited for this long, and no connected majority has room.
+const OPERATOR_PATIENCE: Duration = Duration::from_secs(10);
+
+/// Each node looks at its disk within this time.
+const NOTICE_TIME: Duration = Duration::from_millis(1500);
+
+/// A member's trouble ends after this time at the latest, because a group or an operator may need that member.
+const TROUBLE_MAX: Duration = Duration::from_secs(45);
+
+/// The commands of a flood, and the room that they meet.
+#[derive(Clone, Copy, Debug)]
+struct Flood {
+    free_floors: u64,
+    commands: u64,
+    command_bytes: u64,
+    reply_bytes: u64,
+    /// Commands follow each other within this time.
+    pause_ms: u64,
+}
+
+const PLAIN: Flood =
+    Flood { free_floors: 5, commands: 48, command_bytes: FLOOR_BYTES / 16, reply_bytes: 0, pause_ms: 150 };
+
+/// Enough to fill the disk of a leader, and then that of its successor.
+const LONG: Flood = Flood { commands: 96, ..PLAIN };
+
+/// The log hardly grows, but each store keeps the replies, and each snapshot has the last ones of the session.
+const LARGE_REPLIES: Flood =
+    Flood { free_floors: 6, commands: 64, command_bytes: 0, reply_bytes: FLOOR_BYTES / 8, pause_ms: 300 };
+
+#[derive(Clone, Copy, Debug)]
+enum Trouble {
+    Absent,
+    /// The links to the member carry a fraction of the flood.
+    Slow,
+    Full,
+}
 
 async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
-    let cluster = &scene.cluster;
     let group = *rng.one_of(&scene.diaries().groups());
-    scene.begin(&KIND, &[], format_args!("in group {group}"));
+    // An incident that destroys data must not take the majority that the member in trouble leaves.
+    let claim = match scene.plan.has(Feature::SmallDisks) {
+        true => scene.claim(|cluster| cluster.whole_members().ok()).await,
+        false => None,
+    };
+    let (mut flood, mut trouble) = (PLAIN, None);
+    if claim.is_some() {
+        let has_large_replies = rng.below(4) < if scene.diaries().is_on_disk() { 3 } else { 1 };
+        flood = if has_large_replies { LARGE_REPLIES } else { LONG };
+        let voters = scene.cluster.leader_of(group).map(|leader| Vec::from_iter(leader.voters()));
+        if let Some(voters) = voters.filter(|voters| voters.len() >= 3 && !rng.once_in(5)) {
+            let kind = *rng.one_of(&[Trouble::Absent, Trouble::Slow, Trouble::Full, Trouble::Full]);
+            trouble = Some((*rng.one_of(&voters), kind));
+        }
+    }
+    scene.begin(&KIND, &[], format_args!("in group {group}: {flood:?}, {trouble:?}"));
     if let Some(archive) = scene.archive.as_ref().filter(|_| rng.coin_flip()) {
         *lock(&archive.weather) = Weather::Full;
     }
-    cluster.ids().into_iter().for_each(|node| cluster.machine(node).disk.leave_free(5 * FLOOR_BYTES));
-    let free_all =
-        || cluster.ids().into_iter().for_each(|node| cluster.machine(node).disk.leave_free(u64::MAX));
-    let caller = Caller::new(scene, VISITOR);
-    for _ in 0..3 * FLOOR_BYTES / COMMAND_BYTES {
-        let began = Instant::now();
-        until(async || {
-            let command =
-                Command { text: "x".repeat(COMMAND_BYTES as usize), ..caller.command(Action::Nothing) };
-            let sent = runtime::timeout(RECOVERY_TIMEOUT, caller.send(group, &command, None)).await;
-            // Unlike a backup, a feed keeps its log. A link cannot deliver into full disks, so the advice is to free some space.
-            if began.until(Instant::now()) > PATIENCE && describe_nodes(scene).lines().any(blames_feed) {
-                scene.checker.tally("disks that a feed has filled");
-                free_all();
-            }
-            sent.map_err(|_| "a command has no result")???;
-            Ok(())
-        })
-        .await?;
-        pause(&mut rng, 150).await;
-    }
-    free_all();
-    Ok(())
+    leave_free(scene, flood.free_floors * FLOOR_BYTES);
+
+    let ended = Notify::new();
+    let sent = async {
+        // No node can keep a flood from a disk that another program has filled a moment ago.
+        if trouble.is_some() {
+            runtime::sleep(NOTICE_TIME).await;
+        }
+        let sent = flood.send(scene, group, &mut rng).await;
+        leave_free(scene, u64::MAX);
+        ended.notify_one();
+        sent
+    };
+    let troubled = async {
+        match trouble {
+            Some((node, trouble)) => trouble.last(scene, node, &ended).await,
+            None => _ = runtime::timeout(TROUBLE_MAX, ended.notified()).await,
+        }
+        drop(claim);
+    };
+    join(sent, troubled).await.0
 }
 
-fn blames_feed(trouble: &str) -> bool {
-    trouble
-        .split_once("the log that is held by")
-        .is_some_and(|(_, holders)| holders.contains("the feed") && !holders.contains("backup"))
+fn leave_free(scene: &Scene, bytes: u64) {
+    scene.cluster.ids().into_iter().for_each(|node| scene.cluster.machine(node).leave_free(bytes));
+}
+
+impl Flood {
+    async fn send(self, scene: &Scene, group: GroupId, rng: &mut Rng) -> Result<(), Broken> {
+        let caller = Caller::new(scene, VISITOR);
+        let action = if self.reply_bytes > 0 { Action::Reply(self.reply_bytes) } else { Action::Nothing };
+        for _ in 0..self.commands {
+            let began = Instant::now();
+            until(async || {
+                let command =
+                    Command { text: "x".repeat(self.command_bytes as usize), ..caller.command(action) };
+                let sent = runtime::timeout(RECOVERY_TIMEOUT, caller.send(group, &command, None)).await;
+                // A feed, for example, keeps its log until the disks are full.
+                if began.until(Instant::now()) > OPERATOR_PATIENCE && scene.cluster.room_of(group).is_none() {
+                    scene.checker.tally("disks that the operator has freed");
+                    leave_free(scene, u64::MAX);
+                }
+                sent.map_err(|_| "a command has no result")???;
+                Ok(())
+            })
+            .await?;
+            pause(rng, self.pause_ms).await;
+        }
+        Ok(())
+    }
+}
+
+impl Trouble {
+    async fn last(self, scene: &Scene, node: NodeId, ended: &Notify) {
+        let cluster = &scene.cluster;
+        let others = || cluster.ids().into_iter().filter(|other| *other != node);
+        match self {
+            Trouble::Absent => cluster.keep_down(node),
+            Trouble::Slow => {}
+            Trouble::Full => cluster.machine(node).leave_free(FLOOR_BYTES / 2),
+        }
+        scene.checker.tally(&format!("floods with a member that is {self:?}").to_lowercase());
+        let deadline = Instant::now() + TROUBLE_MAX;
+        while Instant::now() < deadline && runtime::timeout(INTERVAL, ended.notified()).await.is_err() {
+            // The end of the timed faults heals all links.
+            if matches!(self, Trouble::Slow) {
+                for other in others().filter(|other| !cluster.links().is_narrow(*other, node)) {
+                    cluster.links().set_rate(other, node, (FLOOR_BYTES / 8) as u32);
+                }
+            }
+        }
+        scene.checker.note(format_args!("the trouble of node {node} ends"));
+        cluster.machine(node).leave_free(u64::MAX);
+        match self {
+            Trouble::Absent => cluster.let_start(node),
+            Trouble::Slow => others().for_each(|other| cluster.links().widen(other, node)),
+            Trouble::Full => {}
+        }
+    }
 }

@@ -1,15 +1,12 @@
 //! Any file of a data directory vanishes, loses its end, or has a flipped bit.
 
-use std::path::{Path, PathBuf};
-
 use lovebird_storage::Disk;
-use lovebird_storage::MemoryDisk;
 
 use super::Kind;
 use crate::cluster::Cluster;
 use crate::mixed::scene::{Broken, Scene};
 use crate::plan::{Plan, Rng};
-use crate::world::Crash;
+use crate::world::{Crash, files_in};
 
 pub(crate) const KIND: Kind = Kind {
     name: "lost file",
@@ -47,11 +44,4 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     scene.begin(&KIND, &[machine.id], format_args!("{} {how}", path.display()));
     cluster.restart(machine.id);
     Ok(())
-}
-
-pub(super) fn files_in(disk: &MemoryDisk, path: &Path) -> Vec<PathBuf> {
-    if disk.open(path).is_ok() {
-        return vec![path.to_owned()];
-    }
-    disk.list(path).unwrap_or_default().iter().flat_map(|name| files_in(disk, &path.join(name))).collect()
 }

@@ -17,11 +17,11 @@ use lovebird_storage::{Disk, MemoryDisk};
 use tokio::sync::Notify;
 
 use super::Kind;
-use super::lost_file::files_in;
 use crate::cluster::{Cluster, NodeState, OPERATOR};
 use crate::mixed::operator::grow_from;
 use crate::mixed::scene::{Broken, Scene, pause, until};
 use crate::plan::{Feature, Rng};
+use crate::world::files_in;
 
 pub(crate) const KIND: Kind = Kind {
     name: "reshape",

@@ -9,7 +9,6 @@ use lovebird::{NodeId, Read};
 use lovebird_core::ports::runtime;
 use lovebird_storage::Disk;
 
-use super::lost_file::files_in;
 use super::{Kind, VISITOR, some_of};
 use crate::cluster::NodeState;
 use crate::cluster::copies::is_snapshot;
@@ -17,6 +16,7 @@ use crate::cluster::features::FLOOR_BYTES;
 use crate::mixed::diary::{Caller, Cause, client_of, read};
 use crate::mixed::scene::{Broken, INTERVAL, Scene};
 use crate::plan::{Feature, Rng};
+use crate::world::files_in;
 
 pub(crate) const KIND: Kind = Kind {
     name: "tight disks",
@@ -38,13 +38,13 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     let tight = some_of(&members, rng.between(1, members.len() as u64 + 1), &mut rng);
     let free = rng.below(3) * FLOOR_BYTES + FLOOR_BYTES / 2;
     scene.begin(&KIND, &tight, format_args!("{free} bytes are free"));
-    tight.iter().for_each(|node| cluster.machine(*node).disk.leave_free(free));
+    tight.iter().for_each(|node| cluster.machine(*node).leave_free(free));
     try_join_all(tight.iter().map(|node| watch_floor(scene, cluster.machine(*node)))).await?;
     if scene.is_calm() {
         check_service(scene, &members).await?;
     }
     scene.checker.note("the disks have room again");
-    tight.iter().for_each(|node| cluster.machine(*node).disk.leave_free(u64::MAX));
+    tight.iter().for_each(|node| cluster.machine(*node).leave_free(u64::MAX));
     Ok(())
 }
 

@@ -7,7 +7,7 @@ pub(crate) mod pairs;
 
 pub(crate) use presets::{PRESETS, Preset};
 
-use crate::mixed::faults::{KINDS, Kind};
+use crate::mixed::faults::{KINDS, Kind, flood};
 use crate::plan::{CLASSES, Class, Fault, Feature, Groups, Incident, Plan, Rng, Script};
 
 /// One run in so many has each feature. A job makes a run ten times as dear.
@@ -32,7 +32,8 @@ const FEATURES: [(Feature, u64); 17] = [
 ];
 
 /// These are drawn from a stream of their own. So a seed keeps its other features and its faults when one is added here.
-const FURTHER_FEATURES: [(Feature, u64); 2] = [(Feature::LeaderTask, 5), (Feature::LargeStates, 4)];
+const FURTHER_FEATURES: [(Feature, u64); 3] =
+    [(Feature::LeaderTask, 5), (Feature::LargeStates, 4), (Feature::SmallDisks, 5)];
 
 /// The features that do not need the library's own workloads.
 const FOR_ANY_WORKLOAD: [Feature; 3] = [Feature::MixedTimeouts, Feature::Archiver, Feature::SecondArchiver];
@@ -59,8 +60,11 @@ pub(crate) fn draw(preset: &Preset, seed: u64) -> Plan {
         Feature::Primary => !drawn.contains(&Feature::OnDisk),
         Feature::OlderLibrary => plan.has_builds(),
         Feature::Link | Feature::SmallLogs => plan.groups.is_some(),
+        Feature::SmallDisks => !drawn.contains(&Feature::Jobs),
         _ => true,
     });
+    let has_small_disks = script.features.contains(&Feature::SmallDisks);
+    script.features.extend(has_small_disks.then_some(Feature::SizedDisks));
     script.features.extend(drawn.contains(&Feature::SecondArchiver).then_some(Feature::Archiver));
     if plan.steps.is_empty() && !preset.is_drill && !rng.once_in(3) {
         script.features.insert(Feature::OneByOne);
@@ -77,6 +81,7 @@ pub(crate) fn draw(preset: &Preset, seed: u64) -> Plan {
         add_incidents(&mut plan, preset.incidents, rng.between(1, 4), rng);
         let further = if preset.incidents.is_empty() { rng.between(1, 7) } else { rng.below(2) };
         add_incidents(&mut plan, KINDS, further, rng);
+        add_incidents(&mut plan, &[flood::KIND], u64::from(has_small_disks), rng);
     }
     plan
 }
@@ -184,6 +189,7 @@ pub(crate) fn check(plan: &Plan) -> Result<(), String> {
             Feature::OlderLibrary if !plan.has_builds() => "a step that deploys a build",
             Feature::OneByOne if !plan.steps.is_empty() => "a plan without steps",
             Feature::Primary if plan.has(Feature::OnDisk) => "a state in memory",
+            Feature::SmallDisks if !plan.has(Feature::SizedDisks) => "the feature SizedDisks",
             Feature::Link if plan.groups.is_none_or(|groups| groups.count == 0) => "shards",
             Feature::Sink | Feature::Jobs if plan.groups.is_none() => "the field `groups`",
             _ => continue,
