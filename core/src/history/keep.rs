@@ -155,8 +155,8 @@ struct State {
     is_holding: bool,
     /// The newest snapshot whose age was estimated by the present log time.
     estimated: Option<EntryId>,
-    /// The last applied record at the last check of a retention.
-    checked_index: u64,
+    /// The last applied record at the last check of a retention, and the first check that has seen it.
+    checked: Option<(u64, Instant)>,
 }
 
 impl Keeper {
@@ -413,7 +413,11 @@ impl Keeper {
     pub(crate) fn next_trim(&self) -> Option<Duration> {
         if let Some(retention) = self.settings.retention {
             let applied = self.past.last_index();
-            let grows = std::mem::replace(&mut lock(&self.state).checked_index, applied) != applied;
+            let mut state = lock(&self.state);
+            let (_, since) =
+                state.checked.filter(|(index, _)| *index == applied).unwrap_or((applied, Instant::now()));
+            state.checked = Some((applied, since));
+            let grows = applied > 0 && since.until(Instant::now()) < HOLD_INTERVAL;
             let longest = if grows { HOLD_INTERVAL } else { CHECK_INTERVAL_MAX };
             return Some(retention.stretch_time().clamp(CHECK_INTERVAL_MIN, longest));
         }

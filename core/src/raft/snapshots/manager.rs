@@ -174,7 +174,8 @@ impl SnapshotManager {
 
         self.holds.note_snapshot(taken?.raft_index);
         // The log may have grown a lot meanwhile.
-        if self.purger.review(Schedule::NotDue).await.map_err(|_| Failure::Stopped)? {
+        let schedule = self.holds.schedule(self.maker.turn());
+        if self.purger.review(schedule).await.map_err(|_| Failure::Stopped)? {
             self.holds.review();
         }
         Ok(())
