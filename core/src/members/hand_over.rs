@@ -96,8 +96,7 @@ impl HandOver {
 
     fn has_room(&self, id: RaftId) -> bool {
         let shortages = &self.peers.shortages;
-        let shortage = if id == self.peers.local() { shortages.own() } else { shortages.of(id.node) };
-        shortage == Shortage::None
+        if id == self.peers.local() { shortages.own() == Shortage::None } else { shortages.may_lead(id.node) }
     }
 
     /// If this node leads, hands over leadership. Otherwise forwards the request to the leader.

@@ -75,12 +75,18 @@ impl Handler {
         Ok(())
     }
 
+    pub(super) async fn report_refusal(&self, route: Route) -> TransportResult<()> {
+        if self.instance.consensus.membership().members.contains_key(&route.from) {
+            self.instance.peers.shortages.hear_of_refusal(route.from.node);
+        }
+        Ok(())
+    }
+
     pub(super) async fn open_reserve(&self, _: Route) -> TransportResult<()> {
         self.instance.peers.shortages.open_reserve();
         // The operator's next command must find a leader that knows of the room.
-        let shortage = self.instance.peers.shortages.own();
-        tell_others(&self.instance, shortage).await;
-        match shortage {
+        tell_others(&self.instance).await;
+        match self.instance.peers.shortages.as_follower() {
             Shortage::None => Ok(()),
             _ => Err(TransportError::Refused("the reserve is spent".to_owned())),
         }
@@ -160,7 +166,7 @@ async fn keep_reporting(first: Arc<Instance>, all: impl Fn() -> Vec<Arc<Servers>
         // The program's exporter or subscriber may panic. The monitor reports that.
         let _ = contain(|| set_gauges(&first, shortage));
         if shortage.max(before) > Shortage::None {
-            tell_others(&first, shortage).await;
+            tell_others(&first).await;
         }
         before = shortage;
         let _ = runtime::timeout(INTERVAL, shortages.changed.notified()).await;
@@ -173,8 +179,10 @@ fn set_gauges(first: &Instance, shortage: Shortage) {
     telemetry.labels.gauge(metrics::DISK_RESERVED_BYTES).set(first.room.job_bytes() as f64);
 }
 
-async fn tell_others(first: &Instance, shortage: Shortage) {
+async fn tell_others(first: &Instance) {
     let peers = &first.peers;
+    let shortage = peers.shortages.as_follower();
+    let has_refused = peers.shortages.own() > shortage;
     let membership = &first.consensus.membership();
     let others = membership.members.keys().copied().filter(|id| *id != peers.local());
     let told = others.map(|id| async move {
@@ -183,6 +191,9 @@ async fn tell_others(first: &Instance, shortage: Shortage) {
         let _ =
             runtime::timeout(INTERVAL, calls::report_shortage(&*endpoint, peers.route(id), shortage as u8))
                 .await;
+        if has_refused {
+            let _ = runtime::timeout(INTERVAL, calls::report_refusal(&*endpoint, peers.route(id))).await;
+        }
     });
     let told: Vec<_> = told.collect();
     join_all(told).await;
@@ -218,7 +229,7 @@ async fn hand_over(instance: &Instance) {
         return;
     }
     let membership = instance.consensus.membership();
-    let has_room = |id: RaftId| id != peers.local() && peers.shortages.of(id.node) == Shortage::None;
+    let has_room = |id: RaftId| id != peers.local() && peers.shortages.may_lead(id.node);
     if membership.is_majority(has_room) {
         let successors: BTreeSet<_> = membership.members.keys().copied().filter(|id| has_room(*id)).collect();
         if let Err(refusal) = instance.changer.hand_over.run(Some(successors)).await {

@@ -63,6 +63,8 @@ pub(crate) struct Shortages {
     reserve_open_until: Mutex<Option<Instant>>,
     refusal: Mutex<Option<Refusal>>,
     reports: Mutex<SmallMap<NodeId, (Shortage, Instant)>>,
+    /// When each other node last reported that it has refused a command for its size.
+    refusals: Mutex<SmallMap<NodeId, Instant>>,
     /// Who takes room in this node's logs, in order. This is known only while some node is short of room.
     pub(crate) holders: Mutex<Vec<Holder>>,
     /// Notified when the other nodes should soon hear of this node's shortage.
@@ -77,19 +79,42 @@ impl Shortages {
             reserve_open_until: Mutex::default(),
             refusal: Mutex::default(),
             reports: Mutex::default(),
+            refusals: Mutex::default(),
             holders: Mutex::default(),
             changed: Notify::new(),
         }
     }
 
-    /// This node's shortage. A node that has turned down entries is as short as they would have left it, until they fit.
+    /// This node's shortage. A leader that has turned down a command for its size lacks room for commands, until that one fits.
     pub(crate) fn own(&self) -> Shortage {
+        let for_commands = self.after_refused_entries().min(Shortage::OnlyReserve);
+        self.as_follower().max(for_commands)
+    }
+
+    /// The shortage that the other nodes count on for a majority. A follower that cannot take its next entries is full, however large
+    /// they are. But a large command that this node has refused as a leader says nothing about the next, small one.
+    pub(crate) fn as_follower(&self) -> Shortage {
+        let was_follower =
+            lock(&self.refusal).is_some_and(|refusal| refusal.tolerated == Shortage::ReserveSpent);
+        self.after(0).max(if was_follower { self.after_refused_entries() } else { Shortage::None })
+    }
+
+    /// The shortage that the entries which this node has lately turned down would leave, if they still do not fit.
+    fn after_refused_entries(&self) -> Shortage {
         let refusal =
             lock(&self.refusal).filter(|refusal| refusal.at.until(Instant::now()) < REFUSAL_LIFETIME);
-        let with_entries = refusal.map(|refusal| (self.after(refusal.bytes), refusal.tolerated));
-        with_entries
-            .filter(|(shortage, tolerated)| shortage > tolerated)
-            .map_or(self.after(0), |(shortage, _)| shortage)
+        let shortage =
+            |refusal: Refusal| Some(self.after(refusal.bytes)).filter(|it| *it > refusal.tolerated);
+        refusal.and_then(shortage).unwrap_or(Shortage::None)
+    }
+
+    /// Whether another node has room to lead, by its reports.
+    pub(crate) fn may_lead(&self, node: NodeId) -> bool {
+        self.of(node) == Shortage::None && !lock(&self.refusals).get(&node).is_some_and(|at| is_recent(*at))
+    }
+
+    pub(crate) fn hear_of_refusal(&self, node: NodeId) {
+        lock(&self.refusals).insert(node, Instant::now());
     }
 
     /// Whether the disk is below its first mark, or turns down entries.
@@ -112,7 +137,12 @@ impl Shortages {
             false => ("", "free some space"),
         };
         let mut text = match self.own() {
-            Shortage::None => format!("the disk is almost full{cause}, so backups are refused: {remedy}"),
+            Shortage::None => {
+                let mib = self.room.latest().map_or(0, |disk| disk.free >> 20);
+                format!(
+                    "the disk is almost full{cause}: {mib} MiB are free; a cluster without room refuses commands, so {remedy}"
+                )
+            }
             Shortage::OnlyReserve => format!(
                 "the disk has no room for commands{cause}: {remedy}, or run `lovebird use-reserve` and delete data"
             ),

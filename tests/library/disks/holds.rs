@@ -183,3 +183,12 @@ async fn no_trouble_of_one_follower_costs_a_command() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_promise_that_fills_the_disk_is_not_blamed_on_keep_records() {
+    let keep = Some(lovebird::Keep { time: Duration::MAX, bytes: u64::MAX, records: u64::MAX });
+    let options = Options { keep, snapshot_records: 100_000, keep_records: 10_000, ..steady() };
+    let cluster = small_node().with_options(options).started().await;
+    let refusal = write(&cluster, DISK_BYTES).await.unwrap_err().to_string();
+    assert!(refusal.contains("the history") && !refusal.contains("keep_records"), "{refusal}");
+}

@@ -231,7 +231,7 @@ async fn a_leader_that_has_no_room_for_one_large_command_says_so_and_hands_over(
 async fn a_command_that_fits_on_no_node_harms_no_smaller_one() {
     let cluster = Cluster::new(3, Sizes::for_node).with_options(steady());
     ALL.iter().for_each(|id| cluster.disk(*id).set_size(Some(50 * FLOOR)));
-    let cluster = cluster.started().await;
+    let mut cluster = cluster.started().await;
     ALL.iter().for_each(|id| cluster.disk(*id).leave_free(6 * FLOOR));
     tokio::time::sleep(Duration::from_secs(4)).await;
 
@@ -244,6 +244,18 @@ async fn a_command_that_fits_on_no_node_harms_no_smaller_one() {
         tokio::time::sleep(Duration::from_secs(2)).await;
     }
     assert!(cluster.node(1).status().term <= term + 2, "the leader changes again and again");
+
+    // Those that have refused it still count for a majority.
+    let leader = cluster.leader().await;
+    let mut has_not_refused = None;
+    for id in ALL.into_iter().filter(|id| *id != leader) {
+        let troubles = cluster.node(id).endpoint().report(0).await.unwrap().troubles.concat();
+        assert!(!troubles.contains("has paused"), "{troubles}");
+        has_not_refused = has_not_refused.or(Some(id).filter(|_| !troubles.contains("no room")));
+    }
+    cluster.kill(has_not_refused.unwrap()).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    client.propose(Sizes::command(1)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

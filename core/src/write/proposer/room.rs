@@ -50,7 +50,8 @@ impl Proposer {
         if short.is_empty() || (own <= tolerated && majority_within(tolerated)) {
             return Verdict::Propose;
         }
-        if shortages.own() > Shortage::None && majority_within(Shortage::None) {
+        let may_lead = |id: RaftId| id != local && shortages.may_lead(id.node) && self.answers(id);
+        if shortages.own() > Shortage::None && membership.is_majority(may_lead) {
             return Verdict::AwaitHandOver;
         }
         let remedy = match shortages.lacks_inodes() {

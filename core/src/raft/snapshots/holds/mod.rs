@@ -184,8 +184,8 @@ impl Holds {
         Space { spare: disk.spare_bytes(), floor: disk.floor(), groups, margin_of_others }
     }
 
-    /// The holders that stay, and the room that each would take if it were the only one. The tail and `keep_records` are usual, so the
-    /// others show only what they add to these two.
+    /// The holders that stay, and the room that each would take if it were the only one. A promise shows what it adds to the tail,
+    /// `keep_records` what it adds to the promises, and a member or a backup what it adds to `keep_records`.
     pub(crate) fn holders(&self) -> SmallMap<Holder, u64> {
         let table = self.table(Schedule::NotDue);
         let first_kept = decide(&table, self.space()).first_kept;
@@ -193,8 +193,15 @@ impl Holds {
         let usual = staying().find(|row| row.holder.is_usual()).unwrap_or(&table.tail);
         let mut holders = SmallMap::new();
         holders.insert(table.tail.holder.clone(), table.tail.cost.bytes());
-        for Row { holder, cost, .. } in staying() {
-            let bytes = cost.beyond(if holder.is_usual() { table.tail.cost } else { usual.cost }).bytes();
+        let promises = staying().filter(|row| row.rank == Rank::Promised);
+        let promised = promises.chain([&table.tail]).min_by_key(|row| row.first).unwrap_or(&table.tail);
+        for Row { holder, rank, cost, .. } in staying() {
+            let base = match rank {
+                Rank::Promised | Rank::Needed => &table.tail,
+                _ if holder.is_usual() => promised,
+                Rank::Wanted | Rank::Convenient => usual,
+            };
+            let bytes = cost.beyond(base.cost).bytes();
             if bytes > 0 || !holder.is_member() {
                 // Two members have a row each. A feed has one by the registry, and one by this node's program.
                 let most = holders.entry(holder.clone()).or_default();

@@ -148,9 +148,15 @@ pub(super) fn decide(table: &Table, space: Space) -> Decision {
     // The state may have grown by as much as the tail. So the snapshot must come while that much room is left.
     let spare = spare_with(oldest);
     let tail_bytes = table.tail.cost.bytes();
+    let is_behind_promise =
+        table.rows.iter().any(|row| row.rank == Rank::Promised && row.first < table.tail.first);
     let is_snapshot_due = match table.schedule {
         Schedule::Due => true,
         Schedule::Delayed => tail_bytes > spare,
+        // Behind a promise, a snapshot frees nothing now, and may have to stay. It is only a last resort.
+        Schedule::NotDue if is_behind_promise => {
+            space.spare <= 0 && tail_bytes > little.max(2 * table.snapshot_bytes)
+        }
         // A snapshot that frees next to nothing would only wear the disk.
         Schedule::NotDue => tail_bytes > spare.max(little).max(table.snapshot_bytes.min(space.floor)),
     };
@@ -228,6 +234,13 @@ mod tests {
         assert!(
             is_due(Schedule::Due, 0, Space::UNLIMITED) && !is_due(Schedule::Delayed, 0, Space::UNLIMITED)
         );
+    }
+
+    #[test]
+    fn a_snapshot_that_a_promise_would_keep_from_freeing_anything_waits_until_no_room_is_spare() {
+        let is_due =
+            |bytes, spare| decide(&table(vec![row(Rank::Promised, bytes)]), space(spare)).is_snapshot_due;
+        assert_eq!([is_due(30, 1), is_due(31, 1), is_due(31, 0)], [true, false, true]);
     }
 
     #[test]
