@@ -112,6 +112,8 @@ enum Trouble {
     /// Its disk takes small snapshots, but no entries.
     NearlyFullDisk,
     SlowLink,
+    /// It answers all messages but those with entries.
+    LostEntries,
 }
 
 async fn writes_outgrow_the_disks_despite(trouble: Trouble, options: Options) {
@@ -125,6 +127,7 @@ async fn writes_outgrow_the_disks_despite(trouble: Trouble, options: Options) {
         }
         match trouble {
             _ if !has_entries || !is_troubled.load(Ordering::SeqCst) => None,
+            Trouble::LostEntries => Some(Fault::Delay(Duration::from_secs(3600))),
             Trouble::SlowLink => {
                 let mut busy_until = busy_until.lock().unwrap();
                 let delay =
@@ -148,7 +151,7 @@ async fn writes_outgrow_the_disks_despite(trouble: Trouble, options: Options) {
         Trouble::Down => cluster.kill(3).await,
         Trouble::FullDisk => cluster.disk(3).leave_free(DISK_BYTES / 200),
         Trouble::NearlyFullDisk => cluster.disk(3).leave_free(DISK_BYTES / 52),
-        Trouble::SlowLink => {}
+        Trouble::SlowLink | Trouble::LostEntries => {}
     }
     sleep(Duration::from_secs(2)).await;
     write(&cluster, DISK_BYTES * 5 / 4)
@@ -173,7 +176,7 @@ async fn a_follower_with_a_full_disk_costs_no_command() {
 #[ignore = "slow"]
 async fn no_trouble_of_one_follower_costs_a_command() {
     use Trouble::*;
-    for trouble in [SlowLink, FullDisk, Down] {
+    for trouble in [SlowLink, LostEntries, FullDisk, Down] {
         for (snapshot_records, keep_records) in [(10, 2), (100_000, 10_000)] {
             writes_outgrow_the_disks_despite(trouble, Options { snapshot_records, keep_records, ..steady() })
                 .await;

@@ -41,10 +41,13 @@ impl Followers {
         follower.began_to_await.notify_waiters();
     }
 
-    /// Ends the stream of entries to each follower that lacks the entry `raft_index`. Call this after asking consensus to purge this entry.
-    /// openraft then purges it, and sends these followers a snapshot.
+    /// Ends the stream of entries to each follower that lacks the entry `raft_index`. Call this after asking consensus to purge this entry,
+    /// and repeat it until the entry is gone. openraft then sends these followers a snapshot.
     pub(crate) fn stop_sending_up_to(&self, raft_index: u64) {
-        lock(&self.all).values().for_each(|follower| follower.held_min.store(raft_index, Ordering::Relaxed));
+        for follower in lock(&self.all).values() {
+            follower.held_min.store(raft_index, Ordering::Relaxed);
+            follower.held_min_was_set.notify_waiters();
+        }
     }
 
     /// Whether the voters have confirmed that the node `own` leads in `term`. For this, a majority of each set of voters must have answered
@@ -107,8 +110,9 @@ pub(crate) struct Follower {
     informed: Mutex<Option<(u64, Option<EntryId>, Instant)>>,
     /// Number of timeouts since this follower last answered a large message quickly.
     timeouts: AtomicU32,
-    /// The leader sends this follower entries only if the follower holds the entry with this raft index.
+    /// The stream to this follower goes on only if the follower holds the entry with this raft index.
     held_min: AtomicU64,
+    held_min_was_set: Notify,
     /// Notified when a reply arrives.
     notify: Arc<Notify>,
     awaits_commits_until: Mutex<Option<Instant>>,
@@ -146,9 +150,15 @@ impl Follower {
         }
     }
 
-    /// Whether this follower needs a snapshot if its log ends with the entry `raft_index`.
-    pub(crate) fn is_too_far_behind(&self, raft_index: u64) -> bool {
-        raft_index < self.held_min.load(Ordering::Relaxed)
+    /// Returns when [`Followers::stop_sending_up_to`] ends this follower's stream. `last` returns the raft index at which the follower's
+    /// log ends, if it is being sent entries.
+    pub(crate) async fn until_too_far_behind(&self, last: impl Fn() -> Option<u64>) {
+        loop {
+            self.held_min_was_set.notified().await;
+            if last().is_some_and(|last| last < self.held_min.load(Ordering::Relaxed)) {
+                return;
+            }
+        }
     }
 
     /// The age of the latest request of `term` that this follower has answered.

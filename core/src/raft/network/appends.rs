@@ -117,6 +117,13 @@ impl SentAppends {
         self.is_awaited.store(false, Ordering::SeqCst);
     }
 
+    /// The raft index of the entry before the oldest one that has no reply yet. `None` if no entry is in flight.
+    fn before_unanswered_entries(&self) -> Option<u64> {
+        let in_flight = lock(&self.in_flight);
+        let oldest = in_flight.iter().find(|request| request.bytes > 0)?;
+        Some(oldest.previous.map_or(0, |previous| previous.raft_index))
+    }
+
     /// Returns the request that the next reply answers.
     fn answered(&self) -> Option<InFlight> {
         lock(&self.in_flight).pop_front()
@@ -141,30 +148,28 @@ impl AppendStream {
         connection: &Connection,
     ) -> BoxStream<'_, Result<AppendResult<Types>, RPCError<Types>>> {
         stream::unfold(self, move |mut stream| async move {
-            let Some(reply) = stream.next(connection).await else {
-                // A full follower ends the stream without an answer. openraft would send the same entries again and again, and
-                // would postpone each purge for their sake. Only an error makes it let go of them.
-                let unanswered = std::mem::take(&mut *lock(&stream.sent.in_flight));
-                if unanswered.iter().all(|request| request.bytes == 0) {
-                    return None;
+            let (node, sent) = (connection.target.node, stream.sent.clone());
+            // openraft postpones each purge for the entries that it is sending. Only an error makes it let go of them.
+            let refusal = tokio::select! {
+                biased;
+                // On a slow link, the next reply may take minutes.
+                () = connection.follower.until_too_far_behind(|| sent.before_unanswered_entries()) => {
+                    crate::throttled!(warn, node, "a follower is too slow for the writes: it gets a snapshot instead");
+                    format!("node {node} is too far behind")
                 }
-                connection.follower.stall();
-                let refusal = format!("node {} takes no entries", connection.target.node);
-                return Some((Err(connection.error(TransportError::Refused(refusal))), stream));
+                reply = stream.next(connection) => match reply {
+                    Some(reply) => return Some((reply, stream)),
+                    None if sent.before_unanswered_entries().is_none() => return None,
+                    // A full follower ends the stream without an answer.
+                    None => {
+                        connection.follower.stall();
+                        format!("node {node} takes no entries")
+                    }
+                },
             };
-            let reply = match reply {
-                Ok(Ok(Some(last))) if connection.follower.is_too_far_behind(last.index) => {
-                    let node = connection.target.node;
-                    crate::throttled!(
-                        warn,
-                        node,
-                        "a follower is too slow for the writes: it gets a snapshot instead"
-                    );
-                    Err(connection.error(TransportError::Refused(format!("node {node} is too far behind"))))
-                }
-                reply => reply,
-            };
-            Some((reply, stream))
+            stream.ended = true;
+            lock(&sent.in_flight).clear();
+            Some((Err(connection.error(TransportError::Refused(refusal))), stream))
         })
         .boxed()
     }

@@ -242,7 +242,7 @@ impl Holds {
         snapshot.map(|_| (first, Rank::Convenient))
     }
 
-    /// Forgets the snapshot of each follower that has come so far since then that the usual holds serve it.
+    /// Forgets the snapshot of each follower that has come so far past it that the usual holds serve it.
     fn forget_filled_followers(&self) {
         let first_uncovered = self.first_uncovered();
         let first_usual = self.first_of_kept_records().min(first_uncovered);

@@ -122,8 +122,9 @@ impl Purger {
             self.first_asked = decision.first_kept;
         }
         // openraft postpones a purge while it sends those entries to a follower. So end the stream of one that has lost its hold.
-        if holds.followers().iter().any(|(first, _)| *first < decision.first_kept) {
-            holds.consensus.followers.stop_sending_up_to(decision.first_kept - 1);
+        if !decision.may_purge_wait || holds.followers().iter().any(|(first, _)| *first < decision.first_kept)
+        {
+            holds.consensus.followers.stop_sending_up_to(decision.first_kept.saturating_sub(1));
         }
 
         let is_held_by = |holder| {

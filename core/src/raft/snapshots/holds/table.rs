@@ -104,6 +104,8 @@ pub(super) struct Decision {
     /// The raft index of the first entry that stays. Each row that begins earlier has yielded.
     pub(super) first_kept: u64,
     pub(super) is_snapshot_due: bool,
+    /// Whether the purge may wait for the entries that are on their way to a follower. That wait yields like a convenient row.
+    pub(super) may_purge_wait: bool,
     /// The group's part of the spare room, after the purge.
     pub(super) spare: u64,
     /// The spare room that the rows which stay rely on.
@@ -163,6 +165,7 @@ pub(super) fn decide(table: &Table, space: Space) -> Decision {
     Decision {
         first_kept: oldest.first,
         is_snapshot_due,
+        may_purge_wait: table.stored.beyond(oldest.cost).bytes() <= of_group.max(0).cast_unsigned(),
         spare,
         margin: margin + tail_bytes,
         valid_for_bytes: (spare / (2 * WANTED_SHARE)).max(little / 4),
@@ -241,6 +244,13 @@ mod tests {
         let is_due =
             |bytes, spare| decide(&table(vec![row(Rank::Promised, bytes)]), space(spare)).is_snapshot_due;
         assert_eq!([is_due(30, 1), is_due(31, 1), is_due(31, 0)], [true, false, true]);
+    }
+
+    #[test]
+    fn a_purge_may_wait_for_a_follower_only_while_the_entries_take_no_more_than_the_spare_room() {
+        let overdue = Table { stored: row(Rank::Convenient, 190).cost, ..table(Vec::new()) };
+        assert_eq!([160, 159].map(|spare| decide(&overdue, space(spare)).may_purge_wait), [true, false]);
+        assert!(decide(&table(Vec::new()), space(-1000)).may_purge_wait);
     }
 
     #[test]
