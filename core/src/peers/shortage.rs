@@ -22,7 +22,7 @@ pub(crate) const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 const RESERVE_TIME: Duration = Duration::from_secs(600);
 
 /// Entries that did not fit count in the verdict for this long. If they fit on no node, the leader changes at most this often.
-const REFUSAL_LIFETIME: Duration = Duration::from_secs(60);
+pub(crate) const REFUSAL_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The least that one write takes in the log.
 const WRITE_BYTES_MIN: u64 = 512;
@@ -157,7 +157,10 @@ impl Shortages {
         };
         let holders: Vec<String> = lock(&self.holders).iter().map(Holder::to_string).collect();
         if !holders.is_empty() {
-            text += &format!(". Deleting data does not free the log that is held by {}", holders.join(", "));
+            text += &format!(
+                ". The log is held by {}, and deleting data does not free it",
+                holders.join(" and ")
+            );
         }
         Some(text)
     }

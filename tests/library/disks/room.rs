@@ -273,3 +273,30 @@ async fn a_node_tells_the_room_that_a_majority_has() {
     cluster.kill(3).await;
     assert_eq!(floors(&cluster).await, None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_has_no_room_for_its_snapshot_says_so() {
+    let options = Options { snapshot_records: 5000, keep_records: 2, ..steady() };
+    let cluster = Cluster::new(3, |_| List::default()).with_options(options);
+    cluster.disk(3).set_size(Some(50 * FLOOR));
+    let mut cluster = cluster.started().await;
+    cluster.make_leader(1).await;
+    cluster.kill(3).await;
+    cluster.disk(3).leave_free(5 * FLOOR);
+    // These numbers cannot be compressed, so the snapshot takes more than four floors.
+    let client = cluster.client_at("writer", &[1]);
+    for round in 0..25_u64 {
+        let numbers = (0..1000).map(|nth| (round * 1000 + nth).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        futures_util::future::try_join_all(numbers.map(|number| client.propose(number))).await.unwrap();
+    }
+    cluster.restart(3).await;
+    cluster.disk(3).leave_free(9 * FLOOR / 2);
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    let troubles = async || cluster.node(3).endpoint().report(0).await.unwrap().troubles.concat();
+    assert!(troubles().await.contains("no room for the leader's snapshot"), "{}", troubles().await);
+
+    cluster.disk(3).set_size(Some(50 * FLOOR));
+    cluster.applied(cluster.node(1).status().last).await;
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    assert_eq!(troubles().await, "");
+}

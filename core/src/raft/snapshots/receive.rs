@@ -14,6 +14,8 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::images::STREAMED;
 use super::provenance::Provenance;
+use crate::monitoring::troubles::Trouble;
+use crate::peers::shortage::REFUSAL_LIFETIME;
 use crate::ports::log_store::Vote;
 use crate::ports::runtime::{self, Worker};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotReceiver, SnapshotStore};
@@ -24,12 +26,14 @@ use crate::raft::Consensus;
 use crate::service::on_disk::live::LiveStore;
 use crate::service::on_disk::pace::Slice;
 use crate::service::on_disk::pipe;
+use crate::service::panics::contain;
 
 /// While a follower verifies and restores a snapshot, it tells the leader at this interval that the work continues.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 const INCOMPLETE: &str = "the transfer ended before the snapshot was complete";
 const SUPERSEDED: &str = "a later transfer has begun";
+const NO_ROOM: &str = "the disk has no room for the leader's snapshot";
 
 type ReplySender = mpsc::Sender<TransportResult<SnapshotReply>>;
 
@@ -52,12 +56,27 @@ impl SnapshotInstaller {
         let this = self.clone();
         runtime::spawn(async move {
             let result = this.take(&consensus, offer, chunks, &replies).await;
+            this.note_room(&result);
             if let Err(error) = result {
                 crate::throttled!(warn, snapshot = %offer.id.last, %error, "could not receive a snapshot");
                 let _ = replies.send(Err(error)).await;
             }
         });
         ReceiverStream::new(outgoing).boxed()
+    }
+
+    /// A disk may have room for commands, and still none for a large snapshot. The node would then seem only to be behind.
+    fn note_room(&self, result: &TransportResult<()>) {
+        let telemetry = self.provenance.replica.telemetry();
+        match result {
+            Ok(()) => telemetry.end_alarm(NO_ROOM),
+            Err(TransportError::Refused(reason)) if reason.starts_with(NO_ROOM) => {
+                let text = format!("{NO_ROOM}, so this node cannot catch up: free some space");
+                // The program's subscriber may panic. The monitor reports that.
+                let _ = contain(|| telemetry.raise(Trouble::LowRoom, NO_ROOM, text, REFUSAL_LIFETIME));
+            }
+            Err(_) => {}
+        }
     }
 
     /// This replica's newest file, if it makes the offered image needless. That happens when a connection breaks during an import.
@@ -244,5 +263,6 @@ async fn write(
 }
 
 fn storage(error: io::Error) -> TransportError {
-    TransportError::refused("the snapshot cannot be stored", &error)
+    let is_full = error.kind() == io::ErrorKind::StorageFull;
+    TransportError::refused(if is_full { NO_ROOM } else { "the snapshot cannot be stored" }, &error)
 }
