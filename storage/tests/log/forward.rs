@@ -406,3 +406,42 @@ fn readers_see_the_same_entries_while_they_are_written_forward() {
     log.close();
     assert!(has_copies(&disk));
 }
+
+/// A log with the default size of segments, which is larger than its whole disk.
+fn on_small_disk(disk: &MemoryDisk) -> Log {
+    disk.set_size(Some(SMALL_DISK_BYTES));
+    let options = Options { segment_bytes: Options::default().segment_bytes, ..options() };
+    Log::open(Arc::new(disk.mount()), Path::new(DIR), &options).unwrap()
+}
+
+const SMALL_DISK_BYTES: u64 = 4 << 20;
+
+#[test]
+fn quiet_groups_do_not_fill_a_disk_that_is_smaller_than_a_segment() {
+    for quiet_entries in [1, 100, 500] {
+        let disk = MemoryDisk::new();
+        let log = on_small_disk(&disk);
+        append_batches(&*log.group(2), quiet_entries, 1000);
+        let before = Model::of(&*log.group(2));
+        keep_busy(&*log.group(0), 2 * SMALL_DISK_BYTES / 1500, || {
+            assert!(disk_bytes(&disk) < SMALL_DISK_BYTES * 4 / 5, "{quiet_entries}: {:?}", segments(&disk));
+        });
+        disk.crash();
+        assert_eq!(Model::of(&*open(&disk).group(2)), before);
+    }
+}
+
+#[test]
+fn copies_wait_while_they_would_fill_the_disk() {
+    let disk = MemoryDisk::new();
+    let log = on_small_disk(&disk);
+    append_batches(&*log.group(2), 300, 1000);
+    append_batches(&*log.group(0), 1500, 1000);
+    disk.leave_free(100_000);
+    log.group(0).purge(id(1, 1499)).unwrap();
+    assert!(!has_copies(&disk));
+
+    disk.leave_free(u64::MAX);
+    log.group(0).purge(id(1, 1500)).unwrap();
+    assert!(has_copies(&disk) && disk_bytes(&disk) < 2 << 20, "{:?}", segments(&disk));
+}

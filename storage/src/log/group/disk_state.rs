@@ -57,6 +57,11 @@ impl DiskState {
         self.index.entry_bytes(self.first())
     }
 
+    /// Size of those that lie in this segment.
+    pub(crate) fn live_bytes_in(&self, segment: u64) -> u64 {
+        self.index.entry_bytes_in(segment, self.first())
+    }
+
     /// The numbering from which the numbering after entry `raft_index` was computed.
     pub(crate) fn numbering_before(&self, raft_index: u64) -> Option<FenceState> {
         // A purge point may have got its numbering later. The entries that already followed it still have none.

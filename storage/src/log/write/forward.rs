@@ -7,6 +7,10 @@
 //! entries. So when the log has no more work, its segments need at most **three times the live entries plus two segments**. Spare files
 //! need extra space ([`Prepare`](crate::log::Prepare)).
 //!
+//! "One segment" is the size that a new segment would get now, which is an eighth of the free space on a nearly full disk. So purged entries
+//! cannot fill a small disk. And the log leaves a segment only while its live entries take at most half of the free space, so the copies cannot
+//! fill the disk either.
+//!
 //! The log copies a live entry at most once in each pass over its segments, and at most a third of these segments is live. So on average,
 //! the log copies at most one byte for every two bytes that it writes for other reasons.
 //!
@@ -51,7 +55,8 @@ const READ_COST_BYTES: usize = 2 << 10;
 
 /// Decides which entries the next frame writes forward.
 pub(crate) struct Forwarder {
-    segment_bytes: u64,
+    /// The size of a new segment, at the last purge or new segment.
+    pub(crate) segment_bytes: u64,
     /// The last segment with an operation of a caller. Later segments contain only copies. To copy those again would never end.
     last_written: u64,
     /// The last segment at the time when a read failed. The next attempt waits for a new segment.
@@ -97,16 +102,20 @@ impl Forwarder {
     }
 
     /// Reads the entries that the next frame should write forward. `oldest` and `current` are the numbers of the first and the last
-    /// segment. `batch_bytes` is the size of the frame's other operations.
+    /// segment. `batch_bytes` is the size of the frame's other operations, and `free_bytes` measures the disk.
     pub(crate) fn plan(
         &mut self,
         usage: &mut Usage,
         (oldest, current): (u64, u64),
         batch_bytes: usize,
+        free_bytes: impl FnOnce() -> Option<u64>,
     ) -> Vec<(Arc<Group>, Operation)> {
         let mut copies = Vec::new();
         let may_copy = oldest < self.last_written && self.failed_in != Some(current);
         if !may_copy || !(self.is_due(usage) || self.leaves(oldest)) || planted::is(Bug::FreeSegmentEarly) {
+            return copies;
+        }
+        if free_bytes().is_some_and(|free| usage.live_bytes_in(oldest) > free / 2) {
             return copies;
         }
         let mut budget = BUDGET_BYTES_MIN.max(2 * batch_bytes);

@@ -94,6 +94,11 @@ impl SparePool {
         self.stock.clone()
     }
 
+    /// The size of a new segment.
+    pub(crate) fn affordable_bytes(&self) -> u64 {
+        self.stock.affordable_bytes()
+    }
+
     /// Begins to fill a spare with zeros if the options require it and there is no spare yet. `frame_bytes` is the mean size of
     /// the latest frames.
     pub(crate) fn begin(&mut self, frame_bytes: u64) {

@@ -92,6 +92,12 @@ impl Usage {
         self.live_bytes
     }
 
+    /// Size of the live entries in the oldest segment, which has this number.
+    pub(crate) fn live_bytes_in(&self, oldest: u64) -> u64 {
+        let groups = self.by_oldest_segment().take_while(|(segment, _)| *segment == oldest);
+        groups.map(|(_, group)| read(&group.disk_state).live_bytes_in(oldest)).sum()
+    }
+
     /// Size of all segments except the last one.
     pub(crate) fn sealed_bytes(&self) -> u64 {
         self.sealed_bytes

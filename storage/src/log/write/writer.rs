@@ -103,12 +103,12 @@ impl Writer {
         let spares = SparePool::new(disk.clone(), dir.into(), options);
         Writer {
             removal: SegmentRemover::new(disk.clone(), dir.into(), options.drive, spares.stock()),
-            spares,
-            usage: end.usage,
             forwarder: Forwarder::new(
-                options.segment_bytes,
+                spares.affordable_bytes(),
                 end.segments.back().map_or(0, |last| last.number),
             ),
+            spares,
+            usage: end.usage,
             cache: SharedCache::new(options.cache_bytes),
             disk,
             dir: dir.into(),
@@ -176,6 +176,9 @@ impl Writer {
         if let damaged @ 1.. = shared.leave_request.swap(0, Ordering::SeqCst) {
             self.forwarder.leave(damaged);
         }
+        if self.usage.groups() > 1 && purges(batch) {
+            self.forwarder.segment_bytes = self.spares.affordable_bytes();
+        }
         if shared.compact_request.swap(false, Ordering::SeqCst) {
             let current = self.active_segment().number;
             self.forwarder.compact(&mut self.usage, current, self.end);
@@ -189,6 +192,7 @@ impl Writer {
             &mut self.usage,
             segments,
             batch.iter().map(|queued| queued.operation.bytes()).sum(),
+            || self.disk.free_bytes(&self.dir),
         )
     }
 
@@ -392,6 +396,7 @@ impl Writer {
         if let Some(full) = &pending_footer {
             self.usage.seal(full.segment_bytes());
         }
+        self.forwarder.segment_bytes = self.spares.affordable_bytes();
         self.pending_footer = pending_footer;
         self.needs_groups = false;
         Ok(())

@@ -372,6 +372,11 @@ impl Index {
         all - self.segments.front().map_or(0, |segment_index| segment_index.bytes_before(first))
     }
 
+    /// Like [`Index::entry_bytes`], but only in one segment.
+    pub(crate) fn entry_bytes_in(&self, segment: u64, first: u64) -> u64 {
+        self.in_segment(segment).map(|part| part.entry_bytes - part.bytes_before(first)).sum()
+    }
+
     /// Like [`Index::bytes`], but only from the entry `first` on.
     pub(crate) fn bytes_from(&self, first: u64) -> u64 {
         let bytes = |part: &SegmentIndex| {
