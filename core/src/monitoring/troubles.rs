@@ -28,6 +28,8 @@ pub(crate) enum Trouble {
     FullDisk,
     /// The disk will soon have no room for commands.
     LowRoom,
+    /// The disk has no room for the snapshot that the replica needs from its leader.
+    NoRoomForSnapshot,
     SlowDisk,
     /// This node and the given one do not accept each other.
     RefusedCertificate(NodeId),
@@ -86,7 +88,7 @@ impl Trouble {
             Trouble::Diverged => "diverged",
             Trouble::HangingDisk => "hanging_disk",
             Trouble::FullDisk => "full_disk",
-            Trouble::LowRoom => "low_room",
+            Trouble::LowRoom | Trouble::NoRoomForSnapshot => "low_room",
             Trouble::SlowDisk => "slow_disk",
             Trouble::RefusedCertificate(_) => "refused_certificate",
             Trouble::NoLeader => "no_leader",
@@ -138,6 +140,7 @@ impl Trouble {
             Trouble::Damaged => "a file of this node is damaged",
             Trouble::HangingDisk => "this node's disk does not finish a write",
             Trouble::FullDisk => "this node's disk is full",
+            Trouble::NoRoomForSnapshot => "this node's disk has no room for the leader's snapshot",
             Trouble::SlowDisk => "this node's disk is slow",
             Trouble::RefusedCertificate(_) => "a certificate is refused between this node and another",
             Trouble::NoLeader => "this replica has no leader",

@@ -29,8 +29,17 @@ pub enum RescueError {
     Config(String),
     /// The disk failed, so the rescue or the import may be unfinished. No node starts from an unfinished directory. To finish the work,
     /// repair the disk and run the same call again.
-    #[error("the disk failed: {0}; repair it and run the same again")]
+    #[error("{}", describe_failure(.0))]
     Disk(io::Error),
+}
+
+fn describe_failure(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::StorageFull => {
+            format!("the disk is full: {error}; free some space and run the same again")
+        }
+        _ => format!("the disk failed: {error}; repair it and run the same again"),
+    }
 }
 
 pub(super) fn unusable(path: &Path, reason: impl Into<String>) -> RescueError {

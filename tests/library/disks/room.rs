@@ -294,6 +294,8 @@ async fn a_follower_that_has_no_room_for_its_snapshot_says_so() {
     tokio::time::sleep(Duration::from_secs(10)).await;
     let troubles = async || cluster.node(3).endpoint().report(0).await.unwrap().troubles.concat();
     assert!(troubles().await.contains("no room for the leader's snapshot"), "{}", troubles().await);
+    let error = cluster.node(3).client().query((), Read::Linearizable).await.unwrap_err().to_string();
+    assert!(error.contains("no room for the leader's snapshot"), "{error}");
 
     cluster.disk(3).set_size(Some(50 * FLOOR));
     cluster.applied(cluster.node(1).status().last).await;

@@ -154,7 +154,7 @@ impl AppendStream {
                 biased;
                 // On a slow link, the next reply may take minutes.
                 () = connection.follower.until_too_far_behind(|| sent.before_unanswered_entries()) => {
-                    crate::throttled!(warn, node, "a follower is too slow for the writes: it gets a snapshot instead");
+                    crate::throttled!(warn, node, "a follower is too slow for the writes, or its disk is full: it needs a snapshot instead");
                     format!("node {node} is too far behind")
                 }
                 reply = stream.next(connection) => match reply {

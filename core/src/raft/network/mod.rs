@@ -61,6 +61,7 @@ use super::types::{MemberNode, Types, from_log_id, from_raft_vote, to_log_id, to
 use crate::format::identity::RaftId;
 use crate::peers::Peers;
 use crate::peers::pace::LinkPace;
+use crate::peers::shortage::Shortage;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::Vote;
 use crate::ports::runtime;
@@ -117,6 +118,8 @@ pub(crate) struct Connection {
     is_for_heartbeats: bool,
     /// Whether the last stream could not be opened.
     is_unopened: bool,
+    /// When this connection last offered entries to the follower although its disk was full.
+    offered_at: Option<runtime::Instant>,
     idle: Mutex<Option<heartbeats::IdleStream>>,
 }
 
@@ -142,6 +145,7 @@ impl RaftNetworkFactory<Types> for Network {
             link: self.peers.pace.link(target.node),
             is_for_heartbeats: false,
             is_unopened: false,
+            offered_at: None,
             idle: Mutex::default(),
         }
     }
@@ -258,6 +262,20 @@ impl Connection {
         Ok(())
     }
 
+    /// A full follower still takes changes of the members, so it is offered its entries from time to time. But each offer makes this node
+    /// read and send a whole batch, and consensus would repeat that several times a second.
+    fn spare_full_follower(&mut self) -> Result<(), RPCError<Types>> {
+        if !self.follower.has_stalled() || self.peers.shortages.of(self.target.node) != Shortage::Full {
+            return Ok(());
+        }
+        let now = runtime::Instant::now();
+        if self.offered_at.is_some_and(|at| at.until(now) < self.stall) {
+            return Err(self.error(TransportError::Refused(format!("node {} has no room", self.target.node))));
+        }
+        self.offered_at = Some(now);
+        Ok(())
+    }
+
     /// Opens an append stream.
     async fn open(
         &self,
@@ -330,6 +348,7 @@ impl RaftNetworkV2<Types> for Connection {
                     .then(move |heartbeat| connection.heartbeat(heartbeat, option.hard_ttl()))
                     .boxed());
             }
+            connection.spare_full_follower()?;
             if connection.is_unopened {
                 crate::sometimes!(
                     "a stream of appends that could not be opened is tried again after a while"

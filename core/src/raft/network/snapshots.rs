@@ -154,8 +154,11 @@ impl Connection {
     }
 
     fn raise_alarm(&self, text: String) {
-        let subject = format!("image for {}", self.target.node);
-        self.machine.replica.telemetry().raise_alarm(&subject, text, self.stall * REFUSAL_STALLS * 2);
+        self.machine.replica.telemetry().raise_alarm(&self.alarm(), text, self.stall * REFUSAL_STALLS * 2);
+    }
+
+    fn alarm(&self) -> String {
+        format!("image for {}", self.target.node)
     }
 
     /// A peer usually refuses an image for lack of room. A new image would help only if this one is damaged.
@@ -234,6 +237,7 @@ impl Connection {
                 self.transfer(offer, Source::File(file), turn).await.inspect(|_| images.forget())?
             }
         };
+        self.machine.replica.telemetry().end_alarm(&self.alarm());
         self.to_snapshot_response(own, vote)
     }
 

@@ -73,7 +73,8 @@ impl SnapshotInstaller {
             Err(TransportError::Refused(reason)) if reason.starts_with(NO_ROOM) => {
                 let text = format!("{NO_ROOM}, so this node cannot catch up: free some space");
                 // The program's subscriber may panic. The monitor reports that.
-                let _ = contain(|| telemetry.raise(Trouble::LowRoom, NO_ROOM, text, REFUSAL_LIFETIME));
+                let _ =
+                    contain(|| telemetry.raise(Trouble::NoRoomForSnapshot, NO_ROOM, text, REFUSAL_LIFETIME));
             }
             Err(_) => {}
         }
