@@ -104,6 +104,11 @@ impl NodeState {
         }
     }
 
+    /// The machine never returns, so it can no longer prove what it has not applied.
+    pub(crate) fn lose_for_good(&self) {
+        self.has_lost_writes.store(true, Ordering::Relaxed);
+    }
+
     pub(crate) fn expect_disk_fault(&self) {
         self.has_lost_writes.store(true, Ordering::Relaxed);
         self.has_disk_fault.store(true, Ordering::Relaxed);

@@ -2,8 +2,8 @@
 //! own verdict.
 //!
 //! A node *has room* if its disk, without the files of other programs, can take all that the node cannot give up: its
-//! states, two snapshots of each, the records that it has promised to keep or has not applied yet, and four floors. Any
-//! other record, and any reply that a store keeps for such a record, must yield before a command is refused.
+//! states, two snapshots of each, the records that it has promised to keep or has not applied yet, the last segment of
+//! its log, and four floors. Any other record, and any reply that a store keeps for such a record, must yield before a command is refused.
 
 use std::fmt;
 use std::path::Path;
@@ -138,7 +138,11 @@ impl Cluster {
                 None => bytes_in(&log),
             };
         }
-        needed += bytes_in(&log).min(LOG_OVERHEAD * entry_bytes);
+        // The log allocates its last segment ahead. After an import, that one takes several floors.
+        let segments =
+            files_in(disk, &log).into_iter().filter(|file| file.extension() == Some("segment".as_ref()));
+        let last_segment = segments.max().map_or(0, |file| bytes_in(&file));
+        needed += bytes_in(&log).min(LOG_OVERHEAD * entry_bytes + last_segment);
         Some(Room { available: free + own_bytes, needed, usage })
     }
 }

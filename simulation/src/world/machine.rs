@@ -119,6 +119,8 @@ impl Machine {
     /// Gives the machine an empty disk. Its process must have ended.
     pub(crate) fn replace_disk(&self) {
         self.disk.wipe();
+        // The files of other programs were on the old disk, too.
+        self.disk.leave_free(u64::MAX);
         let previous = self.incarnation.swap(0, Ordering::Relaxed);
         self.previous_incarnation.store(previous, Ordering::Relaxed);
     }

@@ -43,7 +43,10 @@ pub(super) async fn lose(scene: &Scene, lost: &[NodeId], groups: &[GroupId], rng
         lost.iter().for_each(|node| cluster.links().cut(*node, survivor));
     }
     pause(rng, 1500).await;
-    lost.iter().for_each(|node| cluster.keep_down(*node));
+    for &node in lost {
+        cluster.keep_down(node);
+        cluster.machine(node).lose_for_good();
+    }
     cluster.inject(&Fault::HealPartitions);
     runtime::sleep(DOWNTIME).await;
     // From here on, the checker cannot judge the earlier points of this life.
