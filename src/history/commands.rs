@@ -101,13 +101,7 @@ impl Session<'_> {
         else {
             return Err(unfit());
         };
-        let RecordText { index, time, command, reply, events } = record;
-        writeln!(self.out, "record {index}, {}", utc(time))?;
-        match command.zip(reply) {
-            Some((command, reply)) => writeln!(self.out, "  command  {command}\n  reply    {reply}")?,
-            None => writeln!(self.out, "  a wake for the timers")?,
-        }
-        events.iter().try_for_each(|event| writeln!(self.out, "  event    {event}"))
+        self.out.write_all(record_lines(&record).as_bytes())
     }
 
     fn diff(&mut self, from: u64, to: u64) -> io::Result<()> {
@@ -161,6 +155,15 @@ impl Session<'_> {
             _ => Err(unfit()),
         }
     }
+}
+
+pub(super) fn record_lines(RecordText { index, time, command, reply, events }: &RecordText) -> String {
+    let mut lines = format!("record {index}, {}\n", utc(*time));
+    lines +=
+        &command.as_ref().map_or("  a wake for the timers\n".to_owned(), |it| format!("  command  {it}\n"));
+    lines.extend(reply.iter().filter(|_| command.is_some()).map(|reply| format!("  reply    {reply}\n")));
+    lines.extend(events.iter().map(|event| format!("  event    {event}\n")));
+    lines
 }
 
 fn unfit() -> io::Error {

@@ -12,7 +12,7 @@
 #![doc = include_str!("usage.txt")]
 //! ```
 //!
-//! [The guide](crate::guide::history) walks through an incident with it.
+//! [The guide](crate::guide::history) walks through an incident with it. `rehearse` [tests a new build](crate::guide::upgrades) on a backup.
 //!
 //! On a running node, that node runs the replay, within its [limits](crate::NodeBuilder::replays). With TLS, the caller needs the
 //! certificate of a client or of an operator. With `--data` or `--file`, the debugger runs the replay itself, and changes no file. An
@@ -24,6 +24,7 @@ mod arguments;
 mod origin;
 mod commands;
 mod retry;
+mod rehearsal;
 
 use std::io::{self, Write};
 use std::sync::{Arc, mpsc};
@@ -32,11 +33,12 @@ use lovebird_core::collections::SmallMap;
 use lovebird_core::history::MakeService;
 use lovebird_core::ports::runtime::Worker;
 use lovebird_core::service::encoding::Values;
+use lovebird_core::service::outline::Outline;
 use lovebird_core::service::text::parse;
 use lovebird_core::service::{Erased, Service};
 
 use crate::{Directory, Group, GroupId};
-use arguments::Arguments;
+use arguments::Task;
 #[doc(hidden)]
 pub use commands::difference;
 
@@ -48,6 +50,7 @@ struct Subject {
     make: Arc<dyn Fn(&Group) -> Erased + Send + Sync>,
     encode_query: fn(&str) -> Result<Vec<u8>, String>,
     describe_answer: fn(&[u8]) -> String,
+    outline_reply: fn(&[u8]) -> Outline,
 }
 
 impl Subject {
@@ -61,6 +64,7 @@ impl Subject {
                 Values::<S>::encode(Values::<S>::NEWEST, &query?).map_err(|error| error.0)
             },
             describe_answer: Values::<S>::describe::<S::Answer>,
+            outline_reply: Values::<S>::outline_reply,
         }
     }
 }
@@ -126,7 +130,7 @@ impl Debugger {
 /// If the program's first argument is `history`, runs the debugger and ends the process. Otherwise returns at once. `make` creates the
 /// service in its initial state, as for [`NodeBuilder::new`](crate::NodeBuilder::new).
 ///
-/// The exit code is 0 after success, 1 after a failure, and 2 for a wrong command line.
+/// The exit code is 0 after success, 1 after a failure, and 2 for a wrong command line. The usage above lists those of `rehearse`.
 pub fn command<S: Service>(make: impl Fn() -> S + Send + Sync + 'static) {
     Debugger::new(make).command();
 }
@@ -144,24 +148,31 @@ fn run_untyped(debugger: Debugger, arguments: Vec<String>) -> u8 {
     if arguments.iter().any(|argument| argument == "--help" || argument == "-h") {
         return u8::from(io::stdout().write_all(USAGE.as_bytes()).is_err());
     }
-    let arguments = match Arguments::parse(arguments) {
-        Ok(arguments) => arguments,
+    let task = match Task::parse(arguments) {
+        Ok(task) => task,
         Err(reason) => {
             eprintln!("history: {reason}\n\n{}", USAGE.trim_end());
             return 2;
         }
     };
+    // A rehearsal exits with 1 only if the build is at fault.
+    let code_of_error = if matches!(task, Task::Rehearse(_)) { 2 } else { 1 };
     // A deeply nested state needs the large stack of a worker. And the calling thread may already run an async runtime.
     let (done, ended) = mpsc::channel();
-    Worker::start("lovebird-history")
-        .submit(move || drop(done.send(commands::run(&debugger, arguments, &mut io::stdout().lock()))));
+    Worker::start("lovebird-history").submit(move || {
+        let out = &mut io::stdout();
+        drop(done.send(match task {
+            Task::Debug(arguments) => commands::run(&debugger, arguments, &mut out.lock()).map(|()| 0),
+            Task::Rehearse(request) => rehearsal::run(&debugger, &request, out).map(|verdict| verdict as u8),
+        }));
+    });
     match ended.recv().unwrap_or_else(|_| Err(io::Error::other("the debugger has panicked"))) {
-        Ok(()) => 0,
+        Ok(code) => code,
         // A program such as `head` has read enough.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => 0,
         Err(error) => {
             eprintln!("history: {error}");
-            1
+            code_of_error
         }
     }
 }

@@ -11,6 +11,7 @@
 //! | `jobs` | answers the questions: a query, a state, a record, a digest, the last change, outputs |
 //! | `trial` | replays disputed records for the audit |
 //! | `retry` | runs a failed command again, for the debugger |
+//! | `rehearsal` | replays a backup, also into a store, and hashes what the service does |
 //! | `sharing` | refuses replays that would change the live state |
 //! | `pool` | runs the jobs of a node on a few threads, and keeps their replays warm |
 //! | `keep` | decides which snapshots and entries a node keeps |
@@ -36,6 +37,8 @@ mod explorer;
 pub(crate) mod jobs;
 pub(crate) mod trial;
 mod retry;
+#[doc(hidden)]
+pub mod rehearsal;
 mod sharing;
 mod pool;
 mod keep;

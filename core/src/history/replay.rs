@@ -18,7 +18,7 @@ use crate::format::skip::RecordId;
 use crate::planted::{self, Bug};
 use crate::ports::past::{Base, Past};
 use crate::ports::transport::refusal::{Code, NO_REPLAY_FREE};
-use crate::replica::interpreter::{Fault, Interpreter, check_versions};
+use crate::replica::interpreter::{Effect, Fault, Interpreter, check_versions};
 use crate::service::context::Context;
 use crate::service::events::Events;
 use crate::service::machine::Machine;
@@ -150,6 +150,25 @@ impl Replay {
         self.place.interpreter.index
     }
 
+    pub(super) fn interpreter(&self) -> &Interpreter {
+        &self.place.interpreter
+    }
+
+    /// The last entry that was begun.
+    pub(super) fn entry(&self) -> Option<&Entry> {
+        self.place.current.as_ref()
+    }
+
+    /// The raft index of the next entry.
+    pub(super) fn next_entry(&self) -> u64 {
+        self.place.next_entry
+    }
+
+    /// The reply to the last record, as a batch.
+    pub(super) fn reply(&self) -> &[u8] {
+        &self.reply
+    }
+
     pub(super) fn is_between_entries(&self) -> bool {
         !self.place.interpreter.has_records()
     }
@@ -219,7 +238,7 @@ impl Replay {
     }
 
     /// Reads the next entry, and begins it. A replay has no sessions, so it ignores the entry's effect on them.
-    fn begin_entry(&mut self, source: &Source) -> Result<(), ReplayError> {
+    pub(super) fn begin_entry(&mut self, source: &Source) -> Result<Effect, ReplayError> {
         let Place { interpreter, current, next_entry, ahead } = &mut self.place;
         if ahead.is_empty() {
             let read = source.past.entries(*next_entry, READ_BYTES);
@@ -227,7 +246,11 @@ impl Replay {
         }
         let next = ahead.pop_front().filter(|entry| entry.header.raft_index == *next_entry);
         *next_entry += 1;
-        interpreter.begin(current.insert(next.ok_or(ReplayError::Interrupted)?), &*self.machine)?;
-        Ok(())
+        Ok(interpreter.begin(current.insert(next.ok_or(ReplayError::Interrupted)?), &*self.machine)?)
+    }
+
+    /// Takes a store of the replay's own to the version in force.
+    pub(super) fn commit(&mut self) -> Result<(), ReplayError> {
+        Ok(self.place.interpreter.commit(self.machine.as_mut())?)
     }
 }

@@ -15,6 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Service;
+use super::outline::Outline;
 use super::panics::contain;
 use super::state_machine::Snapshot;
 use super::text::describe_decoded;
@@ -172,6 +173,12 @@ impl<S: Service> Values<S> {
     /// Shows an encoded value in one line.
     pub fn describe<T: Data>(bytes: &[u8]) -> String {
         describe_decoded(|| Self::decode::<T>(bytes))
+    }
+
+    /// The outline of an encoded reply.
+    pub fn outline_reply(bytes: &[u8]) -> Outline {
+        let outline = contain(|| Self::decode_response::<S::Reply>(bytes).map(|reply| Outline::of(&reply)));
+        outline.ok().and_then(Result::ok).unwrap_or(Outline::Name("undecodable"))
     }
 
     /// Writes a state that was captured under this version.

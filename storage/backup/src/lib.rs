@@ -10,6 +10,7 @@
 //! | [`copy_states`] | copies only the snapshots of some groups, for a reshape |
 //! | [`follow`] | keeps an archive in a [`Place`] up to date |
 //! | [`find`], [`timelines`] | choose a restore point, which [`RestorePoint::fetch`] turns into the same files as a backup |
+//! | [`RestorePoint::stretches`] | walks through all records of a timeline, for a rehearsal |
 //!
 //! `lovebird_storage::rescue::import_groups` makes a data directory from these files.
 
@@ -27,7 +28,8 @@ use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use archive::{
-    Checked, Event, RestorePoint, Settings, Timeline, Until, find, follow, newest_time, timelines,
+    Checked, Event, RestorePoint, Settings, Stretch, Stretches, Timeline, Until, find, follow, newest_time,
+    timelines,
 };
 pub use clock::rfc3339;
 pub use cluster::Cluster;

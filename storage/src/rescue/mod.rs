@@ -61,6 +61,7 @@ mod survey;
 mod compare_groups;
 mod compare;
 mod stored_past;
+mod backup_past;
 
 // Changing and creating directories.
 mod single_node;
@@ -78,6 +79,8 @@ mod error;
 
 use lovebird_core::format::identity::GroupId;
 
+#[doc(hidden)]
+pub use backup_past::BackupPast;
 pub use compare::{CompareError, Comparison, compare};
 pub use compare_groups::{GroupComparison, Standing};
 pub use error::RescueError;

@@ -88,6 +88,10 @@ impl RestoredLog {
         Ok(())
     }
 
+    pub(super) fn into_tail(self) -> Tail {
+        self.tail
+    }
+
     fn start(&self) -> Option<&SnapshotMeta> {
         match self.tail.start {
             Start::State => Some(&self.state.meta),

@@ -12,6 +12,7 @@ mod noisy;
 mod pgbench;
 mod points;
 mod reported_wallet;
+mod savings;
 mod seats;
 mod shop;
 mod table;
@@ -34,6 +35,7 @@ const SUBCOMMANDS: &[(&str, Main)] = &[
     ("pgbench", pgbench::main),
     ("points", points::main),
     ("reported_wallet", reported_wallet::main),
+    ("savings", savings::main),
     ("seats", seats::main),
     ("shop", shop::MAIN),
     ("table", table::main),

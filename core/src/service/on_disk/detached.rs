@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::cell::{OnceCell, RefCell};
 use std::io::{Read, Write};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -127,6 +128,16 @@ impl DetachedStore {
 
     pub(in crate::service) fn export(&self, out: &mut dyn Write) -> Result<(), String> {
         self.view()?.export(out).map_err(as_text)
+    }
+
+    /// Commits, and lets the store clean up after its commits.
+    pub(super) fn sync(&self) -> Result<(), String> {
+        self.commit()?;
+        self.store().sync().map_err(as_text)
+    }
+
+    pub(super) fn folder(&self) -> PathBuf {
+        (*self.opened.as_ref().expect("a replica begins or restores first").1).as_ref().to_owned()
     }
 
     fn store(&self) -> &dyn AnyStore {

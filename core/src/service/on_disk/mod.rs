@@ -58,6 +58,7 @@ pub(crate) mod reshaped;
 mod viewing;
 
 pub(super) mod detached;
+pub(crate) mod rehearsed;
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;

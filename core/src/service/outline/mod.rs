@@ -1,7 +1,8 @@
-//! Values as trees that tests can compare.
+//! Values as trees that tests and rehearsals can compare.
 //!
 //! Equal values need not have equal bytes, because each `HashMap` has an order of its own. Their outlines are equal.
 
+pub(crate) mod digest;
 mod recorder;
 mod serializer;
 

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::Outline;
 
-/// `None` unless a test is recording.
+/// `None` unless a test or a rehearsal is recording.
 type Recording<T> = RefCell<Option<Vec<T>>>;
 
 thread_local! {

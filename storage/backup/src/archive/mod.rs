@@ -38,8 +38,10 @@ mod late_skips;
 mod fetch;
 mod timeline;
 mod check;
+mod stretches;
 
 pub use check::Checked;
 pub use fetch::RestorePoint;
 pub use follow::{Event, Settings, follow};
+pub use stretches::{Stretch, Stretches};
 pub use timeline::{Timeline, Until, find, newest_time, timelines};

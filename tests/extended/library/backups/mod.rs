@@ -7,6 +7,7 @@ mod exactness;
 mod forks;
 mod imports;
 mod places;
+mod rehearsals;
 mod remote;
 mod silent_nodes;
 mod skips;

@@ -1,6 +1,7 @@
 //! Archives: `export --follow`, `import --until` and `backups`.
 
 mod following;
+mod rehearsal;
 mod restoring;
 mod s3;
 mod s3_proxy;
