@@ -118,9 +118,10 @@ impl Machine {
 
     /// Gives the machine an empty disk. Its process must have ended.
     pub(crate) fn replace_disk(&self) {
+        // An import chooses the size of its log's files by the room that it finds.
+        let size = self.disk.size_bytes(&self.path);
         self.disk.wipe();
-        // The files of other programs were on the old disk, too.
-        self.disk.leave_free(u64::MAX);
+        self.disk.set_size(size);
         let previous = self.incarnation.swap(0, Ordering::Relaxed);
         self.previous_incarnation.store(previous, Ordering::Relaxed);
     }
