@@ -4,10 +4,10 @@
 //! |---|---|---|
 //! | of a record's input | the command's bytes, its term, its log time and the seed | that two runs have read the same history |
 //! | of a reply, or of a record's events | the [outline](crate::service::outline), and the bytes in any order | another value, and another encoding |
-//! | of a state in memory | the outline of the snapshot, and any bytes that the service writes beside it | another value |
+//! | of a state in memory | the outline of the snapshot, and any bytes that the service writes beside it. In bincode, also all bytes in any order | the same |
 //! | of a store | its text | other rows, and another schema |
 //!
-//! None of them depends on the order of a `HashMap`. Each error of this module is a sentence about the service.
+//! A state also has the time of its next wake. None of them depends on the order of a `HashMap`. Each error of this module is a sentence about the service.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use super::MakeService;
 use super::replay::{Replay, ReplayError, Source};
+use crate::format::codec::{Encoding, cbor};
 use crate::format::directory::mix;
 use crate::format::entry::EntryKind;
 use crate::format::identity::ClusterId;
@@ -25,6 +26,7 @@ use crate::ports::past::{Base, Past};
 use crate::ports::transport::RecordText;
 use crate::replica::interpreter::{Effect, Interpreter};
 use crate::service::detached::{MakeScratch, as_text};
+pub use crate::service::on_disk::detached::STORE_FAILED;
 use crate::service::on_disk::rehearsed::RehearsedStore;
 use crate::service::outline::digest::{chain, digest_of_bytes};
 use crate::service::outline::{Outline, recording_events, recording_parts};
@@ -139,8 +141,9 @@ impl Rehearsal {
             replay.step(source, |output| {
                 let input =
                     [seed, output.term, output.time].into_iter().fold(digest_of_bytes(output.command), chain);
-                let value = first_reply(output.reply).and_then(Result::ok).map(*outline_reply);
-                let reply = chain(value.map_or(0, |value| value.digest(&mut 0)), in_any_order(output.reply));
+                let reply = first_reply(output.reply).and_then(Result::ok);
+                let value = reply.map_or(0, |bytes| outline_reply(bytes).digest(encoding_of(bytes), &mut 0));
+                let reply = chain(value, in_any_order(output.reply));
                 (input, reply, in_any_order(output.events), output.events.is_empty())
             })
         });
@@ -150,21 +153,47 @@ impl Rehearsal {
             // A store has rolled them back.
             events.clear();
         }
-        let events = events.iter().map(|(_, event)| event.digest(&mut 0)).fold(event_bytes, chain);
+        let events = events
+            .iter()
+            .map(|(bytes, event)| event.digest(encoding_of(bytes), &mut 0))
+            .fold(event_bytes, chain);
         Ok(RecordDigest { input: input as u32, reply: reply as u32, events: events as u32 })
     }
 
     /// Hashes the state. Also returns the work that this has taken, as a number of values.
     pub fn state(&self) -> Result<(StateDigest, u64), String> {
         let (version, _) = self.versions();
+        let machine = &*self.replay.machine;
+        let write = |out: &mut Checksums| {
+            let capture = machine.capture(version)?;
+            contain(|| capture(out))?.map_err(as_text)
+        };
         let cannot = |reason: String| format!("the state cannot be written: {reason}");
-        let capture = self.replay.machine.capture(version).map_err(cannot)?;
-        let mut rest = Checksum::default();
-        let (written, parts) = recording_parts(|| contain(|| capture(&mut rest)));
-        written.and_then(|written| written.map_err(as_text)).map_err(cannot)?;
-        let mut values = rest.bytes / BYTES_PER_VALUE;
-        let digests = parts.iter().map(|part| part.digest(&mut values));
-        let digest = digests.fold(chain(rest.bytes, rest.crc.into()), chain);
+
+        // The serde parts of a snapshot become outlines. All else, such as the text of a store, arrives as bytes.
+        let mut rest = Checksums::default();
+        let (written, parts) = recording_parts(|| write(&mut rest));
+        written.map_err(cannot)?;
+        let mut digest = chain(rest.bytes, rest.crc.into());
+
+        // Only the real bytes show the numbers of the variants.
+        let mut whole = Checksums { in_any_order: Some(0), ..Checksums::default() };
+        if !parts.is_empty() {
+            write(&mut whole).map_err(cannot)?;
+        }
+        let encoding = encoding_of(&whole.start);
+        if encoding == Encoding::Bincode {
+            digest = whole.in_any_order.into_iter().fold(digest, chain);
+        }
+
+        let mut values = (rest.bytes + whole.bytes) / BYTES_PER_VALUE;
+        let digest = parts.iter().map(|part| part.digest(encoding, &mut values)).fold(digest, chain);
+        let next_wake = self
+            .replay
+            .interpreter()
+            .next_wake(machine)
+            .map_err(|fault| as_text(ReplayError::from(fault)))?;
+        let digest = next_wake.into_iter().fold(digest, chain);
         Ok((StateDigest { index: self.index(), version, digest }, values))
     }
 
@@ -226,14 +255,24 @@ fn in_any_order(bytes: &[u8]) -> u64 {
     bytes.iter().map(|byte| mix(u64::from(*byte) + 1)).fold(0, u64::wrapping_add)
 }
 
-#[derive(Default)]
-struct Checksum {
-    crc: u32,
-    bytes: u64,
+fn encoding_of(bytes: &[u8]) -> Encoding {
+    if bytes.starts_with(&cbor::MARK) { Encoding::SelfDescribing } else { Encoding::Bincode }
 }
 
-impl Write for Checksum {
+#[derive(Default)]
+struct Checksums {
+    crc: u32,
+    /// Computed only if it is set at first.
+    in_any_order: Option<u64>,
+    bytes: u64,
+    /// Enough of the first bytes to tell the encoding.
+    start: Vec<u8>,
+}
+
+impl Write for Checksums {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.start.extend(bytes.iter().take(cbor::MARK.len() - self.start.len()));
+        self.in_any_order = self.in_any_order.map(|sum| sum.wrapping_add(in_any_order(bytes)));
         self.crc = crc32c::crc32c_append(self.crc, bytes);
         self.bytes += bytes.len() as u64;
         Ok(bytes.len())

@@ -161,6 +161,8 @@ pub(super) struct Coverage {
     pub(super) label: String,
     pub(super) records: u64,
     pub(super) read_records: u64,
+    /// The log index of its last record.
+    pub(super) last: u64,
     /// The last state of the group, and whether it was asked for.
     pub(super) last_state: Option<StateDigest>,
     pub(super) has_read_last_state: bool,
@@ -194,6 +196,7 @@ impl DigestReader {
             offsets.insert((block.group, block.after), offset);
             let coverage = groups.entry(block.group).or_default();
             coverage.records += block.records.len() as u64;
+            coverage.last = block.last();
             coverage.last_state = block.states.last().copied().or(coverage.last_state);
             coverage.label = block.label;
             offset = next;

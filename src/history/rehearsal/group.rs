@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
-use lovebird_core::history::rehearsal::{RecordDigest, Rehearsal, Rehearsed};
+use lovebird_core::history::rehearsal::{RecordDigest, Rehearsal, Rehearsed, STORE_FAILED};
 use lovebird_core::ports::past::{Base, Past};
 use lovebird_core::ports::runtime::Instant;
 use lovebird_storage::rescue::BackupPast;
@@ -90,7 +90,9 @@ impl<'a, 'r> GroupRun<'a, 'r> {
         match &mut run.digests {
             Digests::None => {}
             Digests::Write(writer) => writer.begin(id, label, after)?,
-            Digests::Compare(reader) => reader.load(id, after)?,
+            Digests::Compare(reader) if reader.groups.contains_key(&id) => reader.load(id, after)?,
+            Digests::Compare(_) if run.reached.contains_key(&id) => {}
+            Digests::Compare(_) => run.report.miss(format!("group {label}, which the digests lack")),
         }
         let is_on_disk = rehearsal.folder().is_some();
         let mut this =
@@ -142,7 +144,10 @@ impl<'a, 'r> GroupRun<'a, 'r> {
             Digests::Write(writer) => return Ok(writer.add_record(found)?),
             Digests::Compare(reader) => reader.record(self.id, index)?,
         };
-        let Some(expected) = expected else { return Ok(()) };
+        let Some(expected) = expected else {
+            self.run.report.count_uncovered(&self.run.digests, self.id, index);
+            return Ok(());
+        };
         if expected.input != found.input {
             let text = format!(
                 "the digests have another record {index} in group {}: write them from this backup or archive",
@@ -267,7 +272,7 @@ impl<'a, 'r> GroupRun<'a, 'r> {
     fn other_state(&self) -> Stop {
         let (first, last, label) = (self.equal_state + 1, self.rehearsal.index(), self.label);
         if first == last {
-            return self.at_record("leaves another state", "");
+            return self.at_record("leaves another state, or another next timer", "");
         }
         if first > last {
             return Stop::Finding(format!(
@@ -276,7 +281,7 @@ impl<'a, 'r> GroupRun<'a, 'r> {
         }
         Stop::Finding(format!(
             "Group {label} has another state at record {last}. The cause lies in {}.\n\
-             To find the record, write the digests again with --group {label} --each-state {first}..{last}.\n",
+             To find the record, write and compare further digests, with --group {label} --each-state {first}..{last}.\n",
             records(first, last)
         ))
     }
@@ -294,10 +299,10 @@ impl<'a, 'r> GroupRun<'a, 'r> {
 fn restore(past: &Arc<BackupPast>, base: Base, service: &Rehearsed, label: &str) -> Result<Rehearsal, Stop> {
     Rehearsal::begin(past.clone(), base, past.seed(), service).map_err(|reason| {
         let hint = match label.split_once('/') {
-            Some((name, _)) => {
+            Some((name, _)) if !reason.contains(STORE_FAILED) => {
                 format!("If `{name}` has a service of its own, add it with `Debugger::groups`.\n")
             }
-            None => String::new(),
+            _ => String::new(),
         };
         Stop::Finding(format!(
             "Group {label} fails with the state at record {}: {reason}\n{hint}",

@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use lovebird_core::format::directory::DIRECTORY_GROUP;
-use lovebird_core::history::rehearsal::Rehearsed;
+use lovebird_core::history::rehearsal::{Rehearsed, STORE_FAILED};
 use lovebird_core::node::groups::read_directory;
 use lovebird_core::ports::past::Past;
 use lovebird_core::ports::store_folders::Scratch;
@@ -94,6 +94,12 @@ pub(super) fn run(debugger: &Debugger, request: &Request, out: &mut dyn Write) -
     let mut run = Run { debugger, request, digests, budget, report, reached: BTreeMap::new() };
     let finding = match run.replay(&mut source) {
         Ok(()) => None,
+        Err(Stop::Finding(text)) if text.contains(STORE_FAILED) => {
+            return Err(io::Error::other(format!(
+                "{text}Check the room in {} (see TMPDIR).",
+                std::env::temp_dir().display()
+            )));
+        }
         Err(Stop::Finding(text)) => Some(text),
         Err(Stop::Error(error)) => return Err(error),
     };

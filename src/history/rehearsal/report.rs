@@ -8,6 +8,7 @@ use lovebird_core::ports::runtime::Instant;
 
 use super::Digests;
 use super::digests::{DigestReader, DigestWriter};
+use crate::GroupId;
 
 /// A terminal shows the progress at this interval. A log gets one line for each [`LOGGED_EVERY`] of them.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -53,6 +54,9 @@ pub(super) struct Report {
     pub(super) equal_records: u64,
     pub(super) equal_states: u64,
     pub(super) equal_snapshots: u64,
+    /// The records without a digest: those after the last one of their group, and all others.
+    newer_records: u64,
+    uncovered_records: u64,
     gaps: Vec<String>,
     gaps_not_listed: u64,
     has_missed: bool,
@@ -78,6 +82,8 @@ impl Report {
             equal_records: 0,
             equal_states: 0,
             equal_snapshots: 0,
+            newer_records: 0,
+            uncovered_records: 0,
             gaps: Vec::new(),
             gaps_not_listed: 0,
             has_missed: false,
@@ -100,6 +106,20 @@ impl Report {
                 false if intervals / LOGGED_EVERY > before / LOGGED_EVERY => writeln!(io::stderr(), "{line}"),
                 false => Ok(()),
             };
+        }
+    }
+
+    /// Counts a record for which there is no digest.
+    pub(super) fn count_uncovered(
+        &mut self,
+        digests: &Digests<DigestWriter, DigestReader>,
+        group: GroupId,
+        index: u64,
+    ) {
+        let Digests::Compare(reader) = digests else { return };
+        match reader.groups.get(&group).is_some_and(|coverage| coverage.last < index) {
+            true => self.newer_records += 1,
+            false => self.uncovered_records += 1,
         }
     }
 
@@ -184,12 +204,15 @@ impl Report {
                 ));
             }
         }
-        if self.equal_records + self.equal_states == 0 {
-            self.miss("anything: the digests are from other files or other groups".to_owned());
+        if self.uncovered_records > 0 {
+            self.miss(format!("{} that the digests lack", counted(self.uncovered_records, "record")));
         }
         // An archive grows while it is rehearsed. So these records must not fail a pipeline.
-        if let further @ 1.. = self.records - self.equal_records {
-            self.note(format!("{} that the digests lack", counted(further, "replayed record")));
+        if self.newer_records > 0 {
+            self.note(format!("{} after the end of the digests", counted(self.newer_records, "record")));
+        }
+        if self.equal_records == 0 {
+            self.miss("any command: a backup has few records or none, so rehearse an archive".to_owned());
         }
     }
 

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::marker::PhantomData;
 use std::process::ExitCode;
+use std::time::{Duration, SystemTime};
 
 use lovebird::serve::Server;
 use lovebird::{Context, Data, Keyed, StateMachine, history};
@@ -19,6 +20,10 @@ enum Build {
     SwappedCommands,
     SwappedTiers,
     SwappedReplies,
+    /// The fields of its reply have changed places.
+    MovedFields,
+    /// Its timer is due a day earlier.
+    EarlyTimer,
     /// Emits the balance in place of the amount.
     Events,
     /// Counts a withdrawal twice, which no reply shows.
@@ -78,24 +83,36 @@ enum SwappedTier {
 #[derive(Serialize, Deserialize)]
 enum Reply {
     Credit(i64),
-    Debt(i64),
+    Debt { cents: i64, fee: i64 },
 }
 
 #[derive(Serialize, Deserialize)]
 enum SwappedReply {
-    Debt(i64),
+    Debt { cents: i64, fee: i64 },
     Credit(i64),
+}
+
+#[derive(Serialize, Deserialize)]
+enum MovedReply {
+    Credit(i64),
+    Debt { fee: i64, cents: i64 },
+}
+
+impl From<i64> for MovedReply {
+    fn from(cents: i64) -> MovedReply {
+        if cents < 0 { MovedReply::Debt { cents: -cents, fee: 5 } } else { MovedReply::Credit(cents) }
+    }
 }
 
 impl From<i64> for Reply {
     fn from(cents: i64) -> Reply {
-        if cents < 0 { Reply::Debt(-cents) } else { Reply::Credit(cents) }
+        if cents < 0 { Reply::Debt { cents: -cents, fee: 5 } } else { Reply::Credit(cents) }
     }
 }
 
 impl From<i64> for SwappedReply {
     fn from(cents: i64) -> SwappedReply {
-        if cents < 0 { SwappedReply::Debt(-cents) } else { SwappedReply::Credit(cents) }
+        if cents < 0 { SwappedReply::Debt { cents: -cents, fee: 5 } } else { SwappedReply::Credit(cents) }
     }
 }
 
@@ -152,6 +169,12 @@ where
         account.cents.into()
     }
 
+    /// No test lasts that long.
+    fn next_wake(&self) -> Option<SystemTime> {
+        let days = if self.build == Build::EarlyTimer { 99_999 } else { 100_000 };
+        self.accounts.contains_key("bob").then(|| SystemTime::UNIX_EPOCH + Duration::from_hours(24 * days))
+    }
+
     fn query(&self, _: &Context, account: String) -> i64 {
         self.accounts.get(&account).map_or(0, |account| account.cents)
     }
@@ -178,6 +201,7 @@ pub fn main() -> ExitCode {
         Build::SwappedTiers => {
             history::command(move || Savings::<Command, Reply, SwappedTier, 1>::new(build))
         }
+        Build::MovedFields => history::command(move || Savings::<Command, MovedReply, Tier, 1>::new(build)),
         Build::Next => history::command(move || Savings::<Command, Reply, Tier, 2>::new(build)),
         _ => {}
     }

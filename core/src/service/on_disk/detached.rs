@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::cell::{OnceCell, RefCell};
+use std::fmt::Display;
 use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,6 +20,17 @@ use crate::service::context::Context;
 use crate::service::detached::{MakeScratch, Place, as_text};
 use crate::service::machine::Capture;
 use crate::service::reshaping::{MemorySnapshot, OwnedKeys};
+
+/// Begins an error for which the service is not to blame.
+pub const STORE_FAILED: &str = "the temporary store has failed";
+
+fn of_store(error: impl Display) -> String {
+    format!("{STORE_FAILED}: {error}")
+}
+
+fn explain(failure: Failure) -> String {
+    if let Failure::Store(error) = failure { of_store(error) } else { failure.into_text() }
+}
 
 /// The fields are dropped in this order, as a store expects.
 pub(in crate::service) struct DetachedStore {
@@ -46,9 +58,9 @@ impl DetachedStore {
     pub(in crate::service) fn open(&mut self, image: Option<&mut dyn Read>) -> Result<(), String> {
         self.shown.take();
         self.pending.take();
-        let folder =
-            (self.scratch)().map_err(|error| format!("cannot create a temporary folder: {error}"))?;
-        let store = (self.live.service.open)((*folder).as_ref(), image).map_err(as_text)?;
+        let folder = (self.scratch)()
+            .map_err(|error| of_store(format_args!("cannot create a temporary folder: {error}")))?;
+        let store = (self.live.service.open)((*folder).as_ref(), image).map_err(of_store)?;
         self.opened = Some((store, folder));
         Ok(())
     }
@@ -57,7 +69,7 @@ impl DetachedStore {
     pub(in crate::service) fn migrate(&mut self, place: Place, version: u32) -> Result<(), String> {
         let mut head = Head { last: Stamp::of(&place.context()), version, ..Head::default() };
         let transaction = &mut *self.pending()?.transaction;
-        migrate(transaction, &mut head, place.origin, place.versions, None).map_err(Failure::into_text)?;
+        migrate(transaction, &mut head, place.origin, place.versions, None).map_err(explain)?;
         self.commit()
     }
 
@@ -81,7 +93,7 @@ impl DetachedStore {
     ) -> Result<(), String> {
         let call = command.map_or(Call::Wake, |command| Call::Command(command.to_vec()));
         let pending = self.pending()?;
-        if pending.transaction.call(context, &call, reply).map_err(Failure::into_text)? == CallEnd::Kept {
+        if pending.transaction.call(context, &call, reply).map_err(explain)? == CallEnd::Kept {
             pending.calls.push((context.clone().without_events(), call));
             return Ok(());
         }
@@ -90,16 +102,13 @@ impl DetachedStore {
         let earlier_calls = std::mem::take(&mut pending.calls);
         self.pending.take();
         for (context, call) in earlier_calls {
-            self.pending()?
-                .transaction
-                .call(&context, &call, &mut BytesMut::new())
-                .map_err(Failure::into_text)?;
+            self.pending()?.transaction.call(&context, &call, &mut BytesMut::new()).map_err(explain)?;
         }
         self.commit()
     }
 
     pub(in crate::service) fn next_wake(&mut self, context: &Context) -> Result<Option<u64>, String> {
-        self.pending()?.transaction.next_wake(context).map_err(Failure::into_text)
+        self.pending()?.transaction.next_wake(context).map_err(explain)
     }
 
     pub(in crate::service) fn query(
@@ -108,7 +117,7 @@ impl DetachedStore {
         query: &[u8],
         answers: &mut BytesMut,
     ) -> Result<(), String> {
-        self.view()?.query(context, query, answers).map_err(Failure::into_text)
+        self.view()?.query(context, query, answers).map_err(explain)
     }
 
     /// The store's own view, as a query gets it.
@@ -133,7 +142,7 @@ impl DetachedStore {
     /// Commits, and lets the store clean up after its commits.
     pub(super) fn sync(&self) -> Result<(), String> {
         self.commit()?;
-        self.store().sync().map_err(as_text)
+        self.store().sync().map_err(of_store)
     }
 
     pub(super) fn folder(&self) -> PathBuf {
@@ -156,7 +165,7 @@ impl DetachedStore {
     }
 
     fn commit(&self) -> Result<(), String> {
-        self.pending.take().map_or(Ok(()), |pending| pending.transaction.commit().map_err(as_text))
+        self.pending.take().map_or(Ok(()), |pending| pending.transaction.commit().map_err(of_store))
     }
 
     fn view(&self) -> Result<Box<dyn AnyView>, String> {

@@ -57,7 +57,7 @@ mod dry_run;
 pub(crate) mod reshaped;
 mod viewing;
 
-pub(super) mod detached;
+pub(crate) mod detached;
 pub(crate) mod rehearsed;
 
 use std::io::{self, Read, Write};

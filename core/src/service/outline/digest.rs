@@ -1,9 +1,10 @@
 //! Hashes an outline, so that two builds can compare their values through a file. **The result is stored, so it must not change.**
 //!
-//! The names of variants and fields count. The order of a struct's fields does not, and neither does a field with an empty value. So a
-//! build may add a field with a default.
+//! The names of variants and fields count. In the self-describing encoding, the order of a struct's fields does not, and neither does a
+//! field with an empty value. So there a build may move a field, or add one with a default.
 
 use super::Outline;
+use crate::format::codec::Encoding;
 use crate::format::directory::mix;
 
 /// Combines two digests. Their order counts.
@@ -17,12 +18,12 @@ pub(crate) fn digest_of_bytes(bytes: &[u8]) -> u64 {
 
 impl Outline {
     /// Returns the digest, and adds the number of hashed values to `values`.
-    pub(crate) fn digest(&self, values: &mut u64) -> u64 {
+    pub(crate) fn digest(&self, encoding: Encoding, values: &mut u64) -> u64 {
         *values += 1;
         let number = |kind, bits: u128| chain(chain(kind, bits as u64), (bits >> 64) as u64);
         let text = |kind, text: &str| chain(kind, digest_of_bytes(text.as_bytes()));
         let mut list = |start, items: &[Outline]| {
-            items.iter().fold(start, |digest, item| chain(digest, item.digest(values)))
+            items.iter().fold(start, |digest, item| chain(digest, item.digest(encoding, values)))
         };
         match self {
             Outline::Name(name) => text(1, name),
@@ -35,11 +36,18 @@ impl Outline {
             Outline::Set(items) => list(8, items),
             Outline::Tuple(name, items) => list(text(9, name), items),
             Outline::Map(entries) => entries.iter().fold(10, |digest, (key, value)| {
-                chain(chain(digest, key.digest(values)), value.digest(values))
+                chain(chain(digest, key.digest(encoding, values)), value.digest(encoding, values))
             }),
+            Outline::Struct(name, fields) if encoding == Encoding::Bincode => {
+                let digests = fields
+                    .iter()
+                    .map(|(field, value)| chain(text(11, field), value.digest(encoding, values)));
+                digests.fold(text(12, name), chain)
+            }
             Outline::Struct(name, fields) => {
                 let filled = fields.iter().filter(|(_, value)| !value.is_empty());
-                let digests = filled.map(|(field, value)| chain(text(11, field), value.digest(values)));
+                let digests =
+                    filled.map(|(field, value)| chain(text(11, field), value.digest(encoding, values)));
                 chain(text(12, name), digests.fold(0, u64::wrapping_add))
             }
         }
@@ -69,7 +77,7 @@ mod tests {
     use super::*;
 
     fn digest(value: impl Serialize) -> u64 {
-        Outline::of(&value).digest(&mut 0)
+        Outline::of(&value).digest(Encoding::SelfDescribing, &mut 0)
     }
 
     #[derive(Serialize)]
@@ -92,6 +100,19 @@ mod tests {
         assert_ne!(old, digest(New { debit: 1, credit: 2, note: Some(String::new()) }));
         assert_ne!(old, digest(New { debit: 2, credit: 1, note: None }));
         assert_ne!(digest(Old { debit: 1, credit: 0 }), digest(Old { debit: 0, credit: 1 }));
+    }
+
+    #[test]
+    fn in_bincode_a_field_counts_by_its_place_too() {
+        #[derive(Serialize)]
+        struct Moved {
+            credit: u32,
+            debit: u32,
+        }
+        let outlines =
+            [Outline::of(&Old { debit: 1, credit: 2 }), Outline::of(&Moved { debit: 1, credit: 2 })];
+        let [old, moved] = outlines.map(|outline| outline.digest(Encoding::Bincode, &mut 0));
+        assert_ne!(old, moved);
     }
 
     #[test]

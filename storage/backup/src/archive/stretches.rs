@@ -39,7 +39,8 @@ impl RestorePoint {
     /// The stretches of this point's timeline, up to this point.
     pub async fn stretches(self) -> Result<Stretches, Error> {
         let mut numbers = self.shelf.numbers(POINTS).await?;
-        numbers.retain(|number| *number <= self.number);
+        numbers.retain(|number| *number < self.number);
+        numbers.push(self.number);
         Ok(Stretches { last: self, numbers, begun: BTreeSet::new() })
     }
 }
@@ -98,15 +99,24 @@ impl Stretches {
         Ok(Some(Stretch { groups, is_last: next.is_none() }))
     }
 
-    /// The last point of the next plan, and the point after it. A point that cannot be read is passed over.
+    /// The last point of the next plan, and the point after it. A point that cannot be read is passed over if a later one can.
     async fn next_plan(&mut self) -> io::Result<Option<(RestorePoint, Option<RestorePoint>)>> {
-        let RestorePoint { shelf, wall_times, .. } = &self.last;
-        let (_, Some(first)) = shelf.bisect(&self.numbers, |_| false).await? else { return Ok(None) };
+        let RestorePoint { shelf, wall_times, number: end, .. } = &self.last;
+        let expired = || {
+            io::Error::other(format!(
+                "restore points of {shelf} have expired meanwhile: rehearse a copy of the archive"
+            ))
+        };
+        let Some(&expected) = self.numbers.first() else { return Ok(None) };
+        let (_, first) = shelf.bisect(&self.numbers, |_| false).await?;
+        // The stretch before has read the expected point.
+        let first = first.filter(|first| *first == expected || self.begun.is_empty()).ok_or_else(expired)?;
         let plan = shelf.point(first).await?.plan;
         self.numbers.retain(|number| *number >= first);
         let (last, next) = shelf.bisect(&self.numbers, |point| point.plan == plan).await?;
+        let last = last.filter(|last| next.is_some() || last == end).ok_or_else(expired)?;
         self.numbers.retain(|number| next.is_some_and(|next| *number >= next));
-        let last = RestorePoint::read(shelf, wall_times, last.unwrap_or(first)).await?;
+        let last = RestorePoint::read(shelf, wall_times, last).await?;
         let Some(next) = next else { return Ok(Some((last, None))) };
         Ok(Some((last, Some(RestorePoint::read(shelf, wall_times, next).await?))))
     }

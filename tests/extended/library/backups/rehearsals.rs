@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lovebird::history::Debugger;
 use lovebird::topics::Topic;
-use lovebird_backup::Event;
+use lovebird_backup::{Event, Until, find};
 use lovebird_tests::in_memory::until;
 
 use super::site::*;
@@ -118,4 +118,22 @@ async fn an_archive_with_a_gap_is_rehearsed_on_both_sides_of_it() {
     assert_eq!(rehearse(till.clone(), 1, archive.root.path(), Some(("write-digests", &digests))), PASSED);
     assert_eq!(till.calls.load(Ordering::SeqCst), 3 + 2);
     assert_eq!(rehearse(till, 1, archive.root.path(), Some(("digests", &digests))), PASSED);
+}
+
+#[tokio::test]
+async fn points_that_expire_during_a_rehearsal_are_an_error_and_not_its_end() {
+    let site = Site::new(LONE).await;
+    let mut archive = Archive::new();
+    archive.settings.base_every = Duration::from_millis(300);
+    archive.catch_up(&site).await;
+    sell(&site.till(), 0..1).await;
+    archive.follow(&site, two_bases(&archive)).await;
+    site.stop().await;
+
+    let scratch = temporary();
+    let mut stretches = find(archive.place(), Until::Last).await.unwrap().stretches().await.unwrap();
+    assert!(!stretches.fetch_next(&folder(scratch.path()), &|_| true).await.unwrap().unwrap().is_last);
+    std::fs::remove_dir_all(archive.timeline().join("points")).unwrap();
+    let error = stretches.fetch_next(&folder(scratch.path()), &|_| true).await.unwrap_err();
+    assert!(error.to_string().contains("have expired"), "{error}");
 }

@@ -82,13 +82,15 @@ fn each_mistake_is_named_with_its_first_record_and_the_unchanged_build_passes() 
         &["6 records of 1 group"],
     );
 
-    let table: [(&str, i32, &[&str]); 9] = [
+    let table: [(&str, i32, &[&str]); 11] = [
         ("deployed", 0, &["the replies and events of 6 records", "later snapshot", "agrees with all"]),
         ("next", 0, &["1 group from version 1 to 2", "agrees with all"]),
         ("rounding", 1, &["Record 24 of group 0 has another reply", "PayInterest(\"ann\")", "Credit(5093)"]),
         ("swapped-commands", 1, &["Record 21 of group 0 has another reply", "Withdraw(\"ann\", 5000)"]),
         ("swapped-replies", 1, &["Record 21 of group 0 has another reply. "]),
         ("swapped-tiers", 1, &["another state at record 20", "a variant or a field that has moved"]),
+        ("moved-fields", 1, &["Record 25 of group 0 has another reply"]),
+        ("early-timer", 1, &["Record 25 of group 0 leaves another state, or another next timer"]),
         ("events", 1, &["Record 22 of group 0 has other events", "event    5050"]),
         ("counter", 1, &["Record 23 of group 0 leaves another state", "Withdraw(\"ann\", 8)"]),
         ("panic", 1, &["Record 25 of group 0 fails", "Withdraw(\"bob\", 1)", "the account is overdrawn"]),
@@ -110,6 +112,46 @@ fn each_mistake_is_named_with_its_first_record_and_the_unchanged_build_passes() 
     assert_eq!(fs::read(&digests).unwrap(), written);
     assert!(files(cluster.directory()).iter().all(|name| !name.ends_with(".partial")));
     assert_eq!(objects(&archive), before);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_comparison_that_has_little_to_go_on_does_not_pass() {
+    let mut cluster = start("savings", &["--groups", "2"]);
+    let tool = follow(&cluster, "");
+    for number in 0..20 {
+        send(&cluster, json!({"Deposit": [format!("saver {number}"), 100]}));
+    }
+    catch_up(&tool);
+    stop(tool);
+    let backups = file(&cluster, "backups");
+    run(&format!("export --out {backups} {}", at(&cluster, &[1]))).done();
+    cluster.kill_all();
+    let (archive, backup, digests) = (place(&cluster), only_backup(&backups), file(&cluster, "digests"));
+    let write =
+        |arguments: &str| savings("deployed", &format!("{arguments} --write-digests {digests}")).done();
+    let compare = |build: &str, source: &str| savings(build, &format!("{source} --digests {digests}"));
+
+    // The only base is empty, so no build has to read a tier.
+    write(&archive);
+    assert_says(&compare("deployed", &archive), 0, &["events of 20 records"]);
+    assert_says(
+        &compare("swapped-tiers", &archive),
+        1,
+        &["Record 1 of group accounts/0 leaves another state"],
+    );
+
+    write(&format!("{archive} --group accounts/0"));
+    assert_says(&compare("deployed", &archive), 3, &["group accounts/1, which the digests lack"]);
+
+    write(&backup);
+    assert_says(&compare("deployed", &backup), 3, &["rehearse an archive"]);
+    assert_says(&compare("deployed", &archive), 3, &["20 records that the digests lack"]);
+}
+
+fn only_backup(folder: &str) -> String {
+    let mut paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    paths.find(|path| path.is_dir()).unwrap().display().to_string()
 }
 
 #[test]
@@ -188,9 +230,11 @@ fn the_shards_of_both_stores_are_rehearsed_from_an_archive_and_from_a_backup() {
         );
 
         // The backup has the last states, but none of the records.
-        let backup =
-            fs::read_dir(&backups).unwrap().map(|entry| entry.unwrap().path()).find(|path| path.is_dir());
-        let backup = backup.unwrap().display().to_string();
+        let backup = only_backup(&backups);
+        let mut homeless = Command::new(program::named("ledger"));
+        homeless.env("LOVEBIRD_STORE", store).env("TMPDIR", file(&cluster, "none"));
+        homeless.args(["history", "rehearse", &backup]);
+        assert_says(&finish(homeless), 2, &["TMPDIR"]);
         assert_says(
             &ledger(&format!("{backup} --digests {digests}")),
             3,
