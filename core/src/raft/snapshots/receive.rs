@@ -37,6 +37,44 @@ const NO_ROOM: &str = "the disk has no room for the leader's snapshot";
 
 type ReplySender = mpsc::Sender<TransportResult<SnapshotReply>>;
 
+/// The reason why a transfer has ended early.
+enum Failure {
+    /// This node cannot store the snapshot.
+    Storage(io::Error),
+    Transfer(TransportError),
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Failure {
+        Failure::Storage(error)
+    }
+}
+
+impl From<TransportError> for Failure {
+    fn from(error: TransportError) -> Failure {
+        Failure::Transfer(error)
+    }
+}
+
+impl Failure {
+    fn refused(reason: &str) -> Failure {
+        Failure::Transfer(TransportError::Refused(reason.to_owned()))
+    }
+
+    fn is_lack_of_room(&self) -> bool {
+        matches!(self, Failure::Storage(error) if error.kind() == io::ErrorKind::StorageFull)
+    }
+
+    /// What the leader is told.
+    fn into_reply(self) -> TransportError {
+        let sentence = if self.is_lack_of_room() { NO_ROOM } else { "the snapshot cannot be stored" };
+        match self {
+            Failure::Storage(error) => TransportError::refused(sentence, &error),
+            Failure::Transfer(error) => error,
+        }
+    }
+}
+
 /// Receives snapshots from a leader, one at a time. A new transfer cancels the current one.
 pub(crate) struct SnapshotInstaller {
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
@@ -57,7 +95,7 @@ impl SnapshotInstaller {
         runtime::spawn(async move {
             let result = this.take(&consensus, offer, chunks, &replies).await;
             this.note_room(&result);
-            if let Err(error) = result {
+            if let Err(error) = result.map_err(Failure::into_reply) {
                 crate::throttled!(warn, snapshot = %offer.id.last, %error, "could not receive a snapshot");
                 let _ = replies.send(Err(error)).await;
             }
@@ -66,11 +104,11 @@ impl SnapshotInstaller {
     }
 
     /// A disk may have room for commands, and still none for a large snapshot. The node would then seem only to be behind.
-    fn note_room(&self, result: &TransportResult<()>) {
+    fn note_room(&self, result: &Result<(), Failure>) {
         let telemetry = self.provenance.replica.telemetry();
         match result {
             Ok(()) => telemetry.end_alarm(NO_ROOM),
-            Err(TransportError::Refused(reason)) if reason.starts_with(NO_ROOM) => {
+            Err(failure) if failure.is_lack_of_room() => {
                 let text = format!("{NO_ROOM}, so this node cannot catch up: free some space");
                 // The program's subscriber may panic. The monitor reports that.
                 let _ =
@@ -95,10 +133,10 @@ impl SnapshotInstaller {
         offer: SnapshotOffer,
         mut chunks: BoxStream<'static, SnapshotChunk>,
         replies: &ReplySender,
-    ) -> TransportResult<()> {
+    ) -> Result<(), Failure> {
         // Consensus checks the vote only after the file is stored. That is too late: the node would use the file at its next start.
         if let Some(own) = consensus.overruling_vote(offer.vote) {
-            return send_reply(replies, SnapshotReply::Done(own)).await;
+            return send_done(replies, own).await;
         }
         // A store that has arrived during a change of the leader would take the room that this offer needs.
         if let Some(store) = self.provenance.replica.store().cloned()
@@ -108,23 +146,23 @@ impl SnapshotInstaller {
         }
         if let Some(own) = self.in_place_of(offer).await {
             let vote = consensus.install(offer.vote, own).await.map_err(TransportError::Refused)?;
-            return send_reply(replies, SnapshotReply::Done(vote)).await;
+            return send_done(replies, vote).await;
         }
         if let Some(store) = self.provenance.replica.store().filter(|_| offer.id.length == STREAMED) {
             return self.take_streamed(store.clone(), consensus, offer, chunks, replies).await;
         }
         let turn = self.transfers.fetch_add(1, Ordering::SeqCst) + 1;
         let snapshots = self.snapshots.clone();
-        let mut receiver = runtime::blocking(move || snapshots.receive(offer.id)).await.map_err(storage)?;
+        let mut receiver = runtime::blocking(move || snapshots.receive(offer.id)).await?;
         send_reply(replies, SnapshotReply::Received(receiver.offset())).await?;
         while receiver.offset() < offer.id.length {
             let Some(chunk) = chunks.next().await else {
                 crate::sometimes!("a snapshot transfer ends before the snapshot does");
-                return Err(TransportError::Refused(INCOMPLETE.to_owned()));
+                return Err(Failure::refused(INCOMPLETE));
             };
             if self.transfers.load(Ordering::SeqCst) != turn {
                 crate::sometimes!("a snapshot transfer is superseded by a later one");
-                return Err(TransportError::Refused(SUPERSEDED.to_owned()));
+                return Err(Failure::refused(SUPERSEDED));
             }
             let slice = Slice::begin(&self.provenance.replica.telemetry().load);
             receiver = write(receiver, chunk).await?;
@@ -136,14 +174,14 @@ impl SnapshotInstaller {
         let finishing = async {
             let verify =
                 move || receiver.read_back().map(|file| (receiver, file.meta().numbering.last_index));
-            let (receiver, index) = runtime::blocking(verify).await.map_err(storage)?;
+            let (receiver, index) = runtime::blocking(verify).await?;
             // The note comes first, because a visible file is used at the next start.
-            self.provenance.note_received(index).await.map_err(storage)?;
-            let file = runtime::blocking(move || receiver.finish()).await.map_err(storage)?;
+            self.provenance.note_received(index).await?;
+            let file = runtime::blocking(move || receiver.finish()).await?;
             install(consensus, offer.vote, file).await
         };
         let vote = with_reports(finishing, offer.id.length, replies).await??;
-        send_reply(replies, SnapshotReply::Done(vote)).await
+        send_done(replies, vote).await
     }
 
     /// Passes the chunks to an import on another thread. The replica keeps its old store until consensus installs the new one.
@@ -154,7 +192,7 @@ impl SnapshotInstaller {
         offer: SnapshotOffer,
         chunks: BoxStream<'static, SnapshotChunk>,
         replies: &ReplySender,
-    ) -> TransportResult<()> {
+    ) -> Result<(), Failure> {
         let turn = self.transfers.fetch_add(1, Ordering::SeqCst) + 1;
         let (queue, queued) = pipe::queue();
         let (done, imported) = oneshot::channel();
@@ -167,7 +205,7 @@ impl SnapshotInstaller {
             let result = store.import_stream(offer.id.last, queued, &is_wanted);
             drop(done.send(result));
         };
-        let worker = Worker::try_start("lovebird-snapshot").map_err(storage)?;
+        let worker = Worker::try_start("lovebird-snapshot")?;
         let received = if runtime::jobs_run_beside_tasks() {
             worker.submit(import);
             forward(chunks, queue, replies).await?
@@ -176,20 +214,20 @@ impl SnapshotInstaller {
         };
         let imported = with_reports(imported, received, replies).await?;
         let imported = imported.map_err(io::Error::other).flatten().map_err(|error| match error.kind() {
-            io::ErrorKind::ConnectionAborted => TransportError::Refused(INCOMPLETE.to_owned()),
-            _ => storage(error),
+            io::ErrorKind::ConnectionAborted => Failure::refused(INCOMPLETE),
+            _ => Failure::Storage(error),
         })?;
         tracing::info!(snapshot = %offer.id.last, bytes = received, "has received a store as a stream");
         if let Some(own) = consensus.overruling_vote(offer.vote) {
             runtime::blocking(|| drop(imported)).await;
-            return send_reply(replies, SnapshotReply::Done(own)).await;
+            return send_done(replies, own).await;
         }
 
         let mut finishing = pin!(async {
             // The note comes first, because a visible checkpoint is used at the next start.
             let noted = self.provenance.note_received(imported.index()).await;
             let publish = move || noted.and_then(|()| imported.publish_checkpoint());
-            let file = runtime::blocking(publish).await.map_err(storage)?;
+            let file = runtime::blocking(publish).await?;
             install(consensus, offer.vote, file).await
         });
         let vote = match with_reports(&mut finishing, received, replies).await {
@@ -197,11 +235,11 @@ impl SnapshotInstaller {
             // The leader no longer listens, but all the work is done.
             Err(_) => finishing.await?,
         };
-        send_reply(replies, SnapshotReply::Done(vote)).await
+        send_done(replies, vote).await
     }
 }
 
-async fn install(consensus: &Consensus, vote: Vote, file: Arc<dyn SnapshotFile>) -> TransportResult<Vote> {
+async fn install(consensus: &Consensus, vote: Vote, file: Arc<dyn SnapshotFile>) -> Result<Vote, Failure> {
     crate::sometimes!("a received snapshot is durable, but not installed yet");
     let own = consensus.install(vote, file).await.map_err(TransportError::Refused)?;
     crate::sometimes!("a snapshot is installed from a leader");
@@ -255,15 +293,14 @@ async fn send_reply(replies: &ReplySender, reply: SnapshotReply) -> TransportRes
     replies.send(Ok(reply)).await.map_err(gone)
 }
 
+async fn send_done(replies: &ReplySender, vote: Vote) -> Result<(), Failure> {
+    Ok(send_reply(replies, SnapshotReply::Done(vote)).await?)
+}
+
 async fn write(
     mut receiver: Box<dyn SnapshotReceiver>,
     chunk: SnapshotChunk,
-) -> TransportResult<Box<dyn SnapshotReceiver>> {
+) -> Result<Box<dyn SnapshotReceiver>, Failure> {
     check_offset(&chunk, receiver.offset())?;
-    runtime::blocking(move || receiver.write(&chunk.bytes).map(|()| receiver)).await.map_err(storage)
-}
-
-fn storage(error: io::Error) -> TransportError {
-    let is_full = error.kind() == io::ErrorKind::StorageFull;
-    TransportError::refused(if is_full { NO_ROOM } else { "the snapshot cannot be stored" }, &error)
+    Ok(runtime::blocking(move || receiver.write(&chunk.bytes).map(|()| receiver)).await?)
 }
