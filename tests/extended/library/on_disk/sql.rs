@@ -182,9 +182,9 @@ fn endless_commands_in_several_shards_at_once_leave_the_floor() {
 #[test]
 #[ignore = "slow"]
 fn commands_that_fit_into_the_caches_of_many_shards_leave_the_floor() {
-    // The later rows of `n` only take time, so that the commands overlap.
+    // The later rows of `n` only take time, so that the commands overlap. Without a row to return, the service would undo them.
     const CACHED: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 300000) \
-                          INSERT INTO other SELECT randomblob(100000) FROM n WHERE i <= 30";
+                          INSERT INTO other SELECT randomblob(100000) FROM n WHERE i <= 30 RETURNING 'kept'";
     on_small_disk(12, async |shards, disk| {
         let ballast = RealDisk.free_bytes(disk).unwrap() - (24 << 20);
         std::fs::write(disk.join("ballast"), vec![1; ballast as usize]).unwrap();
