@@ -9,6 +9,7 @@
 //! | any job runs that applies no records, such as that of a snapshot | [`Replica::run`] |
 //! | a version begins, a record must wait, or the audit reads the state | [`super::apply`] |
 //! | its sync is due | [`Replica::keep_syncing`] |
+//! | it has the outputs of purged records | [`Replica::remove_purged_outputs`] |
 //! | the replica ends | [`AppliedState::commit_at_end`] |
 
 use std::pin::pin;
@@ -17,7 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::interpreter::{Fault, Interpreter};
-use super::{AppliedState, JobSize, Position, Replica, lock};
+use super::{AppliedState, JobSize, Position, Replica, lock, or_halt};
 use crate::error::Stopped;
 use crate::monitoring::metrics;
 use crate::ports::runtime::{self, Instant};
@@ -68,6 +69,22 @@ impl Replica {
         if is_needed() { self.run(JobSize::Large, move |_, _| drop(turn)).await } else { Ok(()) }
     }
 
+    /// Called after a purge. The commit of the next command would remove the outputs, too. But they may have filled the disk, and
+    /// the node then refuses that command.
+    pub(crate) fn note_purge(&self) {
+        if let Some(store) = self.store().filter(|store| store.has_purged_outputs()) {
+            store.changed.notify_one();
+        }
+    }
+
+    async fn remove_purged_outputs(&self) -> Result<(), Stopped> {
+        self.run(JobSize::Large, |machine, applying| {
+            let Position { numbering, version_entry, .. } = *lock(&applying.position);
+            or_halt(Interpreter::after(numbering, version_entry).remove_purged_outputs(machine.as_mut()));
+        })
+        .await
+    }
+
     /// Commits, syncs and measures the store after its changes, until that stops the replica.
     pub(crate) async fn keep_syncing(self: Arc<Self>, store: Arc<LiveStore>) {
         let size = StoreSize(&self, &store);
@@ -81,6 +98,9 @@ impl Replica {
             store.changed.notified().await;
             runtime::sleep(if store.is_exporting() { SYNC_DELAY_IN_EXPORT } else { SYNC_DELAY }).await;
             drop(self.commit_store(u64::MAX).await);
+            if store.has_purged_outputs() {
+                drop(self.remove_purged_outputs().await);
+            }
             let synced = store.clone();
             // A sync may wait for a transaction that has begun since. So the commits go on meanwhile.
             let mut syncing = pin!(runtime::blocking(move || synced.sync()));

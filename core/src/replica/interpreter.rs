@@ -231,6 +231,11 @@ impl Interpreter {
         })
     }
 
+    /// See [`Machine::remove_purged_outputs`].
+    pub(crate) fn remove_purged_outputs(&self, machine: &mut dyn Machine) -> Result<(), Fault> {
+        self.with_store(machine, |machine, version| machine.remove_purged_outputs(version))
+    }
+
     fn with_store(&self, machine: &mut dyn Machine, work: fn(&mut dyn Machine, u32)) -> Result<(), Fault> {
         machine.follow_library(self.version_entry.versions.library);
         machine.follow_seed(self.numbering.token.old_seed());

@@ -170,6 +170,12 @@ pub(crate) trait Machine: Send {
         false
     }
 
+    /// Makes a store remove some outputs of purged records, in a commit of its own.
+    ///
+    /// # Panics
+    /// Panics if the store fails.
+    fn remove_purged_outputs(&mut self, _version: u32) {}
+
     /// Whether a store should commit before its next record.
     fn wants_commit(&self) -> bool {
         false

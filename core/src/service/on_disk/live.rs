@@ -124,6 +124,17 @@ impl LiveStore {
         lock(&self.current).as_ref().map(|(_, head)| *head).unwrap_or_default()
     }
 
+    /// The last record that a store with this head has, and that the log has dropped.
+    pub(super) fn last_purged(&self, head: Head) -> u64 {
+        self.setting().log.state().first_index.saturating_sub(1).min(head.last.index)
+    }
+
+    /// Whether the store has replies or events that nobody can ask for any more. Never waits.
+    pub(crate) fn has_purged_outputs(&self) -> bool {
+        let head = self.head();
+        self.last_purged(head) > head.outputs_after
+    }
+
     pub(super) fn opened(&self) -> io::Result<Arc<Opened>> {
         lock(&self.current).as_ref().map(|(opened, _)| opened.clone()).ok_or_else(closed)
     }

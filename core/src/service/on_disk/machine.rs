@@ -20,6 +20,7 @@ use crate::format::identity::ClusterId;
 use crate::format::output::{RawOutput, take_output};
 use crate::format::skip::FailureKind;
 use crate::format::versions::Versions;
+use crate::ports::room::Purpose;
 use crate::service::allowance::Allowance;
 use crate::service::context::Context;
 use crate::service::machine::{Capture, Describer, Machine, StateCheck, Validator, WorkingCopy};
@@ -338,6 +339,15 @@ impl Machine for DiskMachine {
             }
             Ok(())
         });
+    }
+
+    fn remove_purged_outputs(&mut self, version: u32) {
+        // A commit that fails stops the replica. So this one waits for as much room as a checkpoint needs.
+        let has_room = || self.live.setting().room.reserve_for(Purpose::Checkpoint, 0).is_ok();
+        if self.pending.is_none() && self.live.damage().is_none() && has_room() {
+            crate::sometimes!("a store commits, only to remove purged outputs");
+            self.between_records(version, |this| Pending::remove_purged_outputs(&this.live));
+        }
     }
 
     /// Queries use views.

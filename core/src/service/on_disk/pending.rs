@@ -31,6 +31,9 @@ const BYTES_MAX: usize = if cfg!(madsim) { 4 << 10 } else { 1 << 20 };
 /// A commit removes the outputs of this many purged records, plus twice as many as it adds. So no commit pays for a whole purge.
 const REMOVED_RECORDS: u64 = 64;
 
+/// The same for a commit that does nothing else.
+const REMOVED_RECORDS_ALONE: u64 = 1024;
+
 pub(super) struct Pending {
     live: Arc<LiveStore>,
     /// `None` before the first call, and after a rollback.
@@ -186,9 +189,21 @@ impl Pending {
         if !self.outputs.is_empty() {
             write_note(&mut *transaction, head.last.index, self.outputs.into())?;
         }
-        let purged = live.setting().log.state().first_index.saturating_sub(1).min(head.last.index);
-        if purged > head.outputs_after {
-            let last = purged.min(head.outputs_after + REMOVED_RECORDS + 2 * self.records.len() as u64);
+        Open { store, transaction }.commit(live, head, REMOVED_RECORDS + 2 * self.records.len() as u64)
+    }
+
+    /// Commits no record, but removes purged outputs. The service is not called.
+    pub(super) fn remove_purged_outputs(live: &Arc<LiveStore>) -> Result<(), Failure> {
+        Pending::new(live).take_open()?.commit(live, live.head(), REMOVED_RECORDS_ALONE)
+    }
+}
+
+impl Open {
+    /// Removes the outputs of up to `removed_max` purged records, writes the head, and commits.
+    fn commit(self, live: &LiveStore, mut head: Head, removed_max: u64) -> Result<(), Failure> {
+        let Open { store, mut transaction } = self;
+        let last = live.last_purged(head).min(head.outputs_after + removed_max);
+        if last > head.outputs_after {
             transaction.remove_notes(head.outputs_after + 1..last + 1)?;
             head.outputs_after = last;
         }

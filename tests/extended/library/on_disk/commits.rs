@@ -3,7 +3,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use lovebird::{FailedRecords, NodeBuilder, Read};
+use lovebird::store::Store;
+use lovebird::{FailedRecords, NodeBuilder, Options, Read};
+use lovebird_sqlite::SqliteStore;
 use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{Cluster, LONG, quick, restart_all, until};
 use lovebird_tests::services::fragile::assert_skipped;
@@ -42,6 +44,28 @@ async fn only_a_query_a_snapshot_or_the_sync_makes_a_store_commit() {
     assert_eq!(committed(&cluster), 15);
     sleep(Duration::from_millis(1100)).await;
     assert_eq!(committed(&cluster), 20);
+}
+
+/// They may have filled the disk, so that no command comes.
+#[tokio::test(start_paused = true)]
+async fn a_store_removes_the_replies_to_purged_records_without_a_further_command() {
+    let options = Options { keep_records: 0, ..quick() };
+    let cluster = tills(1, &Till::default()).with_options(options).started().await;
+    let first_reply = || {
+        let store = cluster.node(1).access().store(0).unwrap();
+        let note = store.read(|view| SqliteStore::note_from(view.downcast_ref().unwrap(), 1)).unwrap().1;
+        note.unwrap().map(|(last, _)| last).filter(|last| *last <= 1500)
+    };
+    sell(&cluster.client(), 0..1500).await;
+    sleep(Duration::from_secs(2)).await;
+    assert!(first_reply().is_some());
+
+    cluster.operator().take_snapshot().await.unwrap();
+    until_purged(&cluster, 1400).await;
+    sleep(Duration::from_secs(5)).await;
+    let first = cluster.node(1).status().first;
+    assert!(first_reply().is_none_or(|last| last >= first), "{:?} before {first}", first_reply());
+    assert_eq!(committed(&cluster), 1500);
 }
 
 #[tokio::test(start_paused = true)]

@@ -137,6 +137,8 @@ impl Purger {
         } else {
             is_held_by(Holder::AbsentMember).then_some(absent::CHECK_INTERVAL)
         };
+        // This comes after the interval is set. So a purge has either happened, or another review follows.
+        holds.past().replica.note_purge();
         Ok(decision.is_snapshot_due || self.needs_snapshot_to_purge())
     }
 
