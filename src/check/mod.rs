@@ -29,6 +29,7 @@
 
 #[doc(hidden)]
 pub mod engine;
+mod incident;
 mod plain;
 mod reshaping;
 mod rng;
@@ -37,6 +38,7 @@ mod values;
 mod views;
 mod workload;
 
+pub use incident::Incident;
 pub use lovebird_core::service::HasState;
 pub use plain::{Failure, Summary};
 pub use reshaping::Reshaping;

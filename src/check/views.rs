@@ -14,7 +14,7 @@ use lovebird_feeds::offline::decode_value;
 use super::HasState;
 use super::engine::{Logged, Look, time_of};
 use super::values::{decode_answer, decode_event, downcast, encode_query};
-use crate::{Data, Group};
+use crate::{Data, Group, OwnedKeys};
 
 /// One record of a group's log, with what it has caused.
 pub struct Record<'a, S> {
@@ -116,6 +116,13 @@ impl<'a, S: HasState> Step<'a, S> {
         self.view.group()
     }
 
+    /// The keys of this group, if the simulator has split it from another one. Otherwise `None`.
+    ///
+    /// The invariant has seen all records of that parent. So one with a model of its own must drop the other keys from it.
+    pub fn owned_keys(&self) -> Option<OwnedKeys> {
+        self.view.look.keys
+    }
+
     /// See [`GroupView::state`].
     #[track_caller]
     pub fn state(&self) -> &'a S::State {
@@ -166,7 +173,8 @@ impl<'a, S: HasState> GroupView<'a, S> {
         expect(answer.and_then(|answer| decode_answer::<S>(answer, is_job).map_err(|error| error.0)))
     }
 
-    /// All records of this run, from the first.
+    /// All records of this run, from the first. A restore takes its lost records out. After a split, the child that
+    /// [keeps the rest](OwnedKeys::keeps_the_rest) has the parent's records, and the other one begins without any.
     pub fn records(&self) -> impl DoubleEndedIterator<Item = Record<'a, S>> + use<'a, S> {
         let is_job = self.look.family.is_job();
         let applied = self.look.log.iter().filter(|logged| logged.content != Content::Skipped);

@@ -11,7 +11,7 @@ use lovebird_feeds::offline::name_of;
 use super::engine::{Declared, Definition, Family, LeaderTask, Proposal, Release, Types};
 use super::plain::{self, Settings};
 use super::values::{downcast, encode_query, types_of, types_of_job, types_of_job_on_disk};
-use super::{Failure, Groups, HasState, Rng, Sender, Step, Summary};
+use super::{Failure, Groups, HasState, Incident, Rng, Sender, Step, Summary};
 use crate::feeds::{FIRST, Feed};
 use crate::jobs::{DiskJob, JobStore, JobVersion};
 use crate::{Context, DiskStateMachine, Group, Keyed, OnDisk, Service, StateMachine};
@@ -48,7 +48,9 @@ impl<S: HasState> Workload<S> {
         S::Proposal: Keyed,
     {
         let route: Route<S::Proposal> = |proposal, count, _| group_of_command(proposal, count).ok();
-        Workload { route, ..Self::groups_without_keys(name, count, make) }
+        let mut workload = Workload { route, ..Self::groups_without_keys(name, count, make) };
+        workload.family().has_keys = true;
+        workload
     }
 
     /// Tests `count` groups whose commands have no key. Each command goes to a random group.
@@ -101,8 +103,7 @@ impl<S: HasState> Workload<S> {
         draw: impl Fn(&Sender<'_, S>, &mut Rng) -> S::Proposal + Send + Sync + 'static,
     ) -> Self {
         let route = self.route;
-        let count = self.family().count;
-        self.family().commands = Some(Arc::new(move |knowledge, rng| {
+        self.family().commands = Some(Arc::new(move |knowledge, count, rng| {
             let proposal = draw(&Sender::new(knowledge, rng.any()), rng);
             let mut bytes = Vec::new();
             Values::<S>::write_proposal(Values::<S>::at(knowledge.version), &proposal, &mut bytes)?;
@@ -122,7 +123,7 @@ impl<S: HasState> Workload<S> {
         draw: impl Fn(&Sender<'_, S>, &mut Rng) -> S::Query + Send + Sync + 'static,
     ) -> Self {
         let is_job = self.family().is_job();
-        self.family().queries = Some(Arc::new(move |knowledge, rng| {
+        self.family().queries = Some(Arc::new(move |knowledge, _, rng| {
             let query = draw(&Sender::new(knowledge, rng.any()), rng);
             encode_query::<S>(&query, knowledge.version, is_job)
         }));
@@ -222,6 +223,29 @@ impl<S: HasState> Workload<S> {
     /// for old clients and old logs. Its invariants and its leader's tasks are not used.
     pub fn previous<T: Service>(mut self, release: Workload<T>) -> Self {
         self.definition.previous.extend(release.definition.current);
+        self
+    }
+
+    /// Lets the simulator take the whole workload through all incidents that can apply to it, such as restores, rescues,
+    /// reshapes, skipped commands and full disks. [The guide](crate::guide::simulator) says what invariants see of them.
+    ///
+    /// The plain check ignores this.
+    pub fn all_incidents(mut self) -> Self {
+        self.definition.incidents.wants_all = true;
+        self
+    }
+
+    /// Leaves one of [all incidents](Workload::all_incidents) out, such as `"reshape"`. The simulator refuses an unknown name.
+    pub fn without_incident(mut self, name: impl Into<String>) -> Self {
+        self.definition.incidents.unwanted.push(name.into());
+        self
+    }
+
+    /// Adds a function that the simulator calls at each incident that changes what the logs hold, before any node goes on.
+    ///
+    /// Use it for what the workload keeps outside the cluster, such as the content of a sink.
+    pub fn on_incident(mut self, listener: impl Fn(&Incident) + Send + Sync + 'static) -> Self {
+        self.definition.incidents.listeners.push(Arc::new(listener));
         self
     }
 

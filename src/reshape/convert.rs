@@ -13,6 +13,7 @@ use lovebird_core::ports::snapshot_store::{SnapshotFile, SnapshotStore};
 use lovebird_core::ports::transport::backups::End;
 use lovebird_core::reshape::{self, StateKind};
 use lovebird_feeds::reshape::Move;
+use lovebird_storage::disk::ScratchFolder;
 use lovebird_storage::rescue::tail;
 use lovebird_storage::snapshot::inspect::open_snapshot;
 use lovebird_storage::{SnapshotDirectory, SnapshotOptions};
@@ -122,9 +123,13 @@ impl Conversion {
     fn write_child(&self, folder: &Path, child: &Child) -> Result<PathBuf, String> {
         let scratch = folder.join(format!("store-{}", child.group));
         self.workspace.disk.create_dir(&scratch).map_err(cannot("create", &scratch))?;
+        // A database cannot use a simulated disk.
+        let real = self.workspace.disk.is_simulated().then(ScratchFolder::create).transpose();
+        let real = real.map_err(|error| format!("cannot create a temporary folder: {error}"))?;
+        let store_folder = real.as_ref().map_or(&*scratch, AsRef::as_ref);
         let parent = self.old.open(child.parent)?;
         let written = self.write(folder, child.group, |store| {
-            reshape::write_child(&parent, (child.group, child.share), (child.make)(), &scratch, store)
+            reshape::write_child(&parent, (child.group, child.share), (child.make)(), store_folder, store)
         });
         let removed = self.workspace.remove(&scratch);
         let path = written.map_err(|reason| format!("group {}: {reason}", child.label))?;

@@ -5,6 +5,7 @@
 
 use std::any::Any;
 use std::io::{self, Read};
+use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -27,6 +28,9 @@ pub type Executed = Result<Vec<u8>, CodecError>;
 pub trait Observer: Send + Sync {
     /// The service is about to get a record. If it panics, no output follows.
     fn on_record(&self, context: &Context, content: Content);
+
+    /// Whether the command fails now, although the service has applied it. The replica must then undo its changes.
+    fn fails(&self, context: &Context) -> bool;
 
     /// The service has applied the record. Events that a store only repeats have no outlines.
     fn on_output(&self, context: &Context, outputs: Outputs);
@@ -67,7 +71,7 @@ impl Erased {
         if let Some(store) = self.0.store() {
             store.observer.get_or_init(|| observer.clone());
         }
-        Erased(Box::new(Observed { machine: self.0, observer, uncommitted: None }))
+        Erased(Box::new(Observed { machine: self.0, observer, uncommitted: None, has_failed: false }))
     }
 }
 
@@ -76,6 +80,8 @@ struct Observed {
     observer: Arc<dyn Observer>,
     /// The last record in a store's open transaction.
     uncommitted: Option<Context>,
+    /// Whether the observer has made the last command fail.
+    has_failed: bool,
 }
 
 impl Observed {
@@ -115,14 +121,23 @@ impl Machine for Observed {
         replies: &mut BytesMut,
     ) -> Result<(), CodecError> {
         let start = replies.len();
+        self.has_failed = false;
         self.observer.on_record(context, Content::Command(Bytes::copy_from_slice(payload)));
         let (applied, emitted) = recording_events(|| self.machine.apply(context, library, payload, replies));
         applied?;
+        // A store does not call the service for a record that it has already.
+        let is_repeated =
+            self.machine.store().is_some_and(|store| context.index() <= store.head().last.index);
+        self.has_failed = !is_repeated && self.observer.fails(context);
+        if self.has_failed {
+            resume_unwind(Box::new("the simulator makes this command fail".to_owned()));
+        }
         self.report_output(context, &replies[start..], &emitted);
         Ok(())
     }
 
     fn wake(&mut self, context: &Context) {
+        self.has_failed = false;
         self.observer.on_record(context, Content::Wake);
         let ((), emitted) = recording_events(|| self.machine.wake(context));
         self.report_output(context, &[], &emitted);
@@ -149,6 +164,10 @@ impl Machine for Observed {
     fn postpone_commit(&mut self, version: u32) -> bool {
         !self.uncommitted.as_ref().is_some_and(|last| self.observer.wants_state(last.index()))
             && self.machine.postpone_commit(version)
+    }
+
+    fn remove_purged_outputs(&mut self, version: u32) {
+        self.machine.remove_purged_outputs(version);
     }
 
     fn roll_back(&mut self, last: u64) {
@@ -229,7 +248,7 @@ impl Machine for Observed {
     }
 
     fn last_failure(&self) -> Option<FailureKind> {
-        self.machine.last_failure()
+        if self.has_failed { Some(FailureKind::Panic) } else { self.machine.last_failure() }
     }
 
     fn follow_library(&mut self, library: u32) {

@@ -12,12 +12,14 @@ const LOCKS: [&str; 2] = ["printer", "scanner"];
 
 pub fn workload() -> Workload<Locks> {
     let mut watchers = LOCKS.map(|lock| Watcher { lock, queue: Vec::new(), highest_token: 0 });
-    Workload::of(Locks::default).commands(command).queries(|rng| rng.one_of(&LOCKS).to_string()).invariant(
-        move |step| {
+    Workload::of(Locks::default)
+        .commands(command)
+        .queries(|rng| rng.one_of(&LOCKS).to_string())
+        .invariant(move |step| {
             watchers.iter_mut().for_each(|watcher| watcher.follow(step));
             check_timer(step, &watchers);
-        },
-    )
+        })
+        .all_incidents()
 }
 
 #[test]

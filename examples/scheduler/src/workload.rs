@@ -9,7 +9,7 @@ use crate::placement::plan;
 const CORES: u32 = 4;
 
 pub fn workload() -> Workload<Fleet> {
-    callers().leader_task(|fleet, _, _| plan(fleet))
+    callers().leader_task(|fleet, _, _| plan(fleet)).all_incidents()
 }
 
 pub fn callers() -> Workload<Fleet> {

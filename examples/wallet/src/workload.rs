@@ -15,6 +15,7 @@ pub fn workload<S: AnyWallet>(make: fn() -> S) -> Workload<S> {
         .feed(credits)
         .feed(refunds)
         .when_idle(money_is_conserved)
+        .all_incidents()
 }
 
 /// Draws what clients send. Some of them try to credit themselves.

@@ -43,6 +43,13 @@ impl Checker {
         change(&mut self.state().stats);
     }
 
+    /// Adds lines to the message of the first violation, if there is one.
+    pub(crate) fn extend_first_violation(&self, lines: &str) {
+        if let Some(first) = self.state().stats.violations.first_mut() {
+            first.message += lines;
+        }
+    }
+
     /// Reports what was found after the run as the first violation, because the others follow from it. `at_nanos` is
     /// the time of the record that shows it.
     pub(crate) fn on_verdict(&self, invariant: Invariant, message: String, at_nanos: Option<u64>) {

@@ -24,21 +24,26 @@ pub(super) fn apply(config: &mut Config, env: &Environment, state: &NodeState, r
     let mut of_node = Rng::new(env.seed, 4_000_000 * state.id);
     let mut of_start = Rng::new(env.seed, 4_000_000 * state.id + run);
     let mut election = None;
-    if env.has_diaries {
+    if env.has_all_incidents {
         // A few dozen commands cause snapshots and purges. With a long log, a new member meets all records.
         config.options = Options {
             snapshot_records: *of_cluster.one_of(&[6, 12, 12, 40, 1000]),
             keep_records: 4,
-            audit_states_every: Some(40),
+            audit: config.options.audit,
             applies_in_place: config.options.applies_in_place,
             ..Options::default()
         };
-        config.clock_jump_max = Duration::from_hours(if has(Feature::FollowsClocks) { 24 } else { 0 });
         // Heartbeats are most of the work of a run.
         election = Some(600).filter(|_| !has(Feature::DefaultTimeouts));
     }
+    if env.has_diaries {
+        config.options.audit = Options::default().audit;
+        config.options.audit_states_every = Some(40);
+        config.clock_jump_max = Duration::from_hours(if has(Feature::FollowsClocks) { 24 } else { 0 });
+    }
     if has(Feature::MixedTimeouts) {
-        election = Some(*of_start.one_of(if env.has_diaries { &[400, 600, 2000] } else { &[200, 250, 600] }));
+        election =
+            Some(*of_start.one_of(if env.has_all_incidents { &[400, 600, 2000] } else { &[200, 250, 600] }));
     }
     if let Some(election) = election.map(Duration::from_millis) {
         config.options.election = election;

@@ -151,11 +151,20 @@ impl Cluster {
             ..Placement::default()
         };
         self.has_members(DIRECTORY_GROUP, &own).map_err(|text| (DIRECTORY_GROUP, text))?;
-        let mut expected: BTreeSet<GroupId> = groups.ids().collect();
+        // A reshape gives a user's shards new ids.
+        let has_fixed_ids = self.env.has_diaries || !self.env.has_all_incidents;
+        let mut expected: BTreeSet<GroupId> = groups.ids().filter(|_| has_fixed_ids).collect();
         expected.extend(self.env.feeds.iter().flat_map(|feeds| feeds.ids.clone()));
-        expected.extend(directory.placements.keys().filter(|_| self.env.has_diaries));
+        expected.extend(directory.placements.keys().filter(|_| self.env.has_all_incidents));
         for group in expected {
-            let replicas = groups.replicas.filter(|_| groups.ids().contains(&group));
+            let replicas = match has_fixed_ids {
+                true => groups.replicas.filter(|_| groups.ids().contains(&group)),
+                false => directory
+                    .names
+                    .values()
+                    .find(|it| it.groups().contains(&group))
+                    .and_then(|it| it.replicas),
+            };
             let wanted = own.voters.len().min(replicas.map_or(usize::MAX, |replicas| replicas as usize));
             let Some(placement) = directory.placements.get(&group) else {
                 return lacks("the cluster has not created its groups".to_owned());

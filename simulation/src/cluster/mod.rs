@@ -84,6 +84,7 @@ struct Environment {
     feeds: Option<Setup>,
     checker: Checker,
     has_script: bool,
+    has_all_incidents: bool,
     has_diaries: bool,
     features: BTreeSet<Feature>,
     /// Whether the cluster has begun with a rescue or a restore, and not with its initial members.
@@ -162,6 +163,7 @@ impl Cluster {
             feeds,
             checker,
             has_script: script.is_some(),
+            has_all_incidents: plan.has_all_incidents(),
             has_diaries: plan.has_diaries(),
             features: script.unwrap_or_default().features,
             is_forked: AtomicBool::new(false),
@@ -172,7 +174,7 @@ impl Cluster {
             .map(|id| {
                 let is_initial = id <= nodes;
                 // A rescue names the directories of all machines at once.
-                let path = if env.has_diaries { format!("/data-{id}") } else { "/data".to_owned() };
+                let path = if env.has_all_incidents { format!("/data-{id}") } else { "/data".to_owned() };
                 let state = Arc::new(NodeState::new(Machine::new(&env.world, id, path.into()), is_initial));
                 if plan.has_builds() && is_initial {
                     state.deploy(Build::Older);
@@ -214,8 +216,8 @@ impl Cluster {
         &self.env.checker
     }
 
-    pub(crate) fn has_diaries(&self) -> bool {
-        self.env.has_diaries
+    pub(crate) fn has_all_incidents(&self) -> bool {
+        self.env.has_all_incidents
     }
 
     /// The network, for tasks that have no access to the cluster.

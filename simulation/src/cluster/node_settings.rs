@@ -71,7 +71,7 @@ pub(super) fn has_entries(env: &Environment, state: &NodeState, run: u64) -> boo
 pub(super) fn log_options(env: &Environment, node: u64, run: u64) -> LogOptions {
     LogOptions {
         segment_bytes: (64 << 10) / limit_divisor(env),
-        cache_bytes: if env.has_diaries { 1 << 10 } else { 16 << 10 },
+        cache_bytes: if env.has_all_incidents { 1 << 10 } else { 16 << 10 },
         prepare: prepare(env.seed, node, run),
         ..LogOptions::default()
     }

@@ -86,7 +86,7 @@ pub(crate) async fn observe_nodes(
                 });
             }
         }
-        // The nodes of the diaries have longer timeouts, and so fewer terms.
-        runtime::sleep(if cluster.has_diaries() { POLL_INTERVAL * 5 } else { POLL_INTERVAL }).await;
+        // In such a run, the nodes have longer timeouts, and so fewer terms.
+        runtime::sleep(if cluster.has_all_incidents() { POLL_INTERVAL * 5 } else { POLL_INTERVAL }).await;
     }
 }

@@ -23,10 +23,8 @@ pub(crate) trait Releases: Send + Sync {
     /// The newest version of the first group's service that the previous release supports.
     fn older_version(&self) -> u32;
 
-    /// What a group needs on a disk. Only the library's own workloads run on disks with a size, so no other must tell.
-    fn demand(&self, _group: GroupId) -> Demand {
-        Demand::default()
-    }
+    /// What a group needs on a disk.
+    fn demand(&self, group: GroupId) -> Demand;
 }
 
 /// What the program of a group asks of each disk.

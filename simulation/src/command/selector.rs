@@ -106,8 +106,7 @@ pub(super) fn generate_plan(seed: u64, scenario: &Scenario, kind: PlanKind) -> P
         (true, true) => Plan::with_groups_and_feeds,
     };
     let plan = generate(seed, scenario.name());
-    let plan = scenario.fit(if kind.beyond { plan.beyond() } else { plan });
-    let plan = if kind.mixed && !plan.has_diaries() { crate::mixed::script::mix_into(plan) } else { plan };
+    let plan = scenario.fit(if kind.beyond { plan.beyond() } else { plan }, kind.mixed);
     // This comes last, because the load depends on whether the scenario has further groups.
     if kind.marks { plan.with_marks() } else { plan }
 }

@@ -16,6 +16,7 @@ use super::subprocess::{Report, RunOptions, cores, in_parallel, run_in_subproces
 use super::{Failure, PlanKind, PlanSelector, Verdict, by_name, program};
 use crate::check::Stats;
 use crate::cluster::marks::check_mark;
+use crate::mixed::faults::KINDS;
 use crate::mixed::script::pairs::Pairs;
 use crate::run::{Outcome, Scenario, scenario_of_seed};
 use crate::trace::EventKind;
@@ -106,6 +107,11 @@ pub(super) fn run(scenarios: &[Scenario], options: &Options) -> Result<Verdict, 
         say!("{}", summary(&totals, took));
     } else {
         print(&totals, took);
+        let is_chosen =
+            |scenario: &&Scenario| options.scenario.as_ref().is_none_or(|it| it == scenario.name());
+        let has_incidents = |scenario: &&Scenario| options.kind.mixed || scenario.wants_all_incidents();
+        print_incidents(scenarios.iter().filter(is_chosen).filter(has_incidents));
+        print_verdict(&totals);
     }
     Ok(Verdict::of(totals.broken.is_empty()))
 }
@@ -279,7 +285,25 @@ fn print(totals: &Totals, took: Duration) {
         let runs: u64 = totals.aimed.values().sum();
         say!("{runs} seeds ran a second time, with faults at {} different marks", totals.aimed.len());
     }
-    print_verdict(totals);
+}
+
+/// Says which incidents cannot apply to these scenarios, and why.
+fn print_incidents<'a>(scenarios: impl Iterator<Item = &'a Scenario>) {
+    let mut by_exclusions = BTreeMap::<_, Vec<&str>>::new();
+    for scenario in scenarios {
+        by_exclusions.entry(scenario.excluded_incidents()).or_default().push(scenario.name());
+    }
+    for (exclusions, names) in by_exclusions {
+        say!(
+            "{} of {} incidents can apply to {}",
+            KINDS.len() - exclusions.len(),
+            KINDS.len(),
+            names.join(", ")
+        );
+        let mut by_reason = BTreeMap::<String, Vec<&str>>::new();
+        exclusions.into_iter().for_each(|(name, reason)| by_reason.entry(reason).or_default().push(name));
+        by_reason.iter().for_each(|(reason, names)| say!("  no {}: {reason}", names.join(", ")));
+    }
 }
 
 /// Prints the faults, the starts and stops of the nodes, and the notes of a run.

@@ -7,20 +7,21 @@
 //! | `operator` | follows the advice of the nodes, and runs the tools |
 //! | `diary`, `jobs` | the library's own workloads. `own_workloads` has the phases of their runs |
 //! | `check` | the invariants that only such runs can break |
+//! | `cast` | what the incidents and the operator need from any workload |
 //! | `scene` | what all of these share |
 
 pub(crate) mod script;
-mod faults;
+pub(crate) mod faults;
 mod operator;
 mod diary;
 mod jobs;
 pub(crate) mod own_workloads;
 mod check;
-mod scene;
+pub(crate) mod cast;
+pub(crate) mod scene;
 
 use std::sync::Arc;
 
-use crate::check::Invariant;
 use crate::cluster::Cluster;
 use crate::cluster::steps::inject_planned_faults;
 use crate::plan::Plan;
@@ -30,8 +31,9 @@ pub(crate) async fn inject_faults(plan: &Plan, cluster: &Arc<Cluster>) {
     if plan.script().is_none() {
         return inject_planned_faults(plan, cluster).await;
     }
-    let scene = scene::Scene::open(plan, cluster, None);
+    assert!(!plan.has_all_incidents(), "this plan needs a `check::Workload` that calls `all_incidents`");
+    let scene = scene::Scene::open(plan, cluster, None, None);
     scene.play().await;
-    scene.judge(Invariant::Liveness, Box::pin(check::archive::check_at_end(&scene)).await.map(drop));
+    scene.check_archive().await;
     scene.close();
 }

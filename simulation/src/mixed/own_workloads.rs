@@ -41,7 +41,7 @@ pub(crate) async fn play(plan: Plan, checker: Checker) {
     }
     let observer = runtime::spawn(observe(cluster.clone(), checker.clone()));
     runtime::sleep(PLAN_DELAY).await;
-    let scene = Scene::open(&plan, &cluster, Some(diaries));
+    let scene = Scene::open(&plan, &cluster, Some(diaries.clone()), Some(diaries));
     let phases = async { scene.judge(Invariant::Liveness, run_phases(&scene).await) };
     select(Box::pin(phases), pin!(checker.wait_for_violation(None))).await;
     observer.abort();

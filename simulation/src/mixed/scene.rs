@@ -16,6 +16,7 @@ use madsim::task::{JoinHandle, spawn_local};
 use crate::check::{Checker, Invariant};
 use crate::cluster::steps::inject_planned_faults;
 use crate::cluster::{Claim, Cluster, OPERATOR, address};
+use crate::mixed::cast::Cast;
 use crate::mixed::diary::{Diaries, check_recovery};
 use crate::mixed::faults::Kind;
 use crate::mixed::operator::{self, Archive, Backup};
@@ -39,7 +40,9 @@ pub(crate) struct Scene {
     pub(crate) plan: Plan,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) checker: Checker,
-    /// `None` if the nodes run a user's workload.
+    /// `None` if the workload has not asked for all incidents.
+    pub(crate) cast: Option<Arc<dyn Cast>>,
+    /// The same workload, if it is the library's own. That allows further checks.
     pub(crate) diaries: Option<Arc<Diaries>>,
     pub(crate) archive: Option<Arc<Archive>>,
     pub(crate) backups: RefCell<Vec<Rc<Backup>>>,
@@ -56,7 +59,12 @@ impl Scene {
     ///
     /// # Panics
     /// If the plan's script is invalid.
-    pub(crate) fn open(plan: &Plan, cluster: &Arc<Cluster>, diaries: Option<Arc<Diaries>>) -> Rc<Scene> {
+    pub(crate) fn open(
+        plan: &Plan,
+        cluster: &Arc<Cluster>,
+        cast: Option<Arc<dyn Cast>>,
+        diaries: Option<Arc<Diaries>>,
+    ) -> Rc<Scene> {
         if let Err(error) = crate::mixed::script::check(plan) {
             panic!("{error}");
         }
@@ -64,7 +72,8 @@ impl Scene {
             plan: plan.clone(),
             cluster: cluster.clone(),
             checker: cluster.checker().clone(),
-            archive: plan.has_archive().then(|| Archive::start(plan, cluster, diaries.clone())),
+            archive: plan.has_archive().then(|| Archive::start(plan, cluster, cast.clone())),
+            cast,
             diaries,
             backups: RefCell::default(),
             newcomers: RefCell::default(),
@@ -127,6 +136,12 @@ impl Scene {
                 .map_err(|lack| format!("after the incident {:?}, {lack}", incident.kind))?;
         }
         Ok(())
+    }
+
+    /// Waits until the archive has caught up, and checks it.
+    pub(crate) async fn check_archive(&self) {
+        let checked = Box::pin(crate::mixed::check::archive::check_at_end(self)).await;
+        self.judge(Invariant::Liveness, checked.map(drop));
     }
 
     /// Ends all tasks of the scene.
@@ -204,6 +219,12 @@ impl Scene {
             Some(node) => Err(format!("node {node} has not become a voter").into()),
             None => Ok(self.cluster.whole_members()?),
         }
+    }
+
+    /// # Panics
+    /// If the workload has not asked for all incidents. Its plans have none that needs this.
+    pub(crate) fn cast(&self) -> &dyn Cast {
+        self.cast.as_deref().expect("this workload has asked for all incidents")
     }
 
     /// # Panics

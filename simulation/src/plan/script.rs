@@ -28,7 +28,11 @@ pub(crate) struct Incident {
 /// Something that a run has or lacks. The plan's seed decides its details.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Feature {
-    /// The diaries are in stores.
+    /// A user's workload has asked for all incidents.
+    AllIncidents,
+    /// A reshape can split the shards of that workload.
+    Splits,
+    /// The diaries are in stores, or a service of that workload is.
     OnDisk,
     /// The diaries run in the primary-backup model.
     Primary,

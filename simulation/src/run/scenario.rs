@@ -6,7 +6,7 @@ use std::sync::Arc;
 use lovebird_core::service::Service;
 use lovebird_core::service::primary_backup::PrimaryBackup;
 
-use crate::mixed::script::{self, Preset};
+use crate::mixed::script::{self, Preset, Shape};
 use crate::plan::{Plan, Rng};
 use crate::run::Run;
 use crate::run::subject::{AnySubject, erase};
@@ -68,12 +68,29 @@ impl Scenario {
 
     /// Creates a run with the plan of this seed.
     pub fn seed(&self, seed: u64) -> Run {
-        self.plan(self.fit(Plan::of(seed, &self.name)))
+        self.plan(self.fit(Plan::of(seed, &self.name), false))
     }
 
-    /// Like [`Scenario::seed`], with those features and incidents of the mixed world that fit any workload.
+    /// Like [`Scenario::seed`], but the plan always has those features and incidents of the mixed world that fit the workload.
     pub fn mixed_seed(&self, seed: u64) -> Run {
-        self.plan(script::mix_into(self.seed(seed).plan))
+        self.plan(self.fit(Plan::of(seed, &self.name), true))
+    }
+
+    /// Whether the workload has asked for all incidents. Each odd seed then has some, also with [`Scenario::seed`].
+    pub fn wants_all_incidents(&self) -> bool {
+        self.shape().is_some()
+    }
+
+    /// The name of each incident of the mixed world that this scenario can never meet, with the reason.
+    pub fn excluded_incidents(&self) -> Vec<(&'static str, String)> {
+        match self.tested {
+            Tested::Own(_) => Vec::new(),
+            _ => self.shape().map_or_else(script::exclusions_without_request, |shape| shape.exclusions()),
+        }
+    }
+
+    fn shape(&self) -> Option<Shape> {
+        if let Tested::Shipped(shipped) = &self.tested { shipped.shape() } else { None }
     }
 
     /// Whether the workload brings its own groups and feeds, and takes none from a plan.
@@ -82,11 +99,12 @@ impl Scenario {
     }
 
     /// Fits a generated plan to the workload.
-    pub(crate) fn fit(&self, plan: Plan) -> Plan {
+    pub(crate) fn fit(&self, plan: Plan, is_mixed: bool) -> Plan {
         match &self.tested {
+            Tested::Wrapped(_) if is_mixed => script::mix_into(plan),
             Tested::Wrapped(_) => plan,
             Tested::Own(preset) => script::draw(preset, plan.seed),
-            Tested::Shipped(shipped) => shipped.fit(plan),
+            Tested::Shipped(shipped) => shipped.fit(plan, is_mixed),
         }
     }
 

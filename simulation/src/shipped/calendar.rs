@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use lovebird_core::ports::runtime;
 
-use super::recording::Recording;
+use super::lives::Lives;
 use crate::cluster::Cluster;
 use crate::plan::{Fault, Rng};
 
@@ -34,20 +34,20 @@ const TIMER_WORK_MAX: u64 = 500;
 
 pub(super) struct Calendar<'a> {
     cluster: &'a Cluster,
-    recording: &'a Recording,
+    lives: &'a Lives,
     rng: Rng,
     remaining: &'static [Duration],
     /// The sum of all leaps so far.
     ahead: Duration,
-    /// [`Recording::timer_work`] at the last leap.
+    /// [`Lives::timer_work`] at the last leap.
     work_before: u64,
 }
 
 impl<'a> Calendar<'a> {
-    pub(super) fn new(seed: u64, cluster: &'a Cluster, recording: &'a Recording) -> Self {
+    pub(super) fn new(seed: u64, cluster: &'a Cluster, lives: &'a Lives) -> Self {
         Calendar {
             cluster,
-            recording,
+            lives,
             rng: Rng::new(seed, 41),
             remaining: &LEAPS,
             ahead: Duration::ZERO,
@@ -59,7 +59,7 @@ impl<'a> Calendar<'a> {
     pub(super) async fn accompany_faults(&mut self) {
         loop {
             runtime::sleep(LEAP_INTERVAL).await;
-            let reached = Duration::from_nanos(self.recording.time_ahead_ns.load(Ordering::Relaxed));
+            let reached = Duration::from_nanos(self.lives.time_ahead_ns.load(Ordering::Relaxed));
             if reached + TOLERANCE >= self.ahead && self.has_leap_before_last() {
                 self.leap();
             }
@@ -78,7 +78,7 @@ impl<'a> Calendar<'a> {
         self.set_clocks();
         runtime::sleep(LEAP_INTERVAL).await;
         // Perhaps no record shows the new time yet, but the next commands may be drawn from it.
-        self.recording.time_ahead_ns.fetch_max(self.ahead.as_nanos() as u64, Ordering::Relaxed);
+        self.lives.time_ahead_ns.fetch_max(self.ahead.as_nanos() as u64, Ordering::Relaxed);
     }
 
     /// Sets all wall clocks to the calendar's time. [`Cluster::heal`] sets them back.
@@ -91,11 +91,11 @@ impl<'a> Calendar<'a> {
     /// No log has a later time than this.
     pub(super) fn latest_time_ns(&self) -> u64 {
         let wall_ns = runtime::unix_time() + self.ahead.as_nanos() as u64;
-        wall_ns.max(self.recording.log_time_ns()) + TOLERANCE.as_nanos() as u64
+        wall_ns.max(self.lives.log_time_ns()) + TOLERANCE.as_nanos() as u64
     }
 
     fn leap(&mut self) {
-        let work = self.recording.timer_work.load(Ordering::Relaxed);
+        let work = self.lives.timer_work.load(Ordering::Relaxed);
         if work - self.work_before > TIMER_WORK_MAX {
             self.remaining = &[];
         }

@@ -1,6 +1,5 @@
 //! The clients of a plan. They draw the workload's commands and queries, and record what they are told.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,35 +14,45 @@ use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Read;
 
+use super::lives::Lives;
 use super::programs::newest_version;
 use super::recording::{Fate, Recording, Sent};
 use super::untyped::{Encoded, Untyped};
 use crate::check::Invariant;
 use crate::cluster::Cluster;
 use crate::lock;
-use crate::plan::{self, Op, OpKind, Plan, ReadKind};
+use crate::plan::{Op, OpKind, Plan, ReadKind};
 use crate::trace::Stage;
 
 /// A caller that insists waits this often for the outcome of its command.
 const TRIES: u32 = 5;
 
+/// A caller that wants a certain group draws so many commands to find one for it.
+const DRAWS_MAX: u32 = 64;
+
 /// What all clients share.
 pub(super) struct Clients {
-    recording: Arc<Recording>,
-    /// The acknowledged proposals, by the name of their family.
-    exchanges: Mutex<BTreeMap<String, Vec<Exchange>>>,
+    lives: Arc<Lives>,
+    cluster: Arc<Cluster>,
     /// The families whose old clients take part, with the newest version of the previous release.
     old_senders: Vec<(Family, u32)>,
     has_drift: bool,
     is_stopped: AtomicBool,
 }
 
-/// One client, with a handle for each group of the recording.
+/// One client. It connects again after each fork.
 pub(super) struct Caller {
     all: Arc<Clients>,
     address: u64,
-    handles: Vec<Client<Untyped>>,
-    group_ids: Vec<GroupId>,
+    nodes: Vec<u64>,
+    timeout: Duration,
+    connection: Mutex<Option<Arc<Connection>>>,
+}
+
+struct Connection {
+    recording: Arc<Recording>,
+    /// The id of each group of the recording, and a handle for it.
+    handles: Vec<(GroupId, Client<Untyped>)>,
 }
 
 /// A proposal on its way.
@@ -56,38 +65,26 @@ struct Drawn {
 }
 
 impl Clients {
-    pub(super) fn new(plan: &Plan, recording: Arc<Recording>) -> Arc<Clients> {
-        let previous = recording.definition.previous.families.iter();
+    pub(super) fn new(plan: &Plan, lives: Arc<Lives>, cluster: Arc<Cluster>) -> Arc<Clients> {
+        let first = lives.first();
+        let previous = first.definition.previous.families.iter();
         let old_senders = previous.filter(|family| plan.has_builds() && family.commands.is_some());
         Arc::new(Clients {
             old_senders: old_senders.map(|family| (family.clone(), newest_version(family))).collect(),
-            recording,
-            exchanges: Mutex::default(),
+            lives,
+            cluster,
             has_drift: plan.has_drift(),
             is_stopped: AtomicBool::new(false),
         })
     }
 
-    /// `groups` has the id of each group of the recording.
-    pub(super) fn connect(
-        self: &Arc<Self>,
-        cluster: &Cluster,
-        groups: &[GroupId],
-        plan: &plan::Client,
-    ) -> Caller {
-        let mut nodes = plan.only_node.map_or_else(|| cluster.ids(), |node| vec![node]);
-        let first = plan.address as usize % nodes.len();
+    /// A client with this address, which knows these nodes.
+    pub(super) fn connect(self: &Arc<Self>, address: u64, mut nodes: Vec<u64>, timeout: Duration) -> Caller {
+        let first = address as usize % nodes.len();
         nodes.rotate_left(first);
-        let timeout = Duration::from_millis(plan.timeout_ms);
-        let handle = |group: &GroupId| {
-            cluster.client(plan.address, *group, nodes.clone()).retyped().with_timeout(timeout)
-        };
-        Caller {
-            all: self.clone(),
-            address: plan.address,
-            handles: groups.iter().map(handle).collect(),
-            group_ids: groups.to_vec(),
-        }
+        let caller = Caller { all: self.clone(), address, nodes, timeout, connection: Mutex::default() };
+        caller.connection();
+        caller
     }
 
     /// Each caller ends after its current operation.
@@ -95,51 +92,72 @@ impl Clients {
         self.is_stopped.store(true, Ordering::Relaxed);
     }
 
-    fn choose_family(&self, rng: &mut Rng, fits: fn(&Family) -> bool) -> Option<&Family> {
-        let families: Vec<&Family> =
-            self.recording.definition.current.families.iter().filter(|it| fits(it)).collect();
-        (!families.is_empty()).then(|| *rng.one_of(&families))
-    }
-
-    /// The lowest version that is in force in the groups of a family.
-    fn version_of(&self, family: &Family) -> u32 {
-        let groups = self.recording.groups.iter().filter(|group| group.family.name == family.name);
-        groups.map(|group| group.history().version).min().unwrap_or(1)
-    }
-
     fn draw<T>(
         &self,
+        recording: &Recording,
         family: &Family,
         draw: impl FnOnce(Knowledge<'_>) -> Result<Option<T>, Finding>,
     ) -> Option<T> {
-        let exchanges = lock(&self.exchanges);
+        let exchanges = lock(&recording.exchanges);
         let earlier = exchanges.get(&family.name).map_or(&[][..], Vec::as_slice);
         let knowledge =
-            Knowledge { time_ns: self.recording.log_time_ns(), version: self.version_of(family), earlier };
-        draw(knowledge).inspect_err(|finding| self.recording.report(finding)).ok()?
+            Knowledge { time_ns: self.lives.log_time_ns(), version: version_of(recording, family), earlier };
+        draw(knowledge).inspect_err(|finding| recording.report(finding)).ok()?
     }
 
     /// Until the versions switch, half of the commands come from old clients.
-    fn draw_command(&self, rng: &mut Rng) -> Option<Drawn> {
+    fn draw_command(&self, recording: &Recording, rng: &mut Rng) -> Option<Drawn> {
         let id = rng.any();
         let prefers_old = rng.coin_flip();
-        let family = self.choose_family(rng, |family| family.commands.is_some())?;
-        let old = self.old_senders.iter().find(|(old, _)| old.name == family.name);
-        let old = old.filter(|(_, newest)| prefers_old && self.version_of(family) <= *newest);
+        let family = choose_family(recording, rng, |family| family.commands.is_some())?;
+        // An old client would not know the shards of a reshaped cluster.
+        let old =
+            self.old_senders.iter().find(|(old, _)| (&old.name, old.count) == (&family.name, family.count));
+        let old = old.filter(|(_, newest)| prefers_old && version_of(recording, family) <= *newest);
         let sender = old.map_or(family, |(old, _)| old);
-        let proposal = self.draw(family, |knowledge| sender.draw_command(knowledge, rng))?;
-        let position = self.recording.position(&family.name, proposal.group);
+        let proposal = self.draw(recording, family, |knowledge| sender.draw_command(knowledge, rng))?;
+        let position = recording.position(&family.name, proposal.group);
         Some(Drawn { id, position, bytes: proposal.bytes.into(), is_previous: old.is_some() })
     }
 }
 
+fn choose_family<'a>(
+    recording: &'a Recording,
+    rng: &mut Rng,
+    fits: fn(&Family) -> bool,
+) -> Option<&'a Family> {
+    let families: Vec<&Family> = recording.definition.current.families.iter().filter(|it| fits(it)).collect();
+    (!families.is_empty()).then(|| *rng.one_of(&families))
+}
+
+/// The lowest version that is in force in the groups of a family.
+fn version_of(recording: &Recording, family: &Family) -> u32 {
+    let groups = recording.groups.iter().filter(|group| group.family.name == family.name);
+    groups.map(|group| group.history().version).min().unwrap_or(1)
+}
+
 impl Caller {
+    /// `None` while a new cluster has not begun.
+    fn connection(&self) -> Option<Arc<Connection>> {
+        let mut connection = lock(&self.connection);
+        if connection.as_ref().is_none_or(|known| known.recording.has_ended()) {
+            let recording = self.all.lives.present();
+            let handle = |group: &GroupId| {
+                let client = self.all.cluster.client(self.address, *group, self.nodes.clone());
+                (*group, client.retyped().with_timeout(self.timeout))
+            };
+            let handles = recording.ids.get()?.iter().map(handle).collect();
+            *connection = Some(Arc::new(Connection { recording, handles }));
+        }
+        connection.clone()
+    }
+
     /// Executes the operations one after the other.
     pub(super) async fn run(self: Arc<Self>, from: Duration, ops: Vec<Op>) {
         runtime::sleep(from).await;
         for Op { pause_ms, seed, kind } in ops {
             runtime::sleep(Duration::from_millis(pause_ms)).await;
-            let has_enough = lock(&self.all.recording.growth).is_enough();
+            let has_enough = lock(&self.all.lives.present().growth).is_enough();
             if has_enough || self.all.is_stopped.load(Ordering::Relaxed) {
                 return;
             }
@@ -158,9 +176,25 @@ impl Caller {
     }
 
     /// Draws a command, and proposes it. Returns the error, if there is one.
-    pub(super) async fn propose(&self, kind: OpKind, mut rng: Rng) -> Option<ProposeError> {
-        let Drawn { id, position, bytes, is_previous } = self.all.draw_command(&mut rng)?;
-        let Recording { checker, groups, .. } = &*self.all.recording;
+    pub(super) async fn propose(&self, kind: OpKind, rng: Rng) -> Option<ProposeError> {
+        self.propose_to(None, kind, rng).await
+    }
+
+    /// Like [`Caller::propose`]. With `wanted`, it sends a command only if it can draw one for that group.
+    pub(super) async fn propose_to(
+        &self,
+        wanted: Option<GroupId>,
+        kind: OpKind,
+        mut rng: Rng,
+    ) -> Option<ProposeError> {
+        let connection = self.connection()?;
+        let Connection { recording, handles } = &*connection;
+        let mut drawn =
+            (0..wanted.map_or(1, |_| DRAWS_MAX)).filter_map(|_| self.all.draw_command(recording, &mut rng));
+        let Drawn { id, position, bytes, is_previous } =
+            drawn.find(|drawn| wanted.is_none_or(|wanted| handles[drawn.position].0 == wanted))?;
+        let (group_id, handle) = &handles[position];
+        let Recording { checker, groups, exchanges, .. } = &**recording;
         let group = &groups[position];
         let types = group.family.types;
         let shown = format!("{}: {}", group.label(), Types::show(types.proposal, &bytes));
@@ -169,6 +203,7 @@ impl Caller {
         let seen_before = group.history().seen;
         let session = (kind != OpKind::NoSession).then_some(self.address);
         group.history().sent.push(Sent {
+            id,
             proposal: bytes.clone(),
             session,
             seen_before,
@@ -177,17 +212,22 @@ impl Caller {
         });
 
         let end = |stage, detail: String| checker.end_operation(self.address, operation, stage, || detail);
-        let outcome = send(&self.handles[position], kind, Encoded(bytes.to_vec())).await;
+        let outcome = send(handle, kind, Encoded(bytes.to_vec())).await;
         if let Some(result) = &outcome {
-            checker.on_outcome(self.group_ids[position], self.address, result.as_ref().err());
+            checker.on_outcome(*group_id, self.address, result.as_ref().err());
         }
         match outcome {
+            Some(result) if recording.has_ended() => {
+                end(Stage::Unknown, "the history has forked meanwhile".to_owned());
+                checker.count(|stats| stats.unknown += 1);
+                result.err()
+            }
             Some(Ok(Committed { index, reply, .. })) => {
                 let reply = Bytes::from(reply.0);
                 end(Stage::Succeeded(index), Types::show(types.reply, &reply));
                 checker.count(|stats| stats.acknowledged += 1);
                 let exchange = Exchange { id, proposal: bytes.to_vec(), reply: reply.clone() };
-                lock(&self.all.exchanges).entry(group.family.name.clone()).or_default().push(exchange);
+                lock(exchanges).entry(group.family.name.clone()).or_default().push(exchange);
                 let mut history = group.history();
                 history.seen = history.seen.max(index);
                 history.sent[number].fate = Fate::Acknowledged { index, reply };
@@ -216,23 +256,35 @@ impl Caller {
     }
 
     /// Draws a query, and asks it.
-    pub(super) async fn read(&self, kind: ReadKind, mut rng: Rng) {
-        let Some(family) = self.all.choose_family(&mut rng, |family| family.queries.is_some()) else {
-            return;
+    pub(super) async fn read(&self, kind: ReadKind, rng: Rng) {
+        self.read_from(None, kind, rng).await;
+    }
+
+    /// Like [`Caller::read`]. With `wanted`, it asks that group, if the workload has queries for it.
+    pub(super) async fn read_from(&self, wanted: Option<GroupId>, kind: ReadKind, mut rng: Rng) {
+        let Some(connection) = self.connection() else { return };
+        let Connection { recording, handles } = &*connection;
+        let position = match wanted {
+            Some(wanted) => handles.iter().position(|(id, _)| *id == wanted),
+            None => choose_family(recording, &mut rng, |family| family.queries.is_some())
+                .map(|family| recording.position(&family.name, rng.below(family.count.into()) as u32)),
         };
-        let position = self.all.recording.position(&family.name, rng.below(family.count.into()) as u32);
-        let Some(query) = self.all.draw(family, |knowledge| family.draw_query(knowledge, &mut rng)) else {
+        let Some(position) = position else { return };
+        let Recording { checker, groups, .. } = &**recording;
+        let family = &groups[position].family;
+        let Some(query) =
+            self.all.draw(recording, family, |knowledge| family.draw_query(knowledge, &mut rng))
+        else {
             return;
         };
         let query = Bytes::from(query);
-        let Recording { checker, groups, .. } = &*self.all.recording;
         let group = &groups[position];
         let (kind, read, index_min) = guarantee(kind, group.history().seen, self.all.has_drift);
         let shown = format!("{}: {}", group.label(), Types::show(family.types.query, &query));
         let operation = checker.begin_operation(self.address, kind.kind(), || shown);
         group.history().queries.insert(query.clone());
 
-        let answered = match self.handles[position].query(Encoded(query.to_vec()), read).await {
+        let answered = match handles[position].1.query(Encoded(query.to_vec()), read).await {
             Ok(answered) => answered,
             // If the service is at fault, the verdict finds that.
             Err(error) => {
@@ -244,6 +296,9 @@ impl Caller {
         let shown = Types::show(family.types.answer, &answered.answer.0);
         checker.end_operation(self.address, operation, Stage::Succeeded(index), || shown);
         checker.count(|stats| *stats.reads.entry(kind.kind().to_owned()).or_default() += 1);
+        if recording.has_ended() {
+            return;
+        }
         if index < index_min {
             let what = format!("A read ({}) of {}", kind.kind(), group.label());
             let message =

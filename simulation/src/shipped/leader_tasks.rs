@@ -16,25 +16,26 @@ use lovebird_feeds::FIRST;
 use lovebird_feeds::runner::Plan;
 
 use super::clients::insist;
-use super::recording::{Fate, RecordedGroup, Recording, Sent};
+use super::lives::Lives;
+use super::recording::{Fate, RecordedGroup, Sent};
 use super::untyped::{Encoded, Untyped};
 use crate::check::Invariant;
 
 /// The longest time between a task's read and its command. Faults meet most tasks there.
 const PLANNING_MS_MAX: u64 = 300;
 
-pub(super) fn add_to(plan: &mut Plan, family: &Family, is_previous: bool, recording: &Arc<Recording>) {
+pub(super) fn add_to(plan: &mut Plan, family: &Family, is_previous: bool, lives: &Arc<Lives>) {
     for task in family.leader_tasks.clone() {
         let name = family.name.clone();
-        let recording = recording.clone();
+        let lives = lives.clone();
         plan.add_leader_task(name.clone(), move |turn| {
             let leader = turn.leader();
-            let position = recording.position(&name, leader.shard());
+            let position = lives.present().position(&name, leader.shard());
             Running {
                 task: task.clone(),
                 leader,
                 node: turn.node().clone(),
-                recording: recording.clone(),
+                lives: lives.clone(),
                 position,
                 is_previous,
             }
@@ -48,19 +49,15 @@ struct Running {
     task: LeaderTask,
     leader: Leader<Untyped>,
     node: NodeAccess,
-    recording: Arc<Recording>,
+    lives: Arc<Lives>,
     /// The position of its group in the recording.
     position: usize,
     is_previous: bool,
 }
 
 impl Running {
-    fn group(&self) -> &RecordedGroup {
-        &self.recording.groups[self.position]
-    }
-
     fn is_working(&self) -> bool {
-        self.recording.leaders_work.load(Ordering::Relaxed)
+        self.lives.leaders_work.load(Ordering::Relaxed) && self.lives.present().ids.get().is_some()
     }
 
     async fn run(self) {
@@ -86,25 +83,28 @@ impl Running {
         let planned = self
             .leader
             .read_any(Read::Linearizable, move |state, context| task.plan(state, context, &mut rng));
-        planned.await.ok()?.answer.inspect_err(|finding| self.recording.report(finding)).ok()?
+        planned.await.ok()?.answer.inspect_err(|finding| self.lives.present().report(finding)).ok()?
     }
 
     /// Sends a proposal, and records it for the verdict. Returns whether its outcome is known.
     async fn propose(&self, proposal: Vec<u8>) -> bool {
-        let group = self.group();
+        let recording = self.lives.present();
+        let group = &recording.groups[self.position];
         let number = group.history().sent.len();
         let seen_before = group.history().seen;
         let is_previous = self.is_previous;
         group.history().sent.push(Sent {
+            id: self.lives.next_id(),
             proposal: proposal.clone().into(),
             session: None,
             seen_before,
             is_previous,
             fate: Fate::Unknown,
         });
-        let fate = match self.send(Encoded(proposal)).await {
+        let fate = match self.send(group, Encoded(proposal)).await {
+            _ if recording.has_ended() => return false,
             Some(Ok(Committed { index, reply })) => {
-                self.check_term(index);
+                self.check_term(group, index);
                 Fate::Acknowledged { index, reply: reply.0.into() }
             }
             None | Some(Err(ProposeError::NotCommitted { .. })) => Fate::NotCommitted,
@@ -115,26 +115,28 @@ impl Running {
     }
 
     /// Returns `None` if the node has no client for the group.
-    async fn send(&self, proposal: Encoded) -> Option<Result<Committed<Encoded>, ProposeError>> {
+    async fn send(
+        &self,
+        group: &RecordedGroup,
+        proposal: Encoded,
+    ) -> Option<Result<Committed<Encoded>, ProposeError>> {
         if self.task.is_fenced {
             return Some(self.leader.propose(proposal).await);
         }
-        let client = match self.group().group.name.as_str() {
+        let client = match group.group.name.as_str() {
             FIRST => self.node.client(),
             name => self.node.groups(name).await.ok()?.group(self.leader.shard()),
         };
         Some(insist(&client, proposal).await)
     }
 
-    fn check_term(&self, index: u64) {
-        let checker = &self.recording.checker;
+    fn check_term(&self, group: &RecordedGroup, index: u64) {
+        let checker = &self.lives.checker;
         checker.tally("commands of leaders");
-        let term = self.group().history().record(index).map(|record| record.place.term);
+        let term = group.history().record(index).map(|record| record.place.term);
         if self.task.is_fenced && term != Some(self.leader.term()) {
-            let message = format!(
-                "The fenced record {index} of {} is from another term than its task.",
-                self.group().label()
-            );
+            let message =
+                format!("The fenced record {index} of {} is from another term than its task.", group.label());
             checker.violation(Invariant::RefusedIsGone, message);
         }
     }

@@ -8,6 +8,8 @@
 //! | `story` | the phases of a run |
 //! | `programs` | the previous and the present release, for the nodes |
 //! | `witness`, `recording` | watch each replica, and keep what has happened in each group |
+//! | `lives` | follows the recording through restores, rescues and reshapes |
+//! | `cast`, `doomed` | let the workload take part in all incidents, and choose the commands that fail |
 //! | `clients`, `untyped` | send the workload's commands and queries |
 //! | `leader_tasks` | run the workload's tasks on the leaders |
 //! | `calendar` | lets hours and days pass |
@@ -16,9 +18,12 @@
 //! | `verdict` | checks the recording |
 
 mod calendar;
+mod cast;
 mod clients;
+mod doomed;
 mod flood;
 mod leader_tasks;
+mod lives;
 mod probe;
 mod programs;
 mod recording;
@@ -36,9 +41,10 @@ use lovebird_core::planted::Bug;
 use lovebird_core::ports::runtime::Simulation;
 
 use crate::check::{Checker, Invariant};
-use crate::plan::Plan;
+use crate::mixed::script::{Shape, mix_into};
+use crate::plan::{Feature, Groups, Plan};
 use crate::world::drive;
-use recording::Recording;
+use lives::Lives;
 
 /// Creates a workload. Each run gets a new one, because a sink keeps its cursors.
 #[derive(Clone)]
@@ -46,33 +52,69 @@ pub(crate) struct Shipped(pub(crate) Arc<dyn Fn() -> Definition + Send + Sync>);
 
 impl Shipped {
     /// Fits a generated plan to the workload. If the workload is invalid, the run says so.
-    pub(crate) fn fit(&self, plan: Plan) -> Plan {
+    pub(crate) fn fit(&self, plan: Plan, is_mixed: bool) -> Plan {
         let Ok(definition) = self.definition(plan.seed) else { return plan };
         let has_upgrade = in_simulation(plan.seed, || programs::has_upgrade(&definition));
-        plan.for_program(programs::further_groups(&definition), has_upgrade)
+        let fit = |plan: Plan| plan.for_program(programs::further_groups(&definition), has_upgrade);
+        // The even seeds keep the timed faults whose place the incidents take.
+        let wants_incidents = is_mixed || (!plan.beyond && !plan.seed.is_multiple_of(2));
+        match wants_incidents.then(|| in_simulation(plan.seed, || cast::shape_of(&definition))).flatten() {
+            Some(shape) => shape.draw(plan.seed, plan.scenario_name(), fit),
+            None if is_mixed => mix_into(fit(plan)),
+            None => fit(plan),
+        }
+    }
+
+    /// `None` unless the workload is valid, and has asked for all incidents.
+    pub(crate) fn shape(&self) -> Option<Shape> {
+        let definition = self.definition(0).ok()?;
+        in_simulation(0, || cast::shape_of(&definition))
     }
 
     /// Executes a run up to its first violation, and returns the simulated time that has passed.
     pub(crate) fn run(&self, mut plan: Plan, bug: Option<Bug>, checker: &Checker) -> Duration {
-        let definition = match self.definition(plan.seed) {
-            Ok(definition) => definition,
+        let (definition, splittable) = match self.definition_for(&plan) {
+            Ok(found) => found,
             Err(finding) => {
                 checker.on_verdict(invariant_of(&finding), finding.to_string(), None);
                 return Duration::ZERO;
             }
         };
         // A saved plan may be older than the workload.
-        plan.groups = programs::further_groups(&definition);
+        let planned = plan.groups.filter(|_| plan.has(Feature::AllIncidents));
+        plan.groups = programs::further_groups(&definition)
+            .map(|groups| Groups { count: groups.count, ..planned.unwrap_or(groups) });
 
-        let recording = Arc::new(Recording::new(definition, checker.clone()));
-        let of_run = recording.clone();
+        let lives = Arc::new(Lives::new(definition, splittable, checker.clone()));
+        let of_run = lives.clone();
         let played = plan.clone();
         let simulated = drive(plan.seed, bug, Box::new(|| Box::pin(story::play(played, of_run))));
         let simulated = simulated.map_err(|panic| checker.on_panic(panic)).unwrap_or_default();
-        if let Err(breach) = verdict::examine(&plan, &recording) {
-            checker.on_verdict(breach.invariant, breach.message, breach.at_nanos);
+
+        let mut told_nanos = u64::MAX;
+        for recording in lives.all() {
+            if let Err(breach) = verdict::examine(&plan, &recording) {
+                checker.on_verdict(breach.invariant, breach.message, breach.at_nanos);
+                told_nanos = recording.ended_at_nanos.get().copied().unwrap_or(told_nanos);
+                break;
+            }
         }
+        checker.extend_first_violation(&lives.story_before(told_nanos));
         simulated
+    }
+
+    /// Also returns the names of the groups that a reshape splits. Refuses a plan that asks more of the workload than it has offered.
+    fn definition_for(&self, plan: &Plan) -> Result<(Definition, Vec<String>), Finding> {
+        let definition = self.definition(plan.seed)?;
+        let unfit =
+            |reason: String| Finding::new(Kind::Workload, "The plan does not fit the workload.").with(reason);
+        if plan.has(Feature::AllIncidents) && !definition.incidents.wants_all {
+            return Err(unfit("it needs a workload that calls `all_incidents`".to_owned()));
+        }
+        let splittable =
+            plan.has(Feature::Splits).then(|| in_simulation(plan.seed, || cast::splittable(&definition)));
+        let splittable = splittable.transpose().map_err(unfit)?.unwrap_or_default();
+        Ok((definition, splittable))
     }
 
     fn definition(&self, seed: u64) -> Result<Definition, Finding> {
@@ -80,6 +122,7 @@ impl Shipped {
             let definition = catch(|| Ok((self.0)())).map_err(|panic| {
                 Finding::new(Kind::Workload, "The workload cannot be created.").with(panic)
             })?;
+            cast::check_unwanted(&definition)?;
             definition.validate().map(|()| definition)
         })
     }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use lovebird::check::Rng;
@@ -17,14 +18,16 @@ use lovebird_feeds::{FIRST, FeedOperator, FeedStatus};
 
 use super::clients::Clients;
 use super::flood::endless_links;
+use super::lives::Lives;
 use super::programs::{lanes, newest_version};
 use super::recording::Recording;
 use crate::cluster::{Cluster, OPERATOR, address};
 use crate::lock;
-use crate::plan::{self, OpKind, Plan};
+use crate::mixed::scene::{RECOVERY_TIMEOUT, Scene};
+use crate::plan::{OpKind, Plan};
 
 /// Time limit for each wait. A node may need a new disk, and a feed may first pause for 10 s.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// In this time, a commit reaches all replicas of a healthy cluster.
 const LOOK_INTERVAL: Duration = Duration::from_millis(300);
@@ -37,7 +40,14 @@ const ADDRESS: u64 = 100;
 pub(super) struct Probe<'a> {
     pub(super) plan: &'a Plan,
     pub(super) cluster: &'a Cluster,
-    pub(super) recording: &'a Recording,
+    pub(super) lives: &'a Lives,
+    /// Set in a run with all incidents. Its operator may rescue the cluster at any time.
+    pub(super) scene: Option<&'a Scene>,
+}
+
+/// The time limit for each wait in the run of a plan.
+pub(super) fn timeout(plan: &Plan) -> Duration {
+    if plan.has_all_incidents() { RECOVERY_TIMEOUT } else { TIMEOUT }
 }
 
 async fn wait<T>(limit: Duration, mut look: impl AsyncFnMut() -> Result<T, String>) -> Result<T, String> {
@@ -51,39 +61,54 @@ async fn wait<T>(limit: Duration, mut look: impl AsyncFnMut() -> Result<T, Strin
 }
 
 impl Probe<'_> {
-    /// Waits until a new cluster has its groups, and all feeds and all versions of jobs have begun. Returns the id of
-    /// each group of the recording.
-    pub(super) async fn wait_for_start(&self) -> Result<Vec<GroupId>, String> {
-        wait(TIMEOUT, async || {
-            let members = self.members()?;
-            let ids = self.group_ids()?;
-            if !ids.iter().all(|id| self.cluster.leader_of(*id).is_some_and(|it| it.versions.allow_wakes())) {
-                return Err("A group has no leader, or has not agreed on its versions.".to_owned());
+    /// Waits until a new cluster has its groups, and all feeds and all versions of jobs have begun. Then its clients may begin.
+    pub(super) async fn wait_for_start(&self) -> Result<(), String> {
+        wait(timeout(self.plan), async || self.look_at_start(&self.lives.present()).await).await
+    }
+
+    /// Does the same for the cluster after each fork, until it is dropped.
+    pub(super) async fn accompany_forks(&self) {
+        loop {
+            runtime::sleep(LOOK_INTERVAL).await;
+            let recording = self.lives.present();
+            if recording.ids.get().is_some() {
+                continue;
             }
-            self.begin_jobs(members[0]).await?;
-            let has_begun = |feed: &FeedStatus| feed.groups.iter().all(|group| group.node.is_some());
-            match self.feeds(members[0]).await?.iter().find(|feed| !has_begun(feed)) {
-                Some(feed) => Err(is_behind(feed)),
-                None => Ok(ids),
+            // The feeds and jobs of the first cluster have begun long ago.
+            match recording.lineage.origin {
+                0 => drop(self.group_ids(&recording).map(|ids| recording.ids.set(ids))),
+                _ => drop(self.look_at_start(&recording).await),
             }
-        })
-        .await
+        }
+    }
+
+    async fn look_at_start(&self, recording: &Recording) -> Result<(), String> {
+        let members = self.members()?;
+        let ids = self.group_ids(recording)?;
+        if !ids.iter().all(|id| self.cluster.leader_of(*id).is_some_and(|it| it.versions.allow_wakes())) {
+            return Err("A group has no leader, or has not agreed on its versions.".to_owned());
+        }
+        self.begin_jobs(recording, members[0]).await?;
+        let has_begun =
+            |feed: &FeedStatus| feed.groups.iter().all(|group| group.node.is_some() || group.is_lost);
+        if let Some(feed) = self.feeds(recording, members[0]).await?.iter().find(|feed| !has_begun(feed)) {
+            return Err(is_behind(feed));
+        }
+        recording.ids.get_or_init(|| ids);
+        Ok(())
     }
 
     /// Waits until each member has served a command, or has refused it for good.
     pub(super) async fn wait_for_service(&self, clients: &Arc<Clients>, rng: &mut Rng) -> Result<(), String> {
-        wait(TIMEOUT, async || {
-            for node in self.members()? {
-                let plan = plan::Client {
-                    address: ADDRESS,
-                    group: 0,
-                    from_ms: 0,
-                    timeout_ms: CALL_TIMEOUT_MS,
-                    may_expire: false,
-                    only_node: Some(node),
-                    callers: Vec::new(),
-                };
-                let caller = clients.connect(self.cluster, &self.group_ids()?, &plan);
+        wait(timeout(self.plan), async || {
+            let members = self.members()?;
+            if self.lives.present().ids.get().is_none() {
+                self.look_at_start(&self.lives.present()).await?;
+            }
+            for node in members {
+                let has_all_groups = self.plan.groups.is_none_or(|groups| groups.replicas.is_none());
+                let known = if has_all_groups { vec![node] } else { self.cluster.ids() };
+                let caller = clients.connect(ADDRESS, known, Duration::from_millis(CALL_TIMEOUT_MS));
                 match caller.propose(OpKind::NoSession, Rng::new(rng.any(), 0)).await {
                     None | Some(ProposeError::NotCommitted { cause: Cause::Refused, .. }) => {}
                     Some(error) => return Err(format!("Node {node} serves no command: {error}")),
@@ -97,14 +122,15 @@ impl Probe<'_> {
     /// Waits until each group has switched to the newest version.
     pub(super) async fn wait_for_versions(&self) -> Result<(), String> {
         // A member that has lost its data never says which versions it supports.
-        if self.cluster.undamaged() != self.cluster.ids() {
+        if self.scene.is_none() && self.cluster.undamaged() != self.cluster.ids() {
             return Ok(());
         }
-        wait(TIMEOUT, async || {
+        wait(timeout(self.plan), async || {
             if self.cluster.leader_status().is_some_and(|status| status.hold.is_some()) {
                 self.cluster.release_hold().await;
             }
-            match self.recording.groups.iter().find(|it| it.history().version < newest_version(&it.family)) {
+            let recording = self.lives.present();
+            match recording.groups.iter().find(|it| it.history().version < newest_version(&it.family)) {
                 Some(group) => Err(format!(
                     "All nodes run the new release, but {} does not switch to its version.",
                     group.label()
@@ -117,39 +143,46 @@ impl Probe<'_> {
 
     /// Waits until all replicas and feeds have reached the ends of the logs, and records that moment.
     pub(super) async fn wait_until_idle(&self, limit: Duration) -> Result<(), String> {
-        let mut earlier = self.recording.last_indexes();
+        let mut recording = self.lives.present();
+        let mut earlier = recording.last_indexes();
         // One look is not enough: a link may just have written to the source of another feed.
         let mut was_idle = false;
         wait(limit, async || {
-            let delivered = self.have_reached_ends().await;
-            let before = std::mem::replace(&mut earlier, self.recording.last_indexes());
-            let looked = self.have_not_grown(&before).and(delivered);
+            let delivered = self.have_reached_ends(&recording).await;
+            if recording.has_ended() {
+                recording = self.lives.present();
+                (earlier, was_idle) = (recording.last_indexes(), false);
+                return Err("The history has just forked.".to_owned());
+            }
+            let before = std::mem::replace(&mut earlier, recording.last_indexes());
+            let looked = Self::have_not_grown(&recording, &before).and(delivered);
             let is_confirmed = std::mem::replace(&mut was_idle, looked.is_ok());
             looked?;
             if is_confirmed { Ok(()) } else { Err("The feeds still move.".to_owned()) }
         })
         .await?;
-        lock(&self.recording.idle_moments).push(earlier);
+        lock(&recording.idle_moments).push(earlier);
         Ok(())
     }
 
-    fn have_not_grown(&self, last_indexes: &[u64]) -> Result<(), String> {
-        for (group, before) in self.recording.groups.iter().zip(last_indexes) {
+    fn have_not_grown(recording: &Recording, last_indexes: &[u64]) -> Result<(), String> {
+        for (group, before) in recording.groups.iter().zip(last_indexes) {
             if let Some(last) = group.history().records.last().filter(|last| last.place.index > *before) {
                 return Err(match last.content {
                     Content::Wake => format!("The wakes of {} do not end.", group.label()),
-                    _ => endless_links(self.recording, group, &last.content).to_string(),
+                    _ => endless_links(recording, group, &last.content).to_string(),
                 });
             }
         }
         Ok(())
     }
 
-    async fn have_reached_ends(&self) -> Result<(), String> {
+    async fn have_reached_ends(&self, recording: &Recording) -> Result<(), String> {
         let members = self.members()?;
-        for (group, id) in self.recording.groups.iter().zip(self.group_ids()?) {
-            let last = group.history().last_index();
+        for (group, id) in recording.groups.iter().zip(self.group_ids(recording)?) {
             let statuses = self.cluster.statuses_of(id);
+            statuses.iter().for_each(|status| group.history().confirm(status.applied));
+            let last = group.history().last_index();
             if let Some(behind) = statuses.iter().find(|it| members.contains(&it.id) && it.applied != last) {
                 return Err(format!(
                     "Node {} has applied {} of the {last} records of {}.",
@@ -159,10 +192,10 @@ impl Probe<'_> {
                 ));
             }
         }
-        let is_done =
-            |feed: &FeedStatus| feed.groups.iter().all(|it| it.lag_records == Some(0) && !it.is_lost);
         for node in members {
-            if let Some(feed) = self.feeds(node).await?.iter().find(|feed| !is_done(feed)) {
+            if let Some(feed) =
+                self.feeds(recording, node).await?.iter().find(|feed| !is_done(recording, feed))
+            {
                 return Err(is_behind(feed));
             }
         }
@@ -171,6 +204,9 @@ impl Probe<'_> {
 
     /// The nodes that must serve, if all of them follow their leaders.
     fn members(&self) -> Result<Vec<u64>, String> {
+        if let Some(scene) = self.scene {
+            return scene.whole_members().map_err(|lack| format!("The cluster is not whole: {lack}"));
+        }
         if self.plan.groups.is_none() && !self.plan.has_changes() {
             let running: Vec<u64> = self.cluster.replicas().iter().map(|(id, _)| *id).collect();
             return match self.cluster.undamaged().iter().find(|id| !running.contains(id)) {
@@ -190,9 +226,9 @@ impl Probe<'_> {
         Ok(directory.nodes.iter().filter(|(_, node)| node.should_vote()).map(|(id, _)| *id).collect())
     }
 
-    fn group_ids(&self) -> Result<Vec<GroupId>, String> {
+    fn group_ids(&self, recording: &Recording) -> Result<Vec<GroupId>, String> {
         let names = self.cluster.directory().map(|directory| directory.names).unwrap_or_default();
-        let ids = self.recording.groups.iter().map(|recorded| match names.get(&recorded.group.name) {
+        let ids = recording.groups.iter().map(|recorded| match names.get(&recorded.group.name) {
             _ if recorded.group.name == FIRST => Ok(0),
             Some(name) => Ok(name.first + recorded.group.number),
             None => Err(format!("The cluster has not created {}.", recorded.label())),
@@ -206,8 +242,8 @@ impl Probe<'_> {
     }
 
     /// What a node says about each feed of the present release.
-    async fn feeds(&self, node: u64) -> Result<Vec<FeedStatus>, String> {
-        let lanes = lanes(&self.recording.definition.current);
+    async fn feeds(&self, recording: &Recording, node: u64) -> Result<Vec<FeedStatus>, String> {
+        let lanes = lanes(&recording.definition.current);
         let names: BTreeSet<&str> = lanes.iter().map(|lane| lane.name()).collect();
         if names.is_empty() {
             return Ok(Vec::new());
@@ -222,8 +258,8 @@ impl Probe<'_> {
     }
 
     /// A job's first version begins by itself. An operator lets the others run beside it.
-    async fn begin_jobs(&self, node: u64) -> Result<(), String> {
-        if !self.recording.groups.iter().any(|group| group.family.is_job()) {
+    async fn begin_jobs(&self, recording: &Recording, node: u64) -> Result<(), String> {
+        if !recording.groups.iter().any(|group| group.family.is_job()) {
             return Ok(());
         }
         let operator = self.operator(node);
@@ -237,6 +273,19 @@ impl Probe<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether a feed has delivered everything, or has stopped as it may after a fork.
+fn is_done(recording: &Recording, feed: &FeedStatus) -> bool {
+    if feed.groups.iter().all(|group| !group.is_lost) {
+        return feed.groups.iter().all(|group| group.lag_records == Some(0));
+    }
+    let lanes = lanes(&recording.definition.current);
+    let is_link = lanes.iter().any(|lane| lane.name() == feed.name && lane.target().is_some());
+    let may_stop =
+        recording.is_rescued || recording.lineage.is_uneven || (recording.has_lost_records && !is_link);
+    recording.has_lost_link.fetch_or(is_link && may_stop, Ordering::Relaxed);
+    may_stop && feed.groups.iter().all(|group| group.is_lost || group.lag_records == Some(0))
 }
 
 fn is_behind(feed: &FeedStatus) -> String {

@@ -4,22 +4,29 @@ use std::sync::Arc;
 
 use lovebird::check::engine::{Definition, Family, Release};
 use lovebird::host::Program;
+use lovebird_core::format::identity::GroupId;
 use lovebird_core::node::groups::{Group, GroupDefinition};
-use lovebird_core::service::{NoService, OfBuild, Service};
+use lovebird_core::service::{Erased, NoService, OfBuild, Service};
 use lovebird_feeds::FIRST;
 use lovebird_feeds::offline::{self, Lane};
 
-use super::recording::Recording;
+use super::lives::Lives;
 use super::untyped::Untyped;
 use super::witness::Witness;
-use crate::cluster::Releases;
-use crate::plan::Groups;
+use crate::cluster::{Demand, Releases};
+use crate::plan::{Feature, Groups, Plan};
 use crate::service::Build;
 
 pub(super) struct Programs {
-    recording: Arc<Recording>,
-    older: Release,
+    lives: Arc<Lives>,
+    /// The previous release of the first groups, and of those after a reshape.
+    older: [Release; 2],
+    /// The number of replicas of each shard. `None` puts them on all nodes.
+    replicas: Option<u32>,
+    has_sized_disks: bool,
 }
+
+type Make = Arc<dyn Fn(&Group) -> Erased + Send + Sync>;
 
 /// The groups beside the first one and the directory. The library adds one for all feeds, and one for all jobs.
 pub(super) fn further_groups(definition: &Definition) -> Option<Groups> {
@@ -63,43 +70,78 @@ fn one_version_back(release: &Release) -> Release {
 }
 
 impl Programs {
-    pub(super) fn new(recording: Arc<Recording>) -> Programs {
-        let definition = &recording.definition;
+    pub(super) fn new(plan: &Plan, lives: Arc<Lives>) -> Programs {
+        let definition = &lives.first().definition;
         let older = definition.whole_previous().unwrap_or_else(|| one_version_back(&definition.current));
-        Programs { recording, older }
+        let reshaped = plan.has(Feature::Splits).then(|| one_version_back(&lives.reshaped().current));
+        Programs {
+            older: [older, reshaped.unwrap_or_default()],
+            replicas: plan.groups.and_then(|groups| groups.replicas),
+            has_sized_disks: plan.has(Feature::SizedDisks),
+            lives,
+        }
+    }
+
+    /// The program for a tool, which runs no replica and no task.
+    pub(super) fn unwatched(&self, release: &Release) -> Program {
+        self.assemble(release, |_, family| family.make.clone())
+    }
+
+    /// `for_replicas` may add tasks to the program. It returns the function that creates the service of a replica.
+    fn assemble(&self, release: &Release, for_replicas: impl Fn(&mut Program, &Family) -> Make) -> Program {
+        let mut program = Program::of(NoService::default);
+        program.feeds = release.plan();
+        if has_registry(&self.lives.first().definition) && !program.feeds.has_registry() {
+            program.feeds.allow_others();
+        }
+        for family in &release.families {
+            let of_replica = for_replicas(&mut program, family);
+            let Family { name, count, types, make, .. } = family.clone();
+            if name == FIRST {
+                program.model = types.model;
+                program.make = Arc::new(move || of_replica(&Group::new(FIRST, 0, 1)));
+                program.make_for_replay = Arc::new(move || make(&Group::new(FIRST, 0, 1)));
+            } else {
+                let mut groups = GroupDefinition::erased(name, count, types.model, of_replica, make);
+                groups.replicas = self.replicas.filter(|_| !family.is_job());
+                program.groups.push(groups);
+            }
+        }
+        program
     }
 }
 
 impl Releases for Programs {
     fn program(&self, node: u64, run: u64, build: Build) -> Program {
-        let definition = &self.recording.definition;
-        let release = if build == Build::Older { &self.older } else { &definition.current };
-        let mut program = Program::of(NoService::default);
-        program.feeds = release.plan();
-        if has_registry(definition) && !program.feeds.has_registry() {
-            program.feeds.allow_others();
-        }
-        for family in &release.families {
+        let present = self.lives.present();
+        let definition = &present.definition;
+        let is_reshaped = present.groups.iter().any(|group| group.split.is_some());
+        let release =
+            if build == Build::Older { &self.older[usize::from(is_reshaped)] } else { &definition.current };
+        self.assemble(release, |program, family| {
             let is_previous = build == Build::Older && definition.previous.family(&family.name).is_some();
-            super::leader_tasks::add_to(&mut program.feeds, family, is_previous, &self.recording);
-            let recording = self.recording.clone();
+            super::leader_tasks::add_to(&mut program.feeds, family, is_previous, &self.lives);
+            let may_lack_room = self.has_sized_disks && family.types.is_on_disk;
+            let lives = self.lives.clone();
             let make = family.make.clone();
-            let observed = Arc::new(move |group: &Group| {
-                make(group).observed(Arc::new(Witness::new(recording.clone(), group, node, run, is_previous)))
-            });
-            let Family { name, count, types, make, .. } = family.clone();
-            if name == FIRST {
-                program.model = types.model;
-                program.make = Arc::new(move || observed(&Group::new(FIRST, 0, 1)));
-                program.make_for_replay = Arc::new(move || make(&Group::new(FIRST, 0, 1)));
-            } else {
-                program.groups.push(GroupDefinition::erased(name, count, types.model, observed, make));
-            }
-        }
-        program
+            Arc::new(move |group: &Group| {
+                make(group).observed(Arc::new(Witness::new(
+                    lives.clone(),
+                    group,
+                    (node, run),
+                    is_previous,
+                    may_lack_room,
+                )))
+            })
+        })
     }
 
     fn older_version(&self) -> u32 {
-        self.older.family(FIRST).map_or(1, newest_version)
+        self.older[0].family(FIRST).map_or(1, newest_version)
+    }
+
+    /// The simulator knows neither the size of a user's state nor how far its feeds have come. So all that a node has counts.
+    fn demand(&self, _: GroupId) -> Demand {
+        Demand { state_bytes: 0, is_held: true }
     }
 }

@@ -1,19 +1,20 @@
-//! What the replicas and the clients have seen in a run, with the values still encoded.
+//! What the replicas and the clients have seen up to the next [fork](super::lives), with the values still encoded.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use bytes::Bytes;
-use lovebird::check::engine::{Definition, Disturbance, Family, Finding, label};
+use lovebird::check::engine::{Definition, Disturbance, Exchange, Family, Finding, label};
+use lovebird_core::format::identity::GroupId;
 use lovebird_core::node::groups::Group;
-use lovebird_core::ports::runtime;
 use lovebird_core::service::detached::{Content, Outputs, Place, StateOutline};
 
 use super::flood::Growth;
 use super::invariant_of;
 use crate::check::Checker;
 use crate::lock;
+use crate::mixed::cast::Lineage;
 
 pub(super) struct Recording {
     pub(super) definition: Definition,
@@ -23,18 +24,29 @@ pub(super) struct Recording {
     /// The lengths of all logs, at each moment when the feeds were idle.
     pub(super) idle_moments: Mutex<Vec<Vec<u64>>>,
     pub(super) growth: Mutex<Growth>,
-    /// The number of wakes, and of the events of wakes and jobs.
-    pub(super) timer_work: AtomicU64,
-    /// How far the log time is ahead of the true time.
-    pub(super) time_ahead_ns: AtomicU64,
-    /// The leaders' tasks rest before the first command of a client, and after the last one.
-    pub(super) leaders_work: AtomicBool,
+    /// The id of each group. No client sends anything before it is set.
+    pub(super) ids: OnceLock<Vec<GroupId>>,
+    /// The acknowledged proposals, by the name of their family.
+    pub(super) exchanges: Mutex<BTreeMap<String, Vec<Exchange>>>,
+    /// The number of its life.
+    pub(super) life: usize,
+    pub(super) lineage: Lineage,
+    /// Whether a sink may have records that these logs lack. Its feed then stops.
+    pub(super) has_lost_records: bool,
+    /// Whether a rescue has come before it. Any feed may stop then.
+    pub(super) is_rescued: bool,
+    /// Whether a link has stopped for that reason.
+    pub(super) has_lost_link: AtomicBool,
+    /// When a fork has ended it, since the start of the run.
+    pub(super) ended_at_nanos: OnceLock<u64>,
 }
 
 pub(super) struct RecordedGroup {
     pub(super) group: Group,
     /// The group's service in the present release.
     pub(super) family: Family,
+    /// The log index after which a reshape has split it. The records up to there are those of its parent.
+    pub(super) split: Option<u64>,
     history: Mutex<History>,
 }
 
@@ -43,6 +55,10 @@ pub(super) struct RecordedGroup {
 pub(super) struct History {
     /// The log, from index 1.
     pub(super) records: Vec<Record>,
+    /// The records after these, if the loss of a majority may have taken them.
+    pub(super) doubted: VecDeque<Record>,
+    /// An earlier recording accounts for the commands up to this log index.
+    pub(super) accounted: u64,
     /// The highest version that was in force on any replica.
     pub(super) version: u32,
     /// The highest log index that any client has seen.
@@ -58,9 +74,12 @@ pub(super) struct History {
     pub(super) timers: Timers,
 }
 
+#[derive(Clone)]
 pub(super) struct Record {
     pub(super) place: Place,
     pub(super) content: Content,
+    /// The command, if the group has skipped it. [`Record::content`] says so then.
+    pub(super) skipped: Option<Content>,
     /// When the first replica got it, since the start of the run.
     pub(super) at_nanos: u64,
     /// Each different result, with the first node that had it. Equal values may differ in their bytes.
@@ -71,7 +90,10 @@ pub(super) struct Record {
     pub(super) disturbance: Option<Disturbance>,
 }
 
+#[derive(Clone)]
 pub(super) struct Sent {
+    /// See [`Exchange::id`].
+    pub(super) id: u64,
     pub(super) proposal: Bytes,
     /// The client whose session it belongs to.
     pub(super) session: Option<u64>,
@@ -102,6 +124,7 @@ pub(super) struct Read {
 }
 
 /// The timers of a group, as log times.
+#[derive(Clone)]
 pub(super) enum Timers {
     /// All that the service has asked for.
     Running(BTreeSet<u64>),
@@ -147,6 +170,20 @@ impl History {
         self.records.get_mut(index.checked_sub(1)? as usize)
     }
 
+    /// A replica shows a state with the records up to `index`, so these are no longer in doubt.
+    pub(super) fn confirm(&mut self, index: u64) {
+        let count = (index.saturating_sub(self.last_index()) as usize).min(self.doubted.len());
+        self.records.extend(self.doubted.drain(..count));
+    }
+
+    /// Adds the next record. If it is not the first one in doubt, none of those has survived.
+    pub(super) fn append(&mut self, record: Record) {
+        if self.doubted.pop_front().is_some_and(|doubted| doubted.place != record.place) {
+            self.doubted.clear();
+        }
+        self.records.push(record);
+    }
+
     /// What was proposed for a record: its command, or the request of which a primary has made that.
     pub(super) fn proposal_of<'a>(&'a self, record: &'a Record) -> Option<&'a Bytes> {
         let Content::Command(command) = &record.content else { return None };
@@ -169,6 +206,16 @@ impl RecordedGroup {
     pub(super) fn label(&self) -> String {
         label(&self.group)
     }
+
+    /// The family and the number of the group in which this log has begun.
+    pub(super) fn first_form(&self) -> (Family, u32) {
+        let mut family = self.family.clone();
+        if self.split.is_some() {
+            family.count /= 2;
+        }
+        let number = self.group.number % family.count;
+        (family, number)
+    }
 }
 
 impl Recording {
@@ -177,6 +224,7 @@ impl Recording {
             (0..family.count).map(|number| RecordedGroup {
                 group: family.group(number),
                 family: family.clone(),
+                split: None,
                 history: Mutex::default(),
             })
         });
@@ -186,9 +234,14 @@ impl Recording {
             definition,
             checker,
             idle_moments: Mutex::default(),
-            timer_work: AtomicU64::new(0),
-            time_ahead_ns: AtomicU64::new(0),
-            leaders_work: AtomicBool::new(false),
+            ids: OnceLock::new(),
+            exchanges: Mutex::default(),
+            life: 0,
+            lineage: Lineage::default(),
+            has_lost_records: false,
+            is_rescued: false,
+            has_lost_link: AtomicBool::new(false),
+            ended_at_nanos: OnceLock::new(),
         }
     }
 
@@ -202,9 +255,26 @@ impl Recording {
         self.groups.iter().map(|group| group.history().last_index()).collect()
     }
 
-    /// The present log time. The caller's own clock must be right.
-    pub(super) fn log_time_ns(&self) -> u64 {
-        runtime::unix_time() + self.time_ahead_ns.load(Ordering::Relaxed)
+    pub(super) fn position_of(&self, group: &Group) -> usize {
+        self.position(&group.name, group.number)
+    }
+
+    pub(super) fn with_id(&self, id: GroupId) -> Option<&RecordedGroup> {
+        self.groups.get(self.ids.get()?.iter().position(|known| *known == id)?)
+    }
+
+    /// Whether a reshape has split the groups of this name.
+    pub(super) fn is_split(&self, name: &str) -> bool {
+        self.groups[self.position(name, 0)].split.is_some()
+    }
+
+    pub(super) fn end(&self, at_nanos: u64) {
+        self.ended_at_nanos.get_or_init(|| at_nanos);
+    }
+
+    /// A result that arrives after that cannot be judged.
+    pub(super) fn has_ended(&self) -> bool {
+        self.ended_at_nanos.get().is_some()
     }
 
     /// Reports a finding during the run.

@@ -1,25 +1,29 @@
 //! The phases of a run.
 
+use std::cell::OnceCell;
 use std::pin::pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::{join_all, select};
+use futures_util::future::{Either, join_all, select};
 use lovebird::check::Rng;
 use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::ports::runtime;
 
 use super::calendar::Calendar;
+use super::cast::UsersCast;
 use super::clients::{Caller, Clients};
-use super::probe::{Probe, TIMEOUT};
+use super::lives::Lives;
+use super::probe::{Probe, timeout};
 use super::programs::{Programs, lanes};
-use super::recording::Recording;
 use crate::check::Invariant;
 use crate::cluster::observer::{observe_links, observe_nodes};
 use crate::cluster::{Cluster, Software};
 use crate::mixed::inject_faults;
-use crate::plan::{Fault, OpKind, Plan, ReadKind, UnsyncedData};
+use crate::mixed::scene::Scene;
+use crate::plan::{self, Fault, Feature, OpKind, Plan, ReadKind, UnsyncedData};
 
 /// If the logs still grow after this time, the service probably has timers that repeat.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(4);
@@ -28,93 +32,138 @@ const QUIET_TIMEOUT: Duration = Duration::from_secs(4);
 const BURST_COMMANDS: u64 = 8;
 
 /// Plays a plan up to its first violation.
-pub(super) async fn play(plan: Plan, recording: Arc<Recording>) {
-    let checker = &recording.checker;
+pub(super) async fn play(plan: Plan, lives: Arc<Lives>) {
+    let checker = &lives.checker;
     checker.start();
     plan.groups
         .iter()
         .flat_map(|groups| DIRECTORY_GROUP..groups.ids().end)
         .for_each(|id| checker.add_group(id));
-    let software = Software::Shipped(Arc::new(Programs::new(recording.clone())));
-    let cluster = Cluster::start(&plan, software, checker.clone(), None);
+    let programs = Arc::new(Programs::new(&plan, lives.clone()));
+    let cluster = Cluster::start(&plan, Software::Shipped(programs.clone()), checker.clone(), None);
     if checker.keeps_events() {
         observe_links(cluster.links(), checker);
         cluster.observe_syncs();
     }
     // The audit compares bytes, and the verdict compares values.
     let observer = runtime::spawn(observe_nodes(cluster.clone(), checker.clone(), |_, _| {}));
+    let story = Story { plan: &plan, cluster: &cluster, lives: &lives, programs, scene: OnceCell::new() };
     let phases = async {
-        if let Err(missing) = run_phases(&plan, &cluster, &recording).await {
-            checker.violation(
-                Invariant::Liveness,
-                format!("{missing}\nThe cluster has had {TIMEOUT:?} without a fault."),
-            );
+        let Err(missing) = story.run_phases().await else { return };
+        let message = format!("{missing}\nThe cluster has had {:?} without a fault.", timeout(&plan));
+        match story.scene.get() {
+            Some(scene) => scene.judge(Invariant::Liveness, Err(message.into())),
+            None => checker.violation(Invariant::Liveness, message),
         }
     };
-    select(pin!(phases), pin!(checker.wait_for_violation(None))).await;
+    select(Box::pin(phases), pin!(checker.wait_for_violation(None))).await;
+    story.scene.get().iter().for_each(|scene| scene.close());
     observer.abort();
     cluster.end();
     // The killed tasks close their stores.
     runtime::sleep(Duration::from_millis(1)).await;
 }
 
-async fn run_phases(plan: &Plan, cluster: &Arc<Cluster>, recording: &Arc<Recording>) -> Result<(), String> {
-    let probe = Probe { plan, cluster, recording };
-    let mut calendar = Calendar::new(plan.seed, cluster, recording);
-    let rng = &mut Rng::new(plan.seed, 42);
+struct Story<'a> {
+    plan: &'a Plan,
+    cluster: &'a Arc<Cluster>,
+    lives: &'a Arc<Lives>,
+    programs: Arc<Programs>,
+    /// Set in a run with all incidents, once the cluster has formed. Its operator stays to the end.
+    scene: OnceCell<Rc<Scene>>,
+}
 
-    // The cluster forms without faults, so each feed reads its source from the first command.
-    let groups = probe.wait_for_start().await?;
-    let clients = Clients::new(plan, recording.clone());
-    recording.leaders_work.store(true, Ordering::Relaxed);
-    let mut callers = Vec::new();
-    let connected: Vec<_> =
-        plan.clients.iter().map(|client| Arc::new(clients.connect(cluster, &groups, client))).collect();
-    for (client, caller) in plan.clients.iter().zip(&connected) {
-        let from = Duration::from_millis(client.from_ms.min(plan.length_ms));
-        callers.extend(
-            client.callers.iter().map(|ops| madsim::task::spawn(caller.clone().run(from, ops.clone()))),
-        );
+impl Story<'_> {
+    async fn run_phases(&self) -> Result<(), String> {
+        let Story { plan, cluster, lives, .. } = *self;
+
+        // The cluster forms without faults, so each feed reads its source from the first command.
+        let probe = Probe { plan, cluster, lives, scene: None };
+        probe.wait_for_start().await?;
+        let clients = Clients::new(plan, lives.clone(), cluster.clone());
+        if !plan.has(Feature::AllIncidents) {
+            return self.serve(&probe, &clients).await;
+        }
+
+        let cast =
+            UsersCast { lives: lives.clone(), programs: self.programs.clone(), clients: clients.clone() };
+        let scene = self.scene.get_or_init(|| Scene::open(plan, cluster, Some(Arc::new(cast)), None));
+        let probe = Probe { scene: Some(scene), ..probe };
+        if let Either::Left((served, _)) =
+            select(Box::pin(self.serve(&probe, &clients)), Box::pin(probe.accompany_forks())).await
+        {
+            served?;
+        }
+        scene.check_archive().await;
+        Ok(())
     }
-    select(pin!(inject_faults(plan, cluster)), pin!(calendar.accompany_faults())).await;
-    if plan.beyond {
-        return Ok(());
-    }
 
-    // Healing also finishes the upgrade. The clients go on until the versions have switched.
-    cluster.replace_damaged_disks();
-    cluster.heal();
-    calendar.set_clocks();
-    probe.wait_for_service(&clients, rng).await?;
-    probe.wait_for_versions().await?;
-    clients.stop();
-    join_all(callers).await;
+    /// The phases with clients: the faults, the recovery, and the days that follow.
+    async fn serve(&self, probe: &Probe<'_>, clients: &Arc<Clients>) -> Result<(), String> {
+        let Story { plan, cluster, lives, .. } = *self;
+        let mut calendar = Calendar::new(plan.seed, cluster, lives);
+        let rng = &mut Rng::new(plan.seed, 42);
+        lives.leaders_work.store(true, Ordering::Relaxed);
+        let connect = |client: &plan::Client| {
+            let nodes = client.only_node.map_or_else(|| cluster.ids(), |node| vec![node]);
+            Arc::new(clients.connect(client.address, nodes, Duration::from_millis(client.timeout_ms)))
+        };
+        let connected: Vec<_> = plan.clients.iter().map(connect).collect();
+        let mut callers = Vec::new();
+        for (client, caller) in plan.clients.iter().zip(&connected) {
+            let from = Duration::from_millis(client.from_ms.min(plan.length_ms));
+            callers.extend(
+                client.callers.iter().map(|ops| madsim::task::spawn(caller.clone().run(from, ops.clone()))),
+            );
+        }
+        let faults = async {
+            match self.scene.get() {
+                Some(scene) => scene.play().await,
+                None => inject_faults(plan, cluster).await,
+            }
+        };
+        select(Box::pin(faults), pin!(calendar.accompany_faults())).await;
+        if plan.beyond {
+            return Ok(());
+        }
 
-    // The nodes must read the acknowledged commands from their disks.
-    restart_after_power_loss(cluster, &calendar);
-    probe.wait_for_service(&clients, rng).await?;
+        // Healing also finishes the upgrade. The clients go on until the versions have switched.
+        if probe.scene.is_none() {
+            cluster.replace_damaged_disks();
+        }
+        cluster.heal();
+        calendar.set_clocks();
+        probe.wait_for_service(clients, rng).await?;
+        probe.wait_for_versions().await?;
+        clients.stop();
+        join_all(callers).await;
 
-    // Commands also meet the newest versions, and the days that have not passed yet.
-    send_bursts(&connected, rng).await;
-    while calendar.has_leap_before_last() {
-        calendar.leap_and_wait().await;
+        // The nodes must read the acknowledged commands from their disks.
+        restart_after_power_loss(cluster, &calendar);
+        probe.wait_for_service(clients, rng).await?;
+
+        // Commands also meet the newest versions, and the days that have not passed yet.
         send_bursts(&connected, rng).await;
-    }
+        while calendar.has_leap_before_last() {
+            calendar.leap_and_wait().await;
+            send_bursts(&connected, rng).await;
+        }
 
-    recording.leaders_work.store(false, Ordering::Relaxed);
+        lives.leaders_work.store(false, Ordering::Relaxed);
 
-    // The invariants over all groups see the open timers once, if these leave a pause, and once their results.
-    // They are called after the run, and may read a sink. That matches only the ends of the logs.
-    if lanes(&recording.definition.current).iter().all(|lane| lane.target().is_some()) {
-        drop(probe.wait_until_idle(QUIET_TIMEOUT).await);
+        // The invariants over all groups see the open timers once, if these leave a pause, and once their results.
+        // They are called after the run, and may read a sink. That matches only the ends of the logs.
+        if lanes(&lives.present().definition.current).iter().all(|lane| lane.target().is_some()) {
+            drop(probe.wait_until_idle(QUIET_TIMEOUT).await);
+        }
+        calendar.leap_and_wait().await;
+        if probe.wait_until_idle(QUIET_TIMEOUT).await.is_ok() {
+            return Ok(());
+        }
+        lives.present().groups.iter().for_each(|group| group.history().timers.end(calendar.latest_time_ns()));
+        restart_after_power_loss(cluster, &calendar);
+        probe.wait_until_idle(timeout(plan)).await
     }
-    calendar.leap_and_wait().await;
-    if probe.wait_until_idle(QUIET_TIMEOUT).await.is_ok() {
-        return Ok(());
-    }
-    recording.groups.iter().for_each(|group| group.history().timers.end(calendar.latest_time_ns()));
-    restart_after_power_loss(cluster, &calendar);
-    probe.wait_until_idle(TIMEOUT).await
 }
 
 /// The sessions may have expired in the last leap, so these commands have none.

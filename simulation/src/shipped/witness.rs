@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use lovebird::check::Incident;
 use lovebird::check::engine::panics::catch;
 use lovebird::check::engine::{Disturbance, Finding, Kind, Types};
 use lovebird_core::node::groups::Group;
@@ -15,6 +16,7 @@ use lovebird_core::service::observed::{Executed, Observer};
 use lovebird_core::sometimes::unobserved;
 use madsim::time::TimeHandle;
 
+use super::lives::Lives;
 use super::recording::{Record, RecordedGroup, Recording};
 use crate::check::Invariant;
 use crate::lock;
@@ -28,13 +30,22 @@ const STATE_INTERVAL: u64 = 64;
 const FUTILE_WAKES_MAX: u64 = 16;
 
 pub(super) struct Witness {
-    recording: Arc<Recording>,
+    lives: Arc<Lives>,
+    /// A node ends before any fork that changes the groups, so this holds in each recording that it meets.
     position: usize,
     node: u64,
     run: u64,
     /// Whether the replica has the types of the previous release.
     is_previous: bool,
+    /// Whether a command may fail for lack of room.
+    may_lack_room: bool,
     progress: Mutex<Progress>,
+}
+
+/// A witness, and the present recording.
+struct Watch<'a> {
+    witness: &'a Witness,
+    recording: Arc<Recording>,
 }
 
 #[derive(Default)]
@@ -47,19 +58,27 @@ struct Progress {
 }
 
 impl Witness {
+    /// `replica` has the node and the number of its run.
     pub(super) fn new(
-        recording: Arc<Recording>,
+        lives: Arc<Lives>,
         group: &Group,
-        node: u64,
-        run: u64,
+        replica: (u64, u64),
         is_previous: bool,
+        may_lack_room: bool,
     ) -> Witness {
-        let position = recording.position(&group.name, group.number);
-        Witness { recording, position, node, run, is_previous, progress: Mutex::default() }
+        let (node, run) = replica;
+        let position = lives.present().position_of(group);
+        Witness { lives, position, node, run, is_previous, may_lack_room, progress: Mutex::default() }
     }
 
+    fn watch(&self) -> Watch<'_> {
+        Watch { witness: self, recording: self.lives.present() }
+    }
+}
+
+impl Watch<'_> {
     fn group(&self) -> &RecordedGroup {
-        &self.recording.groups[self.position]
+        &self.recording.groups[self.witness.position]
     }
 
     fn show(&self, content: &Content) -> String {
@@ -69,7 +88,7 @@ impl Witness {
     fn report(&self, invariant: Invariant, text: &str) {
         self.recording
             .checker
-            .violation(invariant, format!("In {}, node {} {text}", self.group().label(), self.node));
+            .violation(invariant, format!("In {}, node {} {text}", self.group().label(), self.witness.node));
     }
 
     fn ends_series_of_wakes(&self, index: u64) -> bool {
@@ -98,7 +117,7 @@ impl Witness {
 
     /// Adds a record that no replica has got before.
     fn append(&self, place: Place, content: Content) {
-        let Recording { checker, timer_work, time_ahead_ns, .. } = &*self.recording;
+        let Lives { checker, timer_work, time_ahead_ns, doomed, .. } = &*self.witness.lives;
         let is_wake = content == Content::Wake;
         checker.count(|stats| {
             stats.wakes += u64::from(is_wake);
@@ -109,14 +128,67 @@ impl Witness {
         time_ahead_ns.fetch_max(place.time_ns.saturating_sub(true_time_ns), Ordering::Relaxed);
         timer_work.fetch_add(is_wake.into(), Ordering::Relaxed);
         let at_nanos = checker.now_nanos();
-        let record =
-            Record { place, content, at_nanos, outputs: Vec::new(), states: Vec::new(), disturbance: None };
-        self.group().history().records.push(record);
+        doomed.offer(self.group(), place, &content);
+        let record = Record {
+            place,
+            content,
+            skipped: None,
+            at_nanos,
+            outputs: Vec::new(),
+            states: Vec::new(),
+            disturbance: None,
+        };
+        self.group().history().append(record);
+    }
+
+    /// Compares a record with what the first replica has got at its log index.
+    fn compare(&self, place: Place, content: &Content, shown: &str) {
+        let history = self.group().history();
+        let Some(first) = history.record(place.index) else { return };
+        // A replica may try a command before it hears of its skip.
+        let is_known =
+            [Some(&first.content), first.skipped.as_ref(), Some(&Content::Skipped)].contains(&Some(content));
+        if first.place != place || !is_known {
+            let earlier = format!("{} at {:?}", self.show(&first.content), first.place);
+            let text = format!(
+                "applied another record {} than an earlier replica.\n- {earlier}\n+ {shown} at {place:?}",
+                place.index
+            );
+            self.report(Invariant::LogsMatch, &text);
+        }
+    }
+
+    /// The replica skips a record. If the service itself has failed at it, it stays in the recording, and the verdict shows why.
+    fn on_skip(&self, place: Place) {
+        let Witness { lives, may_lack_room, .. } = self.witness;
+        let (group, index) = (self.group(), place.index);
+        let mut history = group.history();
+        let Some(record) = history.record_mut(index).filter(|record| record.content != Content::Skipped)
+        else {
+            return;
+        };
+        let shown = self.show(&record.content);
+        if let Some((other, _)) = record.outputs.first() {
+            let text = format!("skips record {index}, which node {other} has applied: {shown}");
+            return self.report(Invariant::AcknowledgedIsKept, &text);
+        }
+        if lives.doomed.poison_of(group, place).is_none() && !may_lack_room {
+            return self.report(
+                Invariant::NoPanic,
+                &format!("skips record {index}, at which the service fails: {shown}"),
+            );
+        }
+        record.skipped = Some(std::mem::replace(&mut record.content, Content::Skipped));
+        drop(history);
+        let text =
+            format!("{} skips record {index}, which the simulator has made fail: {shown}", group.label());
+        unobserved(|| lives.tell(text, &Incident::skip(group.group.clone(), index)));
     }
 }
 
 impl Observer for Witness {
     fn on_record(&self, context: &Context, content: Content) {
+        let watch = self.watch();
         let place = Place::of(context);
         let index = place.index;
         let Witness { node, run, .. } = *self;
@@ -124,43 +196,52 @@ impl Observer for Witness {
             BuildHasherDefault::<DefaultHasher>::new().hash_one((self.position, place.term, place.time_ns));
         // Decoding may create a hash table, which changes the order of all later ones. So it must not depend on
         // whether the run keeps its events.
-        let shown = self.show(&content);
-        let detail = || format!("{}: {shown}", self.group().label());
-        self.recording.checker.on_event(EventKind::Apply { node, run, index, digest }, detail);
+        let shown = watch.show(&content);
+        let detail = || format!("{}: {shown}", watch.group().label());
+        self.lives.checker.on_event(EventKind::Apply { node, run, index, digest }, detail);
 
         let before = std::mem::replace(&mut lock(&self.progress).index, index);
         let disturbance = lock(&self.progress).disturbance.take();
-        let last_index = self.group().history().last_index();
+        watch.group().history().confirm(index - 1);
+        let last_index = watch.group().history().last_index();
         // After a failed record, a replica goes back. Only a snapshot lets it leave records out.
         let reached = if disturbance.is_some() { last_index } else { before };
         if index > reached + 1 {
-            return self.report(
+            return watch.report(
                 Invariant::AppliedInOrder,
                 &format!("applied record {index} after record {reached}."),
             );
         }
         if index > last_index {
-            self.append(place, content.clone());
+            watch.append(place, content.clone());
         }
 
-        let mut history = self.group().history();
-        let Some(first) = history.record_mut(index) else { return };
-        first.disturbance = disturbance.or(first.disturbance);
-        if first.place != place || (first.content != content && content != Content::Skipped) {
-            let earlier = format!("{} at {:?}", self.show(&first.content), first.place);
-            let text = format!(
-                "applied another record {index} than an earlier replica.\n- {earlier}\n+ {shown} at {place:?}"
-            );
-            self.report(Invariant::LogsMatch, &text);
+        if let Some(first) = watch.group().history().record_mut(index) {
+            first.disturbance = disturbance.or(first.disturbance);
+        }
+        watch.compare(place, &content, &shown);
+        if content == Content::Skipped {
+            watch.on_skip(place);
         }
     }
 
+    fn fails(&self, context: &Context) -> bool {
+        let doomed = &self.lives.doomed;
+        let poison = doomed.poison_of(self.watch().group(), Place::of(context));
+        poison.is_some_and(|number| doomed.poisons.fails(self.node, self.run, number, context.index()))
+    }
+
     fn on_output(&self, context: &Context, outputs: Outputs) {
-        let mut history = self.group().history();
+        let watch = self.watch();
+        let mut history = watch.group().history();
         let Some(record) = history.record_mut(context.index()) else { return };
+        if record.content == Content::Skipped {
+            let text = format!("applied record {}, which its group has skipped.", context.index());
+            return watch.report(Invariant::EqualStates, &text);
+        }
         let is_first = record.outputs.is_empty();
-        if is_first && (record.content == Content::Wake || self.group().family.is_job()) {
-            self.recording.timer_work.fetch_add(outputs.outlines.len() as u64, Ordering::Relaxed);
+        if is_first && (record.content == Content::Wake || watch.group().family.is_job()) {
+            self.lives.timer_work.fetch_add(outputs.outlines.len() as u64, Ordering::Relaxed);
         }
         if record
             .outputs
@@ -171,28 +252,31 @@ impl Observer for Witness {
         }
         drop(history);
         if is_first {
-            unobserved(|| lock(&self.recording.growth).add(&self.recording, self.position, context.index()));
+            unobserved(|| {
+                lock(&watch.recording.growth).add(&watch.recording, self.position, context.index())
+            });
         }
     }
 
     fn wants_state(&self, index: u64) -> bool {
-        let may_spin = self.ends_series_of_wakes(index);
+        let may_spin = self.watch().ends_series_of_wakes(index);
         !self.is_previous && (may_spin || index >= lock(&self.progress).next_state_index)
     }
 
     fn on_state(&self, context: &Context, read: &dyn Fn() -> Option<StateOutline>) {
+        let watch = self.watch();
         let index = context.index();
         if !self.wants_state(index) {
             return;
         }
         let Some(state) = unobserved(read) else { return };
-        if self.ends_series_of_wakes(index) {
-            self.check_progress_of_wakes(index, &state);
+        if watch.ends_series_of_wakes(index) {
+            watch.check_progress_of_wakes(index, &state);
         }
         // A state may grow with its log. So the distance grows, too.
         let interval = STATE_INTERVAL.max(index.next_power_of_two() / 16);
         lock(&self.progress).next_state_index = (index + 1).next_multiple_of(interval);
-        if let Some(record) = self.group().history().record_mut(index)
+        if let Some(record) = watch.group().history().record_mut(index)
             && record.states.iter().all(|(_, known)| *known != state)
         {
             record.states.push((self.node, state));
@@ -200,12 +284,13 @@ impl Observer for Witness {
     }
 
     fn on_version(&self, version: u32) {
-        let mut history = self.group().history();
+        let watch = self.watch();
+        let mut history = watch.group().history();
         history.version = history.version.max(version);
     }
 
     fn on_restore(&self) {
-        self.recording.checker.count(|stats| stats.restores += 1);
+        self.lives.checker.count(|stats| stats.restores += 1);
         let mut progress = lock(&self.progress);
         let is_new = progress.index == 0 && progress.disturbance.is_none();
         progress.disturbance = Some(if is_new { Disturbance::Restart } else { Disturbance::CatchUp });
@@ -213,7 +298,9 @@ impl Observer for Witness {
     }
 
     fn on_query(&self, context: &Context, query: &[u8]) {
-        let mut history = self.group().history();
+        let watch = self.watch();
+        let mut history = watch.group().history();
+        history.confirm(context.index());
         // Feeds and jobs ask queries of their own.
         let Some(query) = history.queries.get(query).cloned() else { return };
         let read = history.reads.entry(context.index()).or_default().entry(query).or_default();
@@ -228,15 +315,16 @@ impl Observer for Witness {
         request: &[u8],
         execute: &mut dyn FnMut() -> Executed,
     ) -> Executed {
-        self.recording.checker.count(|stats| stats.executed += 1);
-        let group = self.group();
+        let watch = self.watch();
+        self.lives.checker.count(|stats| stats.executed += 1);
+        let group = watch.group();
         let command = catch(|| Ok(execute())).unwrap_or_else(|panic| {
             let shown = unobserved(|| Types::show(group.family.types.proposal, request));
             let finding = Finding::new(
                 Kind::Panic,
                 format!("The primary of {} cannot execute a request.", group.label()),
             );
-            self.recording.report(&finding.with(&panic).with(format!("proposed: {shown}")));
+            watch.recording.report(&finding.with(&panic).with(format!("proposed: {shown}")));
             resume_unwind(Box::new(panic))
         })?;
         group.history().requests.insert((context.term(), context.index()), Bytes::copy_from_slice(request));
@@ -244,6 +332,6 @@ impl Observer for Witness {
     }
 
     fn allows_timer(&self, due: u64) -> bool {
-        self.group().history().timers.allow(due)
+        self.watch().group().history().timers.allow(due)
     }
 }

@@ -1,6 +1,6 @@
 //! Sets wall clocks wrong, and remembers when that was.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::SystemTime;
 
@@ -20,7 +20,8 @@ pub(crate) struct WallClocks(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    wrong: BTreeSet<NodeId>,
+    /// How far each wrong clock is ahead, in milliseconds.
+    wrong: BTreeMap<NodeId, i64>,
     /// The machines whose clocks have ever been behind.
     late: BTreeSet<NodeId>,
     last_corrected: Option<SystemTime>,
@@ -32,10 +33,14 @@ impl WallClocks {
         let mut state = lock(&self.0);
         state.late.extend((ahead_ms < 0).then_some(machine));
         if ahead_ms != 0 {
-            state.wrong.insert(machine);
-        } else if state.wrong.remove(&machine) {
+            state.wrong.insert(machine, ahead_ms);
+        } else if state.wrong.remove(&machine).is_some() {
             state.last_corrected = Some(true_time());
         }
+    }
+
+    pub(crate) fn error_ms(&self, machine: NodeId) -> i64 {
+        lock(&self.0).wrong.get(&machine).copied().unwrap_or(0)
     }
 
     pub(crate) fn has_been_late(&self, machine: NodeId) -> bool {

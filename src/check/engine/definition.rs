@@ -8,9 +8,33 @@ use lovebird_feeds::runner::Plan;
 
 use super::panics::catch;
 use super::{Family, Finding, Judge, Kind, Look};
+use crate::check::Incident;
 use crate::feeds::FIRST;
 
 type IdleInvariant = Arc<dyn Fn(&[Look<'_>]) + Send + Sync>;
+
+type Listener = Arc<dyn Fn(&Incident) + Send + Sync>;
+
+/// What a workload says about the incidents of the simulator.
+#[derive(Clone, Default)]
+pub struct Incidents {
+    /// Whether it wants those that fork the history or skip a command, too.
+    pub wants_all: bool,
+    /// The names of those that it does not want.
+    pub unwanted: Vec<String>,
+    pub(in crate::check) listeners: Vec<Listener>,
+}
+
+impl Incidents {
+    /// Tells the workload of an incident.
+    pub fn announce(&self, incident: &Incident) -> Result<(), Finding> {
+        let told = catch(|| {
+            self.listeners.iter().for_each(|listener| listener(incident));
+            Ok(())
+        });
+        told.map_err(|panic| Finding::new(Kind::Workload, "The function of `on_incident` fails.").with(panic))
+    }
+}
 
 /// A feed, or a version of a job with all its feeds.
 #[derive(Clone)]
@@ -37,6 +61,8 @@ pub struct Definition {
     pub current: Release,
     /// Only those parts that were different in the release before.
     pub previous: Release,
+    /// Only the simulator has incidents.
+    pub incidents: Incidents,
     pub(in crate::check) idle: Vec<IdleInvariant>,
 }
 
@@ -112,6 +138,9 @@ impl Definition {
     pub(in crate::check) fn extend(&mut self, other: Definition) {
         self.current.extend(other.current);
         self.previous.extend(other.previous);
+        self.incidents.wants_all |= other.incidents.wants_all;
+        self.incidents.unwanted.extend(other.incidents.unwanted);
+        self.incidents.listeners.extend(other.incidents.listeners);
         self.idle.extend(other.idle);
     }
 
@@ -171,7 +200,7 @@ impl Definition {
         let judges: Vec<&Judge> = judges.into_iter().collect();
         let looks: Vec<Look<'_>> = judges
             .iter()
-            .map(|judge| judge.restored().unwrap_or(&judge.reference).look(judge.log()))
+            .map(|judge| judge.restored().unwrap_or(&judge.reference).look(judge.shown_log()))
             .collect();
         let Err(reason) = self.call_idle(&looks) else { return Ok(()) };
 

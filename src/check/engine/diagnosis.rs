@@ -43,7 +43,9 @@ enum Suspect {
 
 fn suspect_of(action: &Action) -> Suspect {
     match action {
-        Action::Apply(..) | Action::Switch(_) | Action::Retire | Action::Compare => Suspect::Chance,
+        Action::Apply(..) | Action::Switch(_) | Action::Split(_) | Action::Retire | Action::Compare => {
+            Suspect::Chance
+        }
         Action::Query(_) | Action::QueryAll(_) => Suspect::Query,
         Action::Execute(..) => Suspect::Primary,
         Action::Disturb(Disturbance::Restart) => Suspect::Restart,

@@ -19,7 +19,7 @@ use super::invariants::Invariant;
 use super::panics::catch;
 use super::{Finding, Kind, LeaderTask};
 use crate::check::Rng;
-use crate::{Group, Model};
+use crate::{Group, Model, OwnedKeys};
 
 /// A sender remembers this many of its commands.
 const EXCHANGES_MAX: usize = 64;
@@ -28,7 +28,8 @@ const EXCHANGES_MAX: usize = 64;
 pub(super) type Decode = fn(&[u8]) -> Result<Outline, CodecError>;
 type NewInputs = fn(&dyn Any, &[u8]) -> Vec<Bytes>;
 type Make = Arc<dyn Fn(&Group) -> Erased + Send + Sync>;
-type Draw<T> = Arc<dyn Fn(Knowledge<'_>, &mut Rng) -> Result<T, CodecError> + Send + Sync>;
+/// Also gets the number of groups, which a reshape changes.
+type Draw<T> = Arc<dyn Fn(Knowledge<'_>, u32, &mut Rng) -> Result<T, CodecError> + Send + Sync>;
 
 /// Functions over the values of a service.
 #[derive(Clone, Copy)]
@@ -76,6 +77,8 @@ pub struct Family {
     pub queries: Option<Draw<Vec<u8>>>,
     /// The tasks that run on the leader of each group.
     pub leader_tasks: Vec<LeaderTask>,
+    /// Whether each command goes to the group of its key.
+    pub(in crate::check) has_keys: bool,
     pub(in crate::check) invariants: Vec<Arc<dyn Fn() -> Invariant + Send + Sync>>,
     pub(in crate::check) debug: Option<fn(&dyn Any) -> String>,
 }
@@ -129,6 +132,7 @@ pub struct Look<'a> {
     pub(in crate::check) group: &'a Group,
     pub(in crate::check) family: &'a Family,
     pub(in crate::check) replica: &'a Detached,
+    pub(in crate::check) keys: Option<OwnedKeys>,
     pub(in crate::check) log: &'a [Logged],
 }
 
@@ -169,6 +173,7 @@ impl Family {
             commands: None,
             queries: None,
             leader_tasks: Vec::new(),
+            has_keys: false,
             invariants: Vec::new(),
             debug: None,
         }
@@ -191,22 +196,23 @@ impl Family {
 
     /// `None` if the family has no commands, or if a client would refuse the one that was drawn.
     pub fn draw_command(&self, knowledge: Knowledge<'_>, rng: &mut Rng) -> Result<Option<Proposal>, Finding> {
-        draw("command", &self.commands, knowledge, rng).map(Option::flatten)
+        self.draw("command", &self.commands, knowledge, rng).map(Option::flatten)
     }
 
     /// `None` if the family has no queries.
     pub fn draw_query(&self, knowledge: Knowledge<'_>, rng: &mut Rng) -> Result<Option<Vec<u8>>, Finding> {
-        draw("query", &self.queries, knowledge, rng)
+        self.draw("query", &self.queries, knowledge, rng)
     }
-}
 
-fn draw<T>(
-    what: &str,
-    draw: &Option<Draw<T>>,
-    knowledge: Knowledge<'_>,
-    rng: &mut Rng,
-) -> Result<Option<T>, Finding> {
-    draw.as_ref().map(|draw| drawn(what, || draw(knowledge, rng))).transpose()
+    fn draw<T>(
+        &self,
+        what: &str,
+        draw: &Option<Draw<T>>,
+        knowledge: Knowledge<'_>,
+        rng: &mut Rng,
+    ) -> Result<Option<T>, Finding> {
+        draw.as_ref().map(|draw| drawn(what, || draw(knowledge, self.count, rng))).transpose()
+    }
 }
 
 /// Calls a function of the workload that makes a value and encodes it.

@@ -32,7 +32,7 @@ impl Judge {
         let fresh = self.freshly_restored()?;
         let mut invariants = std::mem::take(&mut self.invariants);
         let restored = fresh.as_ref().or(self.restored());
-        let look = restored.unwrap_or(&self.reference).look(self.log());
+        let look = restored.unwrap_or(&self.reference).look(self.shown_log());
         let called = catch(|| {
             invariants.iter_mut().for_each(|invariant| invariant(look));
             Ok(())

@@ -39,6 +39,8 @@ pub enum Action {
     QueryAll(Bytes),
     /// One replica restores a snapshot.
     Disturb(Disturbance),
+    /// A reshape doubles the groups, and the replicas go on as the new group with this number.
+    Split(u32),
     /// The states and the timers are compared. This should be the last action.
     Compare,
     /// A new replica applies the whole log, and must come to the same results.
@@ -63,6 +65,10 @@ pub struct Judge {
     pub(super) next_wake: Option<u64>,
     /// The variants of the queries whose answers are not deterministic.
     pub(super) varying_queries: BTreeSet<&'static str>,
+    /// See [`Judge::shown_log`].
+    pub(super) hidden_records: usize,
+    /// The family, the group and the seed with which the log has begun. A reshape or a restore changes them.
+    beginning: (Arc<Family>, Group, ClusterId),
     log: Vec<Logged>,
     /// The next wake before each record of the log.
     timers: Vec<Option<u64>>,
@@ -93,6 +99,8 @@ impl Judge {
             history: Vec::new(),
             due_wakes: DueWakes::default(),
             varying_queries: BTreeSet::new(),
+            hidden_records: 0,
+            beginning: (family, group, origin),
             log: Vec::new(),
             timers: Vec::new(),
         })
@@ -101,7 +109,8 @@ impl Judge {
     /// A judge of the same group, with an empty log.
     pub(super) fn anew(&self, has_previous: bool) -> Result<Judge, Finding> {
         let previous = self.previous.as_deref().filter(|_| has_previous);
-        Judge::new(self.family(), previous, self.group().number, self.place().origin)
+        let (family, group, origin) = &self.beginning;
+        Judge::new(family, previous, group.number, *origin)
     }
 
     /// The group.
@@ -141,7 +150,7 @@ impl Judge {
 
     /// What an invariant sees.
     pub fn look(&self) -> Look<'_> {
-        self.reference.look(&self.log)
+        self.reference.look(self.shown_log())
     }
 
     /// Lets something happen, and checks its results.
@@ -169,6 +178,7 @@ impl Judge {
             Action::Query(query) => self.query(&query, false),
             Action::QueryAll(query) => self.query(&query, true),
             Action::Disturb(disturbance) => self.disturb(disturbance),
+            Action::Split(number) => self.split(number),
             Action::Compare => self.compare(),
             Action::Replay => self.replay(),
         }
@@ -231,7 +241,8 @@ impl Judge {
 
     /// A new replica that has applied the whole log, and has met nothing else.
     pub(super) fn replayed(&self) -> Result<Replica, Finding> {
-        let mut replica = Replica::begin(&self.reference.family, self.group(), self.place().origin)?;
+        let (family, group, origin) = &self.beginning;
+        let mut replica = Replica::begin(family, group, *origin)?;
         let mut log = self.log.iter().zip(&self.timers);
         for action in &self.history {
             match action {
@@ -244,6 +255,7 @@ impl Judge {
                     follow(&self.reference, &mut replica, logged)?;
                 }
                 Action::Switch(versions) => replica.switch(*versions)?,
+                Action::Split(number) => replica = replica.child(&self.reference.family, *number)?,
                 _ => {}
             }
         }

@@ -11,16 +11,18 @@ use super::family::decoded;
 use super::folders::scratch;
 use super::panics::catch;
 use super::{Family, Finding, Kind, Logged, Look, label};
-use crate::{Group, Versions};
+use crate::{Group, OwnedKeys, Versions};
 
 pub(super) struct Replica {
     pub(super) family: Arc<Family>,
     pub(super) group: Group,
     pub(super) detached: Detached,
+    /// Set if the group has come from a split.
+    pub(super) keys: Option<OwnedKeys>,
 }
 
 impl Replica {
-    fn new(family: &Arc<Family>, group: &Group) -> Result<Replica, Finding> {
+    pub(super) fn new(family: &Arc<Family>, group: &Group) -> Result<Replica, Finding> {
         let service = catch(|| Ok((family.make)(group))).map_err(|panic| {
             Finding::new(Kind::Panic, format!("`{}` cannot be created.", family.types.name)).with(panic)
         })?;
@@ -28,6 +30,7 @@ impl Replica {
             family: family.clone(),
             group: group.clone(),
             detached: Detached::new(service, scratch),
+            keys: None,
         })
     }
 
@@ -43,13 +46,13 @@ impl Replica {
 
     /// A new replica of the same release, with this state.
     pub(super) fn restarted_with(&self, saved: &Saved) -> Result<Replica, Finding> {
-        let mut replica = Replica::new(&self.family, &self.group)?;
+        let mut replica = Replica { keys: self.keys, ..Replica::new(&self.family, &self.group)? };
         replica.restore(saved).map(|()| replica)
     }
 
     /// What an invariant sees of this replica.
     pub(super) fn look<'a>(&'a self, log: &'a [Logged]) -> Look<'a> {
-        Look { group: &self.group, family: &self.family, replica: &self.detached, log }
+        Look { group: &self.group, family: &self.family, replica: &self.detached, keys: self.keys, log }
     }
 
     pub(super) fn version(&self) -> u32 {

@@ -49,7 +49,7 @@ pub(crate) async fn check_at_end(scene: &Scene) -> Result<Option<Point>, Broken>
         let present = all.iter().find(|timeline| archive.life_of(timeline.name()) == archive.present_life());
         let timeline = present.ok_or("the archive has no point of this cluster")?;
         let last = timeline.point(timeline.numbers().last().copied().unwrap_or(0)).await?;
-        let ends = ends_of(last.groups());
+        let ends = ends_of(&last.groups());
         let is_complete =
             scene.diaries.as_ref().is_none_or(|it| it.lives().present().is_complete(&ends, healed));
         match is_complete && ends.get(&0).copied() >= applied {
@@ -80,7 +80,7 @@ async fn check(scene: &Scene, archive: &Archive, points: &mut Vec<Point>) -> Res
         }
         for number in timeline.numbers() {
             let point = timeline.point(*number).await?;
-            let point = Point { ends: ends_of(point.groups()), point, life };
+            let point = Point { ends: ends_of(&point.groups()), point, life };
             check_point(scene, archive, &point)
                 .map_err(|wrong| format!("{} is wrong: {wrong}", describe(&point.point)))?;
             points.push(point);
@@ -142,7 +142,7 @@ fn check_search(
     wanted: &Point,
     found: Result<RestorePoint, Error>,
 ) -> Result<(), Broken> {
-    let origin = |point: &Point| scene.diaries.as_ref().map(|diaries| diaries.lives().get(point.life).origin);
+    let origin = |point: &Point| scene.cast.as_ref().map(|cast| cast.lineage(point.life).origin);
     let has_stranger = points.iter().any(|it| it.life < wanted.life && origin(it) != origin(wanted));
     // After a wrong clock, two timelines may seem to have run side by side.
     let may_overlap = !has_right_clocks(scene) && points.iter().any(|it| it.life != wanted.life);

@@ -38,9 +38,9 @@ pub(crate) async fn watch(scene: &Scene) -> Result<(), Broken> {
                         .split_once("cannot get past record ")
                         .and_then(|(_, index)| index.parse().ok());
                     let is_poisoned =
-                        record.is_some_and(|index| scene.diaries().poisons.has_failed(id, index));
+                        record.is_some_and(|index| scene.cast().poisons().has_failed(id, index));
                     let is_undone = event.text.contains("copied the state")
-                        && scene.diaries.as_ref().is_some_and(|it| it.poisons.may_be_undone_on(id));
+                        && scene.cast.as_ref().is_some_and(|it| it.poisons().may_be_undone_on(id));
                     if !cluster.machine(id).is_damaged() && !is_poisoned && !is_undone {
                         return Err(format!("node {id} had no damage, but reports: {}", event.text).into());
                     }

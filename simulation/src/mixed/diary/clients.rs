@@ -126,7 +126,7 @@ struct Connection {
 
 /// Sends commands, and checks their results.
 pub(crate) struct Caller<'a> {
-    scene: &'a Scene,
+    pub(super) scene: &'a Scene,
     id: u64,
     connections: RefCell<BTreeMap<GroupId, Rc<Connection>>>,
 }
@@ -239,6 +239,10 @@ impl<'a> Caller<'a> {
                     || (command.action == Action::NeedVersion2 && error.to_string().contains("version"))
             }
         }
+    }
+
+    pub(super) async fn client(&self, group: GroupId) -> Client<InMemory> {
+        self.connect(group).await.client.clone()
     }
 
     async fn connect(&self, group: GroupId) -> Rc<Connection> {

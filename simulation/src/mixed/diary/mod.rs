@@ -7,6 +7,7 @@
 mod service;
 mod store;
 mod program;
+mod cast;
 mod clients;
 mod readers;
 mod leader_task;

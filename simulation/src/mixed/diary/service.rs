@@ -14,7 +14,7 @@ use super::Diaries;
 use super::store::{Content, ModelStore, Transaction};
 use crate::check::Invariant;
 use crate::plan::Rng;
-use crate::service::{Build, faults, nanos};
+use crate::service::{Build, faults, nanos, panic_silently};
 use crate::trace::EventKind;
 use crate::workload::mix;
 use crate::world::true_time;
@@ -193,10 +193,14 @@ impl Diary {
         context.emit(&row);
         if let Cause::Poison(number) = row.cause {
             pages.poisons.push(number);
-            return self
+            if self
                 .witness
-                .iter()
-                .for_each(|witness| witness.poisons.meet(node, run, number, row.index));
+                .as_ref()
+                .is_some_and(|witness| witness.poisons.fails(node, run, number, row.index))
+            {
+                panic_silently("a poisoned command");
+            }
+            return;
         }
         pages.digests.push(row.digest());
         if let Some(witness) = self.witness.as_ref().filter(|_| row.action != Action::Undo) {

@@ -14,7 +14,10 @@ pub(crate) const KIND: Kind = Kind {
 const HOUR_MS: i64 = 3_600_000;
 
 async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
-    let ahead_ms = *rng.one_of(&[-HOUR_MS, 60_000, 2 * HOUR_MS, 365 * 24 * HOUR_MS]);
+    // A user's run lets days pass by itself, in steps with which a timer that repeats can keep up.
+    let jumps =
+        &[-HOUR_MS, 60_000, 2 * HOUR_MS, 365 * 24 * HOUR_MS][..if scene.diaries.is_some() { 4 } else { 2 }];
+    let ahead_ms = *rng.one_of(jumps);
     let nodes = if scene.archive.is_some() && rng.once_in(4) { Vec::new() } else { scene.cluster.ids() };
     let mut machines: Vec<_> = nodes.iter().map(|node| scene.cluster.machine(*node).simulated).collect();
     if nodes.is_empty() || rng.coin_flip() {
@@ -24,9 +27,11 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     }
     scene.begin(&KIND, &nodes, format_args!("{} clocks by {ahead_ms} ms", machines.len()));
     let clocks = &scene.cluster.world().clocks;
-    machines.iter().for_each(|machine| clocks.set_error(*machine, ahead_ms));
+    let usual_ms = |machine| if scene.diaries.is_some() { 0 } else { clocks.error_ms(machine) };
+    let machines: Vec<_> = machines.into_iter().map(|machine| (machine, usual_ms(machine))).collect();
+    machines.iter().for_each(|(machine, usual_ms)| clocks.set_error(*machine, usual_ms + ahead_ms));
     pause(&mut rng, 4000).await;
     scene.checker.note("the clocks jump back");
-    machines.iter().for_each(|machine| clocks.set_error(*machine, 0));
+    machines.iter().for_each(|(machine, usual_ms)| clocks.set_error(*machine, *usual_ms));
     Ok(())
 }

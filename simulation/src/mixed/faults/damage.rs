@@ -111,7 +111,7 @@ fn attempt(
     let (file, offset) = damage(&damaged)?;
     let rest = copies.without(&file, offset)?;
     if matches!(target, Target::Log) {
-        let checked = damaged_logs::check(&machine.disk, &damaged, &machine.path, &scene.diaries().groups());
+        let checked = damaged_logs::check(&machine.disk, &damaged, &machine.path, &scene.cast().groups());
         scene.judge(Invariant::AcknowledgedIsKept, checked);
     }
     let how = sector.map_or("a flipped bit".to_owned(), |lost| format!("{lost:?}"));

@@ -6,8 +6,7 @@ use std::time::Duration;
 use lovebird::{GroupId, NodeId, Read};
 use lovebird_core::ports::runtime;
 
-use super::{Kind, VISITOR};
-use crate::mixed::diary::{Caller, client_of, read};
+use super::Kind;
 use crate::mixed::scene::{Broken, INTERVAL, Scene, pause};
 use crate::plan::Rng;
 
@@ -18,7 +17,7 @@ const LENGTH: Duration = Duration::from_millis(2500);
 
 async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     let cluster = &scene.cluster;
-    let group = scene.diaries.as_ref().map_or(0, |diaries| *rng.one_of(&diaries.groups()));
+    let group = scene.cast.as_ref().map_or(0, |cast| *rng.one_of(&cast.groups()));
     let successor = scene.any_node(&mut rng);
     drop(runtime::timeout(LENGTH, scene.operator().for_group(group).hand_over(Some(successor))).await);
     pause(&mut rng, 500).await;
@@ -46,16 +45,14 @@ async fn write_and_read(
     leader: NodeId,
     others: &[NodeId],
 ) -> Result<(), Broken> {
-    if scene.diaries.is_none() {
-        return std::future::pending().await;
-    }
-    let writer = Caller::through(scene, VISITOR, group, others);
-    let reader = client_of(scene, VISITOR, group, &[leader]).with_timeout(INTERVAL);
+    let Some(cast) = &scene.cast else { return std::future::pending().await };
+    let writer = cast.visitor(scene, Some((group, others)));
+    let reader = cast.visitor(scene, Some((group, &[leader])));
     loop {
         if scene.cluster.leader_of(group).is_some_and(|status| status.id != leader) {
             writer.insist(group).await?;
         }
-        drop(read(scene, &reader, group, Read::Lease).await);
+        reader.read(group, Read::Lease, INTERVAL).await;
         runtime::sleep(INTERVAL / 8).await;
     }
 }

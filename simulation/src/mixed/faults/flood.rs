@@ -10,10 +10,10 @@ use lovebird::{GroupId, NodeId};
 use lovebird_core::ports::runtime::{self, Instant};
 use tokio::sync::Notify;
 
-use super::{Kind, VISITOR};
+use super::Kind;
 use crate::cluster::features::FLOOR_BYTES;
 use crate::lock;
-use crate::mixed::diary::{Action, Caller, Command};
+use crate::mixed::cast::{Errand, Sent};
 use crate::mixed::operator::Weather;
 use crate::mixed::scene::{Broken, INTERVAL, RECOVERY_TIMEOUT, Scene, pause, until};
 use crate::plan::{Feature, Rng};
@@ -38,7 +38,7 @@ const TROUBLE_MAX: Duration = Duration::from_secs(45);
 /// The commands of a flood, and the room that they meet.
 #[derive(Clone, Copy, Debug)]
 struct Flood {
-    free_floors: u64,
+    free_bytes: u64,
     commands: u64,
     command_bytes: u64,
     reply_bytes: u64,
@@ -46,15 +46,34 @@ struct Flood {
     pause_ms: u64,
 }
 
-const PLAIN: Flood =
-    Flood { free_floors: 5, commands: 48, command_bytes: FLOOR_BYTES / 16, reply_bytes: 0, pause_ms: 150 };
+const PLAIN: Flood = Flood {
+    free_bytes: 5 * FLOOR_BYTES,
+    commands: 48,
+    command_bytes: FLOOR_BYTES / 16,
+    reply_bytes: 0,
+    pause_ms: 150,
+};
 
 /// Enough to fill the disk of a leader, and then that of its successor.
 const LONG: Flood = Flood { commands: 96, ..PLAIN };
 
+/// A user's commands keep their own size. So they meet disks that are just above the mark at which a node refuses them.
+const OF_USER: Flood = Flood {
+    free_bytes: 3 * FLOOR_BYTES + FLOOR_BYTES / 8,
+    commands: 96,
+    command_bytes: 0,
+    reply_bytes: 0,
+    pause_ms: 50,
+};
+
 /// The log hardly grows, but each store keeps the replies, and each snapshot has the last ones of the session.
-const LARGE_REPLIES: Flood =
-    Flood { free_floors: 6, commands: 64, command_bytes: 0, reply_bytes: FLOOR_BYTES / 8, pause_ms: 300 };
+const LARGE_REPLIES: Flood = Flood {
+    free_bytes: 6 * FLOOR_BYTES,
+    commands: 64,
+    command_bytes: 0,
+    reply_bytes: FLOOR_BYTES / 8,
+    pause_ms: 300,
+};
 
 #[derive(Clone, Copy, Debug)]
 enum Trouble {
@@ -65,15 +84,16 @@ enum Trouble {
 }
 
 async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
-    let group = *rng.one_of(&scene.diaries().groups());
+    let group = *rng.one_of(&scene.cast().groups());
     // An incident that destroys data must not take the majority that the member in trouble leaves.
     let claim = match scene.plan.has(Feature::SmallDisks) {
         true => scene.claim(|cluster| cluster.whole_members().ok()).await,
         false => None,
     };
-    let (mut flood, mut trouble) = (PLAIN, None);
+    let mut flood = if scene.diaries.is_some() { PLAIN } else { OF_USER };
+    let mut trouble = None;
     if claim.is_some() {
-        let has_large_replies = rng.below(4) < if scene.diaries().is_on_disk() { 3 } else { 1 };
+        let has_large_replies = rng.below(4) < if scene.cast().is_on_disk(group) { 3 } else { 1 };
         flood = if has_large_replies { LARGE_REPLIES } else { LONG };
         let voters = scene.cluster.leader_of(group).map(|leader| Vec::from_iter(leader.voters()));
         if let Some(voters) = voters.filter(|voters| voters.len() >= 3 && !rng.once_in(5)) {
@@ -85,7 +105,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     if let Some(archive) = scene.archive.as_ref().filter(|_| rng.coin_flip()) {
         *lock(&archive.weather) = Weather::Full;
     }
-    leave_free(scene, flood.free_floors * FLOOR_BYTES);
+    leave_free(scene, flood.free_bytes);
 
     let ended = Notify::new();
     let sent = async {
@@ -114,21 +134,21 @@ fn leave_free(scene: &Scene, bytes: u64) {
 
 impl Flood {
     async fn send(self, scene: &Scene, group: GroupId, rng: &mut Rng) -> Result<(), Broken> {
-        let caller = Caller::new(scene, VISITOR);
-        let action = if self.reply_bytes > 0 { Action::Reply(self.reply_bytes) } else { Action::Nothing };
+        let visitor = scene.cast().visitor(scene, None);
+        let errand = Errand::Bulky { command_bytes: self.command_bytes, reply_bytes: self.reply_bytes };
         for _ in 0..self.commands {
             let began = Instant::now();
             until(async || {
-                let command =
-                    Command { text: "x".repeat(self.command_bytes as usize), ..caller.command(action) };
-                let sent = runtime::timeout(RECOVERY_TIMEOUT, caller.send(group, &command, None)).await;
+                let sent = runtime::timeout(RECOVERY_TIMEOUT, visitor.send(group, errand)).await;
                 // A feed, for example, keeps its log until the disks are full.
                 if began.until(Instant::now()) > OPERATOR_PATIENCE && scene.cluster.room_of(group).is_none() {
                     scene.checker.tally("disks that the operator has freed");
                     leave_free(scene, u64::MAX);
                 }
-                sent.map_err(|_| "a command has no result")???;
-                Ok(())
+                match sent.map_err(|_| "a command has no result")?? {
+                    Sent::Failed(error) => Err(error.into()),
+                    Sent::Acknowledged | Sent::Skipped => Ok(()),
+                }
             })
             .await?;
             pause(rng, self.pause_ms).await;

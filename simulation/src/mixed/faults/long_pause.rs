@@ -13,7 +13,7 @@ use crate::plan::{Plan, Rng};
 pub(crate) const KIND: Kind = Kind {
     name: "long pause",
     weight: 1,
-    fits: Plan::has_diaries,
+    fits: Plan::has_all_incidents,
     play: |scene, rng| Box::pin(play(scene, rng)),
 };
 

@@ -1,7 +1,7 @@
 //! All disks are lost, and the nodes form a new, empty cluster under the old name. Clients and archivers keep running.
 
 use super::Kind;
-use crate::mixed::check::lives::Life;
+use crate::mixed::cast::Fork;
 use crate::mixed::operator::grow_from;
 use crate::mixed::scene::{Broken, Scene};
 use crate::plan::Rng;
@@ -17,8 +17,7 @@ async fn play(scene: &Scene, _: Rng) -> Result<(), Broken> {
     let _claim = scene.cluster.claim().await;
     scene.begin(&KIND, &scene.cluster.ids(), "an empty cluster follows");
     scene.cluster.close().await;
-    let life = Life::empty(scene.diaries().lives().number() + 1);
-    scene.diaries().lives().begin(life);
+    scene.cast().on_fork(Fork::Empty);
     grow_from(scene, None);
     Ok(())
 }

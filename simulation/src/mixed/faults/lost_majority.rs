@@ -5,6 +5,7 @@ use lovebird_core::ports::runtime;
 
 use super::{Kind, some_of};
 use crate::cluster::{Cluster, DOWNTIME};
+use crate::mixed::cast::Fork;
 use crate::mixed::check::archive::checked_points;
 use crate::mixed::operator::rescue;
 use crate::mixed::scene::{Broken, Scene, pause};
@@ -29,7 +30,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     }
     let lost: Vec<NodeId> = cluster.ids().into_iter().filter(|node| !survivors.contains(node)).collect();
     scene.begin(&KIND, &lost, "for good");
-    lose(scene, &lost, &scene.diaries().groups(), &mut rng).await;
+    lose(scene, &lost, &scene.cast().groups(), &mut rng).await;
     cluster.close().await;
     lost.iter().for_each(|node| cluster.let_start(*node));
     rescue(scene, &survivors, &mut rng)
@@ -53,8 +54,7 @@ pub(super) async fn lose(scene: &Scene, lost: &[NodeId], groups: &[GroupId], rng
     if let Some(archive) = &scene.archive {
         checked_points(scene, archive).await;
     }
-    for &group in groups {
-        let applied = cluster.statuses_of(group).iter().map(|status| status.applied).max();
-        scene.diaries().lives().may_lose(group, applied.unwrap_or(0));
-    }
+    let applied = |group| cluster.statuses_of(group).iter().map(|status| status.applied).max().unwrap_or(0);
+    let ends: Vec<(GroupId, u64)> = groups.iter().map(|group| (*group, applied(*group))).collect();
+    scene.cast().on_fork(Fork::Loss(&ends));
 }

@@ -24,7 +24,10 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     let cluster = &scene.cluster;
     let five = |cluster: &Cluster| cluster.spare_voters().filter(|voters| voters.len() >= 5);
     let Some((_claim, _)) = scene.claim(five).await else { return Ok(()) };
-    let shards = &scene.diaries().groups()[1..];
+    let shards = &Vec::from_iter(scene.cast().groups().into_iter().filter(|group| *group != 0));
+    if shards.is_empty() {
+        return Ok(());
+    }
     let voters = Vec::from_iter(
         cluster.leader_of(*rng.one_of(shards)).ok_or("a whole cluster has a leader")?.voters(),
     );

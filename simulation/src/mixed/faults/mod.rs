@@ -34,6 +34,7 @@ pub(crate) mod slow_drill;
 use crate::mixed::scene::{Scene, Task};
 use crate::plan::{Plan, Rng};
 
+#[derive(Clone, Copy)]
 pub(crate) struct Kind {
     pub(crate) name: &'static str,
     /// How often a seed draws it, among the kinds that fit. A kind that few plans fit has a greater weight.
@@ -72,7 +73,7 @@ pub(crate) const KINDS: &[Kind] = &[
 const DRILLS: &[Kind] = &[failover_drill::KIND, slow_drill::KIND];
 
 /// The address of the clients that incidents bring along.
-const VISITOR: u64 = 140;
+pub(crate) const VISITOR: u64 = 140;
 
 impl Kind {
     pub(crate) fn named(name: &str) -> Result<&'static Kind, String> {

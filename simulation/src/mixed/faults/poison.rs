@@ -1,6 +1,8 @@
 //! A command fails on some or all nodes, after it has changed the state. The group must go on: by itself, after a skip,
 //! or with a corrected build. An operator must accept a risk only if some node has lost its proof.
 //!
+//! Only the diaries are skipped at a risk. That may undo an acknowledged command, after which no user's invariant must hold.
+//!
 //! A record takes no time here, so none exceeds a limit.
 
 use std::cell::Cell;
@@ -9,20 +11,20 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::future::try_join;
-use lovebird::{GroupId, NodeId, OnceKey, ProposeError};
+use lovebird::{GroupId, Model, NodeId};
 use lovebird_core::format::versions::SURVIVAL_VERSION;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::runtime::Instant;
+use lovebird_core::ports::transport::Status;
 
-use super::{Kind, VISITOR, some_of};
+use super::{Kind, some_of};
 use crate::cluster::Cluster;
 use crate::cluster::features::all_skip;
 use crate::lock;
+use crate::mixed::cast::{Errand, Sent};
 use crate::mixed::check::skips::Fate;
-use crate::mixed::diary::{Action, Caller, Cause, Command};
 use crate::mixed::scene::{Broken, INTERVAL, Scene, pause, until};
 use crate::plan::{Direction, Fault, Feature, Rng, Target, unsynced};
-use crate::service::panic_silently;
 use crate::world::true_time;
 
 pub(crate) const KIND: Kind = Kind {
@@ -61,10 +63,13 @@ pub(crate) struct Poisons {
 }
 
 impl Poisons {
-    /// A replica applies a poisoned command.
-    pub(crate) fn meet(&self, node: NodeId, run: u64, number: u64, index: u64) {
+    /// A replica applies a poisoned command. Returns whether that must fail.
+    pub(crate) fn fails(&self, node: NodeId, run: u64, number: u64, index: u64) -> bool {
         let mut poisons = lock(&self.active);
-        let pass = || _ = lock(&self.passes).insert((node, number));
+        let pass = || {
+            lock(&self.passes).insert((node, number));
+            false
+        };
         let Some(poison) = poisons.get_mut(&number) else { return pass() };
         poison.index = Some(index);
         if poison.passes_on.contains(&node)
@@ -75,7 +80,7 @@ impl Poisons {
         poison.aborts.iter().filter_map(Weak::upgrade).for_each(|cluster| cluster.abort_process(node));
         drop(poisons);
         lock(&self.failures).insert((node, index));
-        panic_silently("a poisoned command")
+        true
     }
 
     pub(crate) fn has_failed(&self, node: NodeId, index: u64) -> bool {
@@ -103,11 +108,11 @@ struct Episode<'a> {
 }
 
 async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
-    let diaries = scene.diaries();
-    let group = *rng.one_of(&diaries.groups());
-    let number = diaries.lives().next_number();
+    let cast = scene.cast();
+    let group = *rng.one_of(&cast.groups());
+    let number = cast.next_poison();
     let episode = Episode { scene, group, number };
-    let leader = until(async || Ok(scene.cluster.leader_of(group).ok_or("no node leads")?)).await?;
+    let Some(leader) = until(async || episode.leader()).await? else { return Ok(()) };
     // Such a command passes everywhere, and fails only after a restart, as with a new build.
     let is_latent = rng.once_in(4);
     let passes_on = match rng.below(5) {
@@ -124,8 +129,8 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         index: None,
     };
     scene.begin(&KIND, &[], format_args!("command {number} of group {group}: {poison:?}"));
-    lock(&diaries.poisons.active).insert(number, poison);
-    diaries.lives().present_mut().skips.on_send(group, number);
+    lock(&cast.poisons().active).insert(number, poison);
+    cast.on_poison(group, number);
 
     let has_result = Cell::new(false);
     let has_key = scene.plan.has(Feature::Keys);
@@ -140,17 +145,31 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     };
     try_join(send, operate).await?;
     // A replica that could apply a skipped record must skip it, too.
-    lock(&diaries.poisons.active).remove(&number);
+    lock(&cast.poisons().active).remove(&number);
     Ok(())
 }
 
 impl Episode<'_> {
     fn poison(&self) -> Option<Poison> {
-        lock(&self.scene.diaries().poisons.active).get(&self.number).cloned()
+        lock(&self.scene.cast().poisons().active).get(&self.number).cloned()
+    }
+
+    /// `None` if a reshape or a restore has replaced the group.
+    fn leader(&self) -> Result<Option<Status>, Broken> {
+        if !self.scene.cast().groups().contains(&self.group) {
+            return Ok(None);
+        }
+        Ok(Some(self.scene.cluster.leader_of(self.group).ok_or("no node leads")?))
     }
 
     fn update(&self, change: impl FnOnce(&mut Fate)) {
-        self.scene.diaries().lives().present_mut().skips.update(self.number, change);
+        if let Some(diaries) = &self.scene.diaries {
+            diaries.lives().present_mut().skips.update(self.number, change);
+        }
+    }
+
+    fn may_risk(&self) -> bool {
+        self.scene.diaries.is_some()
     }
 
     fn on_skipped(&self, kind: &str) {
@@ -159,22 +178,17 @@ impl Episode<'_> {
     }
 
     async fn send(&self, has_key: bool) -> Result<(), Broken> {
-        let caller = Caller::new(self.scene, VISITOR);
-        let command =
-            Command { cause: Cause::Poison(self.number), action: Action::Nothing, text: String::new() };
-        let key = has_key.then(|| OnceKey::plain(format!("poison-{}", self.number)));
+        let visitor = self.scene.cast().visitor(self.scene, None);
         loop {
-            match caller.send(self.group, &command, key.as_ref()).await? {
-                Ok(_) => self.scene.checker.tally("poisoned commands that took effect"),
-                Err(ProposeError::NotCommitted { cause: lovebird::Cause::Skipped, .. }) => {
-                    self.on_skipped("skipped commands")
-                }
+            match visitor.send(self.group, Errand::Poison(self.number)).await? {
+                Sent::Acknowledged => self.scene.checker.tally("poisoned commands that took effect"),
+                Sent::Skipped => self.on_skipped("skipped commands"),
                 // The key may expire if log time leaps.
-                Err(_) if has_key && self.scene.cluster.world().clocks.last_wrong().is_none() => {
+                Sent::Failed(_) if has_key && self.scene.cluster.world().clocks.last_wrong().is_none() => {
                     runtime::sleep(INTERVAL).await;
                     continue;
                 }
-                Err(_) => {}
+                Sent::Failed(_) => {}
             }
             return Ok(());
         }
@@ -246,13 +260,14 @@ impl Episode<'_> {
             if waiting.is_err() && Instant::now() > next_step.get() && poison.index.is_some() {
                 let has_proofs = was_protected
                     && !cluster.has_lost_writes()
-                    && !plan.has(Feature::Primary)
+                    && self.scene.cast().model(self.group) != Model::PrimaryBackup
                     && !plan.has_changes();
-                if !poison.passed.is_empty() && (poison.passes_once || !has_proofs) {
+                let has_passed = !poison.passed.is_empty();
+                if (has_passed && poison.passes_once) || (!has_proofs && (has_passed || !self.may_risk())) {
                     self.scene
                         .checker
                         .record("corrected builds", format_args!("for command {}", self.number));
-                    lock(&self.scene.diaries().poisons.active).remove(&self.number);
+                    lock(&self.scene.cast().poisons().active).remove(&self.number);
                     cluster.ids().into_iter().for_each(|node| {
                         cluster.inject(&Fault::RestartInProcess { target: Target::Node(node) })
                     });
@@ -267,7 +282,7 @@ impl Episode<'_> {
     }
 
     fn wait_for_replicas(&self, has_result: &Cell<bool>, index: Option<u64>) -> Result<(), Broken> {
-        let leader = self.scene.cluster.leader_of(self.group).ok_or("no node leads")?;
+        let Some(leader) = self.leader()? else { return Ok(()) };
         let statuses = self.scene.cluster.statuses_of(self.group);
         let is_past = |node| statuses.iter().any(|status| status.id == node && Some(status.applied) >= index);
         match has_result.get() && leader.members.iter().all(|member| is_past(member.id)) {
@@ -281,11 +296,14 @@ impl Episode<'_> {
 
     async fn skip(&self, accepts_risk: bool) {
         let Some(index) = self.poison().and_then(|poison| poison.index) else { return };
+        if accepts_risk && !self.may_risk() {
+            return;
+        }
         let operator = self.scene.operator().for_group(self.group).with_timeout(PATIENCE);
         self.update(|fate| fate.is_risked |= accepts_risk);
         if accepts_risk {
             self.scene.checker.on_risked_skip(self.group, index);
-            lock(&self.scene.diaries().poisons.risked).insert(self.number);
+            lock(&self.scene.cast().poisons().risked).insert(self.number);
         }
         let skipped =
             if accepts_risk { operator.skip_accepting_risk(index).await } else { operator.skip(index).await };

@@ -1,9 +1,9 @@
-//! The operator moves the diaries from memory to disk, with the code of `Reshape`. The tool may lose its power in any
-//! step, and a colleague may abort it. The operator then believes its messages.
+//! The operator moves the diaries from memory to disk, or splits a user's shards, with the code of `Reshape`. The tool
+//! may lose its power in any step, and a colleague may abort it. The operator then believes its messages.
 //!
-//! The new cluster must have each row that the old one has ever written. Its timers, keys, link and feed go on.
+//! The new cluster must have the effect of each record of the old one. Its timers, keys, links and feeds go on.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 
 use super::Kind;
 use crate::cluster::{Cluster, NodeState, OPERATOR};
+use crate::mixed::cast::Fork;
 use crate::mixed::operator::grow_from;
 use crate::mixed::scene::{Broken, Scene, pause, until};
 use crate::plan::{Feature, Rng};
@@ -26,7 +27,10 @@ use crate::world::files_in;
 pub(crate) const KIND: Kind = Kind {
     name: "reshape",
     weight: 3,
-    fits: |plan| plan.may_fork() && !plan.has(Feature::OnDisk) && !plan.has(Feature::Primary),
+    fits: |plan| match plan.has_diaries() {
+        true => plan.may_fork() && !plan.has(Feature::OnDisk) && !plan.has(Feature::Primary),
+        false => plan.has(Feature::Splits),
+    },
     play: |scene, rng| Box::pin(play(scene, rng)),
 };
 
@@ -48,20 +52,25 @@ struct Tool<'a> {
     disk: MemoryDisk,
     /// Whether the operator has a reason to think that the old cluster refuses commands.
     may_be_stopped: Cell<bool>,
+    last_error: RefCell<String>,
 }
 
 async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     // Hidden damage may need a rescue, which would wait for this claim.
     let intact =
         |cluster: &Cluster| cluster.whole_members().ok().filter(|_| cluster.undamaged() == cluster.ids());
-    let Some(_claim) = scene.claim(intact).await.filter(|_| !scene.diaries().is_on_disk()) else {
-        return Ok(());
-    };
+    let Some((_claim, change)) = scene.claim(intact).await.zip(scene.cast().reshape()) else { return Ok(()) };
     let founder = scene.cluster.machine(scene.any_node(&mut rng));
-    scene.begin(&KIND, &[founder.id], "from memory to disk");
-    let tool = Tool { scene, founder, disk: MemoryDisk::new(), may_be_stopped: Cell::new(false) };
+    scene.begin(&KIND, &[founder.id], change);
+    let tool = Tool {
+        scene,
+        founder,
+        disk: MemoryDisk::new(),
+        may_be_stopped: Cell::new(false),
+        last_error: RefCell::default(),
+    };
     // After a fork, a feed may be lost, and a reshape then refuses.
-    let has_forked = scene.diaries().lives().forks() > 0;
+    let has_forked = scene.cast().forks() > 0;
     let is_easy =
         scene.is_calm() && !(has_forked && (scene.plan.has(Feature::Link) || scene.plan.has(Feature::Sink)));
     for number in 0..ATTEMPTS {
@@ -73,7 +82,9 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
             return tool.start_new_cluster().await;
         }
         if is_easy && number == 0 && trouble == Trouble::None {
-            return Err("it fails, although nothing has disturbed it".into());
+            return Err(
+                format!("it fails, although nothing has disturbed it: {}", tool.last_error.take()).into()
+            );
         }
         if rng.once_in(4) {
             break;
@@ -89,7 +100,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
 impl Tool<'_> {
     fn command(&self) -> Reshape {
         let config: Config = self.founder.config();
-        let program = self.scene.diaries().program_on_disk();
+        let program = self.scene.cast().reshaped_program();
         let transport = Arc::new(self.scene.transport(OPERATOR));
         Reshape::new(config, Ok(program), Arc::new(self.disk.mount()), transport).patience(PATIENCE)
     }
@@ -147,6 +158,7 @@ impl Tool<'_> {
 
     fn on_error(&self, error: &lovebird::reshape::Error) {
         self.scene.checker.record("failures of reshapes", error);
+        self.last_error.replace(error.to_string());
         self.may_be_stopped.set(self.may_be_stopped.get() || error.leaves_cluster_stopped());
     }
 
@@ -166,8 +178,7 @@ impl Tool<'_> {
         for path in files_in(&self.disk, &self.founder.path) {
             copy_file(&self.disk, &self.founder.disk, &path)?;
         }
-        self.scene.diaries().lives().go_on().is_reshaped = true;
-        self.scene.diaries().lives().present_mut().on_import(self.founder.id);
+        self.scene.cast().on_fork(Fork::Reshape { founder: self.founder.id });
         grow_from(self.scene, Some(self.founder.id));
         Ok(())
     }

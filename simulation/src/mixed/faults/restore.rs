@@ -6,15 +6,15 @@ use std::time::Duration;
 use lovebird_backup::{Until, find};
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::node::formation::IfEmpty;
-use lovebird_core::service::Model;
 use lovebird_storage::rescue::{Import, import_groups, survey};
 
 use super::Kind;
 use crate::cluster::address;
+use crate::mixed::cast::Fork;
 use crate::mixed::check::archive::{Point, checked_points};
 use crate::mixed::operator::{Backup, empty_folder, ends_of, grow_from};
 use crate::mixed::scene::{Broken, Scene, pause};
-use crate::plan::{Feature, Plan, Rng};
+use crate::plan::{Plan, Rng};
 use crate::world::CLUSTER;
 
 pub(crate) const KIND: Kind =
@@ -23,7 +23,7 @@ pub(crate) const KIND: Kind =
 async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     let _claim = scene.cluster.claim().await;
     // The checker does not know which rows such a life had before it lost some.
-    let is_even = |life: usize| !scene.diaries().lives().get(life).is_uneven;
+    let is_even = |life: usize| !scene.cast().lineage(life).is_uneven;
     if let Some(archive) = scene.archive.as_ref().filter(|_| !rng.once_in(5)) {
         let mut points = checked_points(scene, archive).await;
         points.retain(|point| is_even(point.life));
@@ -35,7 +35,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         // A log index has a meaning only within one timeline.
         let index = rng.between(chosen.ends[&0], last.ends[&0] + 1);
         let point = find(archive.durable(last.point.timeline()), Until::Index(index)).await?;
-        if ends_of(point.groups()).get(&0) != Some(&index) {
+        if ends_of(&point.groups()).get(&0) != Some(&index) {
             return Err(format!("the search for log index {index} finds {:?}", point.groups()).into());
         }
         scene.checker.tally("restores to an index");
@@ -56,13 +56,13 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
 /// The caller must have claimed the budget.
 pub(crate) async fn from_point(
     scene: &Scene,
-    Point { point, life, ends }: &Point,
+    Point { point, life, .. }: &Point,
     rng: &mut Rng,
 ) -> Result<(), Broken> {
     let (disk, folder) = empty_folder()?;
     let files = point.fetch(&folder).await?;
     scene.checker.record("restores of a point", format_args!("{} of {}", point.number(), point.timeline()));
-    import(scene, &Backup { disk, files, life: *life, ends: ends.clone() }, rng).await
+    import(scene, &Backup { disk, files, life: *life, ends: point.groups() }, rng).await
 }
 
 async fn import(scene: &Scene, backup: &Backup, rng: &mut Rng) -> Result<(), Broken> {
@@ -71,7 +71,7 @@ async fn import(scene: &Scene, backup: &Backup, rng: &mut Rng) -> Result<(), Bro
     scene.cluster.close().await;
     let machine = scene.cluster.machine(node);
     machine.take_new_disk(IfEmpty::Wait);
-    let model = if scene.plan.has(Feature::Primary) { Model::PrimaryBackup } else { Model::StateMachine };
+    let model = scene.cast().model(0);
     machine.run_tool(&scene.checker, rng, |rng| {
         // Only the last sync of the first attempt was interrupted.
         if survey(&machine.disk, &machine.path)
@@ -90,8 +90,7 @@ async fn import(scene: &Scene, backup: &Backup, rng: &mut Rng) -> Result<(), Bro
         import_groups(&backup.disk, &backup.files, Arc::new(machine.disk.mount()), &machine.path, &import)?;
         Ok(())
     })?;
-    let life = scene.diaries().lives().get(backup.life).restored(&backup.ends, node);
-    scene.diaries().lives().begin(life);
+    scene.cast().on_fork(Fork::Restore { life: backup.life, ends: &backup.ends, founder: node });
     grow_from(scene, Some(node));
     Ok(())
 }

@@ -18,7 +18,7 @@ use crate::plan::{Plan, Rng};
 pub(crate) const KIND: Kind = Kind {
     name: "slowness",
     weight: 1,
-    fits: Plan::has_diaries,
+    fits: Plan::has_all_incidents,
     play: |scene, rng| Box::pin(play(scene, rng)),
 };
 

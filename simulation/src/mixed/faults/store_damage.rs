@@ -30,14 +30,19 @@ const IMAGE: &str = "image";
 async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     let Some((_claim, spare)) = scene.claim(Cluster::spare_voters).await else { return Ok(()) };
     let machine = scene.cluster.machine(*rng.one_of(&spare));
-    let group = *rng.one_of(&scene.diaries().groups());
+    let mut groups = scene.cast().groups();
+    groups.retain(|group| scene.cast().is_on_disk(*group));
+    if groups.is_empty() {
+        return Ok(());
+    }
+    let group = *rng.one_of(&groups);
     let Some(older) = image(machine, group) else { return Ok(()) };
     pause(&mut rng, 1500).await;
     let had_damage = machine.is_damaged();
     inflict(scene, machine, group, older, &mut rng)?;
     start_shakily(scene, machine.id, &mut rng).await;
     // A store that answers again is whole, so its node loses the right to stop and to repair itself.
-    if scene.is_calm() && !had_damage {
+    if scene.is_calm() && !had_damage && scene.diaries.is_some() {
         scene.cluster.heal();
         check_recovery(scene).await?;
         runtime::sleep(repairs::WATCH_INTERVAL * 2).await;
@@ -72,7 +77,8 @@ fn inflict(
     };
     scene.begin(&KIND, &[machine.id], format_args!("group {group}"));
     machine.expect_damage();
-    if rng.once_in(4) {
+    // Only the store of the diaries can pretend to have one.
+    if rng.once_in(4) && scene.diaries.is_some() {
         scene.checker.record("stores with a bad page", folder.display());
         damage_page(folder);
         return Ok(());
@@ -80,7 +86,7 @@ fn inflict(
     scene.cluster.kill(machine.id, Crash::Process);
     scene.cluster.mend_disk(machine.id);
     let foreign = scene
-        .diaries()
+        .cast()
         .groups()
         .into_iter()
         .filter(|other| *other != group)

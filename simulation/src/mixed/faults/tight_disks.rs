@@ -40,7 +40,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     scene.begin(&KIND, &tight, format_args!("{free} bytes are free"));
     tight.iter().for_each(|node| cluster.machine(*node).leave_free(free));
     try_join_all(tight.iter().map(|node| watch_floor(scene, cluster.machine(*node)))).await?;
-    if scene.is_calm() {
+    if scene.is_calm() && scene.diaries.is_some() {
         check_service(scene, &members).await?;
     }
     scene.checker.note("the disks have room again");
@@ -54,7 +54,8 @@ async fn watch_floor(scene: &Scene, machine: &NodeState) -> Result<(), Broken> {
     let files = || files_in(&machine.disk, &machine.path.join("snapshots"));
     let before = files();
     let starts = machine.starts();
-    let mut applies = !scene.diaries().is_on_disk() && before.iter().all(|file| is_snapshot(file));
+    let has_store = scene.cast().groups().into_iter().any(|group| scene.cast().is_on_disk(group));
+    let mut applies = !has_store && before.iter().all(|file| is_snapshot(file));
     for _ in 0..PHASE.div_duration_f32(INTERVAL) as u32 {
         runtime::sleep(INTERVAL).await;
         applies &= machine.starts() == starts

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use lovebird_core::ports::runtime;
 
-use super::{Kind, VISITOR};
-use crate::mixed::diary::Caller;
+use super::Kind;
 use crate::mixed::scene::{Broken, Scene};
 use crate::plan::Rng;
 
@@ -19,11 +18,11 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         let (from, to) = (scene.any_node(&mut rng), scene.any_node(&mut rng));
         scene.cluster.links().set_slow(from, to, Duration::from_millis(rng.between(10, 80)));
     }
-    let Some(diaries) = &scene.diaries else { return Ok(()) };
-    let caller = Caller::new(scene, VISITOR);
+    let Some(cast) = &scene.cast else { return Ok(()) };
+    let visitor = cast.visitor(scene, None);
     let writes = async {
         for _ in 0..60 {
-            caller.insist(*rng.one_of(&diaries.groups())).await?;
+            visitor.insist(*rng.one_of(&cast.groups())).await?;
         }
         Ok(())
     };

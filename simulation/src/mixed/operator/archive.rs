@@ -13,7 +13,7 @@ use super::backup::{cluster_for, empty_folder};
 use super::place::{RemotePlace, Weather};
 use crate::cluster::Cluster;
 use crate::lock;
-use crate::mixed::diary::Diaries;
+use crate::mixed::cast::Cast;
 use crate::plan::{Feature, Plan, Rng};
 use crate::world::{Crash, Machine, true_time};
 
@@ -24,7 +24,7 @@ const ARCHIVERS: [(Feature, u64); 2] = [(Feature::Archiver, 96), (Feature::Secon
 
 pub(crate) struct Archive {
     cluster: Arc<Cluster>,
-    diaries: Option<Arc<Diaries>>,
+    cast: Option<Arc<dyn Cast>>,
     pub(crate) archivers: Vec<Arc<Machine>>,
     /// The disk of the server that has the archive.
     pub(crate) disk: MemoryDisk,
@@ -36,7 +36,7 @@ pub(crate) struct Archive {
 }
 
 impl Archive {
-    pub(crate) fn start(plan: &Plan, cluster: &Arc<Cluster>, diaries: Option<Arc<Diaries>>) -> Arc<Archive> {
+    pub(crate) fn start(plan: &Plan, cluster: &Arc<Cluster>, cast: Option<Arc<dyn Cast>>) -> Arc<Archive> {
         let disk = MemoryDisk::new();
         disk.create_dir(Path::new(FOLDER))
             .and_then(|()| disk.sync_dir(Path::new("/")))
@@ -44,7 +44,7 @@ impl Archive {
         let wanted = ARCHIVERS.into_iter().filter(|(feature, _)| plan.has(*feature));
         let archive = Arc::new(Archive {
             cluster: cluster.clone(),
-            diaries,
+            cast,
             archivers: wanted.map(|(_, id)| Machine::new(cluster.world(), id, "/".into())).collect(),
             disk,
             weather: Mutex::default(),
@@ -81,7 +81,7 @@ impl Archive {
     }
 
     pub(crate) fn present_life(&self) -> usize {
-        self.diaries.as_ref().map_or(0, |diaries| diaries.lives().number())
+        self.cast.as_ref().map_or(0, |cast| cast.life())
     }
 
     /// A timeline belongs to the life in which an archiver has first named it.

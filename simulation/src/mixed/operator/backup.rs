@@ -28,14 +28,15 @@ pub(crate) struct Backup {
     pub(crate) files: Vec<PathBuf>,
     /// The number of its life.
     pub(crate) life: usize,
-    pub(crate) ends: Ends,
+    /// The label of each group, and its last log index.
+    pub(crate) ends: Vec<(String, u64)>,
 }
 
 impl Backup {
     /// Takes a backup, checks it, and keeps it for a restore. The tool may fail, and is killed after `time`.
     pub(crate) async fn take(scene: &Scene, time: Duration) -> Result<(), Broken> {
         let began = true_time();
-        let forks = || scene.diaries.as_ref().map(|diaries| diaries.lives().forks());
+        let forks = || scene.cast.as_ref().map(|cast| cast.forks());
         let forks_before = forks();
         let (disk, folder) = empty_folder()?;
         let cluster = cluster_for(&scene.cluster, OPERATOR);
@@ -48,17 +49,20 @@ impl Backup {
         };
         // A finished backup survives a power loss.
         disk.crash();
-        let ends = ends_of(taken.groups.iter().map(|group| (group.label.clone(), group.index)).collect());
+        let ends: Vec<_> = taken.groups.iter().map(|group| (group.label.clone(), group.index)).collect();
         scene.checker.record("finished backups", format_args!("{ends:?}"));
         let files: Vec<PathBuf> = taken.groups.into_iter().map(|group| group.snapshot).collect();
         verify_groups(&disk, &files)?;
 
-        let Some(diaries) = scene.diaries.as_ref().filter(|_| forks() == forks_before) else { return Ok(()) };
-        diaries.judge(Invariant::History, 0, |lives| match lives.present() {
-            life if life.is_uneven || life.is_complete(&ends, began) => life.check_instant(&ends, None),
-            _ => Err(format!("the backup with {ends:?} lacks a row from before its start").into()),
-        });
-        scene.backups.borrow_mut().push(Backup { disk, files, life: diaries.lives().number(), ends }.into());
+        let Some(cast) = scene.cast.as_ref().filter(|_| forks() == forks_before) else { return Ok(()) };
+        if let Some(diaries) = &scene.diaries {
+            let ends = ends_of(&ends);
+            diaries.judge(Invariant::History, 0, |lives| match lives.present() {
+                life if life.is_uneven || life.is_complete(&ends, began) => life.check_instant(&ends, None),
+                _ => Err(format!("the backup with {ends:?} lacks a row from before its start").into()),
+            });
+        }
+        scene.backups.borrow_mut().push(Backup { disk, files, life: cast.life(), ends }.into());
         Ok(())
     }
 }
@@ -82,10 +86,10 @@ pub(crate) fn empty_folder() -> Result<(MemoryDisk, Folder), Broken> {
 }
 
 /// The ends of the first group and of the shards, among groups with these labels.
-pub(crate) fn ends_of(groups: Vec<(String, u64)>) -> Ends {
+pub(crate) fn ends_of(groups: &[(String, u64)]) -> Ends {
     let id_of = |label: &str| match label.split_once('/') {
         Some((NAME, number)) => Some(FIRST_NAMED_GROUP + number.parse::<GroupId>().ok()?),
         _ => (label == "0").then_some(0),
     };
-    groups.into_iter().filter_map(|(label, index)| Some((id_of(&label)?, index))).collect()
+    groups.iter().filter_map(|(label, index)| Some((id_of(label)?, *index))).collect()
 }

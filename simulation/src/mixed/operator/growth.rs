@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Starts the only member of a new cluster, and the other nodes with empty directories.
 pub(crate) fn grow_from(scene: &Scene, founder: Option<NodeId>) {
-    scene.diaries().poisons.fix_all();
+    scene.cast().poisons().fix_all();
     scene.newcomers.replace((1..=scene.plan.nodes).filter(|_| founder.is_some()).collect());
     scene.cluster.reopen_from(founder);
 }

@@ -9,6 +9,7 @@ use lovebird_storage::rescue::{self, Join, Survey, compare, survey};
 
 use super::all_disks::AllDisks;
 use super::grow_from;
+use crate::mixed::cast::Fork;
 use crate::mixed::scene::{Broken, Scene};
 use crate::plan::Rng;
 
@@ -64,7 +65,7 @@ pub(crate) fn rescue(scene: &Scene, nodes: &[NodeId], rng: &mut Rng) -> Result<(
     if machines().any(|machine| machine.is_damaged()) {
         founder.expect_damage();
     }
-    scene.diaries().lives().go_on().is_rescued = true;
+    scene.cast().on_fork(Fork::Rescue);
     grow_from(scene, Some(founder.id));
     Ok(())
 }

@@ -4,8 +4,10 @@
 
 mod presets;
 pub(crate) mod pairs;
+mod shape;
 
 pub(crate) use presets::{PRESETS, Preset};
+pub(crate) use shape::{Shape, exclusions_without_request};
 
 use crate::mixed::faults::{KINDS, Kind, flood};
 use crate::plan::{CLASSES, Class, Fault, Feature, Groups, Incident, Plan, Rng, Script};
@@ -103,12 +105,7 @@ fn draw_cluster(preset: &Preset, seed: u64, rng: &mut Rng) -> Plan {
     let nodes = if preset.is_drill { 3 } else { *rng.one_of(&[3, 3, 3, 3, 4, 5, 5]) };
     // An incident that destroys data waits for a whole cluster, which a storm of other faults would never allow.
     let is_calm = preset.is_drill || rng.once_in(if preset.incidents.is_empty() { 6 } else { 2 });
-    let is_omitted = |class: &Class| {
-        let is_maintenance = matches!(class, Class::Members | Class::Builds);
-        is_calm || OMITTED.contains(class) || !(is_maintenance || rng.once_in(3))
-    };
-    let omitted: Vec<Class> = CLASSES.into_iter().filter(is_omitted).collect();
-    let mut plan = Plan::generate(seed, preset.name, Some(nodes), &omitted);
+    let mut plan = Plan::generate(seed, preset.name, Some(nodes), &omitted_classes(is_calm, rng));
     plan.length_ms = if preset.is_drill { 1000 } else { plan.length_ms * 2 / 3 };
     plan.steps.retain(|step| step.at_ms < plan.length_ms);
     // These clients draw their operations while they run.
@@ -131,6 +128,14 @@ fn draw_cluster(preset: &Preset, seed: u64, rng: &mut Rng) -> Plan {
     }
     plan.steps.sort_by_key(|step| step.at_ms);
     plan
+}
+
+fn omitted_classes(is_calm: bool, rng: &mut Rng) -> Vec<Class> {
+    let is_omitted = |class: &Class| {
+        let is_maintenance = matches!(class, Class::Members | Class::Builds);
+        is_calm || OMITTED.contains(class) || !(is_maintenance || rng.once_in(3))
+    };
+    CLASSES.into_iter().filter(is_omitted).collect()
 }
 
 fn add_incidents(plan: &mut Plan, kinds: &[Kind], count: u64, rng: &mut Rng) {
@@ -160,17 +165,24 @@ impl Plan {
 
     /// Whether the nodes run the library's own workloads.
     pub(crate) fn has_diaries(&self) -> bool {
-        self.script().is_some() && Preset::named(self.scenario_name()).is_some()
+        self.script().is_some()
+            && Preset::named(self.scenario_name()).is_some()
+            && !self.has(Feature::AllIncidents)
+    }
+
+    /// Whether the workload is a [`Cast`](crate::mixed::cast::Cast).
+    pub(crate) fn has_all_incidents(&self) -> bool {
+        self.has_diaries() || self.has(Feature::AllIncidents)
     }
 
     /// Whether all workloads can be checked across a fork of the history.
     pub(crate) fn may_fork(&self) -> bool {
-        self.has_diaries() && !self.has(Feature::Jobs)
+        self.has_all_incidents() && !self.has(Feature::Jobs)
     }
 
     /// Whether the workloads and the groups allow a node to lose its data.
     pub(crate) fn may_lose_data(&self) -> bool {
-        self.has_diaries() && self.groups.is_none_or(|groups| groups.survive_a_loss())
+        self.has_all_incidents() && self.groups.is_none_or(|groups| groups.survive_a_loss())
     }
 }
 
@@ -184,7 +196,12 @@ pub(crate) fn check(plan: &Plan) -> Result<(), String> {
         ));
     }
     for feature in &script.features {
+        let is_for_users = matches!(feature, Feature::OnDisk | Feature::Splits)
+            || shape::FEATURES.iter().any(|(known, _)| known == feature);
         let lacks = match feature {
+            Feature::AllIncidents => continue,
+            _ if is_for_users && plan.has(Feature::AllIncidents) => continue,
+            Feature::Splits => "the feature AllIncidents",
             _ if !plan.has_diaries() && !FOR_ANY_WORKLOAD.contains(feature) => "the scenario `world`",
             Feature::OlderLibrary if !plan.has_builds() => "a step that deploys a build",
             Feature::OneByOne if !plan.steps.is_empty() => "a plan without steps",

@@ -63,9 +63,18 @@ impl<'a> Hearing<'a> {
         number: u64,
     ) -> Result<Self, Finding> {
         let previous = recording.definition.previous.family(&group.family.name).filter(|_| plan.has_builds());
-        let judge =
-            Judge::new(&group.family, previous, group.group.number, group.history().beginning().origin)?;
-        Ok(Hearing { group, judge, rng: Rng::new(plan.seed, 4300 + number) })
+        let (family, first_number) = group.first_form();
+        let judge = Judge::new(&family, previous, first_number, group.history().beginning().origin)?;
+        let mut hearing = Hearing { group, judge, rng: Rng::new(plan.seed, 4300 + number) };
+        hearing.split_after(0).map(|()| hearing)
+    }
+
+    fn split_after(&mut self, index: u64) -> Result<(), Finding> {
+        if self.group.split == Some(index) {
+            self.judge.act(Action::Split(self.group.group.number))
+        } else {
+            Ok(())
+        }
     }
 
     fn explained(
@@ -97,7 +106,8 @@ impl<'a> Hearing<'a> {
         if let Some(request) = history.requests.get(&(record.place.term, record.place.index)) {
             self.judge.act(Action::Execute(record.place, request.clone()))?;
         }
-        self.judge.act(Action::Apply(record.place, record.content.clone()))
+        self.judge.act(Action::Apply(record.place, record.content.clone()))?;
+        self.split_after(record.place.index)
     }
 
     /// Asks what the nodes were asked after the judge's last record.

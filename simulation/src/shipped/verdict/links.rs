@@ -1,6 +1,7 @@
 //! Runs the functions of the feeds on the recorded logs, to learn what each group must have got from links.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use lovebird::check::engine::panics::catch;
 use lovebird::check::engine::{Finding, Kind, Logged};
@@ -45,12 +46,20 @@ pub(super) fn route(plan: &Plan, recording: &Recording) -> Result<Vec<Vec<Delive
     }
     previous.retain(|key, routed| current.get(key) != Some(routed));
 
+    let is_complete =
+        !plan.beyond && !recording.has_ended() && !recording.has_lost_link.load(Ordering::Relaxed);
     let mut deliveries: Vec<Vec<Delivery>> = recording.groups.iter().map(|_| Vec::new()).collect();
     for (key @ (name, source, index), routed) in current.iter().chain(&previous) {
+        let is_before_reshape = *index <= recording.groups[*source].history().accounted;
         for (target, proposal) in routed {
+            // A reshape waits only for the links of the groups that it splits.
+            if is_before_reshape && [source, target].iter().any(|end| recording.groups[**end].split.is_some())
+            {
+                continue;
+            }
             let origin =
                 format!("the link {name}, for record {index} of {}", recording.groups[*source].label());
-            let is_certain = !previous.contains_key(key) && !plan.beyond;
+            let is_certain = is_complete && !is_before_reshape && !previous.contains_key(key);
             deliveries[*target].push(Delivery { proposal: proposal.clone(), origin, is_certain });
         }
     }

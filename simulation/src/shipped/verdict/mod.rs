@@ -17,9 +17,12 @@ mod replay;
 mod replicas;
 mod trials;
 
+use std::sync::atomic::Ordering;
+
 use lovebird::check::engine::Finding;
 
 use super::flood::COMMANDS_ENOUGH;
+use super::programs::lanes;
 use super::recording::{History, Recording};
 use super::{in_simulation, invariant_of};
 use crate::check::Invariant;
@@ -70,7 +73,9 @@ pub(super) fn examine(plan: &Plan, recording: &Recording) -> Result<(), Breach> 
     }
     // A link that is not deterministic breaks the invariants over all groups, too.
     let deliveries = in_simulation(plan.seed, || links::route(plan, recording));
-    in_simulation(plan.seed, || judges::hear(plan, recording, deliveries.is_ok()))?;
+    in_simulation(plan.seed, || {
+        judges::hear(plan, recording, deliveries.is_ok() && !has_gaps_between_groups(recording))
+    })?;
     for trials in &trials {
         // A rare choice by chance may have passed the few trials so far.
         replicas::compare(trials).or_else(|symptom| trials.find_cause().and(Err(symptom)))?;
@@ -79,9 +84,14 @@ pub(super) fn examine(plan: &Plan, recording: &Recording) -> Result<(), Breach> 
     if has_failed {
         return Ok(());
     }
-    recording
-        .groups
-        .iter()
-        .zip(deliveries)
-        .try_for_each(|(group, deliveries)| proposals::check(group, deliveries))
+    // A link may have delivered records that its source has lost since, or not at all. So its commands cannot be counted.
+    let counted = |deliveries| (!recording.lineage.is_uneven).then_some(deliveries);
+    let mut groups = recording.groups.iter().zip(deliveries);
+    groups.try_for_each(|(group, deliveries)| proposals::check(group, counted(deliveries)))
+}
+
+/// Whether the loss of a majority, or a rescue, may have left a link's source and its target at odds for good.
+fn has_gaps_between_groups(recording: &Recording) -> bool {
+    let has_links = lanes(&recording.definition.current).iter().any(|lane| lane.target().is_some());
+    has_links && (recording.lineage.is_uneven || recording.has_lost_link.load(Ordering::Relaxed))
 }

@@ -14,22 +14,29 @@ use super::Breach;
 use super::compare::{reply_in, value_of};
 use super::links::Delivery;
 use crate::check::Invariant;
-use crate::shipped::recording::{Fate, History, RecordedGroup};
+use crate::shipped::recording::{Fate, History, Record, RecordedGroup};
 
 /// The proposals in a log that are not accounted for, by their log indexes.
 type Open<'a> = BTreeMap<u64, &'a Bytes>;
 
-pub(super) fn check(group: &RecordedGroup, deliveries: Vec<Delivery>) -> Result<(), Breach> {
+/// Without `deliveries`, it leaves the commands of links out.
+pub(super) fn check(group: &RecordedGroup, deliveries: Option<Vec<Delivery>>) -> Result<(), Breach> {
     // A job's log has batches of inputs, and may have some twice. Its state machine drops these.
     if group.family.is_job() {
         return Ok(());
     }
     let history = group.history();
-    let proposals =
-        history.records.iter().filter_map(|record| Some((record.place.index, history.proposal_of(record)?)));
+    let counts = |record: &&Record| {
+        record.place.index > history.accounted && (deliveries.is_some() || !record.place.is_from_link)
+    };
+    let proposals = history
+        .records
+        .iter()
+        .filter(counts)
+        .filter_map(|record| Some((record.place.index, history.proposal_of(record)?)));
     let mut open = proposals.collect();
     take_acknowledged(group, &history, &mut open)?;
-    count_others(group, &history, open, deliveries)
+    count_others(group, &history, open, deliveries.unwrap_or_default())
 }
 
 fn take_acknowledged(group: &RecordedGroup, history: &History, open: &mut Open<'_>) -> Result<(), Breach> {
@@ -122,12 +129,19 @@ mod tests {
 
     use super::*;
     use crate::check::{Checker, Retention};
-    use crate::shipped::recording::{Record, Recording, Sent};
+    use crate::shipped::recording::{Recording, Sent};
 
     const REPLY: Bytes = Bytes::from_static(b"done");
 
     fn sent(command: u8, fate: Fate) -> Sent {
-        Sent { proposal: vec![command].into(), session: Some(101), seen_before: 0, is_previous: false, fate }
+        Sent {
+            id: 0,
+            proposal: vec![command].into(),
+            session: Some(101),
+            seen_before: 0,
+            is_previous: false,
+            fate,
+        }
     }
 
     fn acknowledged(command: u8, index: u64) -> Sent {
@@ -145,6 +159,7 @@ mod tests {
         group.history().records.extend((1..).zip(log).map(|(index, command)| Record {
             place: Place { index, ..Place::default() },
             content: Content::Command(vec![*command].into()),
+            skipped: None,
             at_nanos: 0,
             outputs: vec![(1, outputs.clone())],
             states: Vec::new(),
@@ -155,7 +170,7 @@ mod tests {
             origin: "a link".to_owned(),
             is_certain: true,
         });
-        check(group, deliveries.collect()).err().map(|breach| breach.invariant)
+        check(group, Some(deliveries.collect())).err().map(|breach| breach.invariant)
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use lovebird::OwnedKeys;
 use lovebird::check::engine::panics::catch;
 use lovebird::check::engine::scratch;
 use lovebird_core::format::reply::Reply;
@@ -49,7 +50,8 @@ impl Replay {
         };
         let mut steps = Vec::new();
         let replayed = catch(|| {
-            let replica = &mut Detached::new((group.family.make)(&group.group), scratch);
+            let (family, number) = group.first_form();
+            let replica = &mut Detached::new((family.make)(&family.group(number)), scratch);
             replica.begin(history.beginning().origin)?;
             for index in 0..=history.last_index() {
                 let mut outputs = Outputs::default();
@@ -57,6 +59,12 @@ impl Replay {
                     before_record();
                     follow_versions(replica, record.place)?;
                     outputs = replica.apply(record.place, &record.content)?;
+                }
+                if group.split == Some(index) {
+                    let keys = OwnedKeys::new(group.group.number, group.family.count, family.count);
+                    let saved = replica.save()?;
+                    *replica = Detached::new((group.family.make)(&group.group), scratch);
+                    replica.inherit(&saved, Some(&keys))?;
                 }
                 let next_wake = replica.next_wake()?.map(|due| due.max(replica.place().time_ns));
                 let state = keeps_state(index).then(|| replica.capture()?.outline()).transpose()?;

@@ -1,0 +1,120 @@
+//! What the incidents and the operator need from the workload that the nodes run.
+//!
+//! A restore, a rescue, a reshape or the loss of all disks ends the *life* of a cluster, and begins the next one.
+
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use lovebird::host::Program;
+use lovebird::{Cause, GroupId, Model, NodeId, ProposeError, Read};
+use lovebird_core::ports::runtime;
+
+use super::faults::poison::Poisons;
+use super::scene::{Broken, INTERVAL, Scene};
+
+/// A workload that follows its cluster through all incidents.
+pub(crate) trait Cast: Send + Sync {
+    /// The groups that hold the workload's states. There is at least one.
+    fn groups(&self) -> Vec<GroupId>;
+
+    fn is_on_disk(&self, group: GroupId) -> bool;
+
+    fn model(&self, group: GroupId) -> Model;
+
+    /// What a reshape would do. `None` if it has been done.
+    fn reshape(&self) -> Option<&'static str>;
+
+    /// The program into which a reshape moves the states.
+    fn reshaped_program(&self) -> Program;
+
+    /// The number of the present life.
+    fn life(&self) -> usize;
+
+    fn lineage(&self, life: usize) -> Lineage;
+
+    /// Grows whenever the history may have forked.
+    fn forks(&self) -> u64;
+
+    fn on_fork(&self, fork: Fork<'_>);
+
+    fn poisons(&self) -> &Poisons;
+
+    /// The number for the next poisoned command.
+    fn next_poison(&self) -> u64;
+
+    /// Called before the poisoned command with this number is sent.
+    fn on_poison(&self, group: GroupId, number: u64);
+
+    /// A new client. With `through`, it knows only these nodes of one group.
+    fn visitor<'a>(&self, scene: &'a Scene, through: Option<(GroupId, &[NodeId])>) -> Box<dyn Visitor + 'a>;
+}
+
+/// How a life has come about.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Lineage {
+    /// The number of the ancestor that began empty.
+    pub(crate) origin: usize,
+    /// Whether groups have lost records one by one. They have no common instant then, and a link may stop.
+    pub(crate) is_uneven: bool,
+}
+
+pub(crate) enum Fork<'a> {
+    /// `ends` has the label of each group, and its last log index.
+    Restore {
+        life: usize,
+        ends: &'a [(String, u64)],
+        founder: NodeId,
+    },
+    /// Each of these groups may lose its records after this log index. The life goes on.
+    Loss(&'a [(GroupId, u64)]),
+    Rescue,
+    Reshape {
+        founder: NodeId,
+    },
+    Empty,
+}
+
+/// The client that an incident brings along. Its results are checked like those of any client.
+pub(crate) trait Visitor {
+    /// Sends a new command. The error is a result that no client may get.
+    fn send(&self, group: GroupId, errand: Errand) -> LocalBoxFuture<'_, Result<Sent, Broken>>;
+
+    fn read(&self, group: GroupId, read: Read, timeout: Duration) -> LocalBoxFuture<'_, ()>;
+}
+
+/// The command that an incident wants. Only the library's own workload can grant each wish.
+#[derive(Clone, Copy)]
+pub(crate) enum Errand {
+    Any,
+    Bulky {
+        command_bytes: u64,
+        reply_bytes: u64,
+    },
+    /// The poisoned command with this number. All attempts have one idempotency key, if the run has keys.
+    Poison(u64),
+}
+
+pub(crate) enum Sent {
+    Acknowledged,
+    Skipped,
+    Failed(String),
+}
+
+impl From<ProposeError> for Sent {
+    fn from(error: ProposeError) -> Sent {
+        match error {
+            ProposeError::NotCommitted { cause: Cause::Skipped, .. } => Sent::Skipped,
+            error => Sent::Failed(error.to_string()),
+        }
+    }
+}
+
+impl dyn Visitor + '_ {
+    /// Sends new commands until one is acknowledged.
+    pub(crate) async fn insist(&self, group: GroupId) -> Result<(), Broken> {
+        while !matches!(self.send(group, Errand::Any).await?, Sent::Acknowledged) {
+            runtime::sleep(INTERVAL).await;
+        }
+        Ok(())
+    }
+}

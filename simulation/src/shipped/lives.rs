@@ -1,0 +1,331 @@
+//! Follows a user's workload through the forks of its history.
+//!
+//! Each fork ends the present [`Recording`], and begins a new one with a copy of what the cluster keeps. The replicas must
+//! then agree with that copy. The verdict examines each recording by itself, from its first record.
+//!
+//! | fork | the new recording has |
+//! |---|---|
+//! | a restore | the logs of the backup's life, up to the backup's ends |
+//! | the loss of a majority | the logs up to what a survivor has applied. The later records are [in doubt](History::confirm) |
+//! | a rescue | all records |
+//! | a reshape | all records. Both children of a shard begin with its log |
+//! | the loss of all disks | nothing |
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use lovebird::check::Incident;
+use lovebird::check::engine::Definition;
+use lovebird_core::format::identity::GroupId;
+use lovebird_core::node::groups::Group;
+use lovebird_core::ports::runtime;
+
+use super::doomed::Doomed;
+use super::programs::lanes;
+use super::recording::{Fate, History, Record, RecordedGroup, Recording, Sent};
+use crate::check::Checker;
+use crate::lock;
+use crate::mixed::cast::Lineage;
+
+/// The story names so many groups for each fork.
+const GROUPS_TOLD_MAX: usize = 4;
+
+/// All recordings of a run, and what lasts through its forks.
+pub(super) struct Lives {
+    pub(super) checker: Checker,
+    all: Mutex<Vec<Arc<Recording>>>,
+    /// The names of the groups that a reshape splits.
+    splittable: Vec<String>,
+    pub(super) doomed: Doomed,
+    ids: AtomicU64,
+    /// A paragraph for each fork and each skip, with its time.
+    story: Mutex<Vec<(u64, String)>>,
+    /// The number of wakes, and of the events of wakes and jobs.
+    pub(super) timer_work: AtomicU64,
+    /// How far the log time is ahead of the true time.
+    pub(super) time_ahead_ns: AtomicU64,
+    /// The leaders' tasks rest before the first command of a client, and after the last one.
+    pub(super) leaders_work: AtomicBool,
+}
+
+impl Lives {
+    pub(super) fn new(definition: Definition, splittable: Vec<String>, checker: Checker) -> Lives {
+        Lives {
+            all: Mutex::new(vec![Arc::new(Recording::new(definition, checker.clone()))]),
+            checker,
+            splittable,
+            doomed: Doomed::default(),
+            ids: AtomicU64::new(0),
+            story: Mutex::default(),
+            timer_work: AtomicU64::new(0),
+            time_ahead_ns: AtomicU64::new(0),
+            leaders_work: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Recording>> {
+        lock(&self.all).clone()
+    }
+
+    pub(super) fn first(&self) -> Arc<Recording> {
+        lock(&self.all)[0].clone()
+    }
+
+    pub(super) fn present(&self) -> Arc<Recording> {
+        lock(&self.all).last().expect("a run begins with a recording").clone()
+    }
+
+    /// The last recording of a life.
+    pub(super) fn get(&self, life: usize) -> Arc<Recording> {
+        lock(&self.all).iter().rfind(|recording| recording.life == life).expect("the life has begun").clone()
+    }
+
+    /// The present log time. The caller's own clock must be right.
+    pub(super) fn log_time_ns(&self) -> u64 {
+        runtime::unix_time() + self.time_ahead_ns.load(Ordering::Relaxed)
+    }
+
+    /// An id for a proposal of a leader's task. Those of clients are random numbers.
+    pub(super) fn next_id(&self) -> u64 {
+        self.ids.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// The workload after a reshape.
+    pub(super) fn reshaped(&self) -> Definition {
+        self.first().definition.with_doubled(&self.splittable)
+    }
+
+    // ----- forks -----
+
+    /// `ends` has the label of each group in a backup of `life`, and its last log index.
+    pub(super) fn restore(&self, life: usize, ends: &[(String, u64)]) {
+        let ancestor = self.get(life);
+        let end_of = |Group { name, number, .. }: &Group| {
+            let label = if name.is_empty() { "0".to_owned() } else { format!("{name}/{number}") };
+            ends.iter().find(|(known, _)| *known == label).map_or(0, |(_, end)| *end)
+        };
+        let next = ancestor.continued(|group| group.history().kept(end_of(&group.group), Rest::Lost));
+        let mut next = Recording { life: self.present().life + 1, has_lost_records: true, ..next };
+        // The backup of a later cluster may be from before its feeds had begun.
+        if next.lineage.origin > 0 {
+            next.ids.take();
+        }
+        let kept = next.ends();
+        let lost = losses(&ancestor, &next);
+        let mut headline = "the cluster is restored from a backup".to_owned();
+        if life != self.present().life {
+            headline += ", which is older than the last of these events";
+        }
+        self.begin(next, format!("{headline}.{lost}"), &Incident::restore(kept));
+    }
+
+    /// Each of these groups may lose its records after this log index.
+    pub(super) fn lose(&self, ends: &[(GroupId, u64)]) {
+        let ancestor = self.present();
+        let next = ancestor.continued(|group| {
+            let id = ancestor.ids.get().map(|ids| ids[ancestor.position_of(&group.group)]);
+            match id.map(|id| ends.iter().find(|(known, _)| *known == id)) {
+                Some(None) => group.history().kept(u64::MAX, Rest::Lost),
+                Some(Some((_, end))) => group.history().kept(*end, Rest::InDoubt),
+                None => group.history().kept(0, Rest::InDoubt),
+            }
+        });
+        let lineage = Lineage { is_uneven: true, ..next.lineage };
+        let next = Recording { lineage, has_lost_records: true, ..next };
+        let text = format!("a majority is lost for good.{}", losses(&ancestor, &next));
+        let incident = Incident::loss(next.ends());
+        self.begin(next, text, &incident);
+    }
+
+    pub(super) fn rescue(&self) {
+        let ancestor = self.present();
+        let next = ancestor.continued(|group| group.history().kept(u64::MAX, Rest::Lost));
+        let next = Recording { life: ancestor.life + 1, is_rescued: true, ..next };
+        self.begin(next, "the operator rescues the cluster.".to_owned(), &Incident::Rescue);
+    }
+
+    pub(super) fn empty(&self) {
+        let life = self.present().life + 1;
+        let next = Recording {
+            life,
+            lineage: Lineage { origin: life, is_uneven: false },
+            has_lost_records: true,
+            ..Recording::new(self.first().definition.clone(), self.checker.clone())
+        };
+        let text = "all disks are lost, and an empty cluster begins.".to_owned();
+        self.begin(next, text, &Incident::EmptyCluster);
+    }
+
+    pub(super) fn reshape(&self) {
+        let ancestor = self.present();
+        let mut next = ancestor.followed_by(self.reshaped());
+        next.life += 1;
+        let mut text = "a reshape splits each shard in two, with `retain_keys`.".to_owned();
+        for child in &mut next.groups {
+            let Group { name, number, count, .. } = child.group.clone();
+            let is_split = self.splittable.contains(&name);
+            let parent = &ancestor.groups
+                [ancestor.position(&name, if is_split { number % (count / 2) } else { number })];
+            let mut history = parent.history().kept(u64::MAX, Rest::Lost);
+            // The ancestor accounts for these records. Its clients cannot reach a shard with a new id.
+            history.accounted = history.last_index();
+            history.sent.retain(|sent| !is_split && sent.fate == Fate::Unknown);
+            child.split = is_split.then_some(history.accounted);
+            if is_split && number >= count / 2 && number < count / 2 + GROUPS_TOLD_MAX as u32 {
+                text += &format!(
+                    "\n    {} is split from {} after {}",
+                    child.label(),
+                    parent.label(),
+                    last_record(parent)
+                );
+            }
+            *child.history() = history;
+        }
+
+        // A reshape waits for the links of the groups that it splits. A sink goes on, so it would not match this moment.
+        let is_drained = |lane: &lovebird_feeds::offline::Lane| {
+            lane.target().is_some_and(|target| next.is_split(target) || next.is_split(lane.source().0))
+        };
+        if lanes(&next.definition.current).iter().all(is_drained) {
+            lock(&next.idle_moments).push(next.last_indexes());
+        }
+        self.begin(next, text, &Incident::Reshape);
+    }
+
+    fn begin(&self, next: Recording, text: String, incident: &Incident) {
+        // A client that still waits for its outcome may repeat its command in the new cluster.
+        for group in &next.groups {
+            let mut known: BTreeSet<u64> = group.history().sent.iter().map(|sent| sent.id).collect();
+            for earlier in self.all() {
+                let Some(same) = earlier.groups.iter().find(|other| other.group == group.group) else {
+                    continue;
+                };
+                let history = same.history();
+                let open =
+                    history.sent.iter().filter(|sent| sent.fate == Fate::Unknown && known.insert(sent.id));
+                group.history().sent.extend(open.cloned());
+            }
+        }
+        self.present().end(self.checker.now_nanos());
+        lock(&self.all).push(Arc::new(next));
+        self.tell(text, incident);
+    }
+
+    // ----- the story -----
+
+    /// Adds an incident to the story, and tells the workload of it.
+    pub(super) fn tell(&self, text: String, incident: &Incident) {
+        self.checker.note(&text);
+        lock(&self.story).push((self.checker.now_nanos(), text));
+        let present = self.present();
+        if let Err(finding) = present.definition.incidents.announce(incident) {
+            present.report(&finding);
+        }
+    }
+
+    /// The forks and skips before this time of the run, as lines for a report.
+    pub(super) fn story_before(&self, nanos: u64) -> String {
+        let story = lock(&self.story);
+        let told = story.iter().filter(|(at, _)| *at < nanos);
+        let lines: String =
+            told.map(|(at, text)| format!("\n  At {:.1} s, {text}", *at as f64 / 1e9)).collect();
+        if lines.is_empty() { lines } else { format!("\nThese incidents have changed the logs:{lines}") }
+    }
+}
+
+/// What becomes of the records that a fork does not certainly keep.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rest {
+    Lost,
+    InDoubt,
+}
+
+impl History {
+    /// What a later recording knows of this log, if that keeps the records up to `end`.
+    fn kept(&self, end: u64, rest: Rest) -> History {
+        let copies = self.records.iter().chain(&self.doubted);
+        let mut records: Vec<Record> =
+            copies.map(|record| Record { states: Vec::new(), disturbance: None, ..record.clone() }).collect();
+        let is_whole = end >= self.last_index();
+        let later = records.split_off(end.min(self.last_index()) as usize);
+        let carried = |sent: &Sent| match (&sent.fate, rest) {
+            (Fate::Acknowledged { index, .. }, _) if *index <= end => Some(sent.clone()),
+            // A survivor may even have an entry that the lost majority had overwritten.
+            (Fate::Unknown, _) | (_, Rest::InDoubt) => Some(Sent { fate: Fate::Unknown, ..sent.clone() }),
+            (_, Rest::Lost) => None,
+        };
+        History {
+            doubted: if rest == Rest::InDoubt || is_whole { later.into() } else { Default::default() },
+            version: records.last().map_or(0, |last| last.place.versions.service),
+            seen: self.seen.min(end),
+            accounted: self.accounted,
+            requests: self.requests.clone(),
+            sent: self.sent.iter().filter_map(carried).collect(),
+            queries: self.queries.clone(),
+            reads: Default::default(),
+            timers: self.timers.clone(),
+            records,
+        }
+    }
+}
+
+impl Recording {
+    /// The next recording of the same life, with other groups and empty logs.
+    fn followed_by(&self, definition: Definition) -> Recording {
+        Recording {
+            life: self.life,
+            lineage: self.lineage,
+            has_lost_records: self.has_lost_records,
+            is_rescued: self.is_rescued,
+            has_lost_link: AtomicBool::new(self.has_lost_link.load(Ordering::Relaxed)),
+            exchanges: Mutex::new(lock(&self.exchanges).clone()),
+            ..Recording::new(definition, self.checker.clone())
+        }
+    }
+
+    /// The next recording of the same life, with the same groups. The senders forget the commands that are not kept.
+    fn continued(&self, keep: impl Fn(&RecordedGroup) -> History) -> Recording {
+        let mut next = Recording { ids: self.ids.clone(), ..self.followed_by(self.definition.clone()) };
+        let mut undone = BTreeSet::new();
+        for (new, old) in next.groups.iter_mut().zip(&self.groups) {
+            let history = keep(old);
+            let is_undone = |sent: &&Sent| matches!(sent.fate, Fate::Acknowledged { index, .. } if index > history.last_index());
+            undone.extend(old.history().sent.iter().filter(is_undone).map(|sent| sent.id));
+            new.split = old.split;
+            *new.history() = history;
+        }
+        lock(&next.exchanges).values_mut().for_each(|all| all.retain(|it| !undone.contains(&it.id)));
+        next
+    }
+
+    fn ends(&self) -> Vec<(Group, u64)> {
+        self.groups.iter().map(|group| (group.group.clone(), group.history().last_index())).collect()
+    }
+}
+
+/// A line for each group that does not certainly keep all its records.
+fn losses(before: &Recording, after: &Recording) -> String {
+    let lines = before.groups.iter().zip(&after.groups).filter_map(|(old, new)| {
+        let kept = new.history().last_index();
+        let history = old.history();
+        let first = old.family.types.show_content(&history.record(kept + 1)?.content);
+        let loses = if new.history().doubted.is_empty() { "loses" } else { "may lose" };
+        Some(format!(
+            "\n    {} {loses} the records {} to {}, from {first}",
+            old.label(),
+            kept + 1,
+            history.last_index()
+        ))
+    });
+    lines.take(GROUPS_TOLD_MAX).collect()
+}
+
+fn last_record(group: &RecordedGroup) -> String {
+    match group.history().records.last() {
+        Some(last) => {
+            format!("record {}: {}", last.place.index, group.family.types.show_content(&last.content))
+        }
+        None => "no record".to_owned(),
+    }
+}

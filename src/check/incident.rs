@@ -1,0 +1,51 @@
+//! What the simulator tells a workload that has asked for all incidents.
+
+use crate::Group;
+
+/// An event of a simulated run that changes what the logs hold. See [`Workload::on_incident`](super::Workload::on_incident).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Incident {
+    /// A new cluster begins with a backup or a restore point. Later records use the log indexes of the lost ones again.
+    #[non_exhaustive]
+    Restore {
+        /// Each group, with the log index of its last record.
+        kept: Vec<(Group, u64)>,
+    },
+    /// The majority of some groups is lost for good. Their logs may end at different moments, so a link may stop.
+    #[non_exhaustive]
+    Loss {
+        /// Each group, with the log index up to which it certainly keeps its records.
+        kept: Vec<(Group, u64)>,
+    },
+    /// The operator rescues the cluster from its remaining disks. That loses no further record, but a link may stop.
+    Rescue,
+    /// All disks are lost, and an empty cluster begins under the old name.
+    EmptyCluster,
+    /// Each shard that can be split becomes two.
+    Reshape,
+    /// A client's command has failed, and its group skips it. The record keeps its log index, but has no effect.
+    #[non_exhaustive]
+    Skip {
+        /// The group.
+        group: Group,
+        /// The log index of the record.
+        index: u64,
+    },
+}
+
+/// Only the simulator creates incidents.
+#[doc(hidden)]
+impl Incident {
+    pub fn restore(kept: Vec<(Group, u64)>) -> Incident {
+        Incident::Restore { kept }
+    }
+
+    pub fn loss(kept: Vec<(Group, u64)>) -> Incident {
+        Incident::Loss { kept }
+    }
+
+    pub fn skip(group: Group, index: u64) -> Incident {
+        Incident::Skip { group, index }
+    }
+}
