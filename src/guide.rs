@@ -63,6 +63,7 @@ macro_rules! page {
             "[guarantees]: crate::guide#other-pages\n",
             "[kubernetes]: crate::guide#other-pages\n",
             "[manual]: crate::guide#other-pages\n",
+            "[mixed-world]: crate::guide#other-pages\n",
             "[operate-groups]: crate::guide#other-pages\n",
             "[operations]: crate::guide#other-pages\n",
             "[recovery]: crate::guide#other-pages\n",

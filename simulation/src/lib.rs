@@ -190,9 +190,12 @@
 //! A run ends at its first violation, and reports the cause before it. Values are compared, and not their bytes. A
 //! real store runs in a temporary folder. A crash takes it back to an earlier commit, but tears none of its pages.
 //!
+//! A workload that calls `all_incidents` also meets the incidents of the mixed world. Each fork of the history then ends a
+//! recording, and the checks of step 4 examine each recording from its first record (`shipped/lives.rs`).
+//!
 //! These runs have no subscribers, no commands with keys, no faults in sinks, and no switch between the versions of a
 //! job. A command that passes more than 256 links in a row counts as endless.
-//! Each group is on all nodes. `--groups` and `--feeds` have no effect, and `--beyond` has one only without
+//! Without all incidents, each group is on all nodes. `--groups` and `--feeds` have no effect, and `--beyond` has one only without
 //! further groups.
 //!
 //! # Repeatable runs

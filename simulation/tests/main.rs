@@ -11,6 +11,7 @@ mod diagnosis;
 mod encodings;
 mod faults;
 mod feeds;
+mod incidents;
 mod marks;
 mod mistakes;
 mod shipped;

@@ -29,7 +29,8 @@ pub(super) struct PlanKind {
     #[arg(long, conflicts_with = "beyond")]
     pub(super) marks: bool,
     /// Adds the faults of the mixed world that fit any workload: differing timeouts, slow network links, failing disks,
-    /// deposed leaders, backups, and archivers on a store that fails.
+    /// deposed leaders, backups, and archivers on a store that fails. A workload that calls `all_incidents` gets all that
+    /// apply to it, in each seed.
     #[arg(long, conflicts_with = "beyond")]
     pub(super) mixed: bool,
 }

@@ -150,6 +150,6 @@ impl Visitor for Caller {
     fn read(&self, group: GroupId, read: Read, timeout: Duration) -> LocalBoxFuture<'_, ()> {
         let kind = if matches!(read, Read::Lease) { ReadKind::Lease } else { ReadKind::Linearizable };
         let asked = self.read_from(Some(group), kind, Rng::new(runtime::random_u64(), 0));
-        Box::pin(async move { drop(runtime::timeout(timeout, asked).await) })
+        Box::pin(async move { _ = runtime::timeout(timeout, asked).await })
     }
 }

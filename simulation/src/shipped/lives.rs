@@ -257,12 +257,12 @@ impl History {
         };
         History {
             doubted: if rest == Rest::InDoubt || is_whole { later.into() } else { Default::default() },
-            version: records.last().map_or(0, |last| last.place.versions.service),
+            version: records.last().map_or(1, |last| last.place.versions.service),
             seen: self.seen.min(end),
             accounted: self.accounted,
             requests: self.requests.clone(),
             sent: self.sent.iter().filter_map(carried).collect(),
-            queries: self.queries.clone(),
+            queries: Default::default(),
             reads: Default::default(),
             timers: self.timers.clone(),
             records,

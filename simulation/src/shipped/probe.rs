@@ -151,7 +151,8 @@ impl Probe<'_> {
             let delivered = self.have_reached_ends(&recording).await;
             if recording.has_ended() {
                 recording = self.lives.present();
-                (earlier, was_idle) = (recording.last_indexes(), false);
+                earlier = recording.last_indexes();
+                was_idle = false;
                 return Err("The history has just forked.".to_owned());
             }
             let before = std::mem::replace(&mut earlier, recording.last_indexes());

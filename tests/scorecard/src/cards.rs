@@ -2,14 +2,25 @@
 
 use crate::contacts::{Second, Skipping, Sorted, Tagged, release, upgrade};
 use crate::wallet::{COMMAND_UNDECLARED, FIELD_UNDECLARED, VERSION_UNDECLARED};
-use crate::{Card, billing, carts, clicks, raffle, stock, tasks, wallet};
+use crate::{Card, billing, carts, clicks, club, raffle, shipping, stock, tasks, wallet};
 
 /// The services with one mistake each.
 pub fn mistakes() -> Vec<Card> {
-    [in_wallet(), in_tasks(), in_raffle(), in_stock(), in_clicks(), in_carts(), in_contacts(), in_billing()]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        in_wallet(),
+        in_tasks(),
+        in_raffle(),
+        in_stock(),
+        in_clicks(),
+        in_carts(),
+        in_contacts(),
+        in_billing(),
+        in_club(),
+        in_shipping(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }
 
 /// The same services without a mistake. The carts are in [`everyday_types`].
@@ -22,6 +33,21 @@ pub fn correct() -> Vec<Card> {
         Card::new("clicks", || clicks::workload(clicks::Mistake::None)),
         Card::new("billing", || billing::workload(billing::Mistake::None)),
         Card::new("contacts", upgrade::<Second, (), 2>),
+    ]
+}
+
+/// Correct services of each kind, whose workloads ask for all incidents.
+pub fn through_incidents() -> Vec<Card> {
+    vec![
+        Card::new("club", || club::workload(club::Mistake::None)),
+        Card::new("shipping", || shipping::workload(shipping::Mistake::None)),
+        Card::new("wallet-through-incidents", || wallet::workload(wallet::Mistake::None).all_incidents()),
+        Card::new("tasks-through-incidents", || tasks::workload(tasks::Mistake::None).all_incidents()),
+        Card::new("raffle-through-incidents", || raffle::workload(raffle::Mistake::None).all_incidents()),
+        Card::new("stock-through-incidents", || stock::workload(stock::Mistake::None).all_incidents()),
+        Card::new("clicks-through-incidents", || clicks::workload(clicks::Mistake::None).all_incidents()),
+        Card::new("contacts-through-incidents", || upgrade::<Second, (), 2>().all_incidents()),
+        Card::new("carts-through-incidents", || carts::in_bincode(carts::Mistake::None).all_incidents()),
     ]
 }
 
@@ -169,6 +195,32 @@ fn in_billing() -> Vec<Card> {
     vec![
         Card::new("billing-no-idempotency-key", || billing::workload(Mistake::NoIdempotencyKey))
             .says(&["each order must be charged once"])
+            .missed_by_the_plain_check(),
+    ]
+}
+
+fn in_club() -> Vec<Card> {
+    use club::Mistake;
+    let cards = [
+        Card::new("club-split-doubles-index", || club::workload(Mistake::SplitDoublesIndex))
+            .says(&["the index does not match", "a reshape splits"]),
+        Card::new("club-split-drops-index", || club::workload(Mistake::SplitDropsIndex))
+            .says(&["the index does not match", "a reshape splits"]),
+        Card::new("club-split-doubles-total", || club::workload(Mistake::SplitDoublesTotal))
+            .says(&["each command must cost one fee", "a reshape splits"]),
+        Card::new("club-shard-in-snapshot", || club::workload(Mistake::ShardInSnapshot))
+            .says(&["two members have got the card", "a reshape splits"]),
+        Card::new("club-total-from-log-index", || club::workload(Mistake::TotalFromLogIndex))
+            .says(&["each command must cost one fee", "skips record"]),
+    ];
+    cards.map(Card::missed_by_the_plain_check).into()
+}
+
+fn in_shipping() -> Vec<Card> {
+    use shipping::Mistake;
+    vec![
+        Card::new("shipping-log-index-as-key", || shipping::workload(Mistake::LogIndexAsKey))
+            .says(&["each order must be shipped", "restored from a backup"])
             .missed_by_the_plain_check(),
     ]
 }

@@ -10,8 +10,10 @@ mod cards;
 mod billing;
 mod carts;
 mod clicks;
+mod club;
 mod contacts;
 mod raffle;
+mod shipping;
 mod stock;
 mod tasks;
 mod wallet;
@@ -19,7 +21,7 @@ mod wallet;
 use std::hash::{BuildHasher, RandomState};
 
 pub use card::Card;
-pub use cards::{correct, everyday_types, mistakes};
+pub use cards::{correct, everyday_types, mistakes, through_incidents};
 
 /// Stands for `rand::random` or `Uuid::new_v4`.
 fn system_random() -> u64 {

@@ -7,7 +7,7 @@ mod simulated;
 
 use std::process::ExitCode;
 
-use lovebird_scorecard::{Card, correct, everyday_types, mistakes};
+use lovebird_scorecard::{Card, correct, everyday_types, mistakes, through_incidents};
 
 #[cfg(not(madsim))]
 use plain::main as run;
@@ -19,7 +19,7 @@ fn main() -> ExitCode {
 }
 
 fn all_cards() -> Vec<Card> {
-    [mistakes(), correct(), everyday_types()].into_iter().flatten().collect()
+    [mistakes(), correct(), everyday_types(), through_incidents()].into_iter().flatten().collect()
 }
 
 /// Runs the cards of these names, or all cards.
