@@ -12,6 +12,7 @@ use lovebird_core::ports::runtime;
 use lovebird_feeds::FIRST;
 
 use super::clients::{Caller, Clients};
+use super::doomed::can_fail;
 use super::lives::Lives;
 use super::programs::Programs;
 use crate::check::Broken;
@@ -47,6 +48,7 @@ pub(super) fn shape_of(definition: &Definition) -> Option<Shape> {
     definition.incidents.wants_all.then(|| Shape {
         has_shards: families.iter().any(|family| family.name != FIRST && !family.is_job()),
         has_store: families.iter().any(|family| family.types.is_on_disk),
+        has_commands_that_can_fail: families.iter().any(can_fail),
         objection_to_split: splittable(definition).err(),
         unwanted: definition.incidents.unwanted.clone(),
     })

@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use lovebird::check::engine::Family;
+use lovebird::check::engine::panics::catch;
+use lovebird_core::reshape::is_topic;
 use lovebird_core::service::detached::{Content, Place};
 
 use super::recording::RecordedGroup;
@@ -22,19 +25,24 @@ pub(super) struct Doomed {
     records: Mutex<BTreeMap<(String, u64, u64), u64>>,
 }
 
+/// Whether these groups get commands that could fail. A topic runs no code of the user.
+pub(super) fn can_fail(family: &Family) -> bool {
+    let has_senders = family.commands.is_some() || !family.leader_tasks.is_empty();
+    has_senders && catch(|| Ok(is_topic(&(family.make)(&family.group(0))))) == Ok(false)
+}
+
 impl Doomed {
     pub(super) fn next_number(&self) -> u64 {
         self.numbers.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Neither a job nor a link would learn that its command was skipped, so their commands never fail.
     pub(super) fn wait_in(&self, group: &RecordedGroup, number: u64) {
-        if !group.family.is_job() {
+        if can_fail(&group.family) {
             lock(&self.waiting).insert(group.label(), number);
         }
     }
 
-    /// Called for each record that no replica has got before.
+    /// Called for each record that no replica has got before. A link would not learn that its command was skipped.
     pub(super) fn offer(&self, group: &RecordedGroup, place: Place, content: &Content) {
         if matches!(content, Content::Command(_))
             && !place.is_from_link

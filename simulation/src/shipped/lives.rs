@@ -115,7 +115,7 @@ impl Lives {
         let lost = losses(&ancestor, &next);
         let mut headline = "the cluster is restored from a backup".to_owned();
         if life != self.present().life {
-            headline += ", which is older than the last of these events";
+            headline += " of an earlier cluster";
         }
         self.begin(next, format!("{headline}.{lost}"), &Incident::restore(kept));
     }
@@ -311,12 +311,11 @@ fn losses(before: &Recording, after: &Recording) -> String {
         let history = old.history();
         let first = old.family.types.show_content(&history.record(kept + 1)?.content);
         let loses = if new.history().doubted.is_empty() { "loses" } else { "may lose" };
-        Some(format!(
-            "\n    {} {loses} the records {} to {}, from {first}",
-            old.label(),
-            kept + 1,
-            history.last_index()
-        ))
+        let label = old.label();
+        Some(match history.last_index() - kept {
+            1 => format!("\n    {label} {loses} record {}: {first}", kept + 1),
+            count => format!("\n    {label} {loses} {count} records, from record {}: {first}", kept + 1),
+        })
     });
     lines.take(GROUPS_TOLD_MAX).collect()
 }

@@ -35,6 +35,7 @@ const LENGTH_MS_MIN: u64 = 10_000;
 pub(crate) struct Shape {
     pub(crate) has_shards: bool,
     pub(crate) has_store: bool,
+    pub(crate) has_commands_that_can_fail: bool,
     /// Why a reshape can split none of its services.
     pub(crate) objection_to_split: Option<String>,
     pub(crate) unwanted: Vec<String>,
@@ -50,6 +51,8 @@ impl Shape {
             Some("no service has its state on disk".to_owned())
         } else if is(faults::lost_shard::KIND) && !self.has_shards {
             Some("no service has shards".to_owned())
+        } else if is(faults::poison::KIND) && !self.has_commands_that_can_fail {
+            Some("its clients write only to topics, whose commands cannot fail".to_owned())
         } else {
             self.objection_to_split.clone().filter(|_| is(faults::reshape::KIND))
         }
