@@ -1,5 +1,6 @@
-//! Nodes whose files have lost their ends, or whose disks are nearly full.
+//! Nodes whose files are damaged or have lost their ends, or whose disks are nearly full.
 
+mod damaged_entries;
 mod holds;
 mod room;
 mod short_files;

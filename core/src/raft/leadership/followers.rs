@@ -50,6 +50,14 @@ impl Followers {
         }
     }
 
+    /// The same for an entry that cannot be read. This also ends a stream that has sent all before that entry, and waits for it.
+    pub(crate) fn stop_waiting_for(&self, raft_index: u64) {
+        for follower in lock(&self.all).values() {
+            follower.unreadable.store(raft_index, Ordering::Relaxed);
+            follower.held_min_was_set.notify_waiters();
+        }
+    }
+
     /// Whether the voters have confirmed that the node `own` leads in `term`. For this, a majority of each set of voters must have answered
     /// a recent request. `counts` gets the time at which the leader sent a request, and returns whether this request is recent.
     pub(crate) fn confirm(
@@ -112,6 +120,8 @@ pub(crate) struct Follower {
     timeouts: AtomicU32,
     /// The stream to this follower goes on only if the follower holds the entry with this raft index.
     held_min: AtomicU64,
+    /// The same, even for a stream without entries in flight.
+    unreadable: AtomicU64,
     held_min_was_set: Notify,
     /// Notified when a reply arrives.
     notify: Arc<Notify>,
@@ -150,12 +160,19 @@ impl Follower {
         }
     }
 
-    /// Returns when [`Followers::stop_sending_up_to`] ends this follower's stream. `last` returns the raft index at which the follower's
-    /// log ends, if it is being sent entries.
-    pub(crate) async fn until_too_far_behind(&self, last: impl Fn() -> Option<u64>) {
+    /// Returns when [`Followers::stop_sending_up_to`] or [`Followers::stop_waiting_for`] ends this follower's stream. `last` returns the raft
+    /// index at which the follower's log ends, if it is being sent entries. `sent` returns the one up to which the stream has come.
+    pub(crate) async fn until_too_far_behind(
+        &self,
+        last: impl Fn() -> Option<u64>,
+        sent: impl Fn() -> Option<u64>,
+    ) {
+        let lacks = |last: Option<u64>, entry: &AtomicU64| {
+            last.is_some_and(|last| last < entry.load(Ordering::Relaxed))
+        };
         loop {
             self.held_min_was_set.notified().await;
-            if last().is_some_and(|last| last < self.held_min.load(Ordering::Relaxed)) {
+            if lacks(last(), &self.held_min) || lacks(last().or_else(&sent), &self.unreadable) {
                 return;
             }
         }

@@ -62,6 +62,8 @@ pub(super) struct SentAppends {
     pub(super) term: AtomicU64,
     /// The requests that have no reply yet.
     in_flight: Mutex<VecDeque<InFlight>>,
+    /// The raft index at which the latest request ends.
+    end: AtomicU64,
 }
 
 /// A request that has no reply yet.
@@ -96,6 +98,7 @@ impl SentAppends {
         }
         let bytes = request.entries.iter().map(LogEntry::encoded_bytes).sum();
         let committed = request.leader_commit.map(from_log_id);
+        self.end.store(last.map_or(0, |last| last.raft_index), Ordering::Relaxed);
         lock(&self.in_flight).push_back(InFlight { at: Instant::now(), bytes, previous, last, committed });
     }
 
@@ -122,6 +125,11 @@ impl SentAppends {
         let in_flight = lock(&self.in_flight);
         let oldest = in_flight.iter().find(|request| request.bytes > 0)?;
         Some(oldest.previous.map_or(0, |previous| previous.raft_index))
+    }
+
+    /// `None` before the first request.
+    fn end(&self) -> Option<u64> {
+        (self.requests.load(Ordering::SeqCst) > 0).then(|| self.end.load(Ordering::Relaxed))
     }
 
     /// Returns the request that the next reply answers.
@@ -153,7 +161,7 @@ impl AppendStream {
             let refusal = tokio::select! {
                 biased;
                 // On a slow link, the next reply may take minutes.
-                () = connection.follower.until_too_far_behind(|| sent.before_unanswered_entries()) => {
+                () = connection.follower.until_too_far_behind(|| sent.before_unanswered_entries(), || sent.end()) => {
                     crate::throttled!(warn, node, "a follower is too slow for the writes, or its disk is full: it needs a snapshot instead");
                     format!("node {node} is too far behind")
                 }

@@ -303,8 +303,9 @@ impl SnapshotManagerHandle {
             return Err(refused("the replica has not applied it yet"));
         }
         self.renew().await?;
-        self.consensus.followers.stop_sending_up_to(raft_index);
-        self.consensus.purge(raft_index).await.map_err(|_| refused(STOPPED))
+        self.consensus.purge(raft_index).await.map_err(|_| refused(STOPPED))?;
+        self.consensus.followers.stop_waiting_for(raft_index);
+        Ok(())
     }
 
     /// Streams a snapshot that covers the entry `last` to this node's leader. A member that repairs itself asks with the term 0, in which
