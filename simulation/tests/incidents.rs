@@ -2,10 +2,11 @@
 #![cfg(madsim)]
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use lovebird::check::{Incident, Workload};
-use lovebird::feeds::events;
+use lovebird::feeds::{InMemory, events};
 use lovebird::reshape::OwnedKeys;
 use lovebird::{Context, Keyed, StateMachine, store};
 use lovebird_simulation::check::{Invariant, Retention};
@@ -44,6 +45,8 @@ enum Flaw {
     None,
     KeepsAllKeys,
     PanicsAtJar(u8),
+    CannotSplitCoins,
+    CannotSplitAtAll,
 }
 
 /// The receipts of each jar, with a zero for each received coin.
@@ -86,9 +89,31 @@ impl StateMachine for Jars {
     }
 
     fn retain_keys(&mut self, keys: &OwnedKeys) -> store::Result<()> {
+        if self.0 == Flaw::CannotSplitAtAll || (self.0 == Flaw::CannotSplitCoins && !self.1.is_empty()) {
+            return Err("the jars are glued together".into());
+        }
         self.1.retain(|jar, _| self.0 == Flaw::KeepsAllKeys || keys.contains([*jar]));
         Ok(())
     }
+}
+
+/// Has no `retain_keys`.
+struct Plain;
+
+impl StateMachine for Plain {
+    type Command = Command;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = ();
+
+    fn apply(&mut self, _: &Context, _: Command) {}
+
+    fn query(&self, _: &Context, (): ()) {}
+
+    fn snapshot(&self, _version: u32) {}
+
+    fn restore(&mut self, _version: u32, (): ()) {}
 }
 
 fn jars(flaw: Flaw) -> Workload<Jars> {
@@ -225,6 +250,45 @@ fn a_wrong_split_is_reported_with_the_commands_before_it() {
     ] {
         assert!(report.contains(words), "no {words:?} in {report}");
     }
+}
+
+#[test]
+fn a_retain_keys_that_fails_is_reported_and_one_that_is_missing_is_named() {
+    for flaw in [Flaw::CannotSplitCoins, Flaw::CannotSplitAtAll] {
+        let scenario = Scenario::of("jars", move || jars(flaw).all_incidents());
+        let outcome = scenario.plan(plan(&scenario, 1, &[], &[])).run();
+        assert!(outcome.stats.violations[0].message.contains("glued together"), "{outcome}");
+    }
+    let scenario = Scenario::of("plain", || {
+        Workload::groups(JARS, 2, |_| Plain).commands(|_| Command::Put { jar: [0] }).all_incidents()
+    });
+    let excluded = scenario.excluded_incidents();
+    assert!(
+        excluded.iter().any(|(name, why)| *name == "reshape" && why.contains("does not implement")),
+        "{excluded:?}"
+    );
+}
+
+#[test]
+fn a_workload_is_told_of_a_feed_that_stops_after_a_restore() {
+    let scenario = Scenario::of("jars", || {
+        let sink = InMemory::new(|count: &mut usize, _, _: u8| *count += 1);
+        let has_stopped = Arc::new(AtomicBool::new(false));
+        let told = has_stopped.clone();
+        jars(Flaw::None)
+            .feed(events::<Jars, u8>(JARS).exactly_once("count", sink.clone()))
+            .all_incidents()
+            .on_incident(move |incident| {
+                _ = told.fetch_or(matches!(incident, Incident::FeedStopped { .. }), Ordering::Relaxed)
+            })
+            .when_idle(move |all| {
+                assert!(!has_stopped.load(Ordering::Relaxed), "the workload knows");
+                let events: usize = all.records().map(|record| record.events::<u8>().len()).sum();
+                assert_eq!(sink.read_all(|counts| counts.sum::<usize>()), events);
+            })
+    });
+    let (_, report) = first_report(&scenario, &[], &["restore"]);
+    assert!(report.contains("the workload knows") && report.contains("the feed count is `lost`"), "{report}");
 }
 
 #[test]

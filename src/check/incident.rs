@@ -2,7 +2,7 @@
 
 use crate::Group;
 
-/// An event of a simulated run that changes what the logs hold. See [`Workload::on_incident`](super::Workload::on_incident).
+/// An event of a simulated run that changes what the logs or the sinks hold. See [`Workload::on_incident`](super::Workload::on_incident).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Incident {
@@ -24,13 +24,19 @@ pub enum Incident {
     EmptyCluster,
     /// Each shard that can be split becomes two.
     Reshape,
-    /// A client's command has failed, and its group skips it. The record keeps its log index, but has no effect.
+    /// A command has failed, and its group skips it. The record keeps its log index, but has no effect.
     #[non_exhaustive]
     Skip {
         /// The group.
         group: Group,
         /// The log index of the record.
         index: u64,
+    },
+    /// A feed is `lost` after one of these incidents, as Lovebird allows. It delivers nothing more, because nobody resets it.
+    #[non_exhaustive]
+    FeedStopped {
+        /// The name of the feed.
+        name: String,
     },
 }
 
@@ -43,6 +49,10 @@ impl Incident {
 
     pub fn loss(kept: Vec<(Group, u64)>) -> Incident {
         Incident::Loss { kept }
+    }
+
+    pub fn feed_stopped(name: String) -> Incident {
+        Incident::FeedStopped { name }
     }
 
     pub fn skip(group: Group, index: u64) -> Incident {

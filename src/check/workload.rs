@@ -241,9 +241,10 @@ impl<S: HasState> Workload<S> {
         self
     }
 
-    /// Adds a function that the simulator calls at each incident that changes what the logs hold, before any node goes on.
+    /// Adds a function that the simulator calls at each [`Incident`]. Use it for what the workload keeps outside the
+    /// cluster, such as the content of a sink.
     ///
-    /// Use it for what the workload keeps outside the cluster, such as the content of a sink.
+    /// The simulator calls all invariants after the run. So they see what this function has stored by the end of the run.
     pub fn on_incident(mut self, listener: impl Fn(&Incident) + Send + Sync + 'static) -> Self {
         self.definition.incidents.listeners.push(Arc::new(listener));
         self

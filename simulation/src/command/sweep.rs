@@ -19,6 +19,7 @@ use crate::cluster::marks::check_mark;
 use crate::mixed::faults::KINDS;
 use crate::mixed::script::pairs::Pairs;
 use crate::run::{Outcome, Scenario, scenario_of_seed};
+use crate::shipped::WITHOUT_WHEN_IDLE;
 use crate::trace::EventKind;
 
 /// With `--marks`, this many seeds run before the sweep chooses marks for them. The number does not follow the
@@ -111,6 +112,12 @@ pub(super) fn run(scenarios: &[Scenario], options: &Options) -> Result<Verdict, 
             |scenario: &&Scenario| options.scenario.as_ref().is_none_or(|it| it == scenario.name());
         let has_incidents = |scenario: &&Scenario| options.kind.mixed || scenario.wants_all_incidents();
         print_incidents(scenarios.iter().filter(is_chosen).filter(has_incidents));
+        if let Some(runs) = totals.stats.changes.get(WITHOUT_WHEN_IDLE) {
+            say!(
+                "{runs} of {} runs ended without `when_idle`, because a link may have lost commands",
+                totals.runs
+            );
+        }
         print_verdict(&totals);
     }
     Ok(Verdict::of(totals.broken.is_empty()))

@@ -36,10 +36,12 @@ pub(super) struct Lives {
     pub(super) checker: Checker,
     all: Mutex<Vec<Arc<Recording>>>,
     /// The names of the groups that a reshape splits.
-    splittable: Vec<String>,
+    pub(super) splittable: Vec<String>,
+    /// The feeds of whose stop the story has told.
+    stopped_feeds: Mutex<BTreeSet<String>>,
     pub(super) doomed: Doomed,
     ids: AtomicU64,
-    /// A paragraph for each fork and each skip, with its time.
+    /// A paragraph for each incident that the workload is told of, with its time.
     story: Mutex<Vec<(u64, String)>>,
     /// The number of wakes, and of the events of wakes and jobs.
     pub(super) timer_work: AtomicU64,
@@ -58,6 +60,7 @@ impl Lives {
             doomed: Doomed::default(),
             ids: AtomicU64::new(0),
             story: Mutex::default(),
+            stopped_feeds: Mutex::default(),
             timer_work: AtomicU64::new(0),
             time_ahead_ns: AtomicU64::new(0),
             leaders_work: AtomicBool::new(false),
@@ -224,7 +227,16 @@ impl Lives {
         }
     }
 
-    /// The forks and skips before this time of the run, as lines for a report.
+    /// Called whenever a feed is seen to have stopped, as it may after a fork.
+    pub(super) fn tell_of_stopped_feed(&self, name: &str) {
+        if lock(&self.stopped_feeds).insert(name.to_owned()) {
+            let text =
+                format!("the feed {name} is `lost`, as it may be after that. It delivers nothing more.");
+            self.tell(text, &Incident::feed_stopped(name.to_owned()));
+        }
+    }
+
+    /// The incidents before this time of the run, as lines for a report.
     pub(super) fn story_before(&self, nanos: u64) -> String {
         let story = lock(&self.story);
         let told = story.iter().filter(|(at, _)| *at < nanos);

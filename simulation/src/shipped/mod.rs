@@ -46,6 +46,9 @@ use crate::plan::{Feature, Groups, Plan};
 use crate::world::drive;
 use lives::Lives;
 
+/// A run counts this if its last logs have not met the invariants over all groups.
+pub(crate) const WITHOUT_WHEN_IDLE: &str = "runs without when_idle";
+
 /// Creates a workload. Each run gets a new one, because a sink keeps its cursors.
 #[derive(Clone)]
 pub(crate) struct Shipped(pub(crate) Arc<dyn Fn() -> Definition + Send + Sync>);
@@ -93,7 +96,7 @@ impl Shipped {
 
         let mut told_nanos = u64::MAX;
         for recording in lives.all() {
-            if let Err(breach) = verdict::examine(&plan, &recording) {
+            if let Err(breach) = verdict::examine(&plan, &recording, &lives.splittable) {
                 checker.on_verdict(breach.invariant, breach.message, breach.at_nanos);
                 told_nanos = recording.ended_at_nanos.get().copied().unwrap_or(told_nanos);
                 break;

@@ -14,7 +14,7 @@ use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::service::detached::Content;
 use lovebird_feeds::jobs::{JobOperator, Stage};
-use lovebird_feeds::{FIRST, FeedOperator, FeedStatus};
+use lovebird_feeds::{FIRST, FeedOperator, FeedStatus, Kind};
 
 use super::clients::Clients;
 use super::flood::endless_links;
@@ -195,7 +195,7 @@ impl Probe<'_> {
         }
         for node in members {
             if let Some(feed) =
-                self.feeds(recording, node).await?.iter().find(|feed| !is_done(recording, feed))
+                self.feeds(recording, node).await?.iter().find(|feed| !is_done(self.lives, recording, feed))
             {
                 return Err(is_behind(feed));
             }
@@ -277,16 +277,20 @@ impl Probe<'_> {
 }
 
 /// Whether a feed has delivered everything, or has stopped as it may after a fork.
-fn is_done(recording: &Recording, feed: &FeedStatus) -> bool {
-    if feed.groups.iter().all(|group| !group.is_lost) {
-        return feed.groups.iter().all(|group| group.lag_records == Some(0));
+fn is_done(lives: &Lives, recording: &Recording, feed: &FeedStatus) -> bool {
+    if feed.groups.iter().any(|group| group.is_lost) {
+        // A restore takes back each cursor that the cluster keeps, but not one that a sink keeps.
+        let has_cursor_outside = matches!(feed.kind, Kind::ExactlyOnce | Kind::View);
+        if !(recording.is_rescued
+            || recording.lineage.is_uneven
+            || (recording.has_lost_records && has_cursor_outside))
+        {
+            return false;
+        }
+        recording.has_lost_link.fetch_or(matches!(feed.kind, Kind::Link(_)), Ordering::Relaxed);
+        lives.tell_of_stopped_feed(&feed.name);
     }
-    let lanes = lanes(&recording.definition.current);
-    let is_link = lanes.iter().any(|lane| lane.name() == feed.name && lane.target().is_some());
-    let may_stop =
-        recording.is_rescued || recording.lineage.is_uneven || (recording.has_lost_records && !is_link);
-    recording.has_lost_link.fetch_or(is_link && may_stop, Ordering::Relaxed);
-    may_stop && feed.groups.iter().all(|group| group.is_lost || group.lag_records == Some(0))
+    feed.groups.iter().all(|group| group.is_lost || group.lag_records == Some(0))
 }
 
 fn is_behind(feed: &FeedStatus) -> String {

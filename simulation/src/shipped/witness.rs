@@ -172,7 +172,8 @@ impl Watch<'_> {
             let text = format!("skips record {index}, which node {other} has applied: {shown}");
             return self.report(Invariant::AcknowledgedIsKept, &text);
         }
-        if lives.doomed.poison_of(group, place).is_none() && !may_lack_room {
+        let is_poisoned = lives.doomed.poison_of(group, place).is_some();
+        if !is_poisoned && !may_lack_room {
             return self.report(
                 Invariant::NoPanic,
                 &format!("skips record {index}, at which the service fails: {shown}"),
@@ -180,8 +181,9 @@ impl Watch<'_> {
         }
         record.skipped = Some(std::mem::replace(&mut record.content, Content::Skipped));
         drop(history);
-        let text =
-            format!("{} skips record {index}, which the simulator has made fail: {shown}", group.label());
+        let cause =
+            if is_poisoned { "the simulator has made fail" } else { "has failed, perhaps for lack of room" };
+        let text = format!("{} skips record {index}, which {cause}: {shown}", group.label());
         unobserved(|| lives.tell(text, &Incident::skip(group.group.clone(), index)));
     }
 }

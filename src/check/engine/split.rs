@@ -15,7 +15,7 @@ impl Family {
         Family { count: 2 * self.count, ..self.clone() }
     }
 
-    /// Says why a reshape cannot split these groups. It tries `retain_keys` on an empty state.
+    /// Says why no reshape is meant to split these groups. A `retain_keys` that fails is no such reason, but a mistake.
     pub fn check_split(&self) -> Result<(), String> {
         if !self.has_keys {
             return Err("it has no shards with keys, as `Workload::groups` declares them".to_owned());
@@ -25,7 +25,11 @@ impl Family {
         }
         let empty = Replica::begin(&Arc::new(self.clone()), &self.group(0), ClusterId::default());
         let child = empty.and_then(|empty| empty.child(&Arc::new(self.doubled()), 0));
-        child.map(drop).map_err(|finding| finding.details.join(" "))
+        // Only the message tells the trait's own `retain_keys` from one of the service.
+        match child.is_err_and(|finding| finding.to_string().contains("the service does not implement it")) {
+            true => Err("it does not implement `retain_keys`".to_owned()),
+            false => Ok(()),
+        }
     }
 }
 

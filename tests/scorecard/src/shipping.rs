@@ -18,8 +18,8 @@ pub(crate) enum Mistake {
 struct Books {
     /// The order of each key.
     shipped: BTreeMap<String, String>,
-    /// Whether the feed may have stopped, because it has read a lost record.
-    may_have_stopped: bool,
+    /// The feed may stop after the loss of a majority.
+    has_feed_stopped: bool,
 }
 
 #[derive(Clone, Default)]
@@ -49,14 +49,14 @@ pub(crate) fn workload(mistake: Mistake) -> Workload<Topic<String>> {
         .all_incidents()
         .without_incident("lost cluster")
         .on_incident(move |incident| {
-            told.books().may_have_stopped |= matches!(incident, Incident::Loss { .. });
+            told.books().has_feed_stopped |= matches!(incident, Incident::FeedStopped { .. });
         })
         .when_idle(move |orders| {
-            let Books { shipped, may_have_stopped } = &*carrier.books();
+            let Books { shipped, has_feed_stopped } = &*carrier.books();
             let mut all = orders.records().filter_map(|record| record.command());
             let missing = all.find(|order| shipped.values().all(|other| other != order));
             // Only the simulator delivers to a sink.
-            if cfg!(madsim) && !may_have_stopped {
+            if cfg!(madsim) && !has_feed_stopped {
                 assert_eq!(missing, None, "each order must be shipped");
             }
         })

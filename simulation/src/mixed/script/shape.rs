@@ -83,7 +83,9 @@ impl Shape {
         script.features.insert(Feature::AllIncidents);
         script.features.extend(FEATURES.iter().filter(|(_, rarity)| rng.once_in(*rarity)).map(|(it, _)| *it));
         script.features.extend(self.has_store.then_some(Feature::OnDisk));
-        script.features.extend(self.objection_to_split.is_none().then_some(Feature::Splits));
+        script
+            .features
+            .extend(self.objection_to(&faults::reshape::KIND).is_none().then_some(Feature::Splits));
         script.features.retain(|feature| *feature != Feature::SmallLogs || plan.groups.is_some());
         plan.set_script(script);
 

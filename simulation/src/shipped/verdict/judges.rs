@@ -25,7 +25,12 @@ struct Hearing<'a> {
 }
 
 /// The invariants over all groups are called only if `links_work`.
-pub(super) fn hear(plan: &Plan, recording: &Recording, links_work: bool) -> Result<(), Breach> {
+pub(super) fn hear(
+    plan: &Plan,
+    recording: &Recording,
+    links_work: bool,
+    splittable: &[String],
+) -> Result<(), Breach> {
     let mut hearings = Vec::new();
     for (number, group) in (0..).zip(&recording.groups) {
         hearings.push(Hearing::begin(plan, recording, group, number)?);
@@ -41,7 +46,11 @@ pub(super) fn hear(plan: &Plan, recording: &Recording, links_work: bool) -> Resu
         over_all_groups = over_all_groups.and_then(|()| recording.definition.check_idle(judges));
     }
     hearings.iter_mut().try_for_each(|hearing| hearing.explained(Hearing::finish))?;
-    Ok(over_all_groups?)
+    over_all_groups?;
+
+    // A reshape whose `retain_keys` fails leaves no trace in a log.
+    hearings.retain(|Hearing { group, .. }| group.split.is_none() && splittable.contains(&group.family.name));
+    hearings.iter_mut().try_for_each(|hearing| hearing.explained(Hearing::try_split))
 }
 
 /// If a log fails without any snapshot or query, that is the plainest sign of the mistake.
@@ -67,6 +76,11 @@ impl<'a> Hearing<'a> {
         let judge = Judge::new(&family, previous, first_number, group.history().beginning().origin)?;
         let mut hearing = Hearing { group, judge, rng: Rng::new(plan.seed, 4300 + number) };
         hearing.split_after(0).map(|()| hearing)
+    }
+
+    fn try_split(&mut self, _: &History) -> Result<(), Finding> {
+        let child = self.group.group.number + self.rng.below(2) as u32 * self.group.family.count;
+        self.judge.act(Action::Split(child))
     }
 
     fn split_after(&mut self, index: u64) -> Result<(), Finding> {

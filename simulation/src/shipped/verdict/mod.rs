@@ -24,7 +24,7 @@ use lovebird::check::engine::Finding;
 use super::flood::COMMANDS_ENOUGH;
 use super::programs::lanes;
 use super::recording::{History, Recording};
-use super::{in_simulation, invariant_of};
+use super::{WITHOUT_WHEN_IDLE, in_simulation, invariant_of};
 use crate::check::Invariant;
 use crate::lock;
 use crate::plan::Plan;
@@ -57,7 +57,8 @@ impl From<Finding> for Breach {
     }
 }
 
-pub(super) fn examine(plan: &Plan, recording: &Recording) -> Result<(), Breach> {
+/// `splittable` has the names of the groups that a reshape may split.
+pub(super) fn examine(plan: &Plan, recording: &Recording, splittable: &[String]) -> Result<(), Breach> {
     let has_failed = !recording.checker.stats().violations.is_empty();
     if lock(&recording.growth).is_flood() {
         // The beginnings of the logs are enough to show another cause.
@@ -73,9 +74,11 @@ pub(super) fn examine(plan: &Plan, recording: &Recording) -> Result<(), Breach> 
     }
     // A link that is not deterministic breaks the invariants over all groups, too.
     let deliveries = in_simulation(plan.seed, || links::route(plan, recording));
-    in_simulation(plan.seed, || {
-        judges::hear(plan, recording, deliveries.is_ok() && !has_gaps_between_groups(recording))
-    })?;
+    let has_gaps = has_gaps_between_groups(recording);
+    if has_gaps && !recording.has_ended() {
+        recording.checker.tally(WITHOUT_WHEN_IDLE);
+    }
+    in_simulation(plan.seed, || judges::hear(plan, recording, deliveries.is_ok() && !has_gaps, splittable))?;
     for trials in &trials {
         // A rare choice by chance may have passed the few trials so far.
         replicas::compare(trials).or_else(|symptom| trials.find_cause().and(Err(symptom)))?;
