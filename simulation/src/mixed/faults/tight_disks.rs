@@ -29,16 +29,25 @@ pub(crate) const KIND: Kind = Kind {
 /// Long enough for all nodes to hear of a shortage, and for the leaders to hand over.
 const PHASE: Duration = Duration::from_secs(8);
 
+/// Each store has saved its image within this time.
+const SYNC_TIME: Duration = Duration::from_secs(2);
+
 async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     let cluster = &scene.cluster;
     let Some((claim, members)) = scene.claim(|cluster| cluster.whole_members().ok()).await else {
         return Ok(());
     };
+    // A flood of large replies may just have ended.
+    if scene.plan.has(Feature::SmallDisks) {
+        runtime::sleep(SYNC_TIME).await;
+    }
     drop(claim);
     let tight = some_of(&members, rng.between(1, members.len() as u64 + 1), &mut rng);
     let free = rng.below(3) * FLOOR_BYTES + FLOOR_BYTES / 2;
     scene.begin(&KIND, &tight, format_args!("{free} bytes are free"));
-    tight.iter().for_each(|node| cluster.machine(*node).leave_free(free));
+    for machine in tight.iter().map(|node| cluster.machine(*node)) {
+        machine.leave_free(free + room_for_images(machine));
+    }
     try_join_all(tight.iter().map(|node| watch_floor(scene, cluster.machine(*node)))).await?;
     if scene.is_calm() && scene.diaries.is_some() {
         check_service(scene, &members).await?;
@@ -46,6 +55,13 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     scene.checker.note("the disks have room again");
     tight.iter().for_each(|node| cluster.machine(*node).leave_free(u64::MAX));
     Ok(())
+}
+
+/// A real store syncs in place, but a simulated one writes its whole image anew. A small image fits into what is left anyway.
+fn room_for_images(machine: &NodeState) -> u64 {
+    let images = files_in(&machine.disk, &machine.path.join("stores"));
+    let largest = images.iter().filter_map(|image| machine.disk.open(image).ok()?.len().ok()).max();
+    largest.filter(|bytes| *bytes > FLOOR_BYTES / 4).unwrap_or(0)
 }
 
 /// Lets one phase pass. The last three quarters of the floor are for votes and restarts, so no snapshot of a state in
