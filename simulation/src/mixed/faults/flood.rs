@@ -164,6 +164,8 @@ impl Trouble {
         match self {
             Trouble::Absent => cluster.keep_down(node),
             Trouble::Slow => {}
+            // A paused node cannot notice that its disk fills, and would then write all that has queued up.
+            Trouble::Full if cluster.machine(node).is_paused() => {}
             Trouble::Full => cluster.machine(node).leave_free(FLOOR_BYTES / 2),
         }
         scene.checker.tally(&format!("floods with a member that is {self:?}").to_lowercase());

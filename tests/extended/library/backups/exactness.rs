@@ -89,7 +89,9 @@ async fn a_lone_group_is_restored_to_each_index_of_a_batch_also_before_a_new_bas
     let points = objects(&archive.timeline().join("points"));
     points[1..points.len() - 1].iter().for_each(|point| std::fs::remove_file(point).unwrap());
 
-    assert!(archive.problems().await[1].as_ref().unwrap().contains("the restore points 2 to"));
+    let missing = if points.len() == 3 { "the restore point 2" } else { "the restore points 2 to" };
+    let problems = archive.problems().await;
+    assert!(problems[1].as_ref().unwrap().contains(missing), "{problems:?}");
 
     for index in 2..=5 {
         let restored = archive.restore(LONE, 2, Until::Index(index)).await;
