@@ -67,7 +67,9 @@ async fn run_node(env: &Arc<Environment>, state: &Arc<NodeState>) -> Option<Repl
             let removed =
                 matches!(error, StartError::Removed { .. } | StartError::Stopped(Stopped::Removed(_)));
             let outdated = matches!(&error, StartError::Stopped(reason) if state.is_outdated(reason, env));
-            if !state.is_removed(removed) && !state.may_stop() && !outdated {
+            // A node that knows of its removal may first find another flaw in its old directory, such as a job that was deleted since.
+            let was_removed = state.removed.load(Ordering::Relaxed);
+            if !state.is_removed(removed || was_removed) && !state.may_stop() && !outdated {
                 let message = format!("node {id} refused to start run {run}: {error}");
                 env.checker.violation(Invariant::NoUnexpectedStop, message);
             }

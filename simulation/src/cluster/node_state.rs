@@ -147,7 +147,7 @@ impl NodeState {
         self.has_disk_fault.load(Ordering::Relaxed) || self.full.load(Ordering::Relaxed)
     }
 
-    pub(super) fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         lock(&self.pause).is_some_and(|(run, until)| run == self.run() && Instant::now() < until)
     }
 
