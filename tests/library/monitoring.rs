@@ -26,10 +26,12 @@ async fn state_where(watch: &mut NodeWatch, holds: impl Fn(&NodeState) -> bool) 
 
 async fn report_with_trouble<S: Service>(node: &Node<S>, trouble: &str) -> Report {
     let report = || futures_util::FutureExt::now_or_never(node.endpoint().report(0))?.ok();
-    let report =
-        until(trouble, || report().filter(|report| report.troubles.concat().contains(trouble))).await;
-    assert!(report.events.iter().any(|event| event.is_warning && event.text.contains(trouble)), "{report:?}");
-    report
+    // A sample publishes its troubles a moment before its events.
+    let shows_it = |report: &Report| {
+        report.troubles.concat().contains(trouble)
+            && report.events.iter().any(|event| event.is_warning && event.text.contains(trouble))
+    };
+    until(trouble, || report().filter(shows_it)).await
 }
 
 #[tokio::test(start_paused = true)]
