@@ -24,7 +24,9 @@ fn check_name(name: &str) -> Result<(), TableError> {
 pub struct Transaction {
     pub(crate) inner: WriteTransaction,
     pub(crate) files: Arc<Files>,
-    pub(crate) limits: Limits,
+    pub(crate) limits: Arc<Limits>,
+    /// The length of the database file when the transaction began.
+    pub(crate) first_length: u64,
 }
 
 /// What a service reads through: the tables of a [`ReadTransaction`].

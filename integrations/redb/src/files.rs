@@ -6,6 +6,9 @@
 //! **Syncs.** A durable commit ends with a sync, a write of the header, and another sync, all under redb's lock for writers. These steps
 //! only enter a queue, and [`Files::settle`] runs them after the commit. Any other change of the files runs the queue first. So the disk sees
 //! redb's steps in redb's order, while new transactions go on in the cache.
+//!
+//! **Limits.** Only a failed write ends a call whose loop checks no limits, and redb refuses all work after that. So the files are then
+//! *abandoned*: nothing touches them any more, as after a crash, and the library opens them again.
 
 use std::fs::File;
 use std::io;
@@ -18,6 +21,7 @@ use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
 use crate::errors::{copy_of, damaged, to_io};
+use crate::limits::Limits;
 use crate::page_set::PageSet;
 
 pub(crate) const PAGE_BYTES: usize = 4096;
@@ -33,6 +37,8 @@ pub(crate) struct Files {
     /// Held during each change of the files.
     queue: Mutex<Queue>,
     failure: OnceLock<io::Error>,
+    /// Held while the files are abandoned, so that nobody sees the failure without its reason.
+    call: Mutex<Call>,
     /// The pages that have matched their checksums since the start. No crash explains it if one of them differs later.
     sound: PageSet,
     /// The end of the last page that has a checksum. redb extends its file long before it fills it.
@@ -45,6 +51,19 @@ struct Queue {
     has_unsynced_checksums: bool,
     /// While a new store is filled: the bytes since its last piece.
     piece_bytes: Option<usize>,
+}
+
+/// The call of the service for which redb writes.
+#[derive(Debug)]
+enum Call {
+    None,
+    /// No commit uses a page beyond `kept_length`.
+    Running {
+        limits: Arc<Limits>,
+        kept_length: u64,
+    },
+    /// It has exceeded a limit, and the files are abandoned.
+    Ended,
 }
 
 #[derive(Debug)]
@@ -73,6 +92,7 @@ impl Files {
             written_bytes: AtomicU64::new(written_bytes),
             queue,
             failure: OnceLock::new(),
+            call: Mutex::new(Call::None),
         }))
     }
 
@@ -102,6 +122,48 @@ impl Files {
         }
         let was_never_written = expected == [0; CHECKSUM_BYTES] && page == [0; PAGE_BYTES];
         Ok(found == expected || was_never_written)
+    }
+
+    /// Holds all writes to `limits`, until [`Files::end_call`].
+    pub(crate) fn begin_call(&self, limits: Arc<Limits>, kept_length: u64) {
+        self.set_call(Call::Running { limits, kept_length });
+    }
+
+    pub(crate) fn end_call(&self) {
+        self.set_call(Call::None);
+    }
+
+    pub(crate) fn is_abandoned(&self) -> bool {
+        matches!(*self.call(), Call::Ended)
+    }
+
+    fn call(&self) -> MutexGuard<'_, Call> {
+        self.call.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set_call(&self, next: Call) {
+        let mut call = self.call();
+        if !matches!(*call, Call::Ended) {
+            *call = next;
+        }
+    }
+
+    /// Abandons the files if the running call may not write these bytes. The queue must be held, and empty.
+    fn abandon_if_exceeded(&self, bytes: Range<u64>) {
+        let mut call = self.call();
+        let Call::Running { limits, kept_length } = &*call else { return };
+        // redb writes its cache in any order, so the file has holes. A sound page is none.
+        let new_pages = pages_in(bytes.clone()).filter(|page| !self.sound.contains(*page)).count();
+        if limits.take((new_pages * PAGE_BYTES) as u64, bytes.end.max(self.written_bytes())).is_ok() {
+            return;
+        }
+        let reason = io::Error::other("the store is opened again, because a command has exceeded a limit");
+        if self.failure.set(reason).is_ok() {
+            // If the file cannot be cut, only room is lost. If it stays locked, opening it again says so.
+            drop(self.pages.set_len(*kept_length));
+            drop(self.pages.close());
+            *call = Call::Ended;
+        }
     }
 
     /// Repeats the first failure, if there was one.
@@ -221,12 +283,13 @@ impl StorageBackend for Backend {
             return files.enqueue(Step::WriteHeader(offset, data.to_vec()));
         }
         let mut queue = files.settled()?;
+        let end = offset + data.len() as u64;
+        files.abandon_if_exceeded(offset..end);
         queue.has_unsynced_checksums = true;
         files.access(|| {
             let (checksums, place) = checksums_of(offset, data)?;
             files.pages.write(offset, data)?;
             files.checksums.write(place, &checksums)?;
-            let end = offset + data.len() as u64;
             files.sound.set(pages_in(offset..end), true);
             files.written_bytes.fetch_max(end, Ordering::Relaxed);
             if let Some(bytes) = &mut queue.piece_bytes {

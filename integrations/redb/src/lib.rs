@@ -5,7 +5,8 @@
 //! - Create each table in `migrate`, by opening it. A query cannot open a table that does not exist.
 //! - Your own [`redb::Key`] and [`redb::Value`] types must encode equal values as equal bytes. A `HashMap` does not.
 //! - In a loop that may be long, call [`Transaction::check_limits`] or [`View::check_limits`]. Otherwise the node can end
-//!   the call only when it opens a table.
+//!   the call only when it opens a table, or when its changes overflow the cache. In the second case, the store is opened
+//!   again, and the queries and exports that run at that moment fail.
 //! - Decide nothing by a table's `stats`. Pages differ between replicas.
 //!
 //! # Files and limits
@@ -14,7 +15,7 @@
 //! |---|---|
 //! | `state.redb` | an ordinary redb file. Open only a copy: a write by another program counts as damage |
 //! | `state.checksums` | a checksum for each page. Every read verifies it, so damage reaches neither the service nor another node |
-//! | memory | a cache of 32 MiB for each group |
+//! | memory | a cache of 32 MiB for each group, and up to 16 MiB for its commands and replies since the last sync |
 //! | disk | while an export or a query runs, redb keeps the pages that commands replace. It reuses them afterwards |
 //! | start after a crash | reads redb's map of free pages, not the data. With debug assertions, redb visits all pages |
 //! | image | the rows, not the file. `RedbStore::import` makes a database of the result of `lovebird unpack` |

@@ -1,23 +1,20 @@
-//! Holds a call to its [`Allowance`], as far as redb lets it.
+//! Holds a call to its [`Allowance`].
 //!
-//! After a failed read or write, redb refuses all further work. So a call cannot be ended from below. It ends when it
-//! next opens a table, or when it returns. Memory needs no check, because redb has only its cache.
+//! The limits are checked when a call opens a table, when it returns, and before each page that it writes to the
+//! [files](crate::files). Memory needs no check, because redb has only its cache.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use lovebird_core::service::allowance::{Allowance, DiskUse};
 use lovebird_core::service::context::Context;
 
 /// The limits of the current call. The default has none.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Limits {
     allowance: Option<Arc<Allowance>>,
     /// How far the database file was written when the call began.
     first_bytes: u64,
-    /// How far it was written at the last check.
-    checked_bytes: AtomicU64,
     /// The service may ignore the error, and the allowance may change.
     excess: OnceLock<String>,
 }
@@ -27,16 +24,18 @@ impl Limits {
         Limits {
             allowance: context.allowance().cloned(),
             first_bytes: written_bytes,
-            checked_bytes: AtomicU64::new(written_bytes),
             excess: OnceLock::new(),
         }
     }
 
     /// Fails if the call must end. `written_bytes` is how far the database file is written now.
     pub(crate) fn check(&self, written_bytes: u64) -> io::Result<()> {
+        self.take(0, written_bytes)
+    }
+
+    /// Like [`Limits::check`], before a write that may take `new_bytes` more of the disk.
+    pub(crate) fn take(&self, new_bytes: u64, written_bytes: u64) -> io::Result<()> {
         let Some(allowance) = &self.allowance else { return Ok(()) };
-        let new_bytes =
-            written_bytes.saturating_sub(self.checked_bytes.swap(written_bytes, Ordering::Relaxed));
         let shared_bytes = allowance.take_disk(new_bytes, DiskUse::Now);
         if shared_bytes == 0 || written_bytes.saturating_sub(self.first_bytes) > allowance.disk_bytes() {
             let mib = allowance.disk_bytes() >> 20;

@@ -81,6 +81,7 @@ impl Store for RedbStore {
     type View = View;
 
     const FORMAT: &'static str = "redb";
+    const CAN_BE_ABANDONED: bool = true;
 
     fn open(folder: &Path) -> io::Result<Self> {
         match fs::metadata(folder.join(PAGES_FILE)) {
@@ -107,7 +108,8 @@ impl Store for RedbStore {
         self.files.run(|| {
             let mut inner = self.begin_write()?;
             inner.set_durability(Durability::None)?;
-            Ok(Transaction { inner, files: self.files.clone(), limits: Limits::default() })
+            let first_length = self.files.bytes()?;
+            Ok(Transaction { inner, files: self.files.clone(), limits: Arc::default(), first_length })
         })
     }
 
@@ -196,13 +198,24 @@ impl Store for RedbStore {
     }
 
     fn begin_call(transaction: &mut Transaction, context: &Context) -> io::Result<()> {
-        transaction.limits = Limits::of(context, transaction.files.written_bytes());
+        transaction.limits = Arc::new(Limits::of(context, transaction.files.written_bytes()));
+        transaction.files.begin_call(transaction.limits.clone(), transaction.first_length);
         Ok(())
     }
 
     fn end_call(transaction: &mut Transaction) -> io::Result<CallEnd> {
-        transaction.files.check()?;
-        transaction.limits.check(transaction.files.written_bytes()).map(|()| CallEnd::Kept)
+        let Transaction { files, limits, .. } = transaction;
+        files.end_call();
+        // If the files were abandoned, the limits have the reason.
+        if !files.is_abandoned() {
+            files.check()?;
+        }
+        limits.check(files.written_bytes())?;
+        files.check().map(|()| CallEnd::Kept)
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.files.is_abandoned()
     }
 
     fn begin_query(view: &mut View, context: &Context) -> io::Result<()> {

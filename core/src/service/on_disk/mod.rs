@@ -27,6 +27,7 @@
 //! | `blocks`, `pipe`, `streamed` | a streamed image: its bytes, its way between threads, and its export and import |
 //! | `machine` | applies records, or repeats their stored outputs |
 //! | `pending`, `postponed` | the records since the last commit, and what other threads know of them |
+//! | `redo` | the commits since the last sync, for a store that loses them when it ends a call |
 //! | `reshaped` | builds the store of a new group in a reshape |
 //! | `viewing` | lets a feed read a whole store |
 //!
@@ -53,6 +54,7 @@ pub(crate) mod streamed;
 mod machine;
 mod pending;
 mod postponed;
+mod redo;
 mod dry_run;
 pub(crate) mod reshaped;
 mod viewing;

@@ -20,7 +20,7 @@ use crate::service::context::Context;
 use crate::service::machine::nanos_of;
 
 /// The greatest key. So the head shares a page with the newest outputs.
-const HEAD_KEY: u64 = (1 << 63) - 1;
+pub(super) const HEAD_KEY: u64 = (1 << 63) - 1;
 const MAGIC: [u8; 8] = *b"LBIRDST1";
 const CHECKPOINT_BYTES_MAX: u32 = 4 << 10;
 

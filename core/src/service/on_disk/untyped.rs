@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
+use super::redo::Redoing;
 use super::{CallEnd, DiskStateMachine, Error, OnDisk, Store};
 use crate::format::codec::CodecError;
 use crate::format::reply::push_reply;
@@ -85,6 +86,7 @@ pub(super) trait AnyStore: Send + Sync {
     fn check(&mut self) -> io::Result<()>;
     fn check_import(&self, pause: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()>;
     fn export_compacted(&self, out: &mut dyn Write) -> io::Result<()>;
+    fn is_abandoned(&self) -> bool;
 }
 
 pub(super) trait AnyTransaction: Send {
@@ -119,7 +121,7 @@ pub(super) fn erase<S: DiskStateMachine>(service: S) -> AnyService {
         library_version: S::Store::LIBRARY_VERSION,
         validator: validate::<OnDisk<S>>,
         describer: Describer::of::<OnDisk<S>>(),
-        open: opener(service.clone(), S::Store::import),
+        open: keeping_commits::<S>(opener(service.clone(), S::Store::import)),
         open_temporary: opener(service, S::Store::import_temporary),
     }
 }
@@ -131,6 +133,17 @@ fn opener<S: DiskStateMachine>(
     Box::new(move |folder, image| {
         let store = image.map_or_else(|| S::Store::open(folder), |image| import(folder, image))?;
         Ok(Box::new(Arc::new(Typed { service: service.clone(), store })))
+    })
+}
+
+fn keeping_commits<S: DiskStateMachine>(open: Box<Open>) -> Box<Open> {
+    if !S::Store::CAN_BE_ABANDONED {
+        return open;
+    }
+    let open = Arc::<Open>::from(open);
+    Box::new(move |folder, image| {
+        let (store, open, folder) = (open(folder, image)?, open.clone(), folder.to_owned());
+        Ok(Box::new(Redoing::new(store, Box::new(move || open(&folder, None)))))
     })
 }
 
@@ -178,6 +191,10 @@ impl<S: DiskStateMachine> AnyStore for Arc<Typed<S>> {
 
     fn check_import(&self, pause: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
         self.store.check_import(pause)
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.store.is_abandoned()
     }
 
     fn check(&mut self) -> io::Result<()> {

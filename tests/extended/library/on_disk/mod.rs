@@ -5,5 +5,7 @@ mod contract;
 mod files;
 mod healing;
 mod images;
+mod redb_limits;
+mod small_disk;
 mod sql;
 pub mod till;

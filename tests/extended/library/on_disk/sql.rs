@@ -1,19 +1,19 @@
 //! Services that run their callers' SQL: the version of the rules, and reads that must not harm the node.
 
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use lovebird::store::Result;
-use lovebird::{Client, Context, DiskStateMachine, FailedRecords, OnDisk, Options, ProposeError, Read};
+use lovebird::{Client, Context, DiskStateMachine, OnDisk, Options, Read};
 use lovebird_sqlite::{SqliteStore, Transaction, View};
 use lovebird_storage::{Disk, RealDisk};
 use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{Cluster, LONG, steady, until};
-use lovebird_tests::own_process;
 use lovebird_tests::services::fragile::assert_skipped;
+
+use super::small_disk::{on_small_disk, run_in_all};
 
 #[derive(Clone, Default)]
 pub struct Sql {
@@ -121,49 +121,15 @@ async fn large_replies_leave_the_store_although_their_commands_are_small() {
     cluster.kill_all().await;
 }
 
-/// Runs `test` with the shards of one node, whose disk is a file system of its own at the given path.
-fn on_small_disk(shard_count: u32, test: impl AsyncFnOnce(&[Client<Service>], &Path)) {
-    own_process::with_own_mounts(|| {
-        let disk = tempfile::tempdir().unwrap();
-        let options = ["-t", "tmpfs", "-o", &format!("size={DISK_BYTES}"), "tmpfs"];
-        assert!(Command::new("mount").args(options).arg(disk.path()).status().unwrap().success());
-        tokio::runtime::Runtime::new().unwrap().block_on(async {
-            let mut cluster = Cluster::new(1, |_| OnDisk::new(Sql::default()))
-                .with_options(steady())
-                .on_machine(tempfile::tempdir_in(&disk).unwrap(), free_address, move |_, builder| {
-                    builder
-                        .groups("shards", shard_count, |_| OnDisk::new(Sql::default()))
-                        .failed_records(FailedRecords::skip().time_limit(LONG))
-                })
-                .started()
-                .await;
-            let groups = cluster.node(1).groups::<Service>("shards").await.unwrap();
-            let shards: Vec<_> =
-                (0..shard_count).map(|number| groups.group(number).with_timeout(LONG)).collect();
-            for shard in &shards {
-                assert_eq!(run(shard, "SELECT 'ready'").await, "ready");
-            }
-            test(&shards, disk.path()).await;
-            cluster.shut_down(1).await;
-        });
-        assert!(Command::new("umount").arg("--lazy").arg(disk.path()).status().unwrap().success());
-    });
-}
-
-const DISK_BYTES: u64 = 128 << 20;
-
-/// Sends `sql` to all shards at once, and checks that half a floor stays free meanwhile. Returns the errors.
-async fn run_in_all(shards: &[Client<Service>], sql: &str, disk: &Path) -> Vec<ProposeError> {
-    let commands = shards.iter().map(|shard| shard.propose(sql.to_owned()));
-    let mut commands = std::pin::pin!(futures_util::future::join_all(commands));
-    loop {
-        let outcomes = tokio::time::timeout(Duration::from_millis(1), &mut commands).await;
-        let free = RealDisk.free_bytes(disk).unwrap();
-        assert!(free > DISK_BYTES / 100, "only {free} bytes are free");
-        if let Ok(outcomes) = outcomes {
-            return outcomes.into_iter().filter_map(|outcome| outcome.err()).collect();
+/// Runs `test` once all shards take commands.
+fn with_shards(count: u32, test: impl AsyncFnOnce(&[Client<Service>], &Path)) {
+    let make = || OnDisk::new(Sql::default());
+    on_small_disk(count, make, async |node| {
+        for shard in &node.shards {
+            assert_eq!(run(shard, "SELECT 'ready'").await, "ready");
         }
-    }
+        test(&node.shards, &node.disk).await;
+    });
 }
 
 #[test]
@@ -171,8 +137,8 @@ async fn run_in_all(shards: &[Client<Service>], sql: &str, disk: &Path) -> Vec<P
 fn endless_commands_in_several_shards_at_once_leave_the_floor() {
     const ENDLESS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) \
                            INSERT INTO other SELECT zeroblob(100000) FROM n";
-    on_small_disk(4, async |shards, disk| {
-        let errors = run_in_all(shards, ENDLESS, disk).await;
+    with_shards(4, async |shards, disk| {
+        let errors = run_in_all(shards, ENDLESS.to_owned(), disk).await;
         assert_eq!(errors.len(), shards.len());
         errors.iter().for_each(assert_skipped);
     });
@@ -185,10 +151,10 @@ fn commands_that_fit_into_the_caches_of_many_shards_leave_the_floor() {
     // The later rows of `n` only take time, so that the commands overlap. Without a row to return, the service would undo them.
     const CACHED: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 300000) \
                           INSERT INTO other SELECT randomblob(100000) FROM n WHERE i <= 30 RETURNING 'kept'";
-    on_small_disk(12, async |shards, disk| {
+    with_shards(12, async |shards, disk| {
         let ballast = RealDisk.free_bytes(disk).unwrap() - (24 << 20);
         std::fs::write(disk.join("ballast"), vec![1; ballast as usize]).unwrap();
-        let errors = run_in_all(shards, CACHED, disk).await;
+        let errors = run_in_all(shards, CACHED.to_owned(), disk).await;
         assert!(!errors.is_empty(), "the disk is too large for this test");
         errors.iter().for_each(assert_skipped);
     });

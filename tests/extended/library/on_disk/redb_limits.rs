@@ -1,0 +1,97 @@
+//! Commands on redb that write without end, and never call `check_limits`.
+
+use lovebird::store::Result;
+use lovebird::{Context, DiskStateMachine, OnDisk, Read};
+use lovebird_redb::redb::{ReadableTable, TableDefinition};
+use lovebird_redb::{RedbStore, Transaction, View};
+use lovebird_tests::services::fragile::assert_skipped;
+
+use super::small_disk::{on_small_disk, run_in_all};
+
+const NUMBERS: TableDefinition<u64, u64> = TableDefinition::new("numbers");
+const BLOBS: TableDefinition<u64, &[u8]> = TableDefinition::new("blobs");
+
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+enum Command {
+    /// Appends the sum of this number and of all earlier rows. So the last row shows each loss and each repeat.
+    Add(u64),
+    /// Ends with the first error.
+    Flood,
+    /// Ignores all errors, for about eight times the size of the disk.
+    DeafFlood,
+    /// Panics at the first error.
+    RashFlood,
+}
+
+#[derive(Clone, Default)]
+struct Sums;
+
+impl DiskStateMachine for Sums {
+    type Store = RedbStore;
+    type Command = Command;
+    type Reply = ();
+    type Query = ();
+    /// The numbers, and whether there is a blob.
+    type Answer = (Vec<u64>, bool);
+
+    fn migrate(&self, transaction: &mut Transaction, _: u32) -> Result<()> {
+        transaction.open_table(NUMBERS)?;
+        transaction.open_table(BLOBS)?;
+        Ok(())
+    }
+
+    fn apply(&self, transaction: &mut Transaction, context: &Context, command: Command) -> Result<()> {
+        let (mut numbers, mut blobs) = (transaction.open_table(NUMBERS)?, transaction.open_table(BLOBS)?);
+        let mut random = context.random();
+        let mut blob = || Vec::from_iter((0..8000).flat_map(|_| random.next_u64().to_le_bytes()));
+        match command {
+            Command::Add(number) => {
+                let last = numbers.last()?.map_or((0, 0), |(key, sum)| (key.value(), sum.value()));
+                numbers.insert(last.0 + 1, last.1 + number)?;
+            }
+            Command::Flood => (0..).try_for_each(|key| blobs.insert(key, &blob()[..]).map(drop))?,
+            Command::DeafFlood => {
+                let blob = blob();
+                (0..16_000).for_each(|key| drop(blobs.insert(key, &blob[..])));
+            }
+            Command::RashFlood => (0..).for_each(|key| drop(blobs.insert(key, &blob()[..]).unwrap())),
+        }
+        Ok(())
+    }
+
+    fn query(&self, view: &View, _: &Context, (): ()) -> Result<(Vec<u64>, bool)> {
+        let numbers = view.open_table(NUMBERS)?;
+        let sums = numbers.iter()?.map(|row| Ok(row?.1.value())).collect::<Result<_>>()?;
+        Ok((sums, view.open_table(BLOBS)?.first()?.is_some()))
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn endless_loops_on_redb_leave_the_floor_and_cost_no_commit() {
+    let make = || OnDisk::new(Sums);
+    on_small_disk(2, make, async |node| {
+        let mut sums = Vec::new();
+        for flood in [Command::Flood, Command::DeafFlood, Command::RashFlood] {
+            // Each query makes the store commit. The flood begins before these commits are synced.
+            for number in 1..=3 {
+                sums.push(sums.last().unwrap_or(&0) + number);
+                for shard in &node.shards {
+                    shard.propose(Command::Add(number)).await.unwrap();
+                    assert_eq!(shard.query((), Read::Linearizable).await.unwrap().answer.0, sums);
+                }
+            }
+            let errors = run_in_all(&node.shards, flood, &node.disk).await;
+            assert_eq!(errors.len(), node.shards.len(), "{flood:?}");
+            errors.iter().for_each(assert_skipped);
+            for shard in &node.shards {
+                let answer = shard.query((), Read::Linearizable).await.unwrap().answer;
+                assert_eq!(answer, (sums.clone(), false), "after {flood:?}");
+            }
+        }
+        node.restart().await;
+        for shard in &node.shards {
+            assert_eq!(shard.query((), Read::Linearizable).await.unwrap().answer, (sums.clone(), false));
+        }
+    });
+}
