@@ -147,15 +147,8 @@
 //! # The mixed world
 //!
 //! A plan may have a *script* of features and incidents, which `docs/mixed-world.md` describes. It runs on the same cluster, beside the
-//! timed faults, and reports to the same checker.
-//!
-//! | module | content |
-//! |---|---|
-//! | `script` | draws a whole run from one seed, and counts the pairs that have met |
-//! | `faults` | the incidents, a file each |
-//! | `operator` | follows the advice of the nodes, and runs backups, archivers and rescues |
-//! | `workload/diary`, `workload/jobs` | the library's own workloads |
-//! | `check/lives`, `check/archive`, `check/skips`, `check/repairs` | the invariants across forks of the history |
+//! timed faults, and reports to the same checker. The module `mixed` has the scripts, the incidents and the operator. It serves the
+//! library's own workloads in `diaries`, and those of users in `shipped`, and knows neither.
 //!
 //! # Determinism
 //!
@@ -261,6 +254,8 @@ pub mod trace;
 pub mod run;
 #[cfg(madsim)]
 mod shipped;
+#[cfg(madsim)]
+mod diaries;
 #[cfg(madsim)]
 mod mixed;
 #[cfg(madsim)]

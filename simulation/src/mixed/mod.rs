@@ -1,24 +1,30 @@
 //! The mixed world, in which features meet faults. `docs/mixed-world.md` describes it.
 //!
+//! It knows a workload only as a [`Cast`](cast::Cast). Each module uses only those below it.
+//!
 //! | module | content |
 //! |---|---|
+//! | `play` | plays a script |
 //! | `script` | draws the features and the incidents of a seed |
 //! | `faults` | the kinds of incidents, one in each file |
 //! | `operator` | follows the advice of the nodes, and runs the tools |
-//! | `diary`, `jobs` | the library's own workloads. `own_workloads` has the phases of their runs |
 //! | `check` | the invariants that only such runs can break |
-//! | `cast` | what the incidents and the operator need from any workload |
 //! | `scene` | what all of these share |
+//! | `archive`, `tools` | the archive with its archivers, and the folders of backups |
+//! | `cast`, `poisons` | what the incidents and the operator need from any workload |
+//! | `waiting` | pauses and time limits |
 
+mod play;
 pub(crate) mod script;
 pub(crate) mod faults;
 mod operator;
-mod diary;
-mod jobs;
-pub(crate) mod own_workloads;
-mod check;
-pub(crate) mod cast;
+pub(crate) mod check;
 pub(crate) mod scene;
+mod archive;
+pub(crate) mod tools;
+pub(crate) mod cast;
+pub(crate) mod poisons;
+mod waiting;
 
 use std::sync::Arc;
 
@@ -32,7 +38,7 @@ pub(crate) async fn inject_faults(plan: &Plan, cluster: &Arc<Cluster>) {
         return inject_planned_faults(plan, cluster).await;
     }
     assert!(!plan.has_all_incidents(), "this plan needs a `check::Workload` that calls `all_incidents`");
-    let scene = scene::Scene::open(plan, cluster, None, None);
+    let scene = scene::Scene::open(plan, cluster, None);
     scene.play().await;
     scene.check_archive().await;
     scene.close();

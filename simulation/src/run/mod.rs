@@ -19,7 +19,8 @@ use crate::check::{Checker, Invariant, Retention};
 use crate::cluster::Cluster;
 use crate::cluster::observer::{POLL_INTERVAL, observe, observe_links};
 use crate::cluster::steps::PLAN_DELAY;
-use crate::mixed::{inject_faults, own_workloads};
+use crate::diaries;
+use crate::mixed::inject_faults;
 use crate::plan::{Fault, Groups, Plan, UnsyncedData};
 use crate::world::drive;
 use feed_probe::FeedProbe;
@@ -90,12 +91,10 @@ impl Run {
             Tested::Shipped(shipped) => shipped.run(plan, bug, &checker),
             Tested::Own(_) => {
                 let of_run = checker.clone();
-                drive(seed, bug, Box::new(|| Box::pin(own_workloads::play(plan, of_run)))).unwrap_or_else(
-                    |panic| {
-                        checker.on_panic(panic);
-                        Duration::ZERO
-                    },
-                )
+                drive(seed, bug, Box::new(|| Box::pin(diaries::play(plan, of_run)))).unwrap_or_else(|panic| {
+                    checker.on_panic(panic);
+                    Duration::ZERO
+                })
             }
         };
         Outcome {

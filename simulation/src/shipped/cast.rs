@@ -16,10 +16,10 @@ use super::doomed::can_fail;
 use super::lives::Lives;
 use super::programs::Programs;
 use crate::check::Broken;
-use crate::mixed::cast::{Cast, Errand, Fork, Lineage, Sent, Visitor};
-use crate::mixed::faults::poison::Poisons;
-use crate::mixed::faults::{self, VISITOR};
-use crate::mixed::scene::Scene;
+use crate::cluster::Cluster;
+use crate::mixed::cast::{Cast, Errand, Fork, Lineage, Oracle, Sent, Visitor};
+use crate::mixed::faults;
+use crate::mixed::poisons::Poisons;
 use crate::mixed::script::Shape;
 use crate::plan::{OpKind, ReadKind};
 
@@ -133,9 +133,19 @@ impl Cast for UsersCast {
         }
     }
 
-    fn visitor<'a>(&self, scene: &'a Scene, through: Option<(GroupId, &[NodeId])>) -> Box<dyn Visitor + 'a> {
-        let nodes = through.map_or_else(|| scene.cluster.ids(), |(_, nodes)| nodes.to_vec());
-        Box::new(self.clients.connect(VISITOR, nodes, TIMEOUT))
+    fn visitor<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        address: u64,
+        through: Option<(GroupId, &[NodeId])>,
+    ) -> Box<dyn Visitor + 'a> {
+        let nodes = through.map_or_else(|| cluster.ids(), |(_, nodes)| nodes.to_vec());
+        Box::new(self.clients.connect(address, nodes, TIMEOUT))
+    }
+
+    /// A recording is examined only after its run.
+    fn oracle(&self) -> Option<&dyn Oracle> {
+        None
     }
 }
 
@@ -149,9 +159,11 @@ impl Visitor for Caller {
         })
     }
 
-    fn read(&self, group: GroupId, read: Read, timeout: Duration) -> LocalBoxFuture<'_, ()> {
+    fn read(&self, group: GroupId, read: Read, timeout: Duration) -> LocalBoxFuture<'_, Result<(), String>> {
         let kind = if matches!(read, Read::Lease) { ReadKind::Lease } else { ReadKind::Linearizable };
         let asked = self.read_from(Some(group), kind, Rng::new(runtime::random_u64(), 0));
-        Box::pin(async move { _ = runtime::timeout(timeout, asked).await })
+        Box::pin(
+            async move { runtime::timeout(timeout, asked).await.map_err(|_| "no answer comes".to_owned())? },
+        )
     }
 }

@@ -257,25 +257,30 @@ impl Caller {
 
     /// Draws a query, and asks it.
     pub(super) async fn read(&self, kind: ReadKind, rng: Rng) {
-        self.read_from(None, kind, rng).await;
+        drop(self.read_from(None, kind, rng).await);
     }
 
     /// Like [`Caller::read`]. With `wanted`, it asks that group, if the workload has queries for it.
-    pub(super) async fn read_from(&self, wanted: Option<GroupId>, kind: ReadKind, mut rng: Rng) {
-        let Some(connection) = self.connection() else { return };
+    pub(super) async fn read_from(
+        &self,
+        wanted: Option<GroupId>,
+        kind: ReadKind,
+        mut rng: Rng,
+    ) -> Result<(), String> {
+        let connection = self.connection().ok_or("the cluster has not begun")?;
         let Connection { recording, handles } = &*connection;
         let position = match wanted {
             Some(wanted) => handles.iter().position(|(id, _)| *id == wanted),
             None => choose_family(recording, &mut rng, |family| family.queries.is_some())
                 .map(|family| recording.position(&family.name, rng.below(family.count.into()) as u32)),
         };
-        let Some(position) = position else { return };
+        let Some(position) = position else { return Ok(()) };
         let Recording { checker, groups, .. } = &**recording;
         let family = &groups[position].family;
         let Some(query) =
             self.all.draw(recording, family, |knowledge| family.draw_query(knowledge, &mut rng))
         else {
-            return;
+            return Ok(());
         };
         let query = Bytes::from(query);
         let group = &groups[position];
@@ -289,7 +294,8 @@ impl Caller {
             // If the service is at fault, the verdict finds that.
             Err(error) => {
                 checker.count(|stats| stats.reads_failed += 1);
-                return checker.end_operation(self.address, operation, Stage::Failed, || error.to_string());
+                checker.end_operation(self.address, operation, Stage::Failed, || error.to_string());
+                return Err(error.to_string());
             }
         };
         let index = answered.index;
@@ -297,7 +303,7 @@ impl Caller {
         checker.end_operation(self.address, operation, Stage::Succeeded(index), || shown);
         checker.count(|stats| *stats.reads.entry(kind.kind().to_owned()).or_default() += 1);
         if recording.has_ended() {
-            return;
+            return Ok(());
         }
         if index < index_min {
             let what = format!("A read ({}) of {}", kind.kind(), group.label());
@@ -315,6 +321,7 @@ impl Caller {
             .or_default()
             .answers
             .insert(answered.answer.0.into());
+        Ok(())
     }
 }
 

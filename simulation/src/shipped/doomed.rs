@@ -13,7 +13,7 @@ use lovebird_core::service::detached::{Content, Place};
 
 use super::recording::RecordedGroup;
 use crate::lock;
-use crate::mixed::faults::poison::Poisons;
+use crate::mixed::poisons::Poisons;
 
 #[derive(Default)]
 pub(super) struct Doomed {

@@ -87,7 +87,7 @@ impl Story<'_> {
 
         let cast =
             UsersCast { lives: lives.clone(), programs: self.programs.clone(), clients: clients.clone() };
-        let scene = self.scene.get_or_init(|| Scene::open(plan, cluster, Some(Arc::new(cast)), None));
+        let scene = self.scene.get_or_init(|| Scene::open(plan, cluster, Some(Arc::new(cast))));
         let probe = Probe { scene: Some(scene), ..probe };
         if let Either::Left((served, _)) =
             select(Box::pin(self.serve(&probe, &clients)), Box::pin(probe.accompany_forks())).await

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use lovebird_backup::{Error, RestorePoint, Until, find, rfc3339, timelines};
 
-use super::lives::Ends;
 use crate::check::Invariant;
-use crate::mixed::operator::{Archive, empty_folder, ends_of};
+use crate::mixed::archive::Archive;
 use crate::mixed::scene::{Broken, Scene, until};
+use crate::mixed::tools::empty_folder;
 use crate::world::true_time;
 
 /// The times of points are whole milliseconds.
@@ -25,7 +25,11 @@ pub(crate) struct Point {
     pub(crate) point: RestorePoint,
     /// The number of its life.
     pub(crate) life: usize,
-    pub(crate) ends: Ends,
+}
+
+/// The last log index of the first group.
+pub(crate) fn first_end(point: &RestorePoint) -> Option<u64> {
+    point.groups().into_iter().find(|(label, _)| label == "0").map(|(_, index)| index)
 }
 
 fn describe(point: &RestorePoint) -> String {
@@ -49,10 +53,9 @@ pub(crate) async fn check_at_end(scene: &Scene) -> Result<Option<Point>, Broken>
         let present = all.iter().find(|timeline| archive.life_of(timeline.name()) == archive.present_life());
         let timeline = present.ok_or("the archive has no point of this cluster")?;
         let last = timeline.point(timeline.numbers().last().copied().unwrap_or(0)).await?;
-        let ends = ends_of(&last.groups());
         let is_complete =
-            scene.diaries.as_ref().is_none_or(|it| it.lives().present().is_complete(&ends, healed));
-        match is_complete && ends.get(&0).copied() >= applied {
+            scene.oracle().is_none_or(|it| it.is_complete(archive.present_life(), &last.groups(), healed));
+        match is_complete && first_end(&last) >= applied {
             true => Ok(()),
             false => Err(format!("the archive still ends with {}", describe(&last)).into()),
         }
@@ -80,7 +83,7 @@ async fn check(scene: &Scene, archive: &Archive, points: &mut Vec<Point>) -> Res
         }
         for number in timeline.numbers() {
             let point = timeline.point(*number).await?;
-            let point = Point { ends: ends_of(&point.groups()), point, life };
+            let point = Point { point, life };
             check_point(scene, archive, &point)
                 .map_err(|wrong| format!("{} is wrong: {wrong}", describe(&point.point)))?;
             points.push(point);
@@ -112,28 +115,26 @@ async fn check(scene: &Scene, archive: &Archive, points: &mut Vec<Point>) -> Res
 
 fn has_right_clocks(scene: &Scene) -> bool {
     // The run of a user's program lets days pass.
-    scene.diaries.is_some() && scene.cluster.world().clocks.last_wrong().is_none() && !scene.plan.has_drift()
+    scene.oracle().is_some() && scene.cluster.world().clocks.last_wrong().is_none() && !scene.plan.has_drift()
 }
 
-fn check_point(scene: &Scene, archive: &Archive, Point { point, life, ends }: &Point) -> Result<(), Broken> {
-    let Some(diaries) = &scene.diaries else { return Ok(()) };
+fn check_point(scene: &Scene, archive: &Archive, &Point { ref point, life }: &Point) -> Result<(), Broken> {
+    let Some(oracle) = scene.oracle() else { return Ok(()) };
     let made_at = archive.made_with_right_clocks(point.time());
-    let lives = diaries.lives();
-    let life = lives.get(*life);
-    if !point.lost().is_empty() && !life.is_uneven {
+    if !point.lost().is_empty() && !scene.cast().lineage(life).is_uneven {
         return Err(format!("it has lost {:?}", point.lost()).into());
     }
-    if let Some(made_at) = made_at.filter(|time| life.has_true_log_time(*time, DRIFT_MAX))
+    if let Some(made_at) = made_at.filter(|time| oracle.has_true_log_time(life, *time, DRIFT_MAX))
         && point.time() > made_at + DRIFT_MAX
     {
         return Err(format!("it was made at {}, when all clocks were right", rfc3339(made_at)).into());
     }
     // The archiver has a clock of its own. It doubts that only if both log time and a node's clock are far behind it.
     let clocks = &scene.cluster.world().clocks;
-    let is_outvoted = clocks.has_any_been_late() && life.has_late_log_time(DRIFT_MAX);
+    let is_outvoted = clocks.has_any_been_late() && oracle.has_late_log_time(life, DRIFT_MAX);
     let knows_time =
         !is_outvoted && !archive.archivers.iter().any(|archiver| clocks.has_been_late(archiver.simulated));
-    life.check_instant(ends, knows_time.then(|| point.time() + ROUNDING))
+    oracle.check_instant(life, &point.groups(), knows_time.then(|| point.time() + ROUNDING))
 }
 
 fn check_search(

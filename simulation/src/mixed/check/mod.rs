@@ -1,7 +1,6 @@
-//! The invariants of forks, skips, repairs and archives. They report to the one [`Checker`](crate::check::Checker).
+//! The invariants of recoveries, repairs and archives. They report to the one [`Checker`](crate::check::Checker).
 
-pub(crate) mod lives;
-pub(crate) mod skips;
+pub(crate) mod recovery;
 pub(crate) mod repairs;
 pub(crate) mod archive;
 pub(crate) mod damaged_logs;

@@ -5,7 +5,7 @@ use madsim::runtime::Handle;
 
 use super::Kind;
 use crate::lock;
-use crate::mixed::operator::Weather;
+use crate::mixed::archive::Weather;
 use crate::mixed::scene::{Broken, Scene, pause};
 use crate::plan::{Plan, Rng};
 use crate::world::Crash;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::Kind;
-use crate::mixed::operator::Backup;
 use crate::mixed::scene::{Broken, Scene};
+use crate::mixed::tools::Backup;
 use crate::plan::Rng;
 
 pub(crate) const KIND: Kind =

@@ -6,7 +6,7 @@ use std::time::Duration;
 use lovebird::{GroupId, NodeId, Read};
 use lovebird_core::ports::runtime;
 
-use super::Kind;
+use super::{Kind, VISITOR};
 use crate::mixed::scene::{Broken, INTERVAL, Scene, pause};
 use crate::plan::Rng;
 
@@ -46,13 +46,13 @@ async fn write_and_read(
     others: &[NodeId],
 ) -> Result<(), Broken> {
     let Some(cast) = &scene.cast else { return std::future::pending().await };
-    let writer = cast.visitor(scene, Some((group, others)));
-    let reader = cast.visitor(scene, Some((group, &[leader])));
+    let writer = cast.visitor(&scene.cluster, VISITOR, Some((group, others)));
+    let reader = cast.visitor(&scene.cluster, VISITOR, Some((group, &[leader])));
     loop {
         if scene.cluster.leader_of(group).is_some_and(|status| status.id != leader) {
             writer.insist(group).await?;
         }
-        reader.read(group, Read::Lease, INTERVAL).await;
+        drop(reader.read(group, Read::Lease, INTERVAL).await);
         runtime::sleep(INTERVAL / 8).await;
     }
 }

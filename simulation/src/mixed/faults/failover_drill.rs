@@ -22,7 +22,7 @@ use lovebird_core::ports::transport::Role;
 
 use super::{Kind, VISITOR};
 use crate::cluster::features::is_fast_in_drill;
-use crate::mixed::diary::{Caller, client_of, read};
+use crate::mixed::cast::Visitor;
 use crate::mixed::scene::{Broken, Scene};
 use crate::plan::{Feature, Rng};
 
@@ -51,7 +51,7 @@ const MS: Duration = Duration::from_millis(1);
 
 async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     scene.begin(&KIND, &[], "in rounds");
-    let group = scene.diaries().groups().pop().unwrap_or(0);
+    let group = scene.cast().groups().pop().unwrap_or(0);
     let mut quickest = Duration::MAX;
     for _ in 0..KILLS {
         let round = Round::begin(scene, group, &mut rng).await?;
@@ -118,8 +118,13 @@ impl<'a> Round<'a> {
         }
     }
 
+    /// A client that knows only this node.
+    fn visitor(&self, address: u64, node: NodeId) -> Box<dyn Visitor + 'a> {
+        self.scene.cast().visitor(&self.scene.cluster, address, Some((self.group, &[node])))
+    }
+
     async fn keep_writing(&self) -> Result<Infallible, Broken> {
-        let caller = Caller::through(self.scene, VISITOR, self.group, &[self.entrance]);
+        let caller = self.visitor(VISITOR, self.entrance);
         loop {
             runtime::timeout(STEP_TIMEOUT, caller.insist(self.group))
                 .await
@@ -130,10 +135,9 @@ impl<'a> Round<'a> {
     }
 
     async fn keep_reading(&self) -> Result<Infallible, Broken> {
-        let client =
-            client_of(self.scene, VISITOR + 1, self.group, &[self.leader]).with_timeout(STEP_TIMEOUT);
+        let reader = self.visitor(VISITOR + 1, self.leader);
         loop {
-            read(self.scene, &client, self.group, Read::Lease).await?;
+            reader.read(self.group, Read::Lease, STEP_TIMEOUT).await?;
             runtime::sleep(5 * MS).await;
         }
     }

@@ -10,11 +10,11 @@ use lovebird::{GroupId, NodeId};
 use lovebird_core::ports::runtime::{self, Instant};
 use tokio::sync::Notify;
 
-use super::Kind;
+use super::{Kind, VISITOR};
 use crate::cluster::features::FLOOR_BYTES;
 use crate::lock;
+use crate::mixed::archive::Weather;
 use crate::mixed::cast::{Errand, Sent};
-use crate::mixed::operator::Weather;
 use crate::mixed::scene::{Broken, INTERVAL, RECOVERY_TIMEOUT, Scene, pause, until};
 use crate::plan::{Feature, Rng};
 
@@ -90,7 +90,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         true => scene.claim(|cluster| cluster.whole_members().ok()).await,
         false => None,
     };
-    let mut flood = if scene.diaries.is_some() { PLAIN } else { OF_USER };
+    let mut flood = if scene.oracle().is_some() { PLAIN } else { OF_USER };
     let mut trouble = None;
     if claim.is_some() {
         let has_large_replies = rng.below(4) < if scene.cast().is_on_disk(group) { 3 } else { 1 };
@@ -134,7 +134,7 @@ fn leave_free(scene: &Scene, bytes: u64) {
 
 impl Flood {
     async fn send(self, scene: &Scene, group: GroupId, rng: &mut Rng) -> Result<(), Broken> {
-        let visitor = scene.cast().visitor(scene, None);
+        let visitor = scene.cast().visitor(&scene.cluster, VISITOR, None);
         let errand = Errand::Bulky { command_bytes: self.command_bytes, reply_bytes: self.reply_bytes };
         for _ in 0..self.commands {
             let began = Instant::now();

@@ -2,7 +2,7 @@
 //! each other, and as the timed faults of the plan.
 //!
 //! A new kind is one file, and an entry in [`KINDS`]. Seeds then draw it, plans can name it, `shrink` removes it, and a
-//! sweep counts its pairs. If it destroys data, it asks [`Scene::claim`] for the budget first. It need not check what
+//! sweep counts its pairs. If it destroys data, it asks [`Scene::claim`](crate::mixed::scene::Scene::claim) for the budget first. It need not check what
 //! follows, because the invariants hold in every run, and the cluster must serve in the end.
 
 pub(crate) mod slowness;
@@ -31,17 +31,8 @@ pub(crate) mod reshape;
 pub(crate) mod failover_drill;
 pub(crate) mod slow_drill;
 
-use crate::mixed::scene::{Scene, Task};
-use crate::plan::{Plan, Rng};
-
-#[derive(Clone, Copy)]
-pub(crate) struct Kind {
-    pub(crate) name: &'static str,
-    /// How often a seed draws it, among the kinds that fit. A kind that few plans fit has a greater weight.
-    pub(crate) weight: usize,
-    pub(crate) fits: fn(&Plan) -> bool,
-    pub(crate) play: fn(&Scene, Rng) -> Task<'_>,
-}
+pub(crate) use crate::mixed::scene::Kind;
+use crate::plan::Rng;
 
 pub(crate) const KINDS: &[Kind] = &[
     slowness::KIND,

@@ -1,13 +1,13 @@
 //! A command fails on some or all nodes, after it has changed the state. The group must go on: by itself, after a skip,
 //! or with a corrected build. An operator must accept a risk only if some node has lost its proof.
 //!
-//! Only the diaries are skipped at a risk. That may undo an acknowledged command, after which no user's invariant must hold.
+//! Only a workload with an oracle is skipped at a risk. That may undo an acknowledged command, after which no user's invariant must hold.
 //!
 //! A record takes no time here, so none exceeds a limit.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, Weak};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join;
@@ -17,15 +17,13 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::runtime::Instant;
 use lovebird_core::ports::transport::Status;
 
-use super::{Kind, some_of};
-use crate::cluster::Cluster;
+use super::{Kind, VISITOR, some_of};
 use crate::cluster::features::all_skip;
 use crate::lock;
-use crate::mixed::cast::{Errand, Sent};
-use crate::mixed::check::skips::Fate;
+use crate::mixed::cast::{Errand, Sent, Turn};
+use crate::mixed::poisons::Poison;
 use crate::mixed::scene::{Broken, INTERVAL, Scene, pause, until};
 use crate::plan::{Direction, Fault, Feature, Rng, Target, unsynced};
-use crate::world::true_time;
 
 pub(crate) const KIND: Kind = Kind {
     name: "poison",
@@ -36,70 +34,6 @@ pub(crate) const KIND: Kind = Kind {
 
 /// The operator gives the cluster this long before each step.
 const PATIENCE: Duration = Duration::from_secs(3);
-
-/// How one command fails.
-#[derive(Clone, Debug)]
-struct Poison {
-    passes_on: Vec<NodeId>,
-    /// Whether those nodes can apply it only until their next restart.
-    passes_once: bool,
-    /// With this, it ends the process instead of panicking.
-    aborts: Option<Weak<Cluster>>,
-    /// The nodes that have applied it, each with the number of that run.
-    passed: BTreeMap<NodeId, u64>,
-    index: Option<u64>,
-}
-
-/// The poisoned commands, by their numbers. Removing one stands for a corrected build.
-#[derive(Default)]
-pub(crate) struct Poisons {
-    active: Mutex<BTreeMap<u64, Poison>>,
-    /// The node and the log index of each failure.
-    failures: Mutex<BTreeSet<(NodeId, u64)>>,
-    /// The node and the number of each command that has passed there.
-    passes: Mutex<BTreeSet<(NodeId, u64)>>,
-    /// The commands that an operator has tried to skip at a risk.
-    risked: Mutex<BTreeSet<u64>>,
-}
-
-impl Poisons {
-    /// A replica applies a poisoned command. Returns whether that must fail.
-    pub(crate) fn fails(&self, node: NodeId, run: u64, number: u64, index: u64) -> bool {
-        let mut poisons = lock(&self.active);
-        let pass = || {
-            lock(&self.passes).insert((node, number));
-            false
-        };
-        let Some(poison) = poisons.get_mut(&number) else { return pass() };
-        poison.index = Some(index);
-        if poison.passes_on.contains(&node)
-            && (*poison.passed.entry(node).or_insert(run) == run || !poison.passes_once)
-        {
-            return pass();
-        }
-        poison.aborts.iter().filter_map(Weak::upgrade).for_each(|cluster| cluster.abort_process(node));
-        drop(poisons);
-        lock(&self.failures).insert((node, index));
-        true
-    }
-
-    pub(crate) fn has_failed(&self, node: NodeId, index: u64) -> bool {
-        lock(&self.failures).contains(&(node, index))
-    }
-
-    /// Whether a node may have to give up its state, because it has applied a command that was skipped at a risk.
-    pub(crate) fn may_be_undone_on(&self, node: NodeId) -> bool {
-        lock(&self.risked).iter().any(|number| lock(&self.passes).contains(&(node, *number)))
-    }
-
-    pub(crate) fn is_any_active(&self) -> bool {
-        !lock(&self.active).is_empty()
-    }
-
-    pub(crate) fn fix_all(&self) {
-        lock(&self.active).clear();
-    }
-}
 
 struct Episode<'a> {
     scene: &'a Scene,
@@ -162,23 +96,21 @@ impl Episode<'_> {
         Ok(Some(self.scene.cluster.leader_of(self.group).ok_or("no node leads")?))
     }
 
-    fn update(&self, change: impl FnOnce(&mut Fate)) {
-        if let Some(diaries) = &self.scene.diaries {
-            diaries.lives().present_mut().skips.update(self.number, change);
-        }
+    fn tell(&self, turn: Turn) {
+        self.scene.oracle().iter().for_each(|oracle| oracle.on_turn(self.number, turn));
     }
 
     fn may_risk(&self) -> bool {
-        self.scene.diaries.is_some()
+        self.scene.oracle().is_some()
     }
 
     fn on_skipped(&self, kind: &str) {
         self.scene.checker.record(kind, format_args!("command {}", self.number));
-        self.update(|fate| fate.skipped_at = Some(true_time()));
+        self.tell(Turn::Skipped);
     }
 
     async fn send(&self, has_key: bool) -> Result<(), Broken> {
-        let visitor = self.scene.cast().visitor(self.scene, None);
+        let visitor = self.scene.cast().visitor(&self.scene.cluster, VISITOR, None);
         loop {
             match visitor.send(self.group, Errand::Poison(self.number)).await? {
                 Sent::Acknowledged => self.scene.checker.tally("poisoned commands that took effect"),
@@ -248,7 +180,7 @@ impl Episode<'_> {
         let next_step = Cell::new(Instant::now() + PATIENCE);
         until(async || {
             let Some(poison) = self.poison() else { return self.wait_for_replicas(has_result, None) };
-            self.update(|fate| fate.index = poison.index);
+            self.tell(Turn::Logged(poison.index));
             let waiting = self.wait_for_replicas(has_result, poison.index);
             if poison.aborts.is_some() {
                 cluster
@@ -300,8 +232,8 @@ impl Episode<'_> {
             return;
         }
         let operator = self.scene.operator().for_group(self.group).with_timeout(PATIENCE);
-        self.update(|fate| fate.is_risked |= accepts_risk);
         if accepts_risk {
+            self.tell(Turn::Risked);
             self.scene.checker.on_risked_skip(self.group, index);
             lock(&self.scene.cast().poisons().risked).insert(self.number);
         }

@@ -11,9 +11,10 @@ use lovebird_storage::rescue::{Import, import_groups, survey};
 use super::Kind;
 use crate::cluster::address;
 use crate::mixed::cast::Fork;
-use crate::mixed::check::archive::{Point, checked_points};
-use crate::mixed::operator::{Backup, empty_folder, ends_of, grow_from};
+use crate::mixed::check::archive::{Point, checked_points, first_end};
+use crate::mixed::operator::grow_from;
 use crate::mixed::scene::{Broken, Scene, pause};
+use crate::mixed::tools::{Backup, empty_folder};
 use crate::plan::{Plan, Rng};
 use crate::world::CLUSTER;
 
@@ -33,14 +34,15 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
             return from_point(scene, chosen, &mut rng).await;
         }
         // A log index has a meaning only within one timeline.
-        let index = rng.between(chosen.ends[&0], last.ends[&0] + 1);
+        let (from, to) =
+            first_end(&chosen.point).zip(first_end(&last.point)).ok_or("a point lacks the first group")?;
+        let index = rng.between(from, to + 1);
         let point = find(archive.durable(last.point.timeline()), Until::Index(index)).await?;
-        if ends_of(&point.groups()).get(&0) != Some(&index) {
+        if first_end(&point) != Some(index) {
             return Err(format!("the search for log index {index} finds {:?}", point.groups()).into());
         }
         scene.checker.tally("restores to an index");
-        return from_point(scene, &Point { point, life: last.life, ends: [(0, index)].into() }, &mut rng)
-            .await;
+        return from_point(scene, &Point { point, life: last.life }, &mut rng).await;
     }
     Backup::take(scene, Duration::from_secs(8)).await?;
     pause(&mut rng, 1000).await;
@@ -56,7 +58,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
 /// The caller must have claimed the budget.
 pub(crate) async fn from_point(
     scene: &Scene,
-    Point { point, life, .. }: &Point,
+    Point { point, life }: &Point,
     rng: &mut Rng,
 ) -> Result<(), Broken> {
     let (disk, folder) = empty_folder()?;

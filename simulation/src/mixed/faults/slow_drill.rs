@@ -14,7 +14,7 @@ use lovebird_core::ports::runtime::Instant;
 
 use super::slowness::{self, Slowness};
 use super::{Kind, VISITOR};
-use crate::mixed::diary::{Action, Caller, client_of, read};
+use crate::mixed::cast::Errand;
 use crate::mixed::scene::{Broken, Scene, until};
 use crate::plan::{Fault, Feature, Rng};
 
@@ -66,15 +66,14 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
 }
 
 async fn serves(scene: &Scene) -> Result<(), Broken> {
-    for group in scene.diaries().groups() {
-        let caller = Caller::new(scene, VISITOR);
-        let written =
-            runtime::timeout(STEP_TIMEOUT, caller.send_with_key(group, &caller.command(Action::Nothing)))
-                .await;
+    for group in scene.cast().groups() {
+        let caller = scene.cast().visitor(&scene.cluster, VISITOR, None);
+        let written = runtime::timeout(STEP_TIMEOUT, caller.send(group, Errand::Keyed)).await;
         written.map_err(|_| format!("group {group} takes no write"))??;
-        let client = client_of(scene, VISITOR, group, &scene.cluster.ids()).with_timeout(STEP_TIMEOUT);
+        let reader = scene.cast().visitor(&scene.cluster, VISITOR, Some((group, &scene.cluster.ids())));
         for level in [Read::Linearizable, Read::Lease] {
-            read(scene, &client, group, level)
+            reader
+                .read(group, level, STEP_TIMEOUT)
                 .await
                 .map_err(|error| format!("a read ({level:?}) of group {group} fails: {error}"))?;
         }
@@ -113,7 +112,7 @@ async fn jump_clocks(scene: &Scene, ahead_ms: i64) -> Result<(), Broken> {
         .for_each(|node| scene.cluster.inject(&Fault::ClockJump { node, ahead_ms }));
     runtime::sleep(Duration::from_secs(5)).await;
     serves(scene).await?;
-    for group in scene.diaries().groups() {
+    for group in scene.cast().groups() {
         for (node, status) in scene.operator().for_group(group).statuses().await {
             if let Some(ms) = status?.clock.and_then(|clock| clock.ahead_ms()).filter(|ms| ms.abs() > 5000) {
                 return Err(format!("the log time of group {group} on {node} is {ms} ms behind").into());

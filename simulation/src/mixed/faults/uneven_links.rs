@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lovebird_core::ports::runtime;
 
-use super::Kind;
+use super::{Kind, VISITOR};
 use crate::mixed::scene::{Broken, Scene};
 use crate::plan::Rng;
 
@@ -19,7 +19,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         scene.cluster.links().set_slow(from, to, Duration::from_millis(rng.between(10, 80)));
     }
     let Some(cast) = &scene.cast else { return Ok(()) };
-    let visitor = cast.visitor(scene, None);
+    let visitor = cast.visitor(&scene.cluster, VISITOR, None);
     let writes = async {
         for _ in 0..60 {
             visitor.insist(*rng.one_of(&cast.groups())).await?;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_storage::{Disk, repair};
@@ -108,7 +107,7 @@ impl Operator<'_> {
 
     async fn read_alarms(&mut self, node: NodeId) -> Result<(), Broken> {
         let command = format!("`lovebird repair {node} --group ");
-        for alarm in troubles(self.scene, node) {
+        for alarm in self.scene.troubles(node) {
             // The node's log then names the damaged file.
             if alarm.contains("cannot be read; the log of this node says why") && self.has_lasted(&alarm) {
                 self.alarms.remove(&alarm);
@@ -148,19 +147,4 @@ impl Operator<'_> {
             _ => Ok(()),
         }
     }
-}
-
-fn troubles(scene: &Scene, node: NodeId) -> Vec<String> {
-    let Ok(endpoint) = scene.cluster.node(node).map(|node| node.endpoint()) else { return Vec::new() };
-    endpoint.report(0).now_or_never().and_then(Result::ok).map(|report| report.troubles).unwrap_or_default()
-}
-
-/// All that the nodes have to say, each on a line of its own.
-pub(crate) fn describe_nodes(scene: &Scene) -> String {
-    let mut lines = vec![String::new()];
-    for node in scene.cluster.ids() {
-        let texts = scene.cluster.machine(node).last_words().into_iter().chain(troubles(scene, node));
-        lines.extend(texts.map(|text| format!("node {node}: {text}")));
-    }
-    lines.join("\n")
 }

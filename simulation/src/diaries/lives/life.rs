@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use lovebird_core::format::identity::{GroupId, NodeId};
 
-use crate::mixed::check::skips::Skips;
-use crate::mixed::diary::{Cause, Row};
+use crate::diaries::skips::Skips;
+use crate::diaries::{Cause, Row};
 use crate::mixed::scene::Broken;
 
 /// The last log index of each group at a restore point. A group that is not listed has no record.

@@ -15,9 +15,12 @@ use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime;
 use madsim::task::JoinHandle;
 
-use super::{Action, Cause, Command, InMemory, NAME, Row, readers};
+use super::{Action, Cause, Command, Diaries, InMemory, NAME, Row, readers};
 use crate::check::Invariant;
+use crate::cluster::Cluster;
+use crate::mixed::cast::{Sent, Visitor};
 use crate::mixed::scene::{Broken, INTERVAL, Scene, pause, until};
+use crate::mixed::tools::shuffled_addresses;
 use crate::plan::{FIRST_NAMED_GROUP, Feature, Rng};
 use crate::trace::Stage;
 use crate::world::true_time;
@@ -31,31 +34,32 @@ pub(crate) struct Clients {
     readers: Vec<JoinHandle<()>>,
 }
 
-pub(crate) fn start_clients(scene: &Rc<Scene>) -> Clients {
+pub(crate) fn start_clients(scene: &Rc<Scene>, diaries: &Arc<Diaries>) -> Clients {
     let mut clients = Clients { should_end: Rc::default(), writers: Vec::new(), readers: Vec::new() };
     for id in scene.plan.clients.iter().map(|client| client.address) {
-        let should_end = clients.should_end.clone();
-        clients
-            .writers
-            .push(scene.spawn(Invariant::NoEarlyError, move |scene| Box::pin(write(scene, id, should_end))));
+        let (diaries, should_end) = (diaries.clone(), clients.should_end.clone());
+        clients.writers.push(scene.spawn(Invariant::NoEarlyError, move |scene| {
+            Box::pin(async move { write(scene, &diaries, id, &should_end).await })
+        }));
     }
     for id in scene.plan.subscribers.iter().map(|subscriber| subscriber.address) {
-        clients.readers.push(
-            scene.spawn(Invariant::NoEarlyError, move |scene| Box::pin(readers::keep_reading(scene, id))),
-        );
-        clients
-            .readers
-            .push(scene.spawn(Invariant::Subscription, move |scene| Box::pin(readers::follow(scene, id))));
+        let (of_reader, of_follower) = (diaries.clone(), diaries.clone());
+        clients.readers.push(scene.spawn(Invariant::NoEarlyError, move |scene| {
+            Box::pin(async move { readers::keep_reading(scene, &of_reader, id).await })
+        }));
+        clients.readers.push(scene.spawn(Invariant::Subscription, move |scene| {
+            Box::pin(async move { readers::follow(scene, &of_follower, id).await })
+        }));
     }
     clients
 }
 
 impl Clients {
     /// Waits until each client has been served once more.
-    pub(crate) async fn stop(&self, scene: &Scene) -> Result<(), Broken> {
+    pub(crate) async fn stop(&self, scene: &Scene, diaries: &Diaries) -> Result<(), Broken> {
         scene.checker.note("the clients end");
         self.should_end.set(true);
-        scene.diaries().leaders_work.store(false, Ordering::Relaxed);
+        diaries.leaders_work.store(false, Ordering::Relaxed);
         self.readers.iter().for_each(JoinHandle::abort);
         until(async || match self.writers.iter().position(|writer| !writer.is_finished()) {
             Some(position) => {
@@ -67,11 +71,11 @@ impl Clients {
     }
 }
 
-async fn write(scene: &Scene, id: u64, should_end: Rc<Cell<bool>>) -> Result<(), Broken> {
+async fn write(scene: &Scene, diaries: &Diaries, id: u64, should_end: &Cell<bool>) -> Result<(), Broken> {
     let rng = &mut Rng::new(scene.plan.seed, 1000 + id);
-    let caller = Caller::new(scene, id);
+    let caller = Caller::new(diaries, &scene.cluster, id);
     let has_keys = scene.plan.has(Feature::Keys);
-    let mut groups = scene.diaries().groups();
+    let mut groups = diaries.groups();
     // The last group often gets no commands, so it can fall asleep.
     if groups.len() > 1 && scene.plan.seed.is_multiple_of(3) {
         groups.pop();
@@ -100,7 +104,7 @@ async fn write(scene: &Scene, id: u64, should_end: Rc<Cell<bool>>) -> Result<(),
             pause(rng, 600).await;
         }
     }
-    caller.insist(*rng.one_of(&groups)).await
+    <dyn Visitor>::insist(&caller, *rng.one_of(&groups)).await
 }
 
 fn draw_action(scene: &Scene, group: GroupId, rng: &mut Rng) -> Action {
@@ -126,45 +130,44 @@ struct Connection {
 
 /// Sends commands, and checks their results.
 pub(crate) struct Caller<'a> {
-    pub(super) scene: &'a Scene,
+    pub(super) diaries: &'a Diaries,
+    cluster: &'a Cluster,
     id: u64,
     connections: RefCell<BTreeMap<GroupId, Rc<Connection>>>,
 }
 
 impl<'a> Caller<'a> {
-    pub(crate) fn new(scene: &'a Scene, id: u64) -> Self {
-        Caller { scene, id, connections: RefCell::default() }
+    pub(crate) fn new(diaries: &'a Diaries, cluster: &'a Cluster, id: u64) -> Self {
+        Caller { diaries, cluster, id, connections: RefCell::default() }
     }
 
     /// A caller that knows only these nodes of one group.
-    pub(crate) fn through(scene: &'a Scene, id: u64, group: GroupId, nodes: &[u64]) -> Self {
-        let client = readers::client_of(scene, id, group, nodes);
-        let connection = Connection { client, _groups: None, forks: scene.diaries().lives().forks() };
-        Caller { scene, id, connections: RefCell::new([(group, Rc::new(connection))].into()) }
+    pub(crate) fn through(
+        diaries: &'a Diaries,
+        cluster: &'a Cluster,
+        id: u64,
+        group: GroupId,
+        nodes: &[u64],
+    ) -> Self {
+        let client = readers::client_of(cluster, id, group, nodes);
+        let connection = Connection { client, _groups: None, forks: diaries.lives().forks() };
+        Caller { diaries, cluster, id, connections: RefCell::new([(group, Rc::new(connection))].into()) }
     }
 
     pub(crate) fn command(&self, action: Action) -> Command {
-        let number = self.scene.diaries().lives().next_number();
+        let number = self.diaries.lives().next_number();
         Command { cause: Cause::Client(number), action, text: String::new() }
     }
 
-    /// Sends new commands until one is acknowledged.
-    pub(crate) async fn insist(&self, group: GroupId) -> Result<(), Broken> {
-        while self.send(group, &self.command(Action::Nothing), None).await?.is_err() {
-            runtime::sleep(INTERVAL).await;
-        }
-        Ok(())
-    }
-
     /// Repeats a command with its key until it has a final result.
-    pub(crate) async fn send_with_key(&self, group: GroupId, command: &Command) -> Result<(), Broken> {
+    pub(crate) async fn send_with_key(&self, group: GroupId, command: &Command) -> Result<Sent, Broken> {
         let key = OnceKey::plain(format!("{:?}", command.cause));
         loop {
             match self.send(group, command, Some(&key)).await? {
                 Err(error) if error.is_retryable() && command.action != Action::NeedVersion2 => {
                     runtime::sleep(INTERVAL).await
                 }
-                _ => return Ok(()),
+                result => return Ok(result.map_or_else(Sent::from, |_| Sent::Acknowledged)),
             }
         }
     }
@@ -176,7 +179,7 @@ impl<'a> Caller<'a> {
         command: &Command,
         key: Option<&OnceKey>,
     ) -> Result<Result<Row, ProposeError>, Broken> {
-        let (diaries, checker) = (self.scene.diaries(), &self.scene.checker);
+        let (diaries, checker) = (self.diaries, &self.diaries.checker);
         let connection = self.connect(group).await;
         let cause = command.cause;
         let ticket = diaries.lives().on_send(group, cause, true_time());
@@ -231,9 +234,9 @@ impl<'a> Caller<'a> {
                 matches!(command.cause, Cause::Poison(_))
             }
             ProposeError::Unknown { cause: ErrorCause::Temporary, .. } => true,
-            _ if self.scene.plan.has_builds() && error.to_string().contains("no hold may be set") => true,
+            _ if self.diaries.plan.has_builds() && error.to_string().contains("no hold may be set") => true,
             // Sessions expire by log time.
-            ProposeError::Expired { .. } => self.scene.cluster.world().clocks.last_wrong().is_some(),
+            ProposeError::Expired { .. } => self.cluster.world().clocks.last_wrong().is_some(),
             _ => {
                 error.is_retryable()
                     || (command.action == Action::NeedVersion2 && error.to_string().contains("version"))
@@ -251,8 +254,9 @@ impl<'a> Caller<'a> {
             if let Some(known) = self.connections.borrow().get(&group) {
                 return known.clone();
             }
-            let forks = self.scene.diaries().lives().forks();
-            let (transport, addresses) = (self.scene.transport(self.id), self.scene.addresses());
+            let forks = self.diaries.lives().forks();
+            let (transport, addresses) =
+                (self.cluster.world().transport(self.id), shuffled_addresses(self.cluster));
             let connection = if group == 0 {
                 Connection {
                     client: Client::discovering(Arc::new(transport), addresses, options),

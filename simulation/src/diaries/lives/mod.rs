@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 use lovebird_core::client::{Answered, Committed};
 use lovebird_core::format::identity::GroupId;
 
-use crate::mixed::diary::{Action, Cause, Row, Summary};
+use crate::diaries::{Action, Cause, Row, Summary};
 use crate::mixed::scene::Broken;
 use life::Known;
 pub(crate) use life::{Ends, Life};

@@ -3,7 +3,10 @@
 //!
 //! The diaries run in memory or on disk and in both models, with timers, keys, a link, a feed and two versions. Each
 //! replica shows each row that it writes to [`Lives`], also while it replays a restored log.
+//!
+//! `story` has the phases of a run. In some runs, the job of `jobs` runs beside the diaries.
 
+mod story;
 mod service;
 mod store;
 mod program;
@@ -11,24 +14,25 @@ mod cast;
 mod clients;
 mod readers;
 mod leader_task;
+mod lost_link;
 mod ending;
+mod lives;
+mod skips;
+mod jobs;
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use lovebird_core::format::identity::GroupId;
 
-pub(crate) use clients::{Caller, start_clients};
-pub(crate) use ending::{check_at_rest, check_recovery, check_serving};
-pub(crate) use readers::{client_of, read};
-pub(crate) use service::{Action, Cause, Command, InMemory, Row, Summary};
+use service::{Action, Cause, Command, InMemory, Row, Summary};
+pub(crate) use story::play;
 
-use super::jobs;
 use crate::check::{Checker, Invariant};
+use crate::diaries::lives::Lives;
 use crate::feeds::Outside;
 use crate::lock;
-use crate::mixed::check::lives::Lives;
-use crate::mixed::faults::poison::Poisons;
+use crate::mixed::poisons::Poisons;
 use crate::mixed::scene::Broken;
 use crate::plan::{Feature, Plan, Rng};
 

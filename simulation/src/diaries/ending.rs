@@ -1,85 +1,55 @@
-//! What a run demands after its faults: each group serves, and all replicas, timers and feeds come to rest.
+//! What a run demands after its faults: all replicas, timers and feeds come to rest.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use lovebird::{GroupId, Read};
-use lovebird_core::ports::runtime;
 
-use super::{Action, Caller, Row, Summary, client_of, read};
+use super::readers::{client_of, read};
+use super::{Diaries, Row, Summary};
 use crate::check::Invariant;
+use crate::mixed::check::recovery::{PROBE, TIMEOUT};
 use crate::mixed::faults::store_damage::folders;
 use crate::mixed::scene::{Broken, Scene, until};
 use crate::plan::{FIRST_NAMED_GROUP, Feature};
 
-/// The address of the probe on the network.
-const PROBE: u64 = 100;
-const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Waits until the cluster is whole, and each diary has taken a new command.
-pub(crate) async fn check_serving(scene: &Scene) -> Result<(), Broken> {
-    until(async || {
-        scene.whole_members()?;
-        let caller = Caller::new(scene, PROBE);
-        for group in scene.diaries().groups() {
-            let sent =
-                runtime::timeout(TIMEOUT, caller.send(group, &caller.command(Action::Nothing), None)).await;
-            sent.map_err(|_| format!("group {group} does not serve"))???;
-        }
-        Ok(())
-    })
-    .await
-}
-
-/// Like [`check_serving`], and each replica must then answer with all acknowledged rows. The clients may go on.
-pub(crate) async fn check_recovery(scene: &Scene) -> Result<(), Broken> {
-    check_serving(scene).await?;
-    until(async || {
-        for group in scene.diaries().groups() {
-            for member in scene.cluster.leader_of(group).ok_or("no node leads")?.members {
-                summary_on(scene, group, member.id).await?;
-            }
-        }
-        scene.checker.tally("recoveries");
-        Ok(())
-    })
-    .await
-}
-
-async fn summary_on(scene: &Scene, group: GroupId, node: u64) -> Result<Summary, Broken> {
-    let client = client_of(scene, PROBE, group, &[node]).with_timeout(TIMEOUT);
-    let summary = read(scene, &client, group, Read::Linearizable).await;
+async fn summary_on(scene: &Scene, diaries: &Diaries, group: GroupId, node: u64) -> Result<Summary, Broken> {
+    let client = client_of(&scene.cluster, PROBE, group, &[node]).with_timeout(TIMEOUT);
+    let summary = read(diaries, &client, group, Read::Linearizable).await;
     summary.map_err(|error| format!("node {node} does not read group {group}: {error}").into())
 }
 
 /// Waits until all timers and events have had their effects, and each replica has all rows. The clients must have ended.
-pub(crate) async fn check_at_rest(scene: &Scene) -> Result<(), Broken> {
-    let diaries = scene.diaries();
+pub(crate) async fn check_at_rest(scene: &Scene, diaries: &Diaries) -> Result<(), Broken> {
     until(async || {
         if let Some(effect) = diaries.lives().present().missing_effect() {
             return Err(format!("the row of {effect:?} is missing").into());
         }
         let members = scene.whole_members()?;
         for group in diaries.groups() {
-            let summary = agreed_summary(scene, group, &members).await?;
+            let summary = agreed_summary(scene, diaries, group, &members).await?;
             diaries.judge(Invariant::AcknowledgedIsKept, group, |lives| {
                 lives.present().skips.check(group, &summary.poisons)
             });
-            check_sink(scene, group, &summary)?;
+            check_sink(diaries, group, &summary)?;
         }
         Ok(())
     })
     .await
 }
 
-async fn agreed_summary(scene: &Scene, group: GroupId, members: &[u64]) -> Result<Summary, Broken> {
+async fn agreed_summary(
+    scene: &Scene,
+    diaries: &Diaries,
+    group: GroupId,
+    members: &[u64],
+) -> Result<Summary, Broken> {
     let leader = scene.cluster.leader_of(group).ok_or("no node leads")?;
     let mut summaries = Vec::new();
     let mut contents = BTreeSet::new();
     for &node in members {
         let is_holder = leader.members.iter().any(|member| member.id == node);
         let stores = folders(scene.cluster.machine(node), group);
-        if stores.len() != usize::from(is_holder && scene.diaries().is_on_disk()) {
+        if stores.len() != usize::from(is_holder && diaries.is_on_disk()) {
             return Err(format!(
                 "group {group} is on {:?}, but node {node} has the stores {stores:?}",
                 leader.voters()
@@ -87,7 +57,7 @@ async fn agreed_summary(scene: &Scene, group: GroupId, members: &[u64]) -> Resul
             .into());
         }
         if is_holder {
-            summaries.push(summary_on(scene, group, node).await?);
+            summaries.push(summary_on(scene, diaries, group, node).await?);
         }
         if !stores.is_empty() {
             contents.insert(scene.cluster.node(node)?.describe_store(group).await?);
@@ -96,7 +66,7 @@ async fn agreed_summary(scene: &Scene, group: GroupId, members: &[u64]) -> Resul
     if contents.len() > 1 {
         return Err(format!("the stores of group {group} differ").into());
     }
-    let digest = scene.diaries().lives().present().digest(group);
+    let digest = diaries.lives().present().digest(group);
     match &summaries[..] {
         [first, others @ ..]
             if (first.digest, first.version) == (digest, 2) && others.iter().all(|it| it == first) =>
@@ -111,11 +81,10 @@ async fn agreed_summary(scene: &Scene, group: GroupId, members: &[u64]) -> Resul
 }
 
 /// A feed may stop after a fork that has lost records.
-fn check_sink(scene: &Scene, group: GroupId, summary: &Summary) -> Result<(), Broken> {
-    let diaries = scene.diaries();
+fn check_sink(diaries: &Diaries, group: GroupId, summary: &Summary) -> Result<(), Broken> {
     let number = if diaries.groups() == [0] { Some(0) } else { group.checked_sub(FIRST_NAMED_GROUP) };
     let Some(number) =
-        number.filter(|_| scene.plan.has(Feature::Sink) && !diaries.lives().has_lost_records())
+        number.filter(|_| diaries.plan.has(Feature::Sink) && !diaries.lives().has_lost_records())
     else {
         return Ok(());
     };

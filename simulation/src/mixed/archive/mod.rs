@@ -1,5 +1,7 @@
 //! An archive, and the one or two processes that follow the cluster into it. Each has a machine of its own.
 
+mod place;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -9,15 +11,16 @@ use lovebird_backup::{Event, Folder, Place, Settings, follow, rfc3339};
 use lovebird_core::ports::runtime;
 use lovebird_storage::{Disk, MemoryDisk};
 
-use super::backup::{cluster_for, empty_folder};
-use super::place::{RemotePlace, Weather};
 use crate::cluster::Cluster;
 use crate::lock;
 use crate::mixed::cast::Cast;
+use crate::mixed::tools::{cluster_for, empty_folder};
 use crate::plan::{Feature, Plan, Rng};
 use crate::world::{Crash, Machine, true_time};
+use place::RemotePlace;
+pub(crate) use place::Weather;
 
-pub(super) const FOLDER: &str = "/archive";
+const FOLDER: &str = "/archive";
 
 /// The addresses of the archivers on the network.
 const ARCHIVERS: [(Feature, u64); 2] = [(Feature::Archiver, 96), (Feature::SecondArchiver, 97)];

@@ -13,8 +13,8 @@ use super::service::{Diary, Pages};
 use super::{Action, Cause, Command, Diaries, InMemory, NAME, Row};
 use crate::check::{Checker, Invariant};
 use crate::cluster::{Demand, Releases};
+use crate::diaries::lives::Lives;
 use crate::lock;
-use crate::mixed::check::lives::Lives;
 use crate::plan::{FIRST_NAMED_GROUP, Feature};
 use crate::service::Build;
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use lovebird_backup::{Folder, Place};
 use lovebird_core::ports::runtime;
 
-use super::archive::{Archive, FOLDER};
+use super::{Archive, FOLDER};
 use crate::lock;
 
 const DELAY_MS_MAX: u64 = 10;

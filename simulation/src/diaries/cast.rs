@@ -1,19 +1,21 @@
 //! How the diaries take part in incidents.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::LocalBoxFuture;
 use lovebird::host::Program;
 use lovebird::{GroupId, Model, NodeId, OnceKey, Read};
 
-use super::{Action, Caller, Cause, Command, Diaries};
-use crate::mixed::cast::{Cast, Errand, Fork, Lineage, Sent, Visitor};
-use crate::mixed::check::lives::Life;
-use crate::mixed::faults::VISITOR;
-use crate::mixed::faults::poison::Poisons;
-use crate::mixed::operator::ends_of;
-use crate::mixed::scene::{Broken, Scene};
-use crate::plan::{Feature, Plan};
+use super::clients::Caller;
+use super::readers;
+use super::{Action, Cause, Command, Diaries, NAME};
+use crate::check::Broken;
+use crate::cluster::Cluster;
+use crate::diaries::lives::{Ends, Life};
+use crate::mixed::cast::{Cast, Errand, Fork, Lineage, Oracle, Sent, Turn, Visitor};
+use crate::mixed::poisons::Poisons;
+use crate::plan::{FIRST_NAMED_GROUP, Feature, Plan};
+use crate::world::true_time;
 
 impl Cast for Diaries {
     fn groups(&self) -> Vec<GroupId> {
@@ -82,18 +84,75 @@ impl Cast for Diaries {
         self.lives().present_mut().skips.on_send(group, number);
     }
 
-    fn visitor<'a>(&self, scene: &'a Scene, through: Option<(GroupId, &[NodeId])>) -> Box<dyn Visitor + 'a> {
+    fn visitor<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        address: u64,
+        through: Option<(GroupId, &[NodeId])>,
+    ) -> Box<dyn Visitor + 'a> {
         Box::new(match through {
-            Some((group, nodes)) => Caller::through(scene, VISITOR, group, nodes),
-            None => Caller::new(scene, VISITOR),
+            Some((group, nodes)) => Caller::through(self, cluster, address, group, nodes),
+            None => Caller::new(self, cluster, address),
         })
     }
+
+    fn oracle(&self) -> Option<&dyn Oracle> {
+        Some(self)
+    }
+}
+
+impl Oracle for Diaries {
+    fn heal_outside(&self) {
+        self.outside.heal();
+    }
+
+    fn client_commands(&self, group: GroupId) -> usize {
+        self.lives().present().rows(group).filter(|row| matches!(row.cause, Cause::Client(_))).count()
+    }
+
+    fn on_turn(&self, poison: u64, turn: Turn) {
+        self.lives().present_mut().skips.update(poison, |fate| match turn {
+            Turn::Logged(index) => fate.index = index,
+            Turn::Risked => fate.is_risked = true,
+            Turn::Skipped => fate.skipped_at = Some(true_time()),
+        });
+    }
+
+    fn is_complete(&self, life: usize, ends: &[(String, u64)], time: SystemTime) -> bool {
+        self.lives().get(life).is_complete(&ends_of(ends), time)
+    }
+
+    fn check_instant(
+        &self,
+        life: usize,
+        ends: &[(String, u64)],
+        latest: Option<SystemTime>,
+    ) -> Result<(), Broken> {
+        self.lives().get(life).check_instant(&ends_of(ends), latest)
+    }
+
+    fn has_true_log_time(&self, life: usize, time: SystemTime, tolerance: Duration) -> bool {
+        self.lives().get(life).has_true_log_time(time, tolerance)
+    }
+
+    fn has_late_log_time(&self, life: usize, tolerance: Duration) -> bool {
+        self.lives().get(life).has_late_log_time(tolerance)
+    }
+}
+
+/// The ends of the first group and of the shards, among groups with these labels.
+fn ends_of(groups: &[(String, u64)]) -> Ends {
+    let id_of = |label: &str| match label.split_once('/') {
+        Some((NAME, number)) => Some(FIRST_NAMED_GROUP + number.parse::<GroupId>().ok()?),
+        _ => (label == "0").then_some(0),
+    };
+    groups.iter().filter_map(|(label, index)| Some((id_of(label)?, *index))).collect()
 }
 
 impl Caller<'_> {
     fn command_for(&self, errand: Errand, plan: &Plan) -> (Command, Option<OnceKey>) {
         match errand {
-            Errand::Any => (self.command(Action::Nothing), None),
+            Errand::Any | Errand::Keyed => (self.command(Action::Nothing), None),
             Errand::Bulky { command_bytes, reply_bytes } => {
                 let action = if reply_bytes > 0 { Action::Reply(reply_bytes) } else { Action::Nothing };
                 (Command { text: "x".repeat(command_bytes as usize), ..self.command(action) }, None)
@@ -109,16 +168,22 @@ impl Caller<'_> {
 impl Visitor for Caller<'_> {
     fn send(&self, group: GroupId, errand: Errand) -> LocalBoxFuture<'_, Result<Sent, Broken>> {
         Box::pin(async move {
-            let (command, key) = self.command_for(errand, &self.scene.plan);
+            let (command, key) = self.command_for(errand, &self.diaries.plan);
+            if matches!(errand, Errand::Keyed) {
+                return self.send_with_key(group, &command).await;
+            }
             let result = Caller::send(self, group, &command, key.as_ref()).await?;
             Ok(result.map_or_else(Sent::from, |_| Sent::Acknowledged))
         })
     }
 
-    fn read(&self, group: GroupId, read: Read, timeout: Duration) -> LocalBoxFuture<'_, ()> {
+    fn read(&self, group: GroupId, read: Read, timeout: Duration) -> LocalBoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             let client = self.client(group).await.with_timeout(timeout);
-            drop(super::read(self.scene, &client, group, read).await);
+            readers::read(self.diaries, &client, group, read)
+                .await
+                .map(drop)
+                .map_err(|error| error.to_string())
         })
     }
 }
