@@ -53,6 +53,7 @@ const SIMULATION: &[&str] = &[
     "cluster",
     "clients",
     "mixed",
+    "diaries",
     "shipped",
     "run",
     "command",
