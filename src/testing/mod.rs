@@ -220,6 +220,11 @@ impl<S: Service> Cluster<S> {
         self.untyped.leader().await
     }
 
+    /// Waits until one of these nodes leads, such as those on one side of a partition. Returns its id.
+    pub fn leader_among<'a>(&'a self, ids: &'a [NodeId]) -> futures_util::future::BoxFuture<'a, NodeId> {
+        self.untyped.leader_among(ids)
+    }
+
     /// Makes a node the leader.
     pub async fn make_leader(&self, id: NodeId) {
         self.untyped.make_leader(id).await;

@@ -247,8 +247,7 @@ pub(super) mod tests {
         Command { content: Content::One(Payload::encode(&byte).unwrap()), ..queue.take(1 << 20, 1).remove(0) }
     }
 
-    /// Regression test for this bug: the first queued command had just expired, and the next item was a request to open a session. The
-    /// client then sent this request as an ordinary command.
+    /// A request to open a session waits behind a command that has just expired. It must not leave as an ordinary command.
     #[test]
     fn an_expired_command_does_not_decide_the_kind_of_the_batch() {
         let waiting = Queue::default();

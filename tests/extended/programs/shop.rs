@@ -1,6 +1,6 @@
 //! A shop whose stock is in redb.
 
-use lovebird::{Context, DiskStateMachine, FailedRecords, OnDisk, store::Result};
+use lovebird::{Context, DiskStateMachine, OnDisk, store::Result};
 use lovebird_redb::redb::{ReadableTable, TableDefinition};
 use lovebird_redb::{RedbStore, Transaction, View};
 use serde::{Deserialize, Serialize};
@@ -48,7 +48,7 @@ impl DiskStateMachine for Shop {
 }
 
 fn main() -> std::process::ExitCode {
-    lovebird::serve::Server::new(|| OnDisk::new(Shop)).failed_records(FailedRecords::skip()).main()
+    lovebird::serve::Server::new(|| OnDisk::new(Shop)).recommended().main()
 }
 
 /// The guide quotes `main` as a user writes it.
