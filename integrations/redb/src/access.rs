@@ -40,7 +40,7 @@ impl Transaction {
     /// Fails if this call has taken more time or disk space than the node allows. Return the error with `?`. The call
     /// has no effect and no reply then, whatever the service does.
     pub fn check_limits(&self) -> Result<(), StorageError> {
-        self.limits.check(self.files.written_bytes()).map_err(StorageError::Io)
+        self.limits.check().map_err(StorageError::Io)
     }
 
     /// Opens a table. Creates it if it does not exist.
@@ -117,7 +117,7 @@ impl fmt::Debug for Transaction {
 impl View {
     /// Fails if nobody waits for this query any more. Return the error with `?`.
     pub fn check_limits(&self) -> Result<(), StorageError> {
-        self.limits.check(0).map_err(StorageError::Io)
+        self.limits.check().map_err(StorageError::Io)
     }
 
     /// Opens a table. Fails if no transaction has created it.

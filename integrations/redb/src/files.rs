@@ -21,6 +21,7 @@ use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
 use crate::errors::{copy_of, damaged, to_io};
+use crate::holes;
 use crate::limits::Limits;
 use crate::page_set::PageSet;
 
@@ -33,6 +34,8 @@ const PIECE_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct Files {
     pages: FileBackend,
+    /// The file of `pages`, for its holes.
+    file: File,
     checksums: FileBackend,
     /// Held during each change of the files.
     queue: Mutex<Queue>,
@@ -57,10 +60,12 @@ struct Queue {
 #[derive(Debug)]
 enum Call {
     None,
-    /// No commit uses a page beyond `kept_length`.
     Running {
         limits: Arc<Limits>,
+        /// No commit uses a page beyond this.
         kept_length: u64,
+        /// No durable commit uses these, because its pages were written before the call.
+        filled_holes: Vec<Range<u64>>,
     },
     /// It has exceeded a limit, and the files are abandoned.
     Ended,
@@ -75,18 +80,18 @@ enum Step {
 impl Files {
     /// Creates the files if they are missing.
     pub(crate) fn open(pages: &Path, checksums: &Path) -> io::Result<Arc<Self>> {
-        let open = |path| {
-            let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
-            FileBackend::new(file).map_err(|error| to_io(error.into()))
-        };
+        let open = |path| File::options().read(true).write(true).create(true).truncate(false).open(path);
+        let backend = |file| FileBackend::new(file).map_err(|error| to_io(error.into()));
         // A killed process may have left unsynced writes.
         let queue =
             Mutex::new(Queue { steps: vec![Step::Sync], has_unsynced_checksums: true, piece_bytes: None });
-        let pages = open(pages)?;
-        let checksums = open(checksums)?;
+        let file = open(pages)?;
+        let pages = backend(file.try_clone()?)?;
+        let checksums = backend(open(checksums)?)?;
         let written_bytes = pages.len()?.min(checksums.len()? / CHECKSUM_BYTES as u64 * PAGE_BYTES as u64);
         Ok(Arc::new(Files {
             pages,
+            file,
             checksums,
             sound: PageSet::default(),
             written_bytes: AtomicU64::new(written_bytes),
@@ -126,7 +131,7 @@ impl Files {
 
     /// Holds all writes to `limits`, until [`Files::end_call`].
     pub(crate) fn begin_call(&self, limits: Arc<Limits>, kept_length: u64) {
-        self.set_call(Call::Running { limits, kept_length });
+        self.set_call(Call::Running { limits, kept_length, filled_holes: Vec::new() });
     }
 
     pub(crate) fn end_call(&self) {
@@ -151,15 +156,17 @@ impl Files {
     /// Abandons the files if the running call may not write these bytes. The queue must be held, and empty.
     fn abandon_if_exceeded(&self, bytes: Range<u64>) {
         let mut call = self.call();
-        let Call::Running { limits, kept_length } = &*call else { return };
-        // redb writes its cache in any order, so the file has holes. A sound page is none.
-        let new_pages = pages_in(bytes.clone()).filter(|page| !self.sound.contains(*page)).count();
-        if limits.take((new_pages * PAGE_BYTES) as u64, bytes.end.max(self.written_bytes())).is_ok() {
+        let Call::Running { limits, kept_length, filled_holes } = &mut *call else { return };
+        let hole = bytes.start..holes::end_of_hole(&self.file, bytes.clone());
+        let beyond = self.written_bytes().clamp(hole.end, bytes.end)..bytes.end;
+        if limits.take((hole.end - hole.start) + (beyond.end - beyond.start)).is_ok() {
+            filled_holes.extend(Some(hole).filter(|hole| !hole.is_empty() && hole.start < *kept_length));
             return;
         }
         let reason = io::Error::other("the store is opened again, because a command has exceeded a limit");
         if self.failure.set(reason).is_ok() {
-            // If the file cannot be cut, only room is lost. If it stays locked, opening it again says so.
+            // Give back the room that the call has taken. If the file stays locked, opening it again says so.
+            filled_holes.drain(..).for_each(|hole| holes::punch(&self.file, hole));
             drop(self.pages.set_len(*kept_length));
             drop(self.pages.close());
             *call = Call::Ended;

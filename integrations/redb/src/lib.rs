@@ -5,8 +5,9 @@
 //! - Create each table in `migrate`, by opening it. A query cannot open a table that does not exist.
 //! - Your own [`redb::Key`] and [`redb::Value`] types must encode equal values as equal bytes. A `HashMap` does not.
 //! - In a loop that may be long, call [`Transaction::check_limits`] or [`View::check_limits`]. Otherwise the node can end
-//!   the call only when it opens a table, or when its changes overflow the cache. In the second case, the store is opened
-//!   again, and the queries and exports that run at that moment fail.
+//!   the call only when it opens a table, or when its changes overflow the cache.
+//! - Avoid commands that reach a limit while they overflow the cache. The node then opens the store again, and the queries,
+//!   exports and backups that run at that moment fail.
 //! - Decide nothing by a table's `stats`. Pages differ between replicas.
 //!
 //! # Files and limits
@@ -24,6 +25,7 @@ mod access;
 mod describe;
 mod errors;
 mod files;
+mod holes;
 mod image;
 mod job;
 mod limits;

@@ -4,6 +4,7 @@
 //! [files](crate::files). Memory needs no check, because redb has only its cache.
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use lovebird_core::service::allowance::{Allowance, DiskUse};
@@ -13,31 +14,28 @@ use lovebird_core::service::context::Context;
 #[derive(Debug, Default)]
 pub(crate) struct Limits {
     allowance: Option<Arc<Allowance>>,
-    /// How far the database file was written when the call began.
-    first_bytes: u64,
+    /// The room on the disk that the call has taken.
+    taken_bytes: AtomicU64,
     /// The service may ignore the error, and the allowance may change.
     excess: OnceLock<String>,
 }
 
 impl Limits {
-    pub(crate) fn of(context: &Context, written_bytes: u64) -> Limits {
-        Limits {
-            allowance: context.allowance().cloned(),
-            first_bytes: written_bytes,
-            excess: OnceLock::new(),
-        }
+    pub(crate) fn of(context: &Context) -> Limits {
+        Limits { allowance: context.allowance().cloned(), ..Limits::default() }
     }
 
-    /// Fails if the call must end. `written_bytes` is how far the database file is written now.
-    pub(crate) fn check(&self, written_bytes: u64) -> io::Result<()> {
-        self.take(0, written_bytes)
+    /// Fails if the call must end.
+    pub(crate) fn check(&self) -> io::Result<()> {
+        self.take(0)
     }
 
-    /// Like [`Limits::check`], before a write that may take `new_bytes` more of the disk.
-    pub(crate) fn take(&self, new_bytes: u64, written_bytes: u64) -> io::Result<()> {
+    /// Like [`Limits::check`], before a write that takes `new_bytes` more of the disk.
+    pub(crate) fn take(&self, new_bytes: u64) -> io::Result<()> {
         let Some(allowance) = &self.allowance else { return Ok(()) };
         let shared_bytes = allowance.take_disk(new_bytes, DiskUse::Now);
-        if shared_bytes == 0 || written_bytes.saturating_sub(self.first_bytes) > allowance.disk_bytes() {
+        let taken_bytes = self.taken_bytes.fetch_add(new_bytes, Ordering::Relaxed) + new_bytes;
+        if shared_bytes == 0 || taken_bytes > allowance.disk_bytes() {
             let mib = allowance.disk_bytes() >> 20;
             self.excess.get_or_init(|| {
                 format!(

@@ -198,7 +198,7 @@ impl Store for RedbStore {
     }
 
     fn begin_call(transaction: &mut Transaction, context: &Context) -> io::Result<()> {
-        transaction.limits = Arc::new(Limits::of(context, transaction.files.written_bytes()));
+        transaction.limits = Arc::new(Limits::of(context));
         transaction.files.begin_call(transaction.limits.clone(), transaction.first_length);
         Ok(())
     }
@@ -210,7 +210,7 @@ impl Store for RedbStore {
         if !files.is_abandoned() {
             files.check()?;
         }
-        limits.check(files.written_bytes())?;
+        limits.check()?;
         files.check().map(|()| CallEnd::Kept)
     }
 
@@ -219,12 +219,12 @@ impl Store for RedbStore {
     }
 
     fn begin_query(view: &mut View, context: &Context) -> io::Result<()> {
-        view.limits = Limits::of(context, 0);
+        view.limits = Limits::of(context);
         Ok(())
     }
 
     fn end_query(view: &mut View) -> io::Result<()> {
         view.files.check()?;
-        view.limits.check(0)
+        view.limits.check()
     }
 }

@@ -17,8 +17,9 @@ use bytes::BytesMut;
 use super::CallEnd;
 use super::notes::HEAD_KEY;
 use super::untyped::{AnyStore, AnyTransaction, AnyView, Call, Failure, ReshapeStep};
-use crate::ports::runtime::lock;
+use crate::ports::runtime::{self, lock};
 use crate::service::context::Context;
+use crate::service::panics::contain;
 
 /// A commit syncs the store if the kept steps take this much memory.
 const KEPT_BYTES_MAX: usize = 16 << 20;
@@ -76,7 +77,12 @@ impl Shared {
         let mut state = lock(&self.state);
         if state.store.is_abandoned() {
             let store = (self.reopen)()?;
-            state.repeat_lost_commits(&*store)?;
+            // This may be any thread, but the service must get the stack that it has on the replica's.
+            let mut repeated = Ok(Ok(()));
+            let lost = &*state;
+            runtime::on_large_stack(&mut || repeated = contain(|| lost.repeat_lost_commits(&*store)));
+            repeated
+                .map_err(|panic| io::Error::other(format!("a repeated command has panicked: {panic}")))??;
             state.store = store.into();
         }
         Ok(state)
@@ -86,15 +92,21 @@ impl Shared {
         Ok(self.whole()?.store.clone())
     }
 
-    fn sync(&self) -> io::Result<()> {
+    /// Repeats `work` if the store was abandoned meanwhile. `work` also gets the number of the commits before it.
+    fn outlast_abandoning<T>(&self, work: impl Fn(&dyn AnyStore, u64) -> io::Result<T>) -> io::Result<T> {
         loop {
             let (store, commits) = self.whole().map(|state| (state.store.clone(), state.commits))?;
-            match store.sync() {
-                // The sync has waited for the transaction whose call was ended.
+            match work(&*store, commits) {
                 Err(_) if store.is_abandoned() => {}
-                synced => return synced.map(|()| lock(&self.state).forget_up_to(commits)),
+                result => return result,
             }
         }
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let commits = self.outlast_abandoning(|store, commits| store.sync().map(|()| commits))?;
+        lock(&self.state).forget_up_to(commits);
+        Ok(())
     }
 }
 
@@ -183,7 +195,7 @@ impl AnyStore for Redoing {
     }
 
     fn scrub(&self, position: u64) -> io::Result<Option<u64>> {
-        self.0.store()?.scrub(position)
+        self.0.outlast_abandoning(|store, _| store.scrub(position))
     }
 
     fn check(&mut self) -> io::Result<()> {

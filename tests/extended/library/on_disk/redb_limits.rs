@@ -4,6 +4,7 @@ use lovebird::store::Result;
 use lovebird::{Context, DiskStateMachine, OnDisk, Read};
 use lovebird_redb::redb::{ReadableTable, TableDefinition};
 use lovebird_redb::{RedbStore, Transaction, View};
+use lovebird_storage::{Disk, RealDisk};
 use lovebird_tests::services::fragile::assert_skipped;
 
 use super::small_disk::{on_small_disk, run_in_all};
@@ -15,6 +16,10 @@ const BLOBS: TableDefinition<u64, &[u8]> = TableDefinition::new("blobs");
 enum Command {
     /// Appends the sum of this number and of all earlier rows. So the last row shows each loss and each repeat.
     Add(u64),
+    /// Like `Add`, from the bottom of a recursion that needs more than the stack of an ordinary thread.
+    DeepAdd(u64),
+    /// Adds about 10 MB.
+    Grow,
     /// Ends with the first error.
     Flood,
     /// Ignores all errors, for about eight times the size of the disk.
@@ -45,7 +50,10 @@ impl DiskStateMachine for Sums {
         let mut random = context.random();
         let mut blob = || Vec::from_iter((0..8000).flat_map(|_| random.next_u64().to_le_bytes()));
         match command {
-            Command::Add(number) => {
+            Command::Grow => (0..156)
+                .try_for_each(|key| blobs.insert(context.index() << 32 | key, &blob()[..]).map(drop))?,
+            Command::Add(number) | Command::DeepAdd(number) => {
+                descend(if matches!(command, Command::DeepAdd(_)) { 4000 } else { 0 });
                 let last = numbers.last()?.map_or((0, 0), |(key, sum)| (key.value(), sum.value()));
                 numbers.insert(last.0 + 1, last.1 + number)?;
             }
@@ -66,6 +74,33 @@ impl DiskStateMachine for Sums {
     }
 }
 
+fn descend(depth: u32) {
+    let frame = std::hint::black_box([0_u8; 1024]);
+    if depth > 0 {
+        descend(depth - 1);
+    }
+    std::hint::black_box(&frame);
+}
+
+/// redb doubles its file, so most of this flood goes into holes.
+#[test]
+#[ignore = "slow"]
+fn a_large_store_takes_small_commands_and_gives_back_the_room_of_a_flood() {
+    let make = || OnDisk::new(Sums);
+    on_small_disk(1, make, async |node| {
+        let shard = &node.shards[0];
+        for _ in 0..9 {
+            shard.propose(Command::Grow).await.unwrap();
+            shard.query((), Read::Linearizable).await.unwrap();
+        }
+        run_in_all(&node.shards, Command::Flood, &node.disk).await.iter().for_each(assert_skipped);
+        let free = RealDisk.free_bytes(&node.disk).unwrap();
+        assert!(free > 16 << 20, "only {free} bytes are free");
+        shard.propose(Command::Add(1)).await.unwrap();
+        assert_eq!(shard.query((), Read::Linearizable).await.unwrap().answer, (vec![1], true));
+    });
+}
+
 #[test]
 #[ignore = "slow"]
 fn endless_loops_on_redb_leave_the_floor_and_cost_no_commit() {
@@ -77,7 +112,7 @@ fn endless_loops_on_redb_leave_the_floor_and_cost_no_commit() {
             for number in 1..=3 {
                 sums.push(sums.last().unwrap_or(&0) + number);
                 for shard in &node.shards {
-                    shard.propose(Command::Add(number)).await.unwrap();
+                    shard.propose(Command::DeepAdd(number)).await.unwrap();
                     assert_eq!(shard.query((), Read::Linearizable).await.unwrap().answer.0, sums);
                 }
             }
