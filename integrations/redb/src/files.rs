@@ -8,13 +8,14 @@
 //! redb's steps in redb's order, while new transactions go on in the cache.
 //!
 //! **Limits.** Only a failed write ends a call whose loop checks no limits, and redb refuses all work after that. So the files are then
-//! *abandoned*: nothing touches them any more, as after a crash, and the library opens them again.
+//! *abandoned*: nothing touches them any more, as after a crash, and the library opens them again. If it has not offered
+//! that, the call ends when it next opens a table, or when it returns.
 
 use std::fs::File;
 use std::io;
 use std::ops::{Bound, Range};
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use redb::backends::FileBackend;
@@ -42,6 +43,7 @@ pub(crate) struct Files {
     failure: OnceLock<io::Error>,
     /// Held while the files are abandoned, so that nobody sees the failure without its reason.
     call: Mutex<Call>,
+    may_abandon: AtomicBool,
     /// The pages that have matched their checksums since the start. No crash explains it if one of them differs later.
     sound: PageSet,
     /// The end of the last page that has a checksum. redb extends its file long before it fills it.
@@ -98,6 +100,7 @@ impl Files {
             queue,
             failure: OnceLock::new(),
             call: Mutex::new(Call::None),
+            may_abandon: AtomicBool::new(false),
         }))
     }
 
@@ -138,6 +141,10 @@ impl Files {
         self.set_call(Call::None);
     }
 
+    pub(crate) fn allow_abandoning(&self) {
+        self.may_abandon.store(true, Ordering::Relaxed);
+    }
+
     pub(crate) fn is_abandoned(&self) -> bool {
         matches!(*self.call(), Call::Ended)
     }
@@ -159,7 +166,8 @@ impl Files {
         let Call::Running { limits, kept_length, filled_holes } = &mut *call else { return };
         let hole = bytes.start..holes::end_of_hole(&self.file, bytes.clone());
         let beyond = self.written_bytes().clamp(hole.end, bytes.end)..bytes.end;
-        if limits.take((hole.end - hole.start) + (beyond.end - beyond.start)).is_ok() {
+        let taken = limits.take((hole.end - hole.start) + (beyond.end - beyond.start));
+        if taken.is_ok() || !self.may_abandon.load(Ordering::Relaxed) {
             filled_holes.extend(Some(hole).filter(|hole| !hole.is_empty() && hole.start < *kept_length));
             return;
         }

@@ -81,7 +81,6 @@ impl Store for RedbStore {
     type View = View;
 
     const FORMAT: &'static str = "redb";
-    const CAN_BE_ABANDONED: bool = true;
 
     fn open(folder: &Path) -> io::Result<Self> {
         match fs::metadata(folder.join(PAGES_FILE)) {
@@ -212,6 +211,11 @@ impl Store for RedbStore {
         }
         limits.check()?;
         files.check().map(|()| CallEnd::Kept)
+    }
+
+    fn allow_abandoning(&self) -> bool {
+        self.files.allow_abandoning();
+        true
     }
 
     fn is_abandoned(&self) -> bool {

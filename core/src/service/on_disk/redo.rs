@@ -213,6 +213,10 @@ impl AnyStore for Redoing {
         self.0.store()?.export_compacted(out)
     }
 
+    fn allow_abandoning(&self) -> bool {
+        false
+    }
+
     fn is_abandoned(&self) -> bool {
         false
     }

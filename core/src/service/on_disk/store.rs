@@ -42,10 +42,6 @@ pub trait Store: Sized + Send + Sync + 'static {
     #[doc(hidden)]
     const LIBRARY_VERSION: u32 = 0;
 
-    /// Whether [`Store::is_abandoned`] can return true.
-    #[doc(hidden)]
-    const CAN_BE_ABANDONED: bool = false;
-
     /// Opens the store in an existing folder, or creates an empty store there. This must not take longer for a larger store, not even
     /// after a crash.
     fn open(folder: &Path) -> io::Result<Self>;
@@ -152,6 +148,13 @@ pub trait Store: Sized + Send + Sync + 'static {
     /// Called after each such call. Fails if the disk has failed meanwhile, even if the service has ignored that.
     fn end_call(_transaction: &mut Self::Transaction) -> io::Result<CallEnd> {
         Ok(CallEnd::Kept)
+    }
+
+    /// Lets [`Store::is_abandoned`] become true from now on, and returns whether it ever will. So a store inside a user's own
+    /// store, which passes neither call on, keeps its files.
+    #[doc(hidden)]
+    fn allow_abandoning(&self) -> bool {
+        false
     }
 
     /// Whether the store has let go of its files, as in a crash, to end a call that has exceeded a limit. The library

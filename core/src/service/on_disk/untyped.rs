@@ -86,6 +86,7 @@ pub(super) trait AnyStore: Send + Sync {
     fn check(&mut self) -> io::Result<()>;
     fn check_import(&self, pause: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()>;
     fn export_compacted(&self, out: &mut dyn Write) -> io::Result<()>;
+    fn allow_abandoning(&self) -> bool;
     fn is_abandoned(&self) -> bool;
 }
 
@@ -121,7 +122,7 @@ pub(super) fn erase<S: DiskStateMachine>(service: S) -> AnyService {
         library_version: S::Store::LIBRARY_VERSION,
         validator: validate::<OnDisk<S>>,
         describer: Describer::of::<OnDisk<S>>(),
-        open: keeping_commits::<S>(opener(service.clone(), S::Store::import)),
+        open: keeping_commits(opener(service.clone(), S::Store::import)),
         open_temporary: opener(service, S::Store::import_temporary),
     }
 }
@@ -136,14 +137,15 @@ fn opener<S: DiskStateMachine>(
     })
 }
 
-fn keeping_commits<S: DiskStateMachine>(open: Box<Open>) -> Box<Open> {
-    if !S::Store::CAN_BE_ABANDONED {
-        return open;
-    }
+fn keeping_commits(open: Box<Open>) -> Box<Open> {
     let open = Arc::<Open>::from(open);
     Box::new(move |folder, image| {
         let (store, open, folder) = (open(folder, image)?, open.clone(), folder.to_owned());
-        Ok(Box::new(Redoing::new(store, Box::new(move || open(&folder, None)))))
+        if !store.allow_abandoning() {
+            return Ok(store);
+        }
+        let reopen = move || open(&folder, None).inspect(|store| _ = store.allow_abandoning());
+        Ok(Box::new(Redoing::new(store, Box::new(reopen))))
     })
 }
 
@@ -191,6 +193,10 @@ impl<S: DiskStateMachine> AnyStore for Arc<Typed<S>> {
 
     fn check_import(&self, pause: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
         self.store.check_import(pause)
+    }
+
+    fn allow_abandoning(&self) -> bool {
+        self.store.allow_abandoning()
     }
 
     fn is_abandoned(&self) -> bool {
