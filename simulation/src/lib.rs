@@ -253,9 +253,9 @@ pub mod trace;
 #[cfg(madsim)]
 pub mod run;
 #[cfg(madsim)]
-mod shipped;
-#[cfg(madsim)]
 mod diaries;
+#[cfg(madsim)]
+mod shipped;
 #[cfg(madsim)]
 mod mixed;
 #[cfg(madsim)]

@@ -1,4 +1,4 @@
-//! What the simulator tells a workload that has asked for all incidents.
+//! What the simulator tells a workload that has asked for all incidents, and what it asks of it.
 
 use crate::Group;
 
@@ -22,7 +22,7 @@ pub enum Incident {
     Rescue,
     /// All disks are lost, and an empty cluster begins under the old name.
     EmptyCluster,
-    /// Each shard that can be split becomes two.
+    /// Each shard that can be split becomes two, or the workload becomes [the one that it has named](super::Workload::reshaped_to).
     Reshape,
     /// A command has failed, and its group skips it. The record keeps its log index, but has no effect.
     #[non_exhaustive]
@@ -38,6 +38,21 @@ pub enum Incident {
         /// The name of the feed.
         name: String,
     },
+}
+
+/// A command that an incident needs. See [`Workload::commands_for_incidents`](super::Workload::commands_for_incidents).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Need {
+    /// A command of about this many bytes. A flood of them must not fill the disks, so it should add little to the state.
+    LargeCommand(usize),
+    /// A small command whose reply has about this many bytes. It should add little to the state, too.
+    LargeReply(usize),
+    /// A command that the simulator makes fail, and that an operator may skip with `--accept-risk`, even after it was acknowledged.
+    ///
+    /// Some replicas may have applied later records by then. So the command may change the answers to queries, but no
+    /// later reply, event or timer. It must not cause the command of a link.
+    Undoable,
 }
 
 /// Only the simulator creates incidents.

@@ -38,7 +38,7 @@ mod values;
 mod views;
 mod workload;
 
-pub use incident::Incident;
+pub use incident::{Incident, Need};
 pub use lovebird_core::service::HasState;
 pub use plain::{Failure, Summary};
 pub use reshaping::Reshaping;

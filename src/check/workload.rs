@@ -5,13 +5,14 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use lovebird_core::client::group_of_command;
+use lovebird_core::format::codec::CodecError;
 use lovebird_core::service::encoding::Values;
 use lovebird_feeds::offline::name_of;
 
 use super::engine::{Declared, Definition, Family, LeaderTask, Proposal, Release, Types};
 use super::plain::{self, Settings};
 use super::values::{downcast, encode_query, types_of, types_of_job, types_of_job_on_disk};
-use super::{Failure, Groups, HasState, Incident, Rng, Sender, Step, Summary};
+use super::{Failure, Groups, HasState, Incident, Need, Rng, Sender, Step, Summary};
 use crate::feeds::{FIRST, Feed};
 use crate::jobs::{DiskJob, JobStore, JobVersion};
 use crate::{Context, DiskStateMachine, Group, Keyed, OnDisk, Service, StateMachine};
@@ -105,9 +106,7 @@ impl<S: HasState> Workload<S> {
         let route = self.route;
         self.family().commands = Some(Arc::new(move |knowledge, count, rng| {
             let proposal = draw(&Sender::new(knowledge, rng.any()), rng);
-            let mut bytes = Vec::new();
-            Values::<S>::write_proposal(Values::<S>::at(knowledge.version), &proposal, &mut bytes)?;
-            Ok(route(&proposal, count, rng).map(|group| Proposal { group, bytes }))
+            encode::<S>(&proposal, knowledge.version, route(&proposal, count, rng))
         }));
         self
     }
@@ -241,6 +240,31 @@ impl<S: HasState> Workload<S> {
         self
     }
 
+    /// Sets the function that draws the commands which some incidents need. It returns `None` for a need that the service
+    /// cannot meet. Without such a command, a flood consists of ordinary commands, and no operator accepts a risk.
+    pub fn commands_for_incidents(
+        mut self,
+        draw: impl Fn(Need, &mut Rng) -> Option<S::Proposal> + Send + Sync + 'static,
+    ) -> Self {
+        let route = self.route;
+        self.family().needed_commands = Some(Arc::new(move |need, version, count, rng| {
+            let Some(proposal) = draw(need, rng) else { return Ok(None) };
+            encode::<S>(&proposal, version, route(&proposal, count, rng))
+        }));
+        self
+    }
+
+    /// Names the workload that the incident `reshape` turns this one into, for example the same service on disk. Without
+    /// this call, a reshape splits each shard in two.
+    ///
+    /// `next` needs groups of the same names, and for each name the same number of groups or a multiple. So call this after
+    /// [`Workload::and`]. From the reshape on, the run uses the commands, queries, tasks and feeds of `next`. A group whose
+    /// service has another type also gets the invariants of `next`.
+    pub fn reshaped_to<T: Service>(mut self, next: Workload<T>) -> Self {
+        self.definition.successor = Some(Arc::new(next.definition));
+        self
+    }
+
     /// Adds a function that the simulator calls at each [`Incident`]. Use it for what the workload keeps outside the
     /// cluster, such as the content of a sink.
     ///
@@ -282,6 +306,21 @@ impl<S: HasState> Workload<S> {
     pub fn try_check(&self) -> Result<Summary, Failure> {
         plain::check(&self.definition, self.settings)
     }
+}
+
+/// Encodes a proposal for `group`, as a client does while `version` is in force.
+fn encode<S: Service>(
+    proposal: &S::Proposal,
+    version: u32,
+    group: Option<u32>,
+) -> Result<Option<Proposal>, CodecError> {
+    let mut bytes = Vec::new();
+    Values::<S>::write_proposal(Values::<S>::at(version), proposal, &mut bytes)?;
+    Ok(group.map(|group| Proposal {
+        group,
+        bytes,
+        unstated_version: Values::<S>::unstated_version(proposal),
+    }))
 }
 
 impl<S: StateMachine> Workload<S> {

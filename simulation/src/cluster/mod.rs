@@ -50,7 +50,7 @@ pub use crate::world::{network, sync_latency};
 pub(crate) use budget::Claim;
 pub(crate) use hands::DOWNTIME;
 pub(crate) use node_state::NodeState;
-pub(crate) use software::{Demand, Releases, Software};
+pub(crate) use software::{Releases, Software};
 
 /// The nodes and the network between them. The run's main task owns the cluster.
 pub(crate) struct Cluster {

@@ -14,7 +14,6 @@ use lovebird_storage::{Disk, MemoryDisk};
 
 use super::copies::is_snapshot;
 use super::features::FLOOR_BYTES;
-use super::software::Demand;
 use super::{Cluster, NodeState, Replica};
 use crate::world::files_in;
 
@@ -117,12 +116,12 @@ impl Cluster {
         let mut entry_bytes = 0;
         let further = replica.node.groups_report().replicas.into_iter().map(|status| status.group);
         for group in further.chain([0]) {
-            let Demand { state_bytes, is_held } = self.env.software.demand(group);
+            let is_held = self.env.software.is_held(group);
             let folder = format!("group-{group}");
             let files = files_in(disk, &snapshots.join(&folder));
             let snapshot_bytes =
                 files.iter().filter(|file| is_snapshot(file)).map(|file| bytes_in(file)).max();
-            needed += 3 * state_bytes.max(snapshot_bytes.unwrap_or(0));
+            needed += 3 * snapshot_bytes.unwrap_or(0);
             let running = replica.clone().of_group(group).and_then(|it| Some((it.status()?.applied, it.log)));
             if let Some((_, log)) = &running {
                 usage += &format!("; {} of entries in group {group}", log.bytes_from(0) >> 10);

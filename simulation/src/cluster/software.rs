@@ -23,17 +23,8 @@ pub(crate) trait Releases: Send + Sync {
     /// The newest version of the first group's service that the previous release supports.
     fn older_version(&self) -> u32;
 
-    /// What a group needs on a disk.
-    fn demand(&self, group: GroupId) -> Demand;
-}
-
-/// What the program of a group asks of each disk.
-#[derive(Default)]
-pub(crate) struct Demand {
-    /// The size of the service's own data, without sessions, replies and events.
-    pub(crate) state_bytes: u64,
-    /// Whether a feed or a retention holds the group's log.
-    pub(crate) is_held: bool,
+    /// Whether a feed or a retention may hold a group's log, or its state may be much larger than its snapshots.
+    fn is_held(&self, group: GroupId) -> bool;
 }
 
 impl From<Builds> for Software {
@@ -51,11 +42,8 @@ impl Software {
         }
     }
 
-    pub(super) fn demand(&self, group: GroupId) -> Demand {
-        match self {
-            Software::Wrapped(_) => Demand::default(),
-            Software::Shipped(releases) => releases.demand(group),
-        }
+    pub(super) fn is_held(&self, group: GroupId) -> bool {
+        matches!(self, Software::Shipped(releases) if releases.is_held(group))
     }
 
     /// Whether equal states are known to have snapshots with equal bytes.

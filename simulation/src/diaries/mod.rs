@@ -1,102 +1,76 @@
 //! The library's own workload. Each group keeps a *diary*: each command and each timer adds a row, with its log time,
 //! a random number and the digest of all earlier rows. So a single row shows any loss, repeat or change of order.
 //!
-//! The diaries run in memory or on disk and in both models, with timers, keys, a link, a feed and two versions. Each
-//! replica shows each row that it writes to [`Lives`], also while it replays a restored log.
+//! It is a [`Workload`](lovebird::check::Workload) like a user's, and [`shipped`](crate::shipped) runs and checks it. The
+//! features of each plan decide on its form: in memory or on disk, in either model, with timers, a link, a feed or a task.
 //!
-//! `story` has the phases of a run. In some runs, the job of `jobs` runs beside the diaries.
+//! | module | content |
+//! |---|---|
+//! | `workload` | the commands, the feeds and the invariants |
+//! | `service`, `pages` | the service in its three forms, and the rules that they share |
+//! | `store` | the database of the form on disk |
+//! | `jobs` | a job, which runs beside the diaries in some runs |
 
-mod story;
+mod workload;
 mod service;
+mod pages;
 mod store;
-mod program;
-mod cast;
-mod clients;
-mod readers;
-mod leader_task;
-mod lost_link;
-mod ending;
-mod lives;
-mod skips;
 mod jobs;
 
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
-use lovebird_core::format::identity::GroupId;
+use futures_util::future::try_join;
+use lovebird::host::Program;
+use lovebird_core::ports::runtime;
 
-use service::{Action, Cause, Command, InMemory, Row, Summary};
-pub(crate) use story::play;
-
-use crate::check::{Checker, Invariant};
-use crate::diaries::lives::Lives;
+use crate::check::Checker;
 use crate::feeds::Outside;
-use crate::lock;
-use crate::mixed::poisons::Poisons;
-use crate::mixed::scene::Broken;
+use crate::mixed::scene::{INTERVAL, Scene, Task};
 use crate::plan::{Feature, Plan, Rng};
+use crate::shipped::{Companion, Shipped};
 
-/// The name of the shards. A cluster numbers its groups in the order of their names, and these must come first.
-pub(crate) const NAME: &str = "books";
-/// The name of the link between them.
-pub(crate) const LINK: &str = "forward";
-
-/// What the replicas, the clients and the checks of the diaries share.
-pub(crate) struct Diaries {
-    plan: Plan,
-    checker: Checker,
-    lives: Arc<Mutex<Lives>>,
-    /// For each source group, the rows that the feed has delivered.
-    sink: lovebird_feeds::InMemory<Vec<Row>, Row>,
-    /// The leaders' tasks end with the clients, so that the logs come to rest.
-    leaders_work: AtomicBool,
-    pub(crate) poisons: Poisons,
-    pub(crate) outside: Outside,
-    pub(crate) jobs: Option<jobs::Setup>,
+/// The workload for one run of this plan.
+pub(crate) fn shipped(plan: &Plan, checker: &Checker) -> Shipped {
+    checker.note(format_args!("{} nodes, {:?}, {:?}", plan.nodes, plan.groups, plan.script()));
+    let of_sinks = checker.clone();
+    let outside = Outside::before_run(plan.seed, move |kind| of_sinks.record("faults of sinks", kind));
+    let draw_job = || jobs::Setup::draw(&mut Rng::new(plan.seed, 54), outside.clone(), checker);
+    let job = plan.has(Feature::Jobs).then(draw_job);
+    let diaries = workload::Diaries::new(plan, outside.clone(), checker.clone());
+    Shipped {
+        workload: Arc::new(move || diaries.definition()),
+        companion: Some(Arc::new(Surroundings { outside, job })),
+    }
 }
 
-impl Diaries {
-    pub(crate) fn new(plan: &Plan, checker: &Checker) -> Arc<Diaries> {
-        checker.note(format_args!("{} nodes, {:?}, {:?}", plan.nodes, plan.groups, plan.script()));
-        let of_sinks = checker.clone();
-        let outside = Outside::new(plan.seed, move |kind| of_sinks.record("faults of sinks", kind));
-        let lives = Arc::new(Mutex::new(Lives::new()));
-        Arc::new(Diaries {
-            plan: plan.clone(),
-            checker: checker.clone(),
-            sink: program::sink(lives.clone(), checker.clone()),
-            lives,
-            leaders_work: AtomicBool::new(true),
-            poisons: Poisons::default(),
-            jobs: plan
-                .has(Feature::Jobs)
-                .then(|| jobs::Setup::draw(&mut Rng::new(plan.seed, 54), outside.clone(), checker)),
-            outside,
-        })
+/// The machine with the sinks and the sources, and the job.
+struct Surroundings {
+    outside: Outside,
+    job: Option<jobs::Setup>,
+}
+
+impl Companion for Surroundings {
+    fn add_to(&self, program: &mut Program) {
+        self.job.iter().for_each(|job| job.add_to(program));
     }
 
-    pub(crate) fn lives(&self) -> MutexGuard<'_, Lives> {
-        lock(&self.lives)
-    }
-
-    pub(crate) fn is_on_disk(&self) -> bool {
-        self.plan.has(Feature::OnDisk) || self.lives().present().is_reshaped
-    }
-
-    /// The groups that hold a diary.
-    pub(crate) fn groups(&self) -> Vec<GroupId> {
-        [0].into_iter().chain(self.plan.groups.iter().flat_map(|groups| groups.ids())).collect()
-    }
-
-    /// Reports a violation if `check` fails.
-    pub(crate) fn judge(
-        &self,
-        invariant: Invariant,
-        group: GroupId,
-        check: impl FnOnce(&mut Lives) -> Result<(), Broken>,
-    ) {
-        if let Err(wrong) = check(&mut self.lives()) {
-            self.checker.violation(invariant, format!("group {group}: {wrong}"));
-        }
+    fn play<'a>(&'a self, scene: &'a Scene, faults: Task<'a>, power_loss: Task<'a>) -> Task<'a> {
+        let heal = async {
+            while !scene.is_healed.get() {
+                runtime::sleep(INTERVAL).await;
+            }
+            self.outside.heal();
+            Ok(())
+        };
+        let phases = async {
+            match &self.job {
+                Some(job) => jobs::play(scene, job, faults, power_loss).await,
+                None => {
+                    faults.await?;
+                    power_loss.await
+                }
+            }
+        };
+        Box::pin(async { try_join(heal, phases).await.map(drop) })
     }
 }

@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::service::on_disk::{CallEnd, Error, Store};
 
-use super::service::Pages;
+use super::pages::Pages;
 use crate::lock;
 use crate::world::bad_pages::has_bad_page;
 

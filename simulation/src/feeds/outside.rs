@@ -1,7 +1,7 @@
 //! The systems that feeds deliver to, and the faults of the calls to them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use lovebird_core::ports::runtime;
@@ -24,7 +24,7 @@ const DELAY_MAX_MS: u64 = 2500;
 pub struct Outside(Arc<Shared>);
 
 struct Shared {
-    host: NodeHandle,
+    host: LazyLock<NodeHandle>,
     on_fault: Box<dyn Fn(&'static str) + Send + Sync>,
     rng: Mutex<Rng>,
     /// One in so many calls has a fault.
@@ -58,10 +58,17 @@ struct RemoteSink<K> {
 
 impl Outside {
     pub(crate) fn new(seed: u64, on_fault: impl Fn(&'static str) + Send + Sync + 'static) -> Outside {
-        let (host, mut rng) = (Handle::current().create_node().name("outside").build(), Rng::new(seed, 15));
+        let outside = Outside::before_run(seed, on_fault);
+        LazyLock::force(&outside.0.host);
+        outside
+    }
+
+    /// For a workload, which is created before its run. The machine starts with the first call.
+    pub(crate) fn before_run(seed: u64, on_fault: impl Fn(&'static str) + Send + Sync + 'static) -> Outside {
+        let mut rng = Rng::new(seed, 15);
         let rarity = *rng.one_of(&[5, 30, 30, 300]);
         Outside(Arc::new(Shared {
-            host,
+            host: LazyLock::new(|| Handle::current().create_node().name("outside").build()),
             on_fault: Box::new(on_fault),
             rng: Mutex::new(rng),
             rarity,

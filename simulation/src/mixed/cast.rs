@@ -2,17 +2,17 @@
 //!
 //! A restore, a rescue, a reshape or the loss of all disks ends the *life* of a cluster, and begins the next one.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use lovebird::check::Need;
 use lovebird::host::Program;
 use lovebird::{Cause, GroupId, Model, NodeId, ProposeError, Read};
 use lovebird_core::ports::runtime;
 
+use super::instants::Instants;
 use super::poisons::Poisons;
 use super::waiting::INTERVAL;
-use crate::check::Broken;
-use crate::cluster::Cluster;
 
 /// A workload that follows its cluster through all incidents.
 pub(crate) trait Cast: Send + Sync {
@@ -44,59 +44,27 @@ pub(crate) trait Cast: Send + Sync {
     /// The number for the next poisoned command.
     fn next_poison(&self) -> u64;
 
-    /// Called before the poisoned command with this number is sent.
-    fn on_poison(&self, group: GroupId, number: u64);
-
-    /// A new client with this address. With `through`, it knows only these nodes of one group.
-    fn visitor<'a>(
-        &'a self,
-        cluster: &'a Cluster,
-        address: u64,
-        through: Option<(GroupId, &[NodeId])>,
-    ) -> Box<dyn Visitor + 'a>;
-
-    fn oracle(&self) -> Option<&dyn Oracle>;
-}
-
-/// A workload that knows, while its run lasts, when each record was caused and written, and that bears any command at
-/// any time. Incidents are harsher with such a workload, and make exact demands.
-///
-/// `ends` has the label of each group of a restore point, and its last log index.
-pub(crate) trait Oracle {
-    /// Ends the faults of the workload's sinks and sources.
-    fn heal_outside(&self);
-
-    /// The number of commands of clients that have taken effect in a group.
-    fn client_commands(&self, group: GroupId) -> usize;
-
     fn on_turn(&self, poison: u64, turn: Turn);
 
-    /// Whether a point has all records that were written before `time`.
-    fn is_complete(&self, life: usize, ends: &[(String, u64)], time: SystemTime) -> bool;
+    /// Whether the workload has commands for this need.
+    fn can_meet(&self, group: GroupId, need: Need) -> bool;
 
-    /// Checks that the logs can have had these ends at one instant, which was not after `latest`.
-    fn check_instant(
-        &self,
-        life: usize,
-        ends: &[(String, u64)],
-        latest: Option<SystemTime>,
-    ) -> Result<(), Broken>;
+    /// The number of commands that have taken effect in a group, without those of links.
+    fn commands_taken(&self, group: GroupId) -> usize;
 
-    /// Whether log time was never far ahead of true time up to `time`.
-    fn has_true_log_time(&self, life: usize, time: SystemTime, tolerance: Duration) -> bool;
+    /// When each record of a life was caused and written.
+    fn instants(&self, life: usize) -> Instants;
 
-    /// Whether log time was far behind true time at any record.
-    fn has_late_log_time(&self, life: usize, tolerance: Duration) -> bool;
+    /// A new client with this address. With `through`, it knows only these nodes.
+    fn visitor(&self, address: u64, through: Option<&[NodeId]>) -> Box<dyn Visitor>;
 }
 
 /// What has become of a poisoned command.
 #[derive(Clone, Copy)]
 pub(crate) enum Turn {
-    /// With its log index, if a replica has met it.
-    Logged(Option<u64>),
     /// An operator tries to skip it at a risk.
     Risked,
-    /// Its caller or the operator has heard that it is skipped.
+    /// The operator has heard that it is skipped.
     Skipped,
 }
 
@@ -127,22 +95,19 @@ pub(crate) enum Fork<'a> {
 
 /// The client that an incident brings along. Its results are checked like those of any client.
 pub(crate) trait Visitor {
-    /// Sends a new command. The error is a result that no client may get.
-    fn send(&self, group: GroupId, errand: Errand) -> LocalBoxFuture<'_, Result<Sent, Broken>>;
+    fn send(&self, group: GroupId, errand: Errand) -> LocalBoxFuture<'_, Sent>;
 
     fn read(&self, group: GroupId, read: Read, timeout: Duration) -> LocalBoxFuture<'_, Result<(), String>>;
 }
 
-/// The command that an incident wants. Only a workload with an [`Oracle`] can grant each wish.
+/// The command that an incident wants.
 #[derive(Clone, Copy)]
 pub(crate) enum Errand {
     Any,
     /// A command that is repeated with its idempotency key until it has a final result.
     Keyed,
-    Bulky {
-        command_bytes: u64,
-        reply_bytes: u64,
-    },
+    /// An ordinary command takes its place if the workload cannot meet the need.
+    Needed(Need),
     /// The poisoned command with this number. All attempts have one idempotency key, if the run has keys.
     Poison(u64),
 }
@@ -164,10 +129,9 @@ impl From<ProposeError> for Sent {
 
 impl dyn Visitor + '_ {
     /// Sends new commands until one is acknowledged.
-    pub(crate) async fn insist(&self, group: GroupId) -> Result<(), Broken> {
-        while !matches!(self.send(group, Errand::Any).await?, Sent::Acknowledged) {
+    pub(crate) async fn insist(&self, group: GroupId) {
+        while !matches!(self.send(group, Errand::Any).await, Sent::Acknowledged) {
             runtime::sleep(INTERVAL).await;
         }
-        Ok(())
     }
 }

@@ -11,7 +11,7 @@
 //! | `check` | the invariants that only such runs can break |
 //! | `scene` | what all of these share |
 //! | `archive`, `tools` | the archive with its archivers, and the folders of backups |
-//! | `cast`, `poisons` | what the incidents and the operator need from any workload |
+//! | `cast`, `poisons`, `instants` | what the incidents and the operator need from any workload |
 //! | `waiting` | pauses and time limits |
 
 mod play;
@@ -24,6 +24,7 @@ mod archive;
 pub(crate) mod tools;
 pub(crate) mod cast;
 pub(crate) mod poisons;
+pub(crate) mod instants;
 mod waiting;
 
 use std::sync::Arc;

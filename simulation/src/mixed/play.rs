@@ -53,7 +53,6 @@ impl Scene {
         if !self.is_calm() {
             self.cluster.heal();
         }
-        self.oracle().iter().for_each(|oracle| oracle.heal_outside());
         self.is_healed.set(true);
         join_all(incidents).await;
         self.cluster.heal();

@@ -15,7 +15,7 @@ use lovebird_transport::MemoryTransport;
 use madsim::task::{JoinHandle, spawn_local};
 
 use super::archive::Archive;
-use super::cast::{Cast, Oracle};
+use super::cast::Cast;
 use super::tools::{Backup, shuffled_addresses};
 use crate::check::{Checker, Invariant};
 use crate::cluster::{Claim, Cluster, OPERATOR};
@@ -172,10 +172,6 @@ impl Scene {
     /// If the workload has not asked for all incidents. Its plans have none that needs this.
     pub(crate) fn cast(&self) -> &dyn Cast {
         self.cast.as_deref().expect("this workload has asked for all incidents")
-    }
-
-    pub(crate) fn oracle(&self) -> Option<&dyn Oracle> {
-        self.cast.as_ref()?.oracle()
     }
 
     /// One of the initial members.

@@ -30,7 +30,7 @@ pub(crate) struct Incident {
 pub(crate) enum Feature {
     /// A user's workload has asked for all incidents.
     AllIncidents,
-    /// A reshape can split the shards of that workload.
+    /// A reshape can split the shards of that workload, or move it to disk.
     Splits,
     /// The diaries are in stores, or a service of that workload is.
     OnDisk,

@@ -89,13 +89,7 @@ impl Run {
         let simulated = match &scenario.tested {
             Tested::Wrapped(subject) => run_wrapped(plan, *subject, until, bug, &checker),
             Tested::Shipped(shipped) => shipped.run(plan, bug, &checker),
-            Tested::Own(_) => {
-                let of_run = checker.clone();
-                drive(seed, bug, Box::new(|| Box::pin(diaries::play(plan, of_run)))).unwrap_or_else(|panic| {
-                    checker.on_panic(panic);
-                    Duration::ZERO
-                })
-            }
+            Tested::Own(_) => diaries::shipped(&plan, &checker).run(plan, bug, &checker),
         };
         Outcome {
             scenario: scenario.name().to_owned(),

@@ -27,7 +27,7 @@ pub(super) enum Tested {
     Wrapped(&'static dyn AnySubject),
     /// A whole program as it is shipped.
     Shipped(Shipped),
-    /// The library's own workloads, in the mixed world.
+    /// The library's own workload, which is made for each plan of this preset.
     Own(&'static Preset),
 }
 
@@ -40,7 +40,7 @@ impl Scenario {
         name: &str,
         workload: impl Fn() -> lovebird::check::Workload<S> + Send + Sync + 'static,
     ) -> Scenario {
-        let shipped = Shipped(Arc::new(move || workload().into_definition()));
+        let shipped = Shipped { workload: Arc::new(move || workload().into_definition()), companion: None };
         Scenario { name: name.to_owned(), tested: Tested::Shipped(shipped) }
     }
 

@@ -1,46 +1,31 @@
-//! How a user's workload takes part in incidents, and which of them can apply to it.
+//! How a workload takes part in incidents, and which of them can apply to it.
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use lovebird::check::Rng;
-use lovebird::check::engine::{Definition, Family, Finding, Kind};
+use lovebird::check::engine::{Definition, Finding, Kind};
+use lovebird::check::{Need, Rng};
 use lovebird::host::Program;
 use lovebird::{GroupId, Model, NodeId, Read};
 use lovebird_core::ports::runtime;
+use lovebird_core::service::detached::Content;
 use lovebird_feeds::FIRST;
 
-use super::clients::{Caller, Clients};
+use super::caller::{Caller, not_begun};
+use super::clients::{Clients, Drawn};
 use super::doomed::can_fail;
 use super::lives::Lives;
 use super::programs::Programs;
-use crate::check::Broken;
-use crate::cluster::Cluster;
-use crate::mixed::cast::{Cast, Errand, Fork, Lineage, Oracle, Sent, Visitor};
+use super::recording::Record;
+use super::skips;
+use crate::mixed::cast::{Cast, Errand, Fork, Lineage, Sent, Turn, Visitor};
 use crate::mixed::faults;
+use crate::mixed::instants::Instants;
 use crate::mixed::poisons::Poisons;
 use crate::mixed::script::Shape;
 use crate::plan::{OpKind, ReadKind};
-
-/// The time limit of a visitor's command.
-const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The names of the groups that a reshape splits, or the reason why it can split none.
-pub(super) fn splittable(definition: &Definition) -> Result<Vec<String>, String> {
-    let families = &definition.current.families;
-    if families.iter().any(Family::is_job) {
-        return Err("the simulator cannot follow a job through a reshape".to_owned());
-    }
-    let (mut names, mut objections) = (Vec::new(), Vec::new());
-    for family in families {
-        match family.check_split() {
-            Ok(()) => names.push(family.name.clone()),
-            Err(reason) => objections.push(format!("`{}` cannot be split: {reason}", family.types.name)),
-        }
-    }
-    if names.is_empty() { Err(objections.join("; ")) } else { Ok(names) }
-}
 
 /// `None` unless the workload has asked for all incidents.
 pub(super) fn shape_of(definition: &Definition) -> Option<Shape> {
@@ -49,7 +34,7 @@ pub(super) fn shape_of(definition: &Definition) -> Option<Shape> {
         has_shards: families.iter().any(|family| family.name != FIRST && !family.is_job()),
         has_store: families.iter().any(|family| family.types.is_on_disk),
         has_commands_that_can_fail: families.iter().any(can_fail),
-        objection_to_split: splittable(definition).err(),
+        objection_to_split: definition.reshaped().err(),
         unwanted: definition.incidents.unwanted.clone(),
     })
 }
@@ -60,13 +45,13 @@ pub(super) fn check_unwanted(definition: &Definition) -> Result<(), Finding> {
     known.map_err(|reason| Finding::new(Kind::Workload, "`without_incident` names no incident.").with(reason))
 }
 
-pub(super) struct UsersCast {
+pub(super) struct RecordedCast {
     pub(super) lives: Arc<Lives>,
     pub(super) programs: Arc<Programs>,
     pub(super) clients: Arc<Clients>,
 }
 
-impl Cast for UsersCast {
+impl Cast for RecordedCast {
     fn groups(&self) -> Vec<GroupId> {
         self.lives.present().ids.get().cloned().unwrap_or(vec![0])
     }
@@ -85,16 +70,15 @@ impl Cast for UsersCast {
     }
 
     fn reshape(&self) -> Option<&'static str> {
-        self.lives
-            .present()
-            .groups
-            .iter()
-            .all(|group| group.split.is_none())
-            .then_some("to twice as many shards")
+        let present = self.lives.present();
+        let next = self.lives.reshaped.as_ref().filter(|_| !present.is_reshaped())?;
+        let groups: u32 = next.current.families.iter().map(|family| family.count).sum();
+        Some(if groups as usize > present.groups.len() { "to more shards" } else { "from memory to disk" })
     }
 
     fn reshaped_program(&self) -> Program {
-        self.programs.unwatched(&self.lives.reshaped().current)
+        self.programs
+            .unwatched(&self.lives.reshaped.as_ref().expect("only such a plan has a reshape").current)
     }
 
     fn life(&self) -> usize {
@@ -111,10 +95,10 @@ impl Cast for UsersCast {
 
     fn on_fork(&self, fork: Fork<'_>) {
         match fork {
-            Fork::Restore { life, ends, .. } => self.lives.restore(life, ends),
+            Fork::Restore { life, ends, founder } => self.lives.restore(life, ends, founder),
             Fork::Loss(ends) => self.lives.lose(ends),
             Fork::Rescue => self.lives.rescue(),
-            Fork::Reshape { .. } => self.lives.reshape(),
+            Fork::Reshape { founder } => self.lives.reshape(founder),
             Fork::Empty => self.lives.empty(),
         }
     }
@@ -127,43 +111,86 @@ impl Cast for UsersCast {
         self.lives.doomed.next_number()
     }
 
-    fn on_poison(&self, group: GroupId, number: u64) {
-        if let Some(group) = self.lives.present().with_id(group) {
-            self.lives.doomed.wait_in(group, number);
-        }
+    fn on_turn(&self, poison: u64, turn: Turn) {
+        skips::on_turn(&self.lives, poison, turn);
     }
 
-    fn visitor<'a>(
-        &'a self,
-        cluster: &'a Cluster,
-        address: u64,
-        through: Option<(GroupId, &[NodeId])>,
-    ) -> Box<dyn Visitor + 'a> {
-        let nodes = through.map_or_else(|| cluster.ids(), |(_, nodes)| nodes.to_vec());
-        Box::new(self.clients.connect(address, nodes, TIMEOUT))
+    fn can_meet(&self, group: GroupId, need: Need) -> bool {
+        self.clients.draw_for(group, Some(need), &mut Rng::new(0, 0)).is_some()
     }
 
-    /// A recording is examined only after its run.
-    fn oracle(&self) -> Option<&dyn Oracle> {
-        None
+    fn commands_taken(&self, group: GroupId) -> usize {
+        let is_taken = |record: &&Record| {
+            matches!(record.content, Content::Command(_))
+                && !record.place.is_from_link
+                && !record.outputs.is_empty()
+        };
+        self.lives
+            .present()
+            .with_id(group)
+            .map_or(0, |group| group.history().records.iter().filter(is_taken).count())
+    }
+
+    fn instants(&self, life: usize) -> Instants {
+        self.lives.get(life).instants()
+    }
+
+    fn visitor(&self, address: u64, through: Option<&[NodeId]>) -> Box<dyn Visitor> {
+        Box::new(Guest { caller: self.clients.connect(address, through), poison: OnceCell::new() })
     }
 }
 
-impl Visitor for Caller {
-    /// Several visitors share their address, so their commands have no session.
-    fn send(&self, group: GroupId, _: Errand) -> LocalBoxFuture<'_, Result<Sent, Broken>> {
-        Box::pin(async move {
-            let error =
-                self.propose_to(Some(group), OpKind::NoSession, Rng::new(runtime::random_u64(), 0)).await;
-            Ok(error.map_or(Sent::Acknowledged, Sent::from))
-        })
+/// The client that an incident brings along.
+struct Guest {
+    caller: Caller,
+    /// All attempts send the same poisoned command.
+    poison: OnceCell<Option<Drawn>>,
+}
+
+impl Guest {
+    /// `None` if the workload has no commands for this group.
+    fn draw(&self, group: GroupId, need: Option<Need>) -> Option<Drawn> {
+        let (clients, rng) = (&self.caller.all, &mut Rng::new(runtime::random_u64(), 0));
+        need.and_then(|need| clients.draw_for(group, Some(need), rng))
+            .or_else(|| clients.draw_in_force(group, rng))
+    }
+
+    fn draw_poison(&self, group: GroupId, number: u64) -> Option<Drawn> {
+        let clients = &self.caller.all;
+        let undoable = clients.draw_for(group, Some(Need::Undoable), &mut Rng::new(runtime::random_u64(), 0));
+        let wanted = undoable.as_ref().map(|drawn| drawn.bytes.clone());
+        clients.lives.doomed.wait_in(clients.lives.present().with_id(group)?, wanted, number);
+        undoable.or_else(|| self.draw(group, None))
+    }
+
+    async fn run(&self, group: GroupId, errand: Errand) -> Option<lovebird::ProposeError> {
+        let caller = &self.caller;
+        if caller.all.lives.present().ids.get().is_none() {
+            return Some(not_begun());
+        }
+        match errand {
+            Errand::Any => caller.send(&self.draw(group, None)?, OpKind::Propose).await,
+            Errand::Needed(need) => caller.send(&self.draw(group, Some(need))?, OpKind::Propose).await,
+            Errand::Keyed => caller.insist_with_key(&self.draw(group, None)?).await,
+            Errand::Poison(number) => {
+                let drawn = self.poison.get_or_init(|| self.draw_poison(group, number)).as_ref()?;
+                match caller.all.has_keys {
+                    true => caller.send_with_key(drawn).await,
+                    false => caller.send(drawn, OpKind::Propose).await,
+                }
+            }
+        }
+    }
+}
+
+impl Visitor for Guest {
+    fn send(&self, group: GroupId, errand: Errand) -> LocalBoxFuture<'_, Sent> {
+        Box::pin(async move { self.run(group, errand).await.map_or(Sent::Acknowledged, Sent::from) })
     }
 
     fn read(&self, group: GroupId, read: Read, timeout: Duration) -> LocalBoxFuture<'_, Result<(), String>> {
         let kind = if matches!(read, Read::Lease) { ReadKind::Lease } else { ReadKind::Linearizable };
-        let asked = self.read_from(Some(group), kind, Rng::new(runtime::random_u64(), 0));
-        Box::pin(
-            async move { runtime::timeout(timeout, asked).await.map_err(|_| "no answer comes".to_owned())? },
-        )
+        let rng = Rng::new(runtime::random_u64(), 0);
+        Box::pin(async move { self.caller.read_from(Some(group), kind, timeout, rng).await.map(drop) })
     }
 }

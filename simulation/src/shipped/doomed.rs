@@ -1,17 +1,19 @@
-//! Chooses the commands of a user's workload that the incident `poison` makes fail.
+//! Chooses the commands that the incident `poison` makes fail.
 //!
-//! Such commands carry no ids. So a poison waits for the next new command of a client in its group.
+//! Commands carry no ids. So a poison waits in its group for the next new command with certain bytes, if the workload offers
+//! one that can be undone. Otherwise it waits for the next command of any client.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
 use lovebird::check::engine::Family;
 use lovebird::check::engine::panics::catch;
 use lovebird_core::reshape::is_topic;
-use lovebird_core::service::detached::{Content, Place};
+use lovebird_core::service::detached::Place;
 
-use super::recording::RecordedGroup;
+use super::recording::{RecordedGroup, Recording};
 use crate::lock;
 use crate::mixed::poisons::Poisons;
 
@@ -19,8 +21,8 @@ use crate::mixed::poisons::Poisons;
 pub(super) struct Doomed {
     pub(super) poisons: Poisons,
     numbers: AtomicU64,
-    /// The number of the poison that waits in each group, by the group's label.
-    waiting: Mutex<BTreeMap<String, u64>>,
+    /// The number of the poison that waits in each group, by the group's label and the wanted proposal.
+    waiting: Mutex<BTreeMap<(String, Option<Bytes>), u64>>,
     /// The poison of each record, by its group's label, its log index and its log time. These last through all forks.
     records: Mutex<BTreeMap<(String, u64, u64), u64>>,
 }
@@ -36,20 +38,29 @@ impl Doomed {
         self.numbers.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    pub(super) fn wait_in(&self, group: &RecordedGroup, number: u64) {
+    pub(super) fn wait_in(&self, group: &RecordedGroup, proposal: Option<Bytes>, number: u64) {
         if can_fail(&group.family) {
-            lock(&self.waiting).insert(group.label(), number);
+            lock(&self.waiting).insert((group.label(), proposal), number);
         }
     }
 
-    /// Called for each record that no replica has got before. A link would not learn that its command was skipped.
-    pub(super) fn offer(&self, group: &RecordedGroup, place: Place, content: &Content) {
-        if matches!(content, Content::Command(_))
-            && !place.is_from_link
-            && let Some(number) = lock(&self.waiting).remove(&group.label())
-        {
+    /// Called for each command that no replica has got before, but not for a link's. A link would not learn of the skip.
+    pub(super) fn offer(&self, group: &RecordedGroup, place: Place, proposal: &Bytes) {
+        let mut waiting = lock(&self.waiting);
+        let mut wanted = [Some(proposal.clone()), None].into_iter();
+        if let Some(number) = wanted.find_map(|proposal| waiting.remove(&(group.label(), proposal))) {
             lock(&self.records).insert((group.label(), place.index, place.time_ns), number);
         }
+    }
+
+    /// The group and the log index of a poison, unless a fork has taken its record back.
+    pub(super) fn find<'a>(&self, recording: &'a Recording, number: u64) -> Option<(&'a RecordedGroup, u64)> {
+        recording.groups.iter().find_map(|group| {
+            let history = group.history();
+            let record =
+                history.records.iter().rfind(|it| self.poison_of(group, it.place) == Some(number))?;
+            Some((group, record.place.index))
+        })
     }
 
     pub(super) fn poison_of(&self, group: &RecordedGroup, place: Place) -> Option<u64> {

@@ -38,13 +38,19 @@ impl Growth {
         Growth { links, pending: BTreeMap::new(), most_hops: 0, commands: 0 }
     }
 
-    /// Counts a record that has got its first outputs, and reports a flood that begins with it.
-    pub(super) fn add(&mut self, recording: &Recording, position: usize, index: u64) {
+    /// Counts a record that has got its first outputs, and reports a flood that begins with it. Returns the proposals that
+    /// links make of it, each with the position of its target.
+    pub(super) fn add(
+        &mut self,
+        recording: &Recording,
+        position: usize,
+        index: u64,
+    ) -> Vec<(usize, Outline)> {
         let group = &recording.groups[position];
         let history = group.history();
         let Some(record) = history.record(index).filter(|_| !self.is_flood() && !group.family.is_job())
         else {
-            return;
+            return Vec::new();
         };
         let proposal = history.proposal_of(record);
         let hops = proposal.and_then(|proposal| {
@@ -57,8 +63,10 @@ impl Growth {
         // If a link fails, the verdict says so.
         let outgoing =
             self.links.iter_mut().filter(|lane| lane.source() == (&*group.group.name, group.group.number));
-        for routed in outgoing.flat_map(|lane| route_once(recording, lane, record).unwrap_or_default()) {
-            self.pending.entry(routed).or_default().push_back(hops + 1);
+        let caused =
+            Vec::from_iter(outgoing.flat_map(|lane| route_once(recording, lane, record).unwrap_or_default()));
+        for routed in &caused {
+            self.pending.entry(routed.clone()).or_default().push_back(hops + 1);
         }
         if self.is_flood() {
             let evidence = format!(
@@ -67,6 +75,7 @@ impl Growth {
             );
             recording.report(&endless_links(recording, group, &record.content).with(evidence));
         }
+        caused
     }
 
     pub(super) fn is_enough(&self) -> bool {

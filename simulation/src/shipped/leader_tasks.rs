@@ -15,16 +15,16 @@ use lovebird_core::ports::transport::Read;
 use lovebird_feeds::FIRST;
 use lovebird_feeds::runner::Plan;
 
-use super::clients::insist;
+use super::caller::insist;
 use super::lives::Lives;
 use super::recording::{Fate, RecordedGroup, Sent};
-use super::untyped::{Encoded, Untyped};
+use super::untyped::{Encoded, Proposed, Untyped};
 use crate::check::Invariant;
 
 /// The longest time between a task's read and its command. Faults meet most tasks there.
 const PLANNING_MS_MAX: u64 = 300;
 
-pub(super) fn add_to(plan: &mut Plan, family: &Family, is_previous: bool, lives: &Arc<Lives>) {
+pub(super) fn add_to(plan: &mut Plan, family: &Family, is_previous: bool, read: Read, lives: &Arc<Lives>) {
     for task in family.leader_tasks.clone() {
         let name = family.name.clone();
         let lives = lives.clone();
@@ -38,6 +38,7 @@ pub(super) fn add_to(plan: &mut Plan, family: &Family, is_previous: bool, lives:
                 lives: lives.clone(),
                 position,
                 is_previous,
+                read,
             }
             .run()
         });
@@ -53,6 +54,7 @@ struct Running {
     /// The position of its group in the recording.
     position: usize,
     is_previous: bool,
+    read: Read,
 }
 
 impl Running {
@@ -80,10 +82,19 @@ impl Running {
             return None;
         }
         let task = self.task.clone();
-        let planned = self
-            .leader
-            .read_any(Read::Linearizable, move |state, context| task.plan(state, context, &mut rng));
-        planned.await.ok()?.answer.inspect_err(|finding| self.lives.present().report(finding)).ok()?
+        let recording = self.lives.present();
+        let group = &recording.groups[self.position];
+        let seen = group.history().seen;
+        let planned =
+            self.leader.read_any(self.read, move |state, context| task.plan(state, context, &mut rng));
+        let planned = planned.await.ok()?;
+        let index = planned.position.index();
+        if index < seen && !recording.has_ended() {
+            let what = format!("The task of the leader of {} has read record {index}", group.label());
+            let message = format!("{what} ({:?}), but a client had seen record {seen}.", self.read);
+            recording.checker.violation(Invariant::Linearizable, message);
+        }
+        planned.answer.inspect_err(|finding| recording.report(finding)).ok()?
     }
 
     /// Sends a proposal, and records it for the verdict. Returns whether its outcome is known.
@@ -93,18 +104,21 @@ impl Running {
         let number = group.history().sent.len();
         let seen_before = group.history().seen;
         let is_previous = self.is_previous;
+        self.lives.causes.on_proposal(group, &proposal);
         group.history().sent.push(Sent {
             id: self.lives.next_id(),
             proposal: proposal.clone().into(),
             session: None,
+            has_key: false,
+            fence: self.task.is_fenced.then(|| self.leader.term()),
             seen_before,
             is_previous,
             fate: Fate::Unknown,
         });
-        let fate = match self.send(group, Encoded(proposal)).await {
+        let fate = match self.send(group, Proposed { bytes: Encoded(proposal), unstated_version: 1 }).await {
             _ if recording.has_ended() => return false,
             Some(Ok(Committed { index, reply })) => {
-                self.check_term(group, index);
+                self.lives.checker.tally("commands of leaders");
                 Fate::Acknowledged { index, reply: reply.0.into() }
             }
             None | Some(Err(ProposeError::NotCommitted { .. })) => Fate::NotCommitted,
@@ -118,7 +132,7 @@ impl Running {
     async fn send(
         &self,
         group: &RecordedGroup,
-        proposal: Encoded,
+        proposal: Proposed,
     ) -> Option<Result<Committed<Encoded>, ProposeError>> {
         if self.task.is_fenced {
             return Some(self.leader.propose(proposal).await);
@@ -128,16 +142,5 @@ impl Running {
             name => self.node.groups(name).await.ok()?.group(self.leader.shard()),
         };
         Some(insist(&client, proposal).await)
-    }
-
-    fn check_term(&self, group: &RecordedGroup, index: u64) {
-        let checker = &self.lives.checker;
-        checker.tally("commands of leaders");
-        let term = group.history().record(index).map(|record| record.place.term);
-        if self.task.is_fenced && term != Some(self.leader.term()) {
-            let message =
-                format!("The fenced record {index} of {} is from another term than its task.", group.label());
-            checker.violation(Invariant::RefusedIsGone, message);
-        }
     }
 }

@@ -8,7 +8,7 @@
 //! | a restore | the logs of the backup's life, up to the backup's ends |
 //! | the loss of a majority | the logs up to what a survivor has applied. The later records are [in doubt](History::confirm) |
 //! | a rescue | all records |
-//! | a reshape | all records. Both children of a shard begin with its log |
+//! | a reshape | all records. Each child of a group begins with its log |
 //! | the loss of all disks | nothing |
 
 use std::collections::BTreeSet;
@@ -17,16 +17,19 @@ use std::sync::{Arc, Mutex};
 
 use lovebird::check::Incident;
 use lovebird::check::engine::Definition;
-use lovebird_core::format::identity::GroupId;
+use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::node::groups::Group;
 use lovebird_core::ports::runtime;
+use lovebird_core::service::detached::Place;
 
+use super::causes::Causes;
 use super::doomed::Doomed;
 use super::programs::lanes;
-use super::recording::{Fate, History, Record, RecordedGroup, Recording, Sent};
+use super::recording::{Fate, History, Parent, Record, RecordedGroup, Recording, Sent};
 use crate::check::Checker;
 use crate::lock;
 use crate::mixed::cast::Lineage;
+use crate::plan::Plan;
 
 /// The story names so many groups for each fork.
 const GROUPS_TOLD_MAX: usize = 4;
@@ -35,8 +38,11 @@ const GROUPS_TOLD_MAX: usize = 4;
 pub(super) struct Lives {
     pub(super) checker: Checker,
     all: Mutex<Vec<Arc<Recording>>>,
-    /// The names of the groups that a reshape splits.
-    pub(super) splittable: Vec<String>,
+    /// The workload after a reshape, if the plan can have one.
+    pub(super) reshaped: Option<Definition>,
+    /// The id of each group, if the plan decides them.
+    fixed_ids: Option<Vec<GroupId>>,
+    pub(super) causes: Causes,
     /// The feeds of whose stop the story has told.
     stopped_feeds: Mutex<BTreeSet<String>>,
     pub(super) doomed: Doomed,
@@ -52,11 +58,20 @@ pub(super) struct Lives {
 }
 
 impl Lives {
-    pub(super) fn new(definition: Definition, splittable: Vec<String>, checker: Checker) -> Lives {
-        Lives {
-            all: Mutex::new(vec![Arc::new(Recording::new(definition, checker.clone()))]),
-            checker,
-            splittable,
+    pub(super) fn new(
+        plan: &Plan,
+        definition: Definition,
+        reshaped: Option<Definition>,
+        checker: Checker,
+    ) -> Lives {
+        let planned_ids =
+            || [0].into_iter().chain(plan.groups.iter().flat_map(|groups| groups.ids())).collect();
+        let lives = Lives {
+            all: Mutex::default(),
+            checker: checker.clone(),
+            reshaped,
+            fixed_ids: plan.has_diaries().then(planned_ids),
+            causes: Causes::new(plan.has_all_incidents()),
             doomed: Doomed::default(),
             ids: AtomicU64::new(0),
             story: Mutex::default(),
@@ -64,7 +79,16 @@ impl Lives {
             timer_work: AtomicU64::new(0),
             time_ahead_ns: AtomicU64::new(0),
             leaders_work: AtomicBool::new(false),
+        };
+        lives.push(Recording::new(definition, checker));
+        lives
+    }
+
+    fn push(&self, recording: Recording) {
+        if let Some(ids) = &self.fixed_ids {
+            recording.ids.get_or_init(|| ids.clone());
         }
+        lock(&self.all).push(Arc::new(recording));
     }
 
     pub(super) fn all(&self) -> Vec<Arc<Recording>> {
@@ -89,27 +113,27 @@ impl Lives {
         runtime::unix_time() + self.time_ahead_ns.load(Ordering::Relaxed)
     }
 
-    /// An id for a proposal of a leader's task. Those of clients are random numbers.
+    /// An id for a session, or for a proposal of a leader's task. The proposals of clients have random numbers.
     pub(super) fn next_id(&self) -> u64 {
         self.ids.fetch_add(1, Ordering::Relaxed)
-    }
-
-    /// The workload after a reshape.
-    pub(super) fn reshaped(&self) -> Definition {
-        self.first().definition.with_doubled(&self.splittable)
     }
 
     // ----- forks -----
 
     /// `ends` has the label of each group in a backup of `life`, and its last log index.
-    pub(super) fn restore(&self, life: usize, ends: &[(String, u64)]) {
+    pub(super) fn restore(&self, life: usize, ends: &[(String, u64)], founder: NodeId) {
         let ancestor = self.get(life);
-        let end_of = |Group { name, number, .. }: &Group| {
-            let label = if name.is_empty() { "0".to_owned() } else { format!("{name}/{number}") };
-            ends.iter().find(|(known, _)| *known == label).map_or(0, |(_, end)| *end)
-        };
-        let next = ancestor.continued(|group| group.history().kept(end_of(&group.group), Rest::Lost));
+        let next = ancestor.continued(|group| {
+            let label = group.label_in_backup();
+            let end = ends.iter().find(|(known, _)| *known == label).map_or(0, |(_, end)| *end);
+            let history = group.history();
+            let mut kept = history.kept(end, Rest::Lost);
+            kept.abandoned.extend(history.records.iter().skip(end as usize).map(|it| first_random(it.place)));
+            kept
+        });
         let mut next = Recording { life: self.present().life + 1, has_lost_records: true, ..next };
+        next.begin_on(founder);
+        next.doubt_later_skips();
         // The backup of a later cluster may be from before its feeds had begun.
         if next.lineage.origin > 0 {
             next.ids.take();
@@ -134,6 +158,7 @@ impl Lives {
                 None => group.history().kept(0, Rest::InDoubt),
             }
         });
+        next.forget_abandoned();
         let lineage = Lineage { is_uneven: true, ..next.lineage };
         let next = Recording { lineage, has_lost_records: true, ..next };
         let text = format!("a majority is lost for good.{}", losses(&ancestor, &next));
@@ -160,35 +185,46 @@ impl Lives {
         self.begin(next, text, &Incident::EmptyCluster);
     }
 
-    pub(super) fn reshape(&self) {
+    pub(super) fn reshape(&self, founder: NodeId) {
         let ancestor = self.present();
-        let mut next = ancestor.followed_by(self.reshaped());
+        let mut next = ancestor.followed_by(self.reshaped.clone().expect("only such a plan has a reshape"));
         next.life += 1;
-        let mut text = "a reshape splits each shard in two, with `retain_keys`.".to_owned();
+        let mut lines = Vec::new();
         for child in &mut next.groups {
-            let Group { name, number, count, .. } = child.group.clone();
-            let is_split = self.splittable.contains(&name);
-            let parent = &ancestor.groups
-                [ancestor.position(&name, if is_split { number % (count / 2) } else { number })];
+            let Group { name, number, .. } = child.group.clone();
+            let old_count = ancestor.groups[ancestor.position(&name, 0)].family.count;
+            let parent = &ancestor.groups[ancestor.position(&name, number % old_count)];
+            let is_converted = parent.family.is_converted_to(&child.family);
             let mut history = parent.history().kept(u64::MAX, Rest::Lost);
             // The ancestor accounts for these records. Its clients cannot reach a shard with a new id.
             history.accounted = history.last_index();
-            history.sent.retain(|sent| !is_split && sent.fate == Fate::Unknown);
-            child.split = is_split.then_some(history.accounted);
-            if is_split && number >= count / 2 && number < count / 2 + GROUPS_TOLD_MAX as u32 {
-                text += &format!(
-                    "\n    {} is split from {} after {}",
+            history.sent.retain(|sent| child.family.count == old_count && sent.fate == Fate::Unknown);
+            child.parent =
+                is_converted.then(|| Parent { family: parent.family.clone(), last_index: history.accounted });
+            if number >= old_count {
+                lines.push(format!(
+                    "{} is split from {} after {}",
                     child.label(),
                     parent.label(),
                     last_record(parent)
-                );
+                ));
+            } else if child.family.types.is_on_disk != parent.family.types.is_on_disk {
+                lines.push(format!("{} moves to disk after {}", child.label(), last_record(parent)));
             }
             *child.history() = history;
         }
+        next.begin_on(founder);
+        let headline = match next.groups.len() > ancestor.groups.len() {
+            true => "a reshape splits the shards, with `retain_keys`.",
+            false => "a reshape moves the states to disk, with `import_snapshot`.",
+        };
+        lines.truncate(GROUPS_TOLD_MAX);
+        let text = lines.iter().fold(headline.to_owned(), |text, line| format!("{text}\n    {line}"));
 
-        // A reshape waits for the links of the groups that it splits. A sink goes on, so it would not match this moment.
+        // A reshape waits for the links of the groups that it converts. A sink goes on, so it would not match this moment.
         let is_drained = |lane: &lovebird_feeds::offline::Lane| {
-            lane.target().is_some_and(|target| next.is_split(target) || next.is_split(lane.source().0))
+            lane.target()
+                .is_some_and(|target| next.is_converted(target) || next.is_converted(lane.source().0))
         };
         if lanes(&next.definition.current).iter().all(is_drained) {
             lock(&next.idle_moments).push(next.last_indexes());
@@ -211,7 +247,7 @@ impl Lives {
             }
         }
         self.present().end(self.checker.now_nanos());
-        lock(&self.all).push(Arc::new(next));
+        self.push(next);
         self.tell(text, incident);
     }
 
@@ -260,6 +296,10 @@ impl History {
         let mut records: Vec<Record> =
             copies.map(|record| Record { states: Vec::new(), disturbance: None, ..record.clone() }).collect();
         let is_whole = end >= self.last_index();
+        // The survivors may have missed a skip at a risk, and so may any cluster if no operator has heard of it.
+        for risk in records.iter_mut().filter_map(|record| record.risk.as_mut()) {
+            risk.is_in_doubt |= rest == Rest::InDoubt || risk.skipped_at.is_none();
+        }
         let later = records.split_off(end.min(self.last_index()) as usize);
         let carried = |sent: &Sent| match (&sent.fate, rest) {
             (Fate::Acknowledged { index, .. }, _) if *index <= end => Some(sent.clone()),
@@ -277,6 +317,10 @@ impl History {
             queries: Default::default(),
             reads: Default::default(),
             timers: self.timers.clone(),
+            latest_timer_ns: 0,
+            abandoned: self.abandoned.clone(),
+            given_up: self.given_up.min(end),
+            is_settled: false,
             records,
         }
     }
@@ -291,6 +335,7 @@ impl Recording {
             has_lost_records: self.has_lost_records,
             is_rescued: self.is_rescued,
             has_lost_link: AtomicBool::new(self.has_lost_link.load(Ordering::Relaxed)),
+            founders: self.founders.clone(),
             exchanges: Mutex::new(lock(&self.exchanges).clone()),
             ..Recording::new(definition, self.checker.clone())
         }
@@ -304,11 +349,22 @@ impl Recording {
             let history = keep(old);
             let is_undone = |sent: &&Sent| matches!(sent.fate, Fate::Acknowledged { index, .. } if index > history.last_index());
             undone.extend(old.history().sent.iter().filter(is_undone).map(|sent| sent.id));
-            new.split = old.split;
+            new.parent = old.parent.clone();
             *new.history() = history;
         }
         lock(&next.exchanges).values_mut().for_each(|all| all.retain(|it| !undone.contains(&it.id)));
         next
+    }
+
+    /// The seed of a cluster's random numbers follows from its name and its first members. So it repeats with the founder.
+    fn begin_on(&mut self, founder: NodeId) {
+        if !self.founders.insert(founder) {
+            self.forget_abandoned();
+        }
+    }
+
+    fn forget_abandoned(&self) {
+        self.groups.iter().for_each(|group| group.history().abandoned.clear());
     }
 
     fn ends(&self) -> Vec<(Group, u64)> {
@@ -330,6 +386,10 @@ fn losses(before: &Recording, after: &Recording) -> String {
         })
     });
     lines.take(GROUPS_TOLD_MAX).collect()
+}
+
+pub(super) fn first_random(place: Place) -> u64 {
+    place.context().random().next_u64()
 }
 
 fn last_record(group: &RecordedGroup) -> String {

@@ -8,26 +8,37 @@
 //! | `story` | the phases of a run |
 //! | `programs` | the previous and the present release, for the nodes |
 //! | `witness`, `recording` | watch each replica, and keep what has happened in each group |
+//! | `causes` | notes the true times of each record, for the checks of backups |
 //! | `lives` | follows the recording through restores, rescues and reshapes |
-//! | `cast`, `doomed` | let the workload take part in all incidents, and choose the commands that fail |
-//! | `clients`, `untyped` | send the workload's commands and queries |
+//! | `cast`, `doomed`, `skips` | let the workload take part in all incidents, and follow the commands that fail |
+//! | `clients`, `caller`, `handles`, `untyped` | draw the workload's commands and queries, send them, and record the results |
+//! | `roaming`, `subscribers` | the clients that draw their operations while they run |
 //! | `leader_tasks` | run the workload's tasks on the leaders |
+//! | `lost_links` | resets a link after a rescue, as an operator does |
 //! | `calendar` | lets hours and days pass |
 //! | `flood` | notices links that never end |
-//! | `probe` | waits until the cluster serves, and until its feeds are idle |
+//! | `probe`, `roll_call` | wait until the cluster serves, its feeds are idle, and each replica answers |
 //! | `verdict` | checks the recording |
 
 mod calendar;
+mod caller;
 mod cast;
+mod causes;
 mod clients;
 mod doomed;
 mod flood;
+mod handles;
 mod leader_tasks;
 mod lives;
+mod lost_links;
 mod probe;
 mod programs;
 mod recording;
+mod roaming;
+mod roll_call;
+mod skips;
 mod story;
+mod subscribers;
 mod untyped;
 mod verdict;
 mod witness;
@@ -37,10 +48,13 @@ use std::time::Duration;
 
 use lovebird::check::engine::panics::catch;
 use lovebird::check::engine::{Definition, Finding, Kind};
+use lovebird::host::Program;
 use lovebird_core::planted::Bug;
 use lovebird_core::ports::runtime::Simulation;
 
 use crate::check::{Checker, Invariant};
+use crate::mixed::faults::reshape;
+use crate::mixed::scene::{Scene, Task};
 use crate::mixed::script::{Shape, mix_into};
 use crate::plan::{Feature, Groups, Plan};
 use crate::world::drive;
@@ -49,9 +63,20 @@ use lives::Lives;
 /// A run counts this if its last logs have not met the invariants over all groups.
 pub(crate) const WITHOUT_WHEN_IDLE: &str = "runs without when_idle";
 
-/// Creates a workload. Each run gets a new one, because a sink keeps its cursors.
 #[derive(Clone)]
-pub(crate) struct Shipped(pub(crate) Arc<dyn Fn() -> Definition + Send + Sync>);
+pub(crate) struct Shipped {
+    /// Creates the workload. Each run gets a new one, because a sink keeps its cursors.
+    pub(crate) workload: Arc<dyn Fn() -> Definition + Send + Sync>,
+    pub(crate) companion: Option<Arc<dyn Companion>>,
+}
+
+/// What runs beside a workload, and makes its own checks. Its groups are not recorded.
+pub(crate) trait Companion: Send + Sync {
+    fn add_to(&self, program: &mut Program);
+
+    /// Runs the two phases of a run, one after the other. Each of them ends with a cluster at rest.
+    fn play<'a>(&'a self, scene: &'a Scene, faults: Task<'a>, power_loss: Task<'a>) -> Task<'a>;
+}
 
 impl Shipped {
     /// Fits a generated plan to the workload. If the workload is invalid, the run says so.
@@ -76,27 +101,29 @@ impl Shipped {
 
     /// Executes a run up to its first violation, and returns the simulated time that has passed.
     pub(crate) fn run(&self, mut plan: Plan, bug: Option<Bug>, checker: &Checker) -> Duration {
-        let (definition, splittable) = match self.definition_for(&plan) {
+        let (definition, reshaped) = match self.definition_for(&plan) {
             Ok(found) => found,
             Err(finding) => {
                 checker.on_verdict(invariant_of(&finding), finding.to_string(), None);
                 return Duration::ZERO;
             }
         };
-        // A saved plan may be older than the workload.
-        let planned = plan.groups.filter(|_| plan.has(Feature::AllIncidents));
-        plan.groups = programs::further_groups(&definition)
-            .map(|groups| Groups { count: groups.count, ..planned.unwrap_or(groups) });
+        // A saved plan may be older than a user's workload.
+        if !plan.has_diaries() {
+            let planned = plan.groups.filter(|_| plan.has(Feature::AllIncidents));
+            plan.groups = programs::further_groups(&definition)
+                .map(|groups| Groups { count: groups.count, ..planned.unwrap_or(groups) });
+        }
 
-        let lives = Arc::new(Lives::new(definition, splittable, checker.clone()));
+        let lives = Arc::new(Lives::new(&plan, definition, reshaped, checker.clone()));
         let of_run = lives.clone();
-        let played = plan.clone();
-        let simulated = drive(plan.seed, bug, Box::new(|| Box::pin(story::play(played, of_run))));
+        let (played, companion) = (plan.clone(), self.companion.clone());
+        let simulated = drive(plan.seed, bug, Box::new(|| Box::pin(story::play(played, of_run, companion))));
         let simulated = simulated.map_err(|panic| checker.on_panic(panic)).unwrap_or_default();
 
         let mut told_nanos = u64::MAX;
         for recording in lives.all() {
-            if let Err(breach) = verdict::examine(&plan, &recording, &lives.splittable) {
+            if let Err(breach) = verdict::examine(&plan, &recording, lives.reshaped.as_ref()) {
                 checker.on_verdict(breach.invariant, breach.message, breach.at_nanos);
                 told_nanos = recording.ended_at_nanos.get().copied().unwrap_or(told_nanos);
                 break;
@@ -106,23 +133,22 @@ impl Shipped {
         simulated
     }
 
-    /// Also returns the names of the groups that a reshape splits. Refuses a plan that asks more of the workload than it has offered.
-    fn definition_for(&self, plan: &Plan) -> Result<(Definition, Vec<String>), Finding> {
+    /// Also returns the workload after a reshape, if the plan can have one. Refuses a plan that asks more of the workload than it has offered.
+    fn definition_for(&self, plan: &Plan) -> Result<(Definition, Option<Definition>), Finding> {
         let definition = self.definition(plan.seed)?;
         let unfit =
             |reason: String| Finding::new(Kind::Workload, "The plan does not fit the workload.").with(reason);
         if plan.has(Feature::AllIncidents) && !definition.incidents.wants_all {
             return Err(unfit("it needs a workload that calls `all_incidents`".to_owned()));
         }
-        let splittable =
-            plan.has(Feature::Splits).then(|| in_simulation(plan.seed, || cast::splittable(&definition)));
-        let splittable = splittable.transpose().map_err(unfit)?.unwrap_or_default();
-        Ok((definition, splittable))
+        let reshaped = (reshape::KIND.fits)(plan).then(|| in_simulation(plan.seed, || definition.reshaped()));
+        let reshaped = reshaped.transpose().map_err(unfit)?;
+        Ok((definition, reshaped))
     }
 
     fn definition(&self, seed: u64) -> Result<Definition, Finding> {
         in_simulation(seed, || {
-            let definition = catch(|| Ok((self.0)())).map_err(|panic| {
+            let definition = catch(|| Ok((self.workload)())).map_err(|panic| {
                 Finding::new(Kind::Workload, "The workload cannot be created.").with(panic)
             })?;
             cast::check_unwanted(&definition)?;

@@ -107,8 +107,8 @@ impl Probe<'_> {
             }
             for node in members {
                 let has_all_groups = self.plan.groups.is_none_or(|groups| groups.replicas.is_none());
-                let known = if has_all_groups { vec![node] } else { self.cluster.ids() };
-                let caller = clients.connect(ADDRESS, known, Duration::from_millis(CALL_TIMEOUT_MS));
+                let caller = clients.connect(ADDRESS, has_all_groups.then_some(&[node]));
+                let caller = caller.with_timeout(Duration::from_millis(CALL_TIMEOUT_MS));
                 match caller.propose(OpKind::NoSession, Rng::new(rng.any(), 0)).await {
                     None | Some(ProposeError::NotCommitted { cause: Cause::Refused, .. }) => {}
                     Some(error) => return Err(format!("Node {node} serves no command: {error}")),
@@ -184,6 +184,9 @@ impl Probe<'_> {
             let statuses = self.cluster.statuses_of(id);
             statuses.iter().for_each(|status| group.history().confirm(status.applied));
             let last = group.history().last_index();
+            if self.plan.has_diaries() && group.history().awaits_wake() {
+                return Err(format!("A timer of {} has not rung.", group.label()));
+            }
             if let Some(behind) = statuses.iter().find(|it| members.contains(&it.id) && it.applied != last) {
                 return Err(format!(
                     "Node {} has applied {} of the {last} records of {}.",
@@ -195,7 +198,7 @@ impl Probe<'_> {
         }
         for node in members {
             if let Some(feed) =
-                self.feeds(recording, node).await?.iter().find(|feed| !is_done(self.lives, recording, feed))
+                self.feeds(recording, node).await?.iter().find(|feed| !self.is_done(recording, feed))
             {
                 return Err(is_behind(feed));
             }
@@ -274,23 +277,24 @@ impl Probe<'_> {
         }
         Ok(())
     }
-}
 
-/// Whether a feed has delivered everything, or has stopped as it may after a fork.
-fn is_done(lives: &Lives, recording: &Recording, feed: &FeedStatus) -> bool {
-    if feed.groups.iter().any(|group| group.is_lost) {
-        // A restore takes back each cursor that the cluster keeps, but not one that a sink keeps.
-        let has_cursor_outside = matches!(feed.kind, Kind::ExactlyOnce | Kind::View);
-        if !(recording.is_rescued
-            || recording.lineage.is_uneven
-            || (recording.has_lost_records && has_cursor_outside))
-        {
-            return false;
+    /// Whether a feed has delivered everything, or has stopped as it may after a fork.
+    fn is_done(&self, recording: &Recording, feed: &FeedStatus) -> bool {
+        if feed.groups.iter().any(|group| group.is_lost) {
+            // A restore takes back each cursor that the cluster keeps, but not one that a sink keeps.
+            let has_cursor_outside = matches!(feed.kind, Kind::ExactlyOnce | Kind::View);
+            let awaits_reset = self.plan.has_diaries() && matches!(feed.kind, Kind::Link(_));
+            if !((recording.is_rescued && !awaits_reset)
+                || recording.lineage.is_uneven
+                || (recording.has_lost_records && has_cursor_outside))
+            {
+                return false;
+            }
+            recording.has_lost_link.fetch_or(matches!(feed.kind, Kind::Link(_)), Ordering::Relaxed);
+            self.lives.tell_of_stopped_feed(&feed.name);
         }
-        recording.has_lost_link.fetch_or(matches!(feed.kind, Kind::Link(_)), Ordering::Relaxed);
-        lives.tell_of_stopped_feed(&feed.name);
+        feed.groups.iter().all(|group| group.is_lost || group.lag_records == Some(0))
     }
-    feed.groups.iter().all(|group| group.is_lost || group.lag_records == Some(0))
 }
 
 fn is_behind(feed: &FeedStatus) -> String {

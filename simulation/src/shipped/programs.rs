@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use lovebird::Read;
 use lovebird::check::engine::{Definition, Family, Release};
 use lovebird::host::Program;
 use lovebird_core::format::identity::GroupId;
@@ -10,10 +11,11 @@ use lovebird_core::service::{Erased, NoService, OfBuild, Service};
 use lovebird_feeds::FIRST;
 use lovebird_feeds::offline::{self, Lane};
 
+use super::Companion;
 use super::lives::Lives;
 use super::untyped::Untyped;
 use super::witness::Witness;
-use crate::cluster::{Demand, Releases};
+use crate::cluster::Releases;
 use crate::plan::{Feature, Groups, Plan};
 use crate::service::Build;
 
@@ -23,7 +25,11 @@ pub(super) struct Programs {
     older: [Release; 2],
     /// The number of replicas of each shard. `None` puts them on all nodes.
     replicas: Option<u32>,
+    companion: Option<Arc<dyn Companion>>,
+    /// Whether a store may run out of room. That of the diaries has no files.
     has_sized_disks: bool,
+    has_diaries: bool,
+    leaders_read: Read,
 }
 
 type Make = Arc<dyn Fn(&Group) -> Erased + Send + Sync>;
@@ -70,14 +76,21 @@ fn one_version_back(release: &Release) -> Release {
 }
 
 impl Programs {
-    pub(super) fn new(plan: &Plan, lives: Arc<Lives>) -> Programs {
+    pub(super) fn new(plan: &Plan, lives: Arc<Lives>, companion: Option<Arc<dyn Companion>>) -> Programs {
         let definition = &lives.first().definition;
         let older = definition.whole_previous().unwrap_or_else(|| one_version_back(&definition.current));
-        let reshaped = plan.has(Feature::Splits).then(|| one_version_back(&lives.reshaped().current));
+        let reshaped = lives.reshaped.as_ref().map(|next| one_version_back(&next.current));
         Programs {
             older: [older, reshaped.unwrap_or_default()],
             replicas: plan.groups.and_then(|groups| groups.replicas),
-            has_sized_disks: plan.has(Feature::SizedDisks),
+            companion,
+            has_sized_disks: plan.has(Feature::SizedDisks) && !plan.has_diaries(),
+            has_diaries: plan.has_diaries(),
+            leaders_read: if plan.has_all_incidents() && plan.keeps_leases() {
+                Read::Lease
+            } else {
+                Read::Linearizable
+            },
             lives,
         }
     }
@@ -107,6 +120,7 @@ impl Programs {
                 program.groups.push(groups);
             }
         }
+        self.companion.iter().for_each(|companion| companion.add_to(&mut program));
         program
     }
 }
@@ -115,12 +129,20 @@ impl Releases for Programs {
     fn program(&self, node: u64, run: u64, build: Build) -> Program {
         let present = self.lives.present();
         let definition = &present.definition;
-        let is_reshaped = present.groups.iter().any(|group| group.split.is_some());
-        let release =
-            if build == Build::Older { &self.older[usize::from(is_reshaped)] } else { &definition.current };
+        let release = if build == Build::Older {
+            &self.older[usize::from(present.is_reshaped())]
+        } else {
+            &definition.current
+        };
         self.assemble(release, |program, family| {
             let is_previous = build == Build::Older && definition.previous.family(&family.name).is_some();
-            super::leader_tasks::add_to(&mut program.feeds, family, is_previous, &self.lives);
+            super::leader_tasks::add_to(
+                &mut program.feeds,
+                family,
+                is_previous,
+                self.leaders_read,
+                &self.lives,
+            );
             let may_lack_room = self.has_sized_disks && family.types.is_on_disk;
             let lives = self.lives.clone();
             let make = family.make.clone();
@@ -140,8 +162,10 @@ impl Releases for Programs {
         self.older[0].family(FIRST).map_or(1, newest_version)
     }
 
-    /// The simulator knows neither the size of a user's state nor how far its feeds have come. So all that a node has counts.
-    fn demand(&self, _: GroupId) -> Demand {
-        Demand { state_bytes: 0, is_held: true }
+    /// The simulator does not know how far a feed has come, or how much room a user's service needs.
+    fn is_held(&self, group: GroupId) -> bool {
+        let present = self.lives.present();
+        let Some(group) = present.with_id(group).filter(|_| self.has_diaries) else { return true };
+        lanes(&present.definition.current).iter().any(|lane| lane.source().0 == group.group.name)
     }
 }

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use lovebird::check::engine::{Definition, Disturbance, Exchange, Family, Finding, label};
-use lovebird_core::format::identity::GroupId;
+use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::node::groups::Group;
 use lovebird_core::service::detached::{Content, Outputs, Place, StateOutline};
 
@@ -37,6 +38,8 @@ pub(super) struct Recording {
     pub(super) is_rescued: bool,
     /// Whether a link has stopped for that reason.
     pub(super) has_lost_link: AtomicBool,
+    /// The nodes on which its ancestors were restored or reshaped.
+    pub(super) founders: BTreeSet<NodeId>,
     /// When a fork has ended it, since the start of the run.
     pub(super) ended_at_nanos: OnceLock<u64>,
 }
@@ -45,9 +48,16 @@ pub(super) struct RecordedGroup {
     pub(super) group: Group,
     /// The group's service in the present release.
     pub(super) family: Family,
-    /// The log index after which a reshape has split it. The records up to there are those of its parent.
-    pub(super) split: Option<u64>,
+    /// Set if a reshape has made it from another group.
+    pub(super) parent: Option<Parent>,
     history: Mutex<History>,
+}
+
+#[derive(Clone)]
+pub(super) struct Parent {
+    pub(super) family: Family,
+    /// The records up to this log index are the parent's.
+    pub(super) last_index: u64,
 }
 
 /// What the replicas and the clients of one group have seen.
@@ -72,6 +82,14 @@ pub(super) struct History {
     /// Those that replicas have got, by log index.
     pub(super) reads: BTreeMap<u64, BTreeMap<Bytes, Read>>,
     pub(super) timers: Timers,
+    /// The latest log time at which a replica has asked for a wake.
+    pub(super) latest_timer_ns: u64,
+    /// The first random number of each record that a restore has left out.
+    pub(super) abandoned: BTreeSet<u64>,
+    /// No link need deliver the records up to this log index, because an operator has reset it.
+    pub(super) given_up: u64,
+    /// Whether all replicas have undone the records that were [skipped at a risk](super::skips).
+    pub(super) is_settled: bool,
 }
 
 #[derive(Clone)]
@@ -88,6 +106,22 @@ pub(super) struct Record {
     pub(super) states: Vec<(u64, StateOutline)>,
     /// Set if a replica has restored a snapshot just before it.
     pub(super) disturbance: Option<Disturbance>,
+    /// No client or link has proposed such a command before this true time.
+    pub(super) caused_at: Option<SystemTime>,
+    /// The true time at which the first replica has applied it. A poisoned command has none.
+    pub(super) written_at: Option<SystemTime>,
+    /// Whether a subscriber has got its command.
+    pub(super) is_shown: bool,
+    /// Set if an operator has tried to skip it at a risk.
+    pub(super) risk: Option<Risk>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Risk {
+    /// The true time at which the operator heard that the record is skipped.
+    pub(super) skipped_at: Option<SystemTime>,
+    /// Whether a fork may have taken the skip back.
+    pub(super) is_in_doubt: bool,
 }
 
 #[derive(Clone)]
@@ -95,8 +129,12 @@ pub(super) struct Sent {
     /// See [`Exchange::id`].
     pub(super) id: u64,
     pub(super) proposal: Bytes,
-    /// The client whose session it belongs to.
+    /// The number of its session.
     pub(super) session: Option<u64>,
+    /// Whether [`Sent::id`] is its idempotency key. Each attempt is recorded by itself.
+    pub(super) has_key: bool,
+    /// The only term in which it may enter the log.
+    pub(super) fence: Option<u64>,
     /// [`History::seen`] when it was sent.
     pub(super) seen_before: u64,
     /// Whether the previous release has written it.
@@ -130,6 +168,24 @@ pub(super) enum Timers {
     Running(BTreeSet<u64>),
     /// The replicas learn of no later one.
     EndedAt(u64),
+}
+
+impl Record {
+    pub(super) fn new(place: Place, content: Content, at_nanos: u64) -> Record {
+        Record {
+            place,
+            content,
+            skipped: None,
+            at_nanos,
+            outputs: Vec::new(),
+            states: Vec::new(),
+            disturbance: None,
+            caused_at: None,
+            written_at: None,
+            is_shown: false,
+            risk: None,
+        }
+    }
 }
 
 impl Default for Timers {
@@ -168,6 +224,11 @@ impl History {
 
     pub(super) fn record_mut(&mut self, index: u64) -> Option<&mut Record> {
         self.records.get_mut(index.checked_sub(1)? as usize)
+    }
+
+    /// Whether a replica has asked for a wake that no record has reached. The service may have dropped that timer since.
+    pub(super) fn awaits_wake(&self) -> bool {
+        self.latest_timer_ns > self.records.last().map_or(0, |last| last.place.time_ns)
     }
 
     /// A replica shows a state with the records up to `index`, so these are no longer in doubt.
@@ -209,12 +270,17 @@ impl RecordedGroup {
 
     /// The family and the number of the group in which this log has begun.
     pub(super) fn first_form(&self) -> (Family, u32) {
-        let mut family = self.family.clone();
-        if self.split.is_some() {
-            family.count /= 2;
-        }
-        let number = self.group.number % family.count;
-        (family, number)
+        let family = self.parent.as_ref().map_or(&self.family, |parent| &parent.family);
+        (family.clone(), self.group.number % family.count)
+    }
+
+    pub(super) fn is_reshaped_after(&self, index: u64) -> bool {
+        self.parent.as_ref().is_some_and(|parent| parent.last_index == index)
+    }
+
+    /// Its name in a backup.
+    pub(super) fn label_in_backup(&self) -> String {
+        if self.group.name.is_empty() { "0".to_owned() } else { self.label() }
     }
 }
 
@@ -224,7 +290,7 @@ impl Recording {
             (0..family.count).map(|number| RecordedGroup {
                 group: family.group(number),
                 family: family.clone(),
-                split: None,
+                parent: None,
                 history: Mutex::default(),
             })
         });
@@ -241,6 +307,7 @@ impl Recording {
             has_lost_records: false,
             is_rescued: false,
             has_lost_link: AtomicBool::new(false),
+            founders: BTreeSet::new(),
             ended_at_nanos: OnceLock::new(),
         }
     }
@@ -263,9 +330,13 @@ impl Recording {
         self.groups.get(self.ids.get()?.iter().position(|known| *known == id)?)
     }
 
-    /// Whether a reshape has split the groups of this name.
-    pub(super) fn is_split(&self, name: &str) -> bool {
-        self.groups[self.position(name, 0)].split.is_some()
+    /// Whether a reshape has converted the groups of this name.
+    pub(super) fn is_converted(&self, name: &str) -> bool {
+        self.groups[self.position(name, 0)].parent.is_some()
+    }
+
+    pub(super) fn is_reshaped(&self) -> bool {
+        self.groups.iter().any(|group| group.parent.is_some())
     }
 
     pub(super) fn end(&self, at_nanos: u64) {

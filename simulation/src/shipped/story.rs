@@ -13,17 +13,25 @@ use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::ports::runtime;
 
 use super::calendar::Calendar;
-use super::cast::UsersCast;
-use super::clients::{Caller, Clients};
+use super::caller::Caller;
+use super::cast::RecordedCast;
+use super::clients::Clients;
 use super::lives::Lives;
 use super::probe::{Probe, timeout};
 use super::programs::{Programs, lanes};
-use crate::check::Invariant;
-use crate::cluster::observer::{observe_links, observe_nodes};
+use super::roaming::Roamers;
+use super::roll_call::roll_call;
+use super::{Companion, lost_links};
+use crate::check::{Broken, Invariant};
+use crate::cluster::observer::{observe, observe_links, observe_nodes};
+use crate::cluster::steps::PLAN_DELAY;
 use crate::cluster::{Cluster, Software};
+use crate::mixed::check::archive;
+use crate::mixed::check::recovery::check_serving;
+use crate::mixed::faults::restore;
 use crate::mixed::inject_faults;
 use crate::mixed::scene::Scene;
-use crate::plan::{self, Fault, Feature, OpKind, Plan, ReadKind, UnsyncedData};
+use crate::plan::{self, Fault, OpKind, Plan, ReadKind, UnsyncedData};
 
 /// If the logs still grow after this time, the service probably has timers that repeat.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(4);
@@ -32,28 +40,33 @@ const QUIET_TIMEOUT: Duration = Duration::from_secs(4);
 const BURST_COMMANDS: u64 = 8;
 
 /// Plays a plan up to its first violation.
-pub(super) async fn play(plan: Plan, lives: Arc<Lives>) {
+pub(super) async fn play(plan: Plan, lives: Arc<Lives>, companion: Option<Arc<dyn Companion>>) {
     let checker = &lives.checker;
     checker.start();
     plan.groups
         .iter()
         .flat_map(|groups| DIRECTORY_GROUP..groups.ids().end)
         .for_each(|id| checker.add_group(id));
-    let programs = Arc::new(Programs::new(&plan, lives.clone()));
+    #[cfg(feature = "planted")]
+    limit_older_library(&plan);
+    let programs = Arc::new(Programs::new(&plan, lives.clone(), companion.clone()));
     let cluster = Cluster::start(&plan, Software::Shipped(programs.clone()), checker.clone(), None);
     if checker.keeps_events() {
         observe_links(cluster.links(), checker);
         cluster.observe_syncs();
     }
-    // The audit compares bytes, and the verdict compares values.
-    let observer = runtime::spawn(observe_nodes(cluster.clone(), checker.clone(), |_, _| {}));
-    let story = Story { plan: &plan, cluster: &cluster, lives: &lives, programs, scene: OnceCell::new() };
+    let observer = match plan.has_diaries() {
+        true => runtime::spawn(observe(cluster.clone(), checker.clone())),
+        // The audit compares bytes, and a user's values may have several encodings. The verdict compares values.
+        false => runtime::spawn(observe_nodes(cluster.clone(), checker.clone(), |_, _| {})),
+    };
+    let story =
+        Story { plan: &plan, cluster: &cluster, lives: &lives, programs, companion, scene: OnceCell::new() };
     let phases = async {
-        let Err(missing) = story.run_phases().await else { return };
-        let message = format!("{missing}\nThe cluster has had {:?} without a fault.", timeout(&plan));
+        let Err(message) = story.run_phases().await else { return };
         match story.scene.get() {
-            Some(scene) => scene.judge(Invariant::Liveness, Err(message.into())),
-            None => checker.violation(Invariant::Liveness, message),
+            Some(scene) => scene.judge(Invariant::Liveness, Err(message)),
+            None => checker.violation(Invariant::Liveness, message.to_string()),
         }
     };
     select(Box::pin(phases), pin!(checker.wait_for_violation(None))).await;
@@ -64,49 +77,69 @@ pub(super) async fn play(plan: Plan, lives: Arc<Lives>) {
     runtime::sleep(Duration::from_millis(1)).await;
 }
 
+/// Each of these versions lacks another feature: keys, skips or drains.
+#[cfg(feature = "planted")]
+fn limit_older_library(plan: &Plan) {
+    if plan.has(plan::Feature::OlderLibrary) {
+        let version = *Rng::new(plan.seed, 55).one_of(&[3, 5, 5, 6]);
+        // A job's operators delete groups, which needs version 5. A node that only poses as older would still offer that.
+        let lowest = if plan.has(plan::Feature::Jobs) { 5 } else { 3 };
+        crate::service::faults::set_older_library(u32::max(version, lowest));
+    }
+}
+
 struct Story<'a> {
     plan: &'a Plan,
     cluster: &'a Arc<Cluster>,
     lives: &'a Arc<Lives>,
     programs: Arc<Programs>,
+    companion: Option<Arc<dyn Companion>>,
     /// Set in a run with all incidents, once the cluster has formed. Its operator stays to the end.
     scene: OnceCell<Rc<Scene>>,
 }
 
 impl Story<'_> {
-    async fn run_phases(&self) -> Result<(), String> {
+    async fn run_phases(&self) -> Result<(), Broken> {
         let Story { plan, cluster, lives, .. } = *self;
-
-        // The cluster forms without faults, so each feed reads its source from the first command.
+        let overdue =
+            |missing| format!("{missing}\nThe cluster has had {:?} without a fault.", timeout(plan));
         let probe = Probe { plan, cluster, lives, scene: None };
-        probe.wait_for_start().await?;
+        match plan.has_diaries() {
+            // The first faults meet a cluster that is just forming.
+            true => runtime::sleep(PLAN_DELAY).await,
+            // The cluster forms without faults, so each feed reads its source from the first command.
+            false => probe.wait_for_start().await.map_err(overdue)?,
+        }
         let clients = Clients::new(plan, lives.clone(), cluster.clone());
-        if !plan.has(Feature::AllIncidents) {
-            return self.serve(&probe, &clients).await;
+        if !plan.has_all_incidents() {
+            return Ok(self.serve_for_days(&probe, &clients).await.map_err(overdue)?);
         }
 
         let cast =
-            UsersCast { lives: lives.clone(), programs: self.programs.clone(), clients: clients.clone() };
+            RecordedCast { lives: lives.clone(), programs: self.programs.clone(), clients: clients.clone() };
         let scene = self.scene.get_or_init(|| Scene::open(plan, cluster, Some(Arc::new(cast))));
         let probe = Probe { scene: Some(scene), ..probe };
+        if plan.has_diaries() {
+            return Box::pin(self.serve_until_rest(scene, &probe, &clients)).await;
+        }
         if let Either::Left((served, _)) =
-            select(Box::pin(self.serve(&probe, &clients)), Box::pin(probe.accompany_forks())).await
+            select(Box::pin(self.serve_for_days(&probe, &clients)), Box::pin(probe.accompany_forks())).await
         {
-            served?;
+            served.map_err(overdue)?;
         }
         scene.check_archive().await;
         Ok(())
     }
 
-    /// The phases with clients: the faults, the recovery, and the days that follow.
-    async fn serve(&self, probe: &Probe<'_>, clients: &Arc<Clients>) -> Result<(), String> {
+    /// The clients of the plan meet the faults, the recovery, and the days that follow.
+    async fn serve_for_days(&self, probe: &Probe<'_>, clients: &Arc<Clients>) -> Result<(), String> {
         let Story { plan, cluster, lives, .. } = *self;
         let mut calendar = Calendar::new(plan.seed, cluster, lives);
         let rng = &mut Rng::new(plan.seed, 42);
         lives.leaders_work.store(true, Ordering::Relaxed);
         let connect = |client: &plan::Client| {
-            let nodes = client.only_node.map_or_else(|| cluster.ids(), |node| vec![node]);
-            Arc::new(clients.connect(client.address, nodes, Duration::from_millis(client.timeout_ms)))
+            let caller = clients.connect(client.address, client.only_node.as_ref().map(std::slice::from_ref));
+            Arc::new(caller.with_timeout(Duration::from_millis(client.timeout_ms)))
         };
         let connected: Vec<_> = plan.clients.iter().map(connect).collect();
         let mut callers = Vec::new();
@@ -141,6 +174,9 @@ impl Story<'_> {
         // The nodes must read the acknowledged commands from their disks.
         restart_after_power_loss(cluster, &calendar);
         probe.wait_for_service(clients, rng).await?;
+        if let Some(scene) = probe.scene {
+            roll_call(scene, clients).await.map_err(|lack| lack.to_string())?;
+        }
 
         // Commands also meet the newest versions, and the days that have not passed yet.
         send_bursts(&connected, rng).await;
@@ -163,6 +199,58 @@ impl Story<'_> {
         lives.present().groups.iter().for_each(|group| group.history().timers.end(calendar.latest_time_ns()));
         restart_after_power_loss(cluster, &calendar);
         probe.wait_until_idle(timeout(plan)).await
+    }
+
+    /// Roaming clients meet the faults. The cluster then comes to rest three times: after the faults, after a power loss, and
+    /// after a restore from the end of its archive.
+    async fn serve_until_rest(
+        &self,
+        scene: &Rc<Scene>,
+        probe: &Probe<'_>,
+        clients: &Arc<Clients>,
+    ) -> Result<(), Broken> {
+        let Story { plan, cluster, lives, .. } = *self;
+        let come_to_rest = async || {
+            roll_call(scene, clients).await?;
+            Ok::<_, Broken>(probe.wait_until_idle(timeout(plan)).await?)
+        };
+        let of_operator = lives.clone();
+        scene.accompany(Invariant::Liveness, |scene| Box::pin(lost_links::reset(scene, of_operator)));
+        lives.leaders_work.store(true, Ordering::Relaxed);
+        let roamers = Roamers::start(scene, clients);
+        let faults = async {
+            scene.play().await;
+            // The cluster must serve although its archive may still fail.
+            check_serving(scene).await?;
+            probe.wait_for_versions().await?;
+            lives.leaders_work.store(false, Ordering::Relaxed);
+            roamers.stop().await?;
+            come_to_rest().await
+        };
+        // This shows what is not durable, and damage that no node has noticed yet.
+        let power_loss = async {
+            cluster.inject(&Fault::PowerLoss { nodes: cluster.ids(), unsynced: UnsyncedData::Nothing });
+            cluster.heal();
+            check_serving(scene).await?;
+            come_to_rest().await
+        };
+        match &self.companion {
+            Some(companion) => companion.play(scene, Box::pin(faults), Box::pin(power_loss)).await?,
+            None => {
+                faults.await?;
+                power_loss.await?;
+            }
+        }
+
+        // The archive must catch up, and its last point must give back the cluster as it is now.
+        let Some(last) = archive::check_at_end(scene).await?.filter(|_| plan.may_fork()) else {
+            return Ok(());
+        };
+        let claim = cluster.claim().await;
+        restore::from_point(scene, &last, &mut Rng::new(plan.seed, 53)).await?;
+        drop(claim);
+        check_serving(scene).await?;
+        come_to_rest().await
     }
 }
 

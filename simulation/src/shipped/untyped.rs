@@ -14,8 +14,17 @@ pub(super) struct Untyped(pub(super) Erased);
 /// Bincode writes a tuple without its length. So this value's encoding is exactly its bytes.
 pub(super) struct Encoded(pub(super) Vec<u8>);
 
+/// An encoded proposal. Its client waits until this version is in force, as one that knows the types does.
+#[derive(Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct Proposed {
+    pub(super) bytes: Encoded,
+    #[serde(skip)]
+    pub(super) unstated_version: u32,
+}
+
 impl Service for Untyped {
-    type Proposal = Encoded;
+    type Proposal = Proposed;
     type Command = Encoded;
     type Reply = Encoded;
     type Query = Encoded;
@@ -24,6 +33,11 @@ impl Service for Untyped {
 
     /// A client works in the same way in both models.
     const MODEL: Model = Model::StateMachine;
+    const PROPOSAL_VERSION_MAX: u32 = u32::MAX;
+
+    fn version_of_proposal(proposal: &Proposed) -> u32 {
+        proposal.unstated_version
+    }
 
     fn erase(self) -> Erased {
         self.0

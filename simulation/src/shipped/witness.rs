@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use lovebird::check::Incident;
 use lovebird::check::engine::panics::catch;
 use lovebird::check::engine::{Disturbance, Finding, Kind, Types};
 use lovebird_core::node::groups::Group;
@@ -16,8 +15,9 @@ use lovebird_core::service::observed::{Executed, Observer};
 use lovebird_core::sometimes::unobserved;
 use madsim::time::TimeHandle;
 
-use super::lives::Lives;
+use super::lives::{Lives, first_random};
 use super::recording::{Record, RecordedGroup, Recording};
+use super::skips;
 use crate::check::Invariant;
 use crate::lock;
 use crate::service::nanos;
@@ -127,18 +127,19 @@ impl Watch<'_> {
         let true_time_ns = nanos(TimeHandle::current().now_time());
         time_ahead_ns.fetch_max(place.time_ns.saturating_sub(true_time_ns), Ordering::Relaxed);
         timer_work.fetch_add(is_wake.into(), Ordering::Relaxed);
-        let at_nanos = checker.now_nanos();
-        doomed.offer(self.group(), place, &content);
-        let record = Record {
-            place,
-            content,
-            skipped: None,
-            at_nanos,
-            outputs: Vec::new(),
-            states: Vec::new(),
-            disturbance: None,
-        };
-        self.group().history().append(record);
+        let record = Record::new(place, content, checker.now_nanos());
+        let mut history = self.group().history();
+        if let Some(proposal) = history.proposal_of(&record).filter(|_| !place.is_from_link) {
+            doomed.offer(self.group(), place, proposal);
+        }
+        if history.abandoned.contains(&first_random(place)) {
+            let text = format!(
+                "gives record {} the random numbers of one that a restore has left out.",
+                place.index
+            );
+            self.report(Invariant::EqualStates, &text);
+        }
+        history.append(record);
     }
 
     /// Compares a record with what the first replica has got at its log index.
@@ -156,35 +157,6 @@ impl Watch<'_> {
             );
             self.report(Invariant::LogsMatch, &text);
         }
-    }
-
-    /// The replica skips a record. If the service itself has failed at it, it stays in the recording, and the verdict shows why.
-    fn on_skip(&self, place: Place) {
-        let Witness { lives, may_lack_room, .. } = self.witness;
-        let (group, index) = (self.group(), place.index);
-        let mut history = group.history();
-        let Some(record) = history.record_mut(index).filter(|record| record.content != Content::Skipped)
-        else {
-            return;
-        };
-        let shown = self.show(&record.content);
-        if let Some((other, _)) = record.outputs.first() {
-            let text = format!("skips record {index}, which node {other} has applied: {shown}");
-            return self.report(Invariant::AcknowledgedIsKept, &text);
-        }
-        let is_poisoned = lives.doomed.poison_of(group, place).is_some();
-        if !is_poisoned && !may_lack_room {
-            return self.report(
-                Invariant::NoPanic,
-                &format!("skips record {index}, at which the service fails: {shown}"),
-            );
-        }
-        record.skipped = Some(std::mem::replace(&mut record.content, Content::Skipped));
-        drop(history);
-        let cause =
-            if is_poisoned { "the simulator has made fail" } else { "has failed, perhaps for lack of room" };
-        let text = format!("{} skips record {index}, which {cause}: {shown}", group.label());
-        unobserved(|| lives.tell(text, &Incident::skip(group.group.clone(), index)));
     }
 }
 
@@ -223,7 +195,10 @@ impl Observer for Witness {
         }
         watch.compare(place, &content, &shown);
         if content == Content::Skipped {
-            watch.on_skip(place);
+            let Witness { lives, may_lack_room, .. } = self;
+            unobserved(|| {
+                skips::on_skip(lives, watch.group(), index, &format!("node {node}"), *may_lack_room)
+            });
         }
     }
 
@@ -238,8 +213,12 @@ impl Observer for Witness {
         let mut history = watch.group().history();
         let Some(record) = history.record_mut(context.index()) else { return };
         if record.content == Content::Skipped {
-            let text = format!("applied record {}, which its group has skipped.", context.index());
-            return watch.report(Invariant::EqualStates, &text);
+            // After a skip at a risk, a replica may apply the record before it undoes it.
+            if record.risk.is_none() {
+                let text = format!("applied record {}, which its group has skipped.", context.index());
+                watch.report(Invariant::EqualStates, &text);
+            }
+            return;
         }
         let is_first = record.outputs.is_empty();
         if is_first && (record.content == Content::Wake || watch.group().family.is_job()) {
@@ -255,7 +234,15 @@ impl Observer for Witness {
         drop(history);
         if is_first {
             unobserved(|| {
-                lock(&watch.recording.growth).add(&watch.recording, self.position, context.index())
+                let Lives { causes, doomed, .. } = &*self.lives;
+                if doomed.poison_of(watch.group(), Place::of(context)).is_none() {
+                    causes.on_written(watch.group(), context.index());
+                }
+                let caused =
+                    lock(&watch.recording.growth).add(&watch.recording, self.position, context.index());
+                caused
+                    .into_iter()
+                    .for_each(|(target, value)| causes.on_value(&watch.recording.groups[target], value));
             });
         }
     }
@@ -334,6 +321,9 @@ impl Observer for Witness {
     }
 
     fn allows_timer(&self, due: u64) -> bool {
-        self.watch().group().history().timers.allow(due)
+        let watch = self.watch();
+        let mut history = watch.group().history();
+        history.latest_timer_ns = history.latest_timer_ns.max(due);
+        history.timers.allow(due)
     }
 }

@@ -63,6 +63,8 @@ pub struct Definition {
     pub previous: Release,
     /// Only the simulator has incidents.
     pub incidents: Incidents,
+    /// What a reshape turns it into, if the workload names that.
+    pub(in crate::check) successor: Option<Arc<Definition>>,
     pub(in crate::check) idle: Vec<IdleInvariant>,
 }
 
@@ -141,6 +143,7 @@ impl Definition {
         self.incidents.wants_all |= other.incidents.wants_all;
         self.incidents.unwanted.extend(other.incidents.unwanted);
         self.incidents.listeners.extend(other.incidents.listeners);
+        self.successor = self.successor.take().or(other.successor);
         self.idle.extend(other.idle);
     }
 
@@ -191,6 +194,10 @@ impl Definition {
                     "the previous release's `{service}` has a higher `VERSION` than its successor"
                 ));
             }
+        }
+        if let Some(next) = &self.successor {
+            next.validate_shape().map_err(|reason| format!("after its reshape, {reason}"))?;
+            self.current.check_successor(&next.current)?;
         }
         self.whole_previous().map_or(Ok(()), |previous| previous.validate())
     }

@@ -43,7 +43,7 @@ enum Suspect {
 
 fn suspect_of(action: &Action) -> Suspect {
     match action {
-        Action::Apply(..) | Action::Switch(_) | Action::Split(_) | Action::Retire | Action::Compare => {
+        Action::Apply(..) | Action::Switch(_) | Action::Reshape(..) | Action::Retire | Action::Compare => {
             Suspect::Chance
         }
         Action::Query(_) | Action::QueryAll(_) => Suspect::Query,

@@ -1,6 +1,7 @@
 //! The groups of one name, without the types of their service.
 
 use std::any::{Any, TypeId};
+use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use super::folders::scratch;
 use super::invariants::Invariant;
 use super::panics::catch;
 use super::{Finding, Kind, LeaderTask};
-use crate::check::Rng;
+use crate::check::{Need, Rng};
 use crate::{Group, Model, OwnedKeys};
 
 /// A sender remembers this many of its commands.
@@ -30,6 +31,8 @@ type NewInputs = fn(&dyn Any, &[u8]) -> Vec<Bytes>;
 type Make = Arc<dyn Fn(&Group) -> Erased + Send + Sync>;
 /// Also gets the number of groups, which a reshape changes.
 type Draw<T> = Arc<dyn Fn(Knowledge<'_>, u32, &mut Rng) -> Result<T, CodecError> + Send + Sync>;
+/// Also gets the version in force, and the number of groups.
+type DrawNeeded = Arc<dyn Fn(Need, u32, u32, &mut Rng) -> Result<Option<Proposal>, CodecError> + Send + Sync>;
 
 /// Functions over the values of a service.
 #[derive(Clone, Copy)]
@@ -73,6 +76,7 @@ pub struct Family {
     pub make: Make,
     /// See [`Family::draw_command`].
     pub commands: Option<Draw<Option<Proposal>>>,
+    pub(in crate::check) needed_commands: Option<DrawNeeded>,
     /// See [`Family::draw_query`].
     pub queries: Option<Draw<Vec<u8>>>,
     /// The tasks that run on the leader of each group.
@@ -89,6 +93,8 @@ pub struct Proposal {
     pub group: u32,
     /// What a client would send.
     pub bytes: Vec<u8>,
+    /// The version that a client must see in force before it sends these bytes.
+    pub unstated_version: u32,
 }
 
 /// A proposal, and its reply.
@@ -171,6 +177,7 @@ impl Family {
             types,
             make,
             commands: None,
+            needed_commands: None,
             queries: None,
             leader_tasks: Vec::new(),
             has_keys: false,
@@ -199,6 +206,12 @@ impl Family {
         self.draw("command", &self.commands, knowledge, rng).map(Option::flatten)
     }
 
+    /// `None` if the family has no command for this need.
+    pub fn draw_needed(&self, need: Need, version: u32, rng: &mut Rng) -> Result<Option<Proposal>, Finding> {
+        let Some(draw) = &self.needed_commands else { return Ok(None) };
+        drawn("command for an incident", || draw(need, version, self.count, rng))
+    }
+
     /// `None` if the family has no queries.
     pub fn draw_query(&self, knowledge: Knowledge<'_>, rng: &mut Rng) -> Result<Option<Vec<u8>>, Finding> {
         self.draw("query", &self.queries, knowledge, rng)
@@ -212,6 +225,12 @@ impl Family {
         rng: &mut Rng,
     ) -> Result<Option<T>, Finding> {
         draw.as_ref().map(|draw| drawn(what, || draw(knowledge, self.count, rng))).transpose()
+    }
+}
+
+impl fmt::Debug for Family {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Family").field("name", &self.name).field("count", &self.count).finish_non_exhaustive()
     }
 }
 

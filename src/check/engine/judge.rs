@@ -39,8 +39,8 @@ pub enum Action {
     QueryAll(Bytes),
     /// One replica restores a snapshot.
     Disturb(Disturbance),
-    /// A reshape doubles the groups, and the replicas go on as the new group with this number.
-    Split(u32),
+    /// A reshape turns the groups into those of this family, and the replicas go on as the one with this number.
+    Reshape(Arc<Family>, u32),
     /// The states and the timers are compared. This should be the last action.
     Compare,
     /// A new replica applies the whole log, and must come to the same results.
@@ -178,7 +178,7 @@ impl Judge {
             Action::Query(query) => self.query(&query, false),
             Action::QueryAll(query) => self.query(&query, true),
             Action::Disturb(disturbance) => self.disturb(disturbance),
-            Action::Split(number) => self.split(number),
+            Action::Reshape(family, number) => self.reshape(&family, number),
             Action::Compare => self.compare(),
             Action::Replay => self.replay(),
         }
@@ -255,7 +255,7 @@ impl Judge {
                     follow(&self.reference, &mut replica, logged)?;
                 }
                 Action::Switch(versions) => replica.switch(*versions)?,
-                Action::Split(number) => replica = replica.child(&self.reference.family, *number)?,
+                Action::Reshape(family, number) => replica = replica.child(family, *number)?,
                 _ => {}
             }
         }

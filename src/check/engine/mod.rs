@@ -7,7 +7,7 @@
 //! | `invariants` | calls the invariants, also on restored replicas |
 //! | `replica`, `folders` | calls the user's code, and words its failures; the folders of stores |
 //! | `leader`, `queries`, `disturbances`, `timers` | the judge's checks of proposals, queries, snapshots and timers |
-//! | `split` | takes a judge's replicas through a reshape |
+//! | `reshape` | takes a workload, and a judge's replicas, through a reshape |
 //! | `states`, `diff` | whether two states differ, and where |
 //! | `diagnosis` | finds the cause of a difference, by experiments |
 //! | `finding`, `panics` | a mistake in words, and the line of a panic |
@@ -26,7 +26,7 @@ mod leader_task;
 pub mod panics;
 mod queries;
 mod replica;
-mod split;
+mod reshape;
 mod states;
 mod timers;
 

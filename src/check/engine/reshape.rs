@@ -1,4 +1,4 @@
-//! Takes the replicas of a judge through a reshape that splits their group.
+//! Takes a workload, and the replicas of a judge, through a reshape.
 
 use std::sync::Arc;
 
@@ -6,65 +6,119 @@ use lovebird_core::format::identity::ClusterId;
 
 use super::panics::catch;
 use super::replica::Replica;
-use super::{Definition, Family, Finding, Judge, Kind, Logged, label, states};
+use super::{Definition, Family, Finding, Judge, Kind, Logged, Release, label, states};
 use crate::OwnedKeys;
 
 impl Family {
-    /// The same service, with twice as many groups.
-    pub fn doubled(&self) -> Family {
-        Family { count: 2 * self.count, ..self.clone() }
+    /// Whether a reshape into `next` converts these groups. It leaves all others as they are.
+    pub fn is_converted_to(&self, next: &Family) -> bool {
+        (self.count, self.types.is_on_disk) != (next.count, next.types.is_on_disk)
     }
 
-    /// Says why no reshape is meant to split these groups. A `retain_keys` that fails is no such reason, but a mistake.
-    pub fn check_split(&self) -> Result<(), String> {
+    /// The keys that the group `number` of `next` keeps. `None` if it keeps all that its parent has.
+    pub fn keys_in(&self, next: &Family, number: u32) -> Option<OwnedKeys> {
+        (next.count > self.count).then(|| OwnedKeys::new(number, next.count, self.count))
+    }
+
+    /// The same service with twice as many groups, or the reason why no reshape is meant to split it. A `retain_keys` that
+    /// fails is no such reason, but a mistake.
+    fn doubled(&self) -> Result<Family, String> {
         if !self.has_keys {
             return Err("it has no shards with keys, as `Workload::groups` declares them".to_owned());
         }
         if catch(|| Ok(lovebird_core::reshape::is_topic(&(self.make)(&self.group(0)))))? {
             return Err("it is a topic".to_owned());
         }
+        let doubled = Family { count: 2 * self.count, ..self.clone() };
         let empty = Replica::begin(&Arc::new(self.clone()), &self.group(0), ClusterId::default());
-        let child = empty.and_then(|empty| empty.child(&Arc::new(self.doubled()), 0));
+        let child = empty.and_then(|empty| empty.child(&Arc::new(doubled.clone()), 0));
         // Only the message tells the trait's own `retain_keys` from one of the service.
         match child.is_err_and(|finding| finding.to_string().contains("the service does not implement it")) {
             true => Err("it does not implement `retain_keys`".to_owned()),
-            false => Ok(()),
+            false => Ok(doubled),
+        }
+    }
+}
+
+impl Release {
+    /// Checks the argument of `Workload::reshaped_to`.
+    pub(super) fn check_successor(&self, next: &Release) -> Result<(), String> {
+        let mut converts_any = false;
+        for old in &self.families {
+            let service = old.types.name;
+            let Some(new) = next.family(&old.name).filter(|new| new.count.is_multiple_of(old.count)) else {
+                return Err(format!(
+                    "`reshaped_to` needs a successor of `{service}` with the name {:?}, and with {} groups or a multiple",
+                    old.name, old.count
+                ));
+            };
+            if new.types.model != old.types.model || (old.types.is_on_disk && !new.types.is_on_disk) {
+                return Err(format!(
+                    "no reshape can change the model of `{service}`, or move it into memory"
+                ));
+            }
+            if new.count > old.count && !new.has_keys {
+                return Err(format!(
+                    "more groups of `{service}` need keys: declare them with `Workload::groups`"
+                ));
+            }
+            converts_any |= old.is_converted_to(new);
+        }
+        match next.families.iter().find(|new| self.family(&new.name).is_none()) {
+            Some(new) => Err(format!("`reshaped_to` cannot add the groups {:?}", new.name)),
+            None if converts_any => Ok(()),
+            None => Err("`reshaped_to` must add groups to a service, or move one to disk".to_owned()),
         }
     }
 }
 
 impl Definition {
-    /// The workload after a reshape that has split the groups of these names. No node of it runs the previous release.
-    pub fn with_doubled(&self, names: &[String]) -> Definition {
-        let mut reshaped = Definition { previous: Default::default(), ..self.clone() };
-        for family in reshaped.current.families.iter_mut().filter(|family| names.contains(&family.name)) {
-            *family = family.doubled();
+    /// The workload after a reshape, or the reason why it can have none. No node of it runs the previous release.
+    pub fn reshaped(&self) -> Result<Definition, String> {
+        if self.current.families.iter().any(Family::is_job) {
+            return Err("the simulator cannot follow a job through a reshape".to_owned());
         }
-        reshaped
+        let next = self.successor.as_deref().unwrap_or(self).clone();
+        let mut next = Definition { previous: Release::default(), incidents: self.incidents.clone(), ..next };
+        if self.successor.is_some() {
+            return Ok(next);
+        }
+        let mut objections = Vec::new();
+        for family in &mut next.current.families {
+            match family.doubled() {
+                Ok(doubled) => *family = doubled,
+                Err(reason) => objections.push(format!("`{}` cannot be split: {reason}", family.types.name)),
+            }
+        }
+        if objections.len() < next.current.families.len() { Ok(next) } else { Err(objections.join("; ")) }
     }
 }
 
 impl Replica {
     /// The group `number` of `family`, as a reshape makes it from this replica.
     pub(super) fn child(&self, family: &Arc<Family>, number: u32) -> Result<Replica, Finding> {
-        let keys = OwnedKeys::new(number, family.count, self.family.count);
+        let keys = self.family.keys_in(family, number);
         let saved = self.save()?;
         let mut converted = Replica::new(family, &family.group(number))?;
-        catch(|| converted.detached.inherit(&saved, Some(&keys))).map_err(|reason| {
-            Finding::new(Kind::Panic, format!("A reshape cannot split {}.", label(&self.group))).with(reason)
+        catch(|| converted.detached.inherit(&saved, keys.as_ref())).map_err(|reason| {
+            let verb = if keys.is_some() { "split" } else { "convert" };
+            Finding::new(Kind::Panic, format!("A reshape cannot {verb} {}.", label(&self.group))).with(reason)
         })?;
-        converted.keys = Some(keys);
+        converted.keys = keys;
         // The new nodes get only what a snapshot has.
         converted.restarted_with(&converted.save()?)
     }
 }
 
 impl Judge {
-    pub(super) fn split(&mut self, number: u32) -> Result<(), Finding> {
+    pub(super) fn reshape(&mut self, family: &Arc<Family>, number: u32) -> Result<(), Finding> {
         self.compare()?;
-        let family = Arc::new(self.family().doubled());
-        self.reference = self.reference.child(&family, number)?;
-        self.twin = self.twin.child(&family, number)?;
+        // An invariant is written for the type of one service.
+        if family.types.id != self.family().types.id {
+            self.invariants = family.invariants.iter().map(|make| make()).collect();
+        }
+        self.reference = self.reference.child(family, number)?;
+        self.twin = self.twin.child(family, number)?;
         self.old = None;
         self.stale = None;
         if self.reference.keys.is_some_and(|keys| !keys.keeps_the_rest()) {

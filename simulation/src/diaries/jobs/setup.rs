@@ -3,11 +3,12 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use lovebird::host::Program;
 use lovebird_core::history::Retention;
 use lovebird_core::node::groups::{Group, GroupDefinition};
 use lovebird_feeds::jobs::JobVersion;
 use lovebird_feeds::table::{Change, Table, changes};
-use lovebird_feeds::{InMemory, Topic, commands, runner};
+use lovebird_feeds::{InMemory, Topic, commands};
 
 use super::source::{IMPORT_GROUPS, IMPORTS, Numbers};
 use super::table_source::{COPIES, COPY_GROUPS, MovingRows};
@@ -113,13 +114,13 @@ impl Setup {
         }
     }
 
-    pub(crate) fn program(&self) -> (Vec<GroupDefinition>, runner::Plan) {
-        let (shape, mut plan) = (&self.shape, runner::Plan::default());
+    pub(crate) fn add_to(&self, Program { groups: definitions, feeds: plan, .. }: &mut Program) {
+        let shape = &self.shape;
         let mut clicks =
             GroupDefinition::new(CLICKS, shape.click_groups, |_: &Group| Topic::<Click>::default());
         clicks.retention = Some(shape.retention);
-        let mut definitions =
-            vec![clicks, GroupDefinition::new(PAGES, shape.page_groups, |_: &Group| Pages::default())];
+        definitions
+            .extend([clicks, GroupDefinition::new(PAGES, shape.page_groups, |_: &Group| Pages::default())]);
         if shape.has_reports {
             definitions.push(GroupDefinition::new(REPORTS, 1, |_: &Group| Topic::<Output>::default()));
         }
@@ -138,7 +139,6 @@ impl Setup {
         plan.add_source(self.numbers.source());
         definitions.push(GroupDefinition::new(COPIES, COPY_GROUPS, |_: &Group| Pages::default()));
         plan.add_source(self.moving_rows.source());
-        (definitions, plan)
     }
 
     fn version(&self, number: u32) -> JobVersion<Tally> {

@@ -53,8 +53,8 @@ pub(crate) async fn check_at_end(scene: &Scene) -> Result<Option<Point>, Broken>
         let present = all.iter().find(|timeline| archive.life_of(timeline.name()) == archive.present_life());
         let timeline = present.ok_or("the archive has no point of this cluster")?;
         let last = timeline.point(timeline.numbers().last().copied().unwrap_or(0)).await?;
-        let is_complete =
-            scene.oracle().is_none_or(|it| it.is_complete(archive.present_life(), &last.groups(), healed));
+        let instants = scene.cast.as_ref().map(|cast| cast.instants(archive.present_life()));
+        let is_complete = instants.is_none_or(|it| it.is_complete(&last.groups(), healed));
         match is_complete && first_end(&last) >= applied {
             true => Ok(()),
             false => Err(format!("the archive still ends with {}", describe(&last)).into()),
@@ -114,27 +114,31 @@ async fn check(scene: &Scene, archive: &Archive, points: &mut Vec<Point>) -> Res
 }
 
 fn has_right_clocks(scene: &Scene) -> bool {
-    // The run of a user's program lets days pass.
-    scene.oracle().is_some() && scene.cluster.world().clocks.last_wrong().is_none() && !scene.plan.has_drift()
+    scene.cast.is_some() && scene.cluster.world().clocks.last_wrong().is_none() && !scene.plan.has_drift()
 }
 
 fn check_point(scene: &Scene, archive: &Archive, &Point { ref point, life }: &Point) -> Result<(), Broken> {
-    let Some(oracle) = scene.oracle() else { return Ok(()) };
+    let Some(cast) = &scene.cast else { return Ok(()) };
+    let instants = cast.instants(life);
+    let is_uneven = cast.lineage(life).is_uneven;
     let made_at = archive.made_with_right_clocks(point.time());
-    if !point.lost().is_empty() && !scene.cast().lineage(life).is_uneven {
+    if !point.lost().is_empty() && !is_uneven {
         return Err(format!("it has lost {:?}", point.lost()).into());
     }
-    if let Some(made_at) = made_at.filter(|time| oracle.has_true_log_time(life, *time, DRIFT_MAX))
+    if let Some(made_at) = made_at.filter(|time| instants.has_true_log_time(*time, DRIFT_MAX))
         && point.time() > made_at + DRIFT_MAX
     {
         return Err(format!("it was made at {}, when all clocks were right", rfc3339(made_at)).into());
     }
+    if is_uneven {
+        return Ok(());
+    }
     // The archiver has a clock of its own. It doubts that only if both log time and a node's clock are far behind it.
     let clocks = &scene.cluster.world().clocks;
-    let is_outvoted = clocks.has_any_been_late() && oracle.has_late_log_time(life, DRIFT_MAX);
+    let is_outvoted = clocks.has_any_been_late() && instants.has_late_log_time(DRIFT_MAX);
     let knows_time =
         !is_outvoted && !archive.archivers.iter().any(|archiver| clocks.has_been_late(archiver.simulated));
-    oracle.check_instant(life, &point.groups(), knows_time.then(|| point.time() + ROUNDING))
+    instants.check(&point.groups(), knows_time.then(|| point.time() + ROUNDING))
 }
 
 fn check_search(

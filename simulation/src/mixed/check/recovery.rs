@@ -16,10 +16,10 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn check_serving(scene: &Scene) -> Result<(), Broken> {
     until(async || {
         scene.whole_members()?;
-        let probe = scene.cast().visitor(&scene.cluster, PROBE, None);
+        let probe = scene.cast().visitor(PROBE, None);
         for group in scene.cast().groups() {
             let sent = runtime::timeout(TIMEOUT, probe.send(group, Errand::Any)).await;
-            match sent.map_err(|_| format!("group {group} does not serve"))?? {
+            match sent.map_err(|_| format!("group {group} does not serve"))? {
                 Sent::Acknowledged => {}
                 Sent::Skipped => return Err(format!("group {group} skips a command").into()),
                 Sent::Failed(error) => return Err(error.into()),
@@ -37,7 +37,7 @@ pub(crate) async fn check_recovery(scene: &Scene) -> Result<(), Broken> {
         for group in scene.cast().groups() {
             for member in scene.cluster.leader_of(group).ok_or("no node leads")?.members {
                 let node = member.id;
-                let probe = scene.cast().visitor(&scene.cluster, PROBE, Some((group, &[node])));
+                let probe = scene.cast().visitor(PROBE, Some(&[node]));
                 let read = probe.read(group, Read::Linearizable, TIMEOUT).await;
                 read.map_err(|error| format!("node {node} does not read group {group}: {error}"))?;
             }

@@ -15,8 +15,8 @@ const HOUR_MS: i64 = 3_600_000;
 
 async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     // A user's run lets days pass by itself, in steps with which a timer that repeats can keep up.
-    let jumps =
-        &[-HOUR_MS, 60_000, 2 * HOUR_MS, 365 * 24 * HOUR_MS][..if scene.oracle().is_some() { 4 } else { 2 }];
+    let has_calendar = !scene.plan.has_diaries();
+    let jumps = &[-HOUR_MS, 60_000, 2 * HOUR_MS, 365 * 24 * HOUR_MS][..if has_calendar { 2 } else { 4 }];
     let ahead_ms = *rng.one_of(jumps);
     let nodes = if scene.archive.is_some() && rng.once_in(4) { Vec::new() } else { scene.cluster.ids() };
     let mut machines: Vec<_> = nodes.iter().map(|node| scene.cluster.machine(*node).simulated).collect();
@@ -27,7 +27,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     }
     scene.begin(&KIND, &nodes, format_args!("{} clocks by {ahead_ms} ms", machines.len()));
     let clocks = &scene.cluster.world().clocks;
-    let usual_ms = |machine| if scene.oracle().is_some() { 0 } else { clocks.error_ms(machine) };
+    let usual_ms = |machine| if has_calendar { clocks.error_ms(machine) } else { 0 };
     let machines: Vec<_> = machines.into_iter().map(|machine| (machine, usual_ms(machine))).collect();
     machines.iter().for_each(|(machine, usual_ms)| clocks.set_error(*machine, usual_ms + ahead_ms));
     pause(&mut rng, 4000).await;

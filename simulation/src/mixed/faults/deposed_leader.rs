@@ -34,23 +34,18 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         }
     };
     separate(true);
-    let used = runtime::timeout(LENGTH, write_and_read(scene, group, leader, &others)).await;
+    _ = runtime::timeout(LENGTH, write_and_read(scene, group, leader, &others)).await;
     separate(false);
-    used.unwrap_or(Ok(()))
+    Ok(())
 }
 
-async fn write_and_read(
-    scene: &Scene,
-    group: GroupId,
-    leader: NodeId,
-    others: &[NodeId],
-) -> Result<(), Broken> {
+async fn write_and_read(scene: &Scene, group: GroupId, leader: NodeId, others: &[NodeId]) {
     let Some(cast) = &scene.cast else { return std::future::pending().await };
-    let writer = cast.visitor(&scene.cluster, VISITOR, Some((group, others)));
-    let reader = cast.visitor(&scene.cluster, VISITOR, Some((group, &[leader])));
+    let writer = cast.visitor(VISITOR, Some(others));
+    let reader = cast.visitor(VISITOR, Some(&[leader]));
     loop {
         if scene.cluster.leader_of(group).is_some_and(|status| status.id != leader) {
-            writer.insist(group).await?;
+            writer.insist(group).await;
         }
         drop(reader.read(group, Read::Lease, INTERVAL).await);
         runtime::sleep(INTERVAL / 8).await;

@@ -119,8 +119,8 @@ impl<'a> Round<'a> {
     }
 
     /// A client that knows only this node.
-    fn visitor(&self, address: u64, node: NodeId) -> Box<dyn Visitor + 'a> {
-        self.scene.cast().visitor(&self.scene.cluster, address, Some((self.group, &[node])))
+    fn visitor(&self, address: u64, node: NodeId) -> Box<dyn Visitor> {
+        self.scene.cast().visitor(address, Some(&[node]))
     }
 
     async fn keep_writing(&self) -> Result<Infallible, Broken> {
@@ -128,7 +128,7 @@ impl<'a> Round<'a> {
         loop {
             runtime::timeout(STEP_TIMEOUT, caller.insist(self.group))
                 .await
-                .map_err(|_| "writes do not continue")??;
+                .map_err(|_| "writes do not continue")?;
             self.acknowledged.set(self.acknowledged.get() + 1);
             runtime::sleep(50 * MS).await;
         }

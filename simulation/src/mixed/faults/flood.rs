@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use futures_util::future::join;
+use lovebird::check::Need;
 use lovebird::{GroupId, NodeId};
 use lovebird_core::ports::runtime::{self, Instant};
 use tokio::sync::Notify;
@@ -40,38 +41,27 @@ const TROUBLE_MAX: Duration = Duration::from_secs(45);
 struct Flood {
     free_bytes: u64,
     commands: u64,
-    command_bytes: u64,
-    reply_bytes: u64,
+    need: Need,
     /// Commands follow each other within this time.
     pause_ms: u64,
 }
 
-const PLAIN: Flood = Flood {
-    free_bytes: 5 * FLOOR_BYTES,
-    commands: 48,
-    command_bytes: FLOOR_BYTES / 16,
-    reply_bytes: 0,
-    pause_ms: 150,
-};
+const LARGE_COMMAND: Need = Need::LargeCommand(FLOOR_BYTES as usize / 16);
+
+const PLAIN: Flood = Flood { free_bytes: 5 * FLOOR_BYTES, commands: 48, need: LARGE_COMMAND, pause_ms: 150 };
 
 /// Enough to fill the disk of a leader, and then that of its successor.
 const LONG: Flood = Flood { commands: 96, ..PLAIN };
 
-/// A user's commands keep their own size. So they meet disks that are just above the mark at which a node refuses them.
-const OF_USER: Flood = Flood {
-    free_bytes: 3 * FLOOR_BYTES + FLOOR_BYTES / 8,
-    commands: 96,
-    command_bytes: 0,
-    reply_bytes: 0,
-    pause_ms: 50,
-};
+/// A workload without large commands meets disks that are just above the mark at which a node refuses its ordinary ones.
+const ORDINARY: Flood =
+    Flood { free_bytes: 3 * FLOOR_BYTES + FLOOR_BYTES / 8, commands: 96, need: LARGE_COMMAND, pause_ms: 50 };
 
 /// The log hardly grows, but each store keeps the replies, and each snapshot has the last ones of the session.
 const LARGE_REPLIES: Flood = Flood {
     free_bytes: 6 * FLOOR_BYTES,
     commands: 64,
-    command_bytes: 0,
-    reply_bytes: FLOOR_BYTES / 8,
+    need: Need::LargeReply(FLOOR_BYTES as usize / 8),
     pause_ms: 300,
 };
 
@@ -90,11 +80,13 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         true => scene.claim(|cluster| cluster.whole_members().ok()).await,
         false => None,
     };
-    let mut flood = if scene.oracle().is_some() { PLAIN } else { OF_USER };
+    let can_send = |flood: &Flood| scene.cast().can_meet(group, flood.need);
+    let mut flood = if can_send(&PLAIN) { PLAIN } else { ORDINARY };
     let mut trouble = None;
     if claim.is_some() {
         let has_large_replies = rng.below(4) < if scene.cast().is_on_disk(group) { 3 } else { 1 };
-        flood = if has_large_replies { LARGE_REPLIES } else { LONG };
+        let wanted = if has_large_replies { [LARGE_REPLIES, LONG] } else { [LONG, LARGE_REPLIES] };
+        flood = wanted.into_iter().find(can_send).unwrap_or(flood);
         let voters = scene.cluster.leader_of(group).map(|leader| Vec::from_iter(leader.voters()));
         if let Some(voters) = voters.filter(|voters| voters.len() >= 3 && !rng.once_in(5)) {
             let kind = *rng.one_of(&[Trouble::Absent, Trouble::Slow, Trouble::Full, Trouble::Full]);
@@ -134,8 +126,8 @@ fn leave_free(scene: &Scene, bytes: u64) {
 
 impl Flood {
     async fn send(self, scene: &Scene, group: GroupId, rng: &mut Rng) -> Result<(), Broken> {
-        let visitor = scene.cast().visitor(&scene.cluster, VISITOR, None);
-        let errand = Errand::Bulky { command_bytes: self.command_bytes, reply_bytes: self.reply_bytes };
+        let visitor = scene.cast().visitor(VISITOR, None);
+        let errand = Errand::Needed(self.need);
         for _ in 0..self.commands {
             let began = Instant::now();
             until(async || {
@@ -145,7 +137,7 @@ impl Flood {
                     scene.checker.tally("disks that the operator has freed");
                     leave_free(scene, u64::MAX);
                 }
-                match sent.map_err(|_| "a command has no result")?? {
+                match sent.map_err(|_| "a command has no result")? {
                     Sent::Failed(error) => Err(error.into()),
                     Sent::Acknowledged | Sent::Skipped => Ok(()),
                 }

@@ -1,7 +1,7 @@
 //! A command fails on some or all nodes, after it has changed the state. The group must go on: by itself, after a skip,
 //! or with a corrected build. An operator must accept a risk only if some node has lost its proof.
 //!
-//! Only a workload with an oracle is skipped at a risk. That may undo an acknowledged command, after which no user's invariant must hold.
+//! A skip at a risk may undo an acknowledged command. So it happens only to a command that the workload has offered for that.
 //!
 //! A record takes no time here, so none exceeds a limit.
 
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join;
+use lovebird::check::Need;
 use lovebird::{GroupId, Model, NodeId};
 use lovebird_core::format::versions::SURVIVAL_VERSION;
 use lovebird_core::ports::runtime;
@@ -64,11 +65,14 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     };
     scene.begin(&KIND, &[], format_args!("command {number} of group {group}: {poison:?}"));
     lock(&cast.poisons().active).insert(number, poison);
-    cast.on_poison(group, number);
 
     let has_result = Cell::new(false);
     let has_key = scene.plan.has(Feature::Keys);
-    let send = async { episode.send(has_key).await.map(|()| has_result.set(true)) };
+    let send = async {
+        episode.send(has_key).await;
+        has_result.set(true);
+        Ok(())
+    };
     let operate = async {
         if is_latent {
             episode.undo_after_restart(&mut rng).await
@@ -96,25 +100,20 @@ impl Episode<'_> {
         Ok(Some(self.scene.cluster.leader_of(self.group).ok_or("no node leads")?))
     }
 
-    fn tell(&self, turn: Turn) {
-        self.scene.oracle().iter().for_each(|oracle| oracle.on_turn(self.number, turn));
-    }
-
     fn may_risk(&self) -> bool {
-        self.scene.oracle().is_some()
+        self.scene.cast().can_meet(self.group, Need::Undoable)
     }
 
-    fn on_skipped(&self, kind: &str) {
+    fn record(&self, kind: &str) {
         self.scene.checker.record(kind, format_args!("command {}", self.number));
-        self.tell(Turn::Skipped);
     }
 
-    async fn send(&self, has_key: bool) -> Result<(), Broken> {
-        let visitor = self.scene.cast().visitor(&self.scene.cluster, VISITOR, None);
+    async fn send(&self, has_key: bool) {
+        let visitor = self.scene.cast().visitor(VISITOR, None);
         loop {
-            match visitor.send(self.group, Errand::Poison(self.number)).await? {
+            match visitor.send(self.group, Errand::Poison(self.number)).await {
                 Sent::Acknowledged => self.scene.checker.tally("poisoned commands that took effect"),
-                Sent::Skipped => self.on_skipped("skipped commands"),
+                Sent::Skipped => self.record("skipped commands"),
                 // The key may expire if log time leaps.
                 Sent::Failed(_) if has_key && self.scene.cluster.world().clocks.last_wrong().is_none() => {
                     runtime::sleep(INTERVAL).await;
@@ -122,7 +121,7 @@ impl Episode<'_> {
                 }
                 Sent::Failed(_) => {}
             }
-            return Ok(());
+            return;
         }
     }
 
@@ -180,7 +179,6 @@ impl Episode<'_> {
         let next_step = Cell::new(Instant::now() + PATIENCE);
         until(async || {
             let Some(poison) = self.poison() else { return self.wait_for_replicas(has_result, None) };
-            self.tell(Turn::Logged(poison.index));
             let waiting = self.wait_for_replicas(has_result, poison.index);
             if poison.aborts.is_some() {
                 cluster
@@ -233,14 +231,17 @@ impl Episode<'_> {
         }
         let operator = self.scene.operator().for_group(self.group).with_timeout(PATIENCE);
         if accepts_risk {
-            self.tell(Turn::Risked);
+            self.scene.cast().on_turn(self.number, Turn::Risked);
             self.scene.checker.on_risked_skip(self.group, index);
             lock(&self.scene.cast().poisons().risked).insert(self.number);
         }
         let skipped =
             if accepts_risk { operator.skip_accepting_risk(index).await } else { operator.skip(index).await };
         match skipped {
-            Ok(()) => self.on_skipped(if accepts_risk { "skips at a risk" } else { "skips by an operator" }),
+            Ok(()) => {
+                self.record(if accepts_risk { "skips at a risk" } else { "skips by an operator" });
+                self.scene.cast().on_turn(self.number, Turn::Skipped);
+            }
             Err(error) => self.scene.checker.note(format_args!("record {index} is not skipped: {error}")),
         }
     }

@@ -1,4 +1,4 @@
-//! The operator moves the diaries from memory to disk, or splits a user's shards, with the code of `Reshape`. The tool
+//! The operator moves a workload from memory to disk, or splits its shards, with the code of `Reshape`. The tool
 //! may lose its power in any step, and a colleague may abort it. The operator then believes its messages.
 //!
 //! The new cluster must have the effect of each record of the old one. Its timers, keys, links and feeds go on.

@@ -67,10 +67,10 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
 
 async fn serves(scene: &Scene) -> Result<(), Broken> {
     for group in scene.cast().groups() {
-        let caller = scene.cast().visitor(&scene.cluster, VISITOR, None);
+        let caller = scene.cast().visitor(VISITOR, None);
         let written = runtime::timeout(STEP_TIMEOUT, caller.send(group, Errand::Keyed)).await;
-        written.map_err(|_| format!("group {group} takes no write"))??;
-        let reader = scene.cast().visitor(&scene.cluster, VISITOR, Some((group, &scene.cluster.ids())));
+        written.map_err(|_| format!("group {group} takes no write"))?;
+        let reader = scene.cast().visitor(VISITOR, Some(&scene.cluster.ids()));
         for level in [Read::Linearizable, Read::Lease] {
             reader
                 .read(group, level, STEP_TIMEOUT)

@@ -42,7 +42,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     inflict(scene, machine, group, older, &mut rng)?;
     start_shakily(scene, machine.id, &mut rng).await;
     // A store that answers again is whole, so its node loses the right to stop and to repair itself.
-    if scene.is_calm() && !had_damage && scene.oracle().is_some() {
+    if scene.is_calm() && !had_damage && scene.plan.has_diaries() {
         scene.cluster.heal();
         check_recovery(scene).await?;
         runtime::sleep(repairs::WATCH_INTERVAL * 2).await;
@@ -78,7 +78,7 @@ fn inflict(
     scene.begin(&KIND, &[machine.id], format_args!("group {group}"));
     machine.expect_damage();
     // Only the store of the diaries can pretend to have one.
-    if rng.once_in(4) && scene.oracle().is_some() {
+    if rng.once_in(4) && scene.plan.has_diaries() {
         scene.checker.record("stores with a bad page", folder.display());
         damage_page(folder);
         return Ok(());

@@ -13,7 +13,6 @@ use super::{Kind, VISITOR, some_of};
 use crate::cluster::NodeState;
 use crate::cluster::copies::is_snapshot;
 use crate::cluster::features::FLOOR_BYTES;
-use crate::mixed::cast::Oracle;
 use crate::mixed::scene::{Broken, INTERVAL, Scene};
 use crate::plan::{Feature, Rng};
 use crate::world::files_in;
@@ -49,8 +48,9 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         machine.leave_free(free + room_for_images(machine));
     }
     try_join_all(tight.iter().map(|node| watch_floor(scene, cluster.machine(*node)))).await?;
-    if let Some(oracle) = scene.oracle().filter(|_| scene.is_calm()) {
-        check_service(scene, oracle, &members).await?;
+    // Another workload may have commands that need more room, or groups without commands.
+    if scene.is_calm() && scene.plan.has_diaries() {
+        check_service(scene, &members).await?;
     }
     scene.checker.note("the disks have room again");
     tight.iter().for_each(|node| cluster.machine(*node).leave_free(u64::MAX));
@@ -84,24 +84,24 @@ async fn watch_floor(scene: &Scene, machine: &NodeState) -> Result<(), Broken> {
     Ok(())
 }
 
-async fn check_service(scene: &Scene, oracle: &dyn Oracle, members: &[NodeId]) -> Result<(), Broken> {
-    let caller = scene.cast().visitor(&scene.cluster, VISITOR, None);
+async fn check_service(scene: &Scene, members: &[NodeId]) -> Result<(), Broken> {
+    let caller = scene.cast().visitor(VISITOR, None);
     for group in scene.cast().groups() {
         let voters = scene.cluster.leader_of(group).ok_or("no node leads")?.voters();
         let has_room = |node: &&NodeId| {
             scene.cluster.machine(**node).disk.free_bytes(Path::new("/")) >= Some(3 * FLOOR_BYTES)
         };
         let with_room = voters.iter().filter(has_room).count();
-        let before = oracle.client_commands(group);
+        let before = scene.cast().commands_taken(group);
         let is_taken = runtime::timeout(PHASE / 2, caller.insist(group)).await.is_ok()
-            || oracle.client_commands(group) > before;
+            || scene.cast().commands_taken(group) > before;
         scene.checker.tally("exact checks of tight disks");
         if is_taken != (2 * with_room > voters.len()) {
             return Err(format!("{with_room} of the voters {voters:?} of group {group} have room. A command is taken: {is_taken}").into());
         }
         // A paused follower is behind, so any node may answer.
         let ask = async |node| {
-            let reader = scene.cast().visitor(&scene.cluster, VISITOR, Some((group, &[node])));
+            let reader = scene.cast().visitor(VISITOR, Some(&[node]));
             reader.read(group, Read::Linearizable, PHASE / 4).await
         };
         if join_all(members.iter().copied().map(ask)).await.iter().all(Result::is_err) {

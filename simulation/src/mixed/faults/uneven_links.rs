@@ -19,12 +19,12 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         scene.cluster.links().set_slow(from, to, Duration::from_millis(rng.between(10, 80)));
     }
     let Some(cast) = &scene.cast else { return Ok(()) };
-    let visitor = cast.visitor(&scene.cluster, VISITOR, None);
+    let visitor = cast.visitor(VISITOR, None);
     let writes = async {
         for _ in 0..60 {
-            visitor.insist(*rng.one_of(&cast.groups())).await?;
+            visitor.insist(*rng.one_of(&cast.groups())).await;
         }
-        Ok(())
     };
-    runtime::timeout(Duration::from_secs(4), writes).await.unwrap_or(Ok(()))
+    _ = runtime::timeout(Duration::from_secs(4), writes).await;
+    Ok(())
 }

@@ -36,11 +36,11 @@ impl Backup {
         verify_groups(&disk, &files)?;
 
         let Some(cast) = scene.cast.as_ref().filter(|_| forks() == forks_before) else { return Ok(()) };
-        if let Some(oracle) = cast.oracle() {
-            let life = cast.life();
-            let checked = match cast.lineage(life).is_uneven || oracle.is_complete(life, &ends, began) {
-                true => oracle.check_instant(life, &ends, None),
-                false => Err(format!("the backup with {ends:?} lacks a row from before its start").into()),
+        if !cast.lineage(cast.life()).is_uneven {
+            let instants = cast.instants(cast.life());
+            let checked = match instants.is_complete(&ends, began) {
+                true => instants.check(&ends, None),
+                false => Err(format!("the backup with {ends:?} lacks a record from before its start").into()),
             };
             scene.judge(Invariant::History, checked);
         }

@@ -163,7 +163,8 @@ impl Plan {
         self.has(Feature::Archiver) || self.has(Feature::SecondArchiver)
     }
 
-    /// Whether the nodes run the library's own workloads.
+    /// Whether the workload is the library's own. Its values have one encoding, it refuses no command, and its timers end.
+    /// So such a run lets no days pass, and can ask more of the library: `docs/mixed-world.md` says what.
     pub(crate) fn has_diaries(&self) -> bool {
         self.script().is_some()
             && Preset::named(self.scenario_name()).is_some()
@@ -196,7 +197,7 @@ pub(crate) fn check(plan: &Plan) -> Result<(), String> {
         ));
     }
     for feature in &script.features {
-        let is_for_users = matches!(feature, Feature::OnDisk | Feature::Splits)
+        let is_for_users = matches!(feature, Feature::OnDisk | Feature::Splits | Feature::SmallDisks)
             || shape::FEATURES.iter().any(|(known, _)| known == feature);
         let lacks = match feature {
             Feature::AllIncidents => continue,

@@ -87,6 +87,9 @@ impl Shape {
             .features
             .extend(self.objection_to(&faults::reshape::KIND).is_none().then_some(Feature::Splits));
         script.features.retain(|feature| *feature != Feature::SmallLogs || plan.groups.is_some());
+        if script.features.contains(&Feature::SizedDisks) && Rng::new(seed, 59).coin_flip() {
+            script.features.insert(Feature::SmallDisks);
+        }
         plan.set_script(script);
 
         let applicable = |kinds: &[Kind]| -> Vec<Kind> {

@@ -1,7 +1,9 @@
 //! Gives each recorded log to a judge of the plain check.
 
+use std::sync::Arc;
+
 use lovebird::check::Rng;
-use lovebird::check::engine::{Action, Build, Disturbance, Finding, Judge};
+use lovebird::check::engine::{Action, Build, Definition, Disturbance, Family, Finding, Judge};
 use lovebird_core::format::versions::Versions;
 use lovebird_core::service::detached::Place;
 
@@ -29,7 +31,7 @@ pub(super) fn hear(
     plan: &Plan,
     recording: &Recording,
     links_work: bool,
-    splittable: &[String],
+    reshaped: Option<&Definition>,
 ) -> Result<(), Breach> {
     let mut hearings = Vec::new();
     for (number, group) in (0..).zip(&recording.groups) {
@@ -48,9 +50,16 @@ pub(super) fn hear(
     hearings.iter_mut().try_for_each(|hearing| hearing.explained(Hearing::finish))?;
     over_all_groups?;
 
-    // A reshape whose `retain_keys` fails leaves no trace in a log.
-    hearings.retain(|Hearing { group, .. }| group.split.is_none() && splittable.contains(&group.family.name));
-    hearings.iter_mut().try_for_each(|hearing| hearing.explained(Hearing::try_split))
+    // A reshape whose `retain_keys` or `import_snapshot` fails leaves no trace in a log.
+    for hearing in &mut hearings {
+        let own = &hearing.group.family;
+        if let Some(next) =
+            reshaped.and_then(|it| it.current.family(&own.name)).filter(|it| own.is_converted_to(it))
+        {
+            hearing.explained(|hearing, _| hearing.try_reshape(next))?;
+        }
+    }
+    Ok(())
 }
 
 /// If a log fails without any snapshot or query, that is the plainest sign of the mistake.
@@ -75,20 +84,20 @@ impl<'a> Hearing<'a> {
         let (family, first_number) = group.first_form();
         let judge = Judge::new(&family, previous, first_number, group.history().beginning().origin)?;
         let mut hearing = Hearing { group, judge, rng: Rng::new(plan.seed, 4300 + number) };
-        hearing.split_after(0).map(|()| hearing)
+        hearing.reshape_after(0).map(|()| hearing)
     }
 
-    fn try_split(&mut self, _: &History) -> Result<(), Finding> {
-        let child = self.group.group.number + self.rng.below(2) as u32 * self.group.family.count;
-        self.judge.act(Action::Split(child))
+    fn try_reshape(&mut self, next: &Family) -> Result<(), Finding> {
+        let count = self.group.family.count;
+        let child = self.group.group.number + self.rng.below((next.count / count).into()) as u32 * count;
+        self.judge.act(Action::Reshape(Arc::new(next.clone()), child))
     }
 
-    fn split_after(&mut self, index: u64) -> Result<(), Finding> {
-        if self.group.split == Some(index) {
-            self.judge.act(Action::Split(self.group.group.number))
-        } else {
-            Ok(())
+    fn reshape_after(&mut self, index: u64) -> Result<(), Finding> {
+        if !self.group.is_reshaped_after(index) {
+            return Ok(());
         }
+        self.judge.act(Action::Reshape(Arc::new(self.group.family.clone()), self.group.group.number))
     }
 
     fn explained(
@@ -121,7 +130,7 @@ impl<'a> Hearing<'a> {
             self.judge.act(Action::Execute(record.place, request.clone()))?;
         }
         self.judge.act(Action::Apply(record.place, record.content.clone()))?;
-        self.split_after(record.place.index)
+        self.reshape_after(record.place.index)
     }
 
     /// Asks what the nodes were asked after the judge's last record.

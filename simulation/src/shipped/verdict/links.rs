@@ -51,15 +51,17 @@ pub(super) fn route(plan: &Plan, recording: &Recording) -> Result<Vec<Vec<Delive
     let mut deliveries: Vec<Vec<Delivery>> = recording.groups.iter().map(|_| Vec::new()).collect();
     for (key @ (name, source, index), routed) in current.iter().chain(&previous) {
         let is_before_reshape = *index <= recording.groups[*source].history().accounted;
+        let is_given_up = *index <= recording.groups[*source].history().given_up;
         for (target, proposal) in routed {
-            // A reshape waits only for the links of the groups that it splits.
-            if is_before_reshape && [source, target].iter().any(|end| recording.groups[**end].split.is_some())
+            // A reshape waits only for the links of the groups that it converts.
+            if is_before_reshape
+                && [source, target].iter().any(|end| recording.groups[**end].parent.is_some())
             {
                 continue;
             }
             let origin =
                 format!("the link {name}, for record {index} of {}", recording.groups[*source].label());
-            let is_certain = is_complete && !is_before_reshape && !previous.contains_key(key);
+            let is_certain = is_complete && !is_before_reshape && !is_given_up && !previous.contains_key(key);
             deliveries[*target].push(Delivery { proposal: proposal.clone(), origin, is_certain });
         }
     }

@@ -19,7 +19,7 @@ mod trials;
 
 use std::sync::atomic::Ordering;
 
-use lovebird::check::engine::Finding;
+use lovebird::check::engine::{Definition, Finding};
 
 use super::flood::COMMANDS_ENOUGH;
 use super::programs::lanes;
@@ -57,8 +57,13 @@ impl From<Finding> for Breach {
     }
 }
 
-/// `splittable` has the names of the groups that a reshape may split.
-pub(super) fn examine(plan: &Plan, recording: &Recording, splittable: &[String]) -> Result<(), Breach> {
+/// `reshaped` is the workload after a reshape, if the plan can have one.
+pub(super) fn examine(
+    plan: &Plan,
+    recording: &Recording,
+    reshaped: Option<&Definition>,
+) -> Result<(), Breach> {
+    recording.groups.iter().for_each(|group| group.history().forget_unsettled());
     let has_failed = !recording.checker.stats().violations.is_empty();
     if lock(&recording.growth).is_flood() {
         // The beginnings of the logs are enough to show another cause.
@@ -78,7 +83,7 @@ pub(super) fn examine(plan: &Plan, recording: &Recording, splittable: &[String])
     if has_gaps && !recording.has_ended() {
         recording.checker.tally(WITHOUT_WHEN_IDLE);
     }
-    in_simulation(plan.seed, || judges::hear(plan, recording, deliveries.is_ok() && !has_gaps, splittable))?;
+    in_simulation(plan.seed, || judges::hear(plan, recording, deliveries.is_ok() && !has_gaps, reshaped))?;
     for trials in &trials {
         // A rare choice by chance may have passed the few trials so far.
         replicas::compare(trials).or_else(|symptom| trials.find_cause().and(Err(symptom)))?;
@@ -96,5 +101,6 @@ pub(super) fn examine(plan: &Plan, recording: &Recording, splittable: &[String])
 /// Whether the loss of a majority, or a rescue, may have left a link's source and its target at odds for good.
 fn has_gaps_between_groups(recording: &Recording) -> bool {
     let has_links = lanes(&recording.definition.current).iter().any(|lane| lane.target().is_some());
-    has_links && (recording.lineage.is_uneven || recording.has_lost_link.load(Ordering::Relaxed))
+    let has_reset = recording.groups.iter().any(|group| group.history().given_up > 0);
+    has_links && (recording.lineage.is_uneven || has_reset || recording.has_lost_link.load(Ordering::Relaxed))
 }

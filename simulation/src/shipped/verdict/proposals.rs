@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use lovebird::check::engine::Types;
 use lovebird::check::engine::diff::abridge;
+use lovebird_core::service::detached::Content;
 use lovebird_core::service::outline::Outline;
 
 use super::Breach;
 use super::compare::{reply_in, value_of};
 use super::links::Delivery;
 use crate::check::Invariant;
-use crate::shipped::recording::{Fate, History, Record, RecordedGroup};
+use crate::shipped::recording::{Fate, History, Record, RecordedGroup, Sent};
 
 /// The proposals in a log that are not accounted for, by their log indexes.
 type Open<'a> = BTreeMap<u64, &'a Bytes>;
@@ -52,10 +53,19 @@ fn take_acknowledged(group: &RecordedGroup, history: &History, open: &mut Open<'
             );
             Err(Breach::new(invariant, message).at(history, *index))
         };
-        if open.remove(index) != Some(&sent.proposal) {
+        let record = history.record(*index);
+        if record.is_some_and(|record| record.risk.is_some() && record.content == Content::Skipped) {
+            continue;
+        }
+        // An earlier attempt with the same key may have taken the record.
+        let repeated = record.filter(|_| sent.has_key).and_then(|record| history.proposal_of(record));
+        if open.remove(index).or(repeated) != Some(&sent.proposal) {
             return breach(Invariant::AcknowledgedIsKept, "that record belongs to another one");
         }
-        let mut outputs = history.record(*index).into_iter().flat_map(|record| &record.outputs);
+        if !keeps_fence(history, sent, *index) {
+            return breach(Invariant::RefusedIsGone, "that record is from another term than its fence");
+        }
+        let mut outputs = record.into_iter().flat_map(|record| &record.outputs);
         if !outputs.any(|(_, outputs)| reply_in(outputs).as_ref() == Some(reply)) {
             return breach(
                 Invariant::AcknowledgedIsKept,
@@ -80,6 +90,10 @@ fn take_acknowledged(group: &RecordedGroup, history: &History, open: &mut Open<'
     Ok(())
 }
 
+fn keeps_fence(history: &History, sent: &Sent, index: u64) -> bool {
+    sent.fence.is_none_or(|term| history.record(index).is_some_and(|record| record.place.term == term))
+}
+
 fn count_others(
     group: &RecordedGroup,
     history: &History,
@@ -92,11 +106,21 @@ fn count_others(
     open.into_iter()
         .rev()
         .for_each(|(index, proposal)| indexes.entry(value(proposal)).or_default().push(index));
-    let mut take = |proposal: &Outline| indexes.get_mut(proposal).and_then(Vec::pop);
+    let mut take = |proposal: &Outline, fits: &dyn Fn(u64) -> bool| {
+        let indexes = indexes.get_mut(proposal)?;
+        Some(indexes.remove(indexes.iter().rposition(|index| fits(*index))?))
+    };
+    // Links and unfenced proposals fit any record, so they must leave those that only a fenced one can explain.
+    let (fenced, unfenced): (Vec<&Sent>, Vec<&Sent>) =
+        history.sent.iter().filter(|sent| sent.fate == Fate::Unknown).partition(|sent| sent.fence.is_some());
+    for sent in fenced {
+        let is_own = |index| history.record(index).is_some_and(|record| !record.place.is_from_link);
+        take(&value(&sent.proposal), &|index| is_own(index) && keeps_fence(history, sent, index));
+    }
 
     deliveries.sort_by_key(|delivery| !delivery.is_certain);
     for Delivery { proposal, origin, is_certain } in &deliveries {
-        if take(proposal).is_none() && *is_certain {
+        if take(proposal, &|_| true).is_none() && *is_certain {
             let message = format!(
                 "The log of {} lacks a command of {origin}.\n  command: {}",
                 group.label(),
@@ -105,8 +129,8 @@ fn count_others(
             return Err(Breach::new(Invariant::Subscription, message));
         }
     }
-    for sent in history.sent.iter().filter(|sent| sent.fate == Fate::Unknown) {
-        take(&value(&sent.proposal));
+    for sent in unfenced {
+        take(&value(&sent.proposal), &|_| true);
     }
 
     let surplus = indexes.iter().filter_map(|(proposal, indexes)| Some((*indexes.last()?, proposal))).min();
@@ -125,11 +149,11 @@ mod tests {
     use lovebird::check::Workload;
     use lovebird::topics::Topic;
     use lovebird_core::format::reply::push_reply;
-    use lovebird_core::service::detached::{Content, Outputs, Place};
+    use lovebird_core::service::detached::{Outputs, Place};
 
     use super::*;
     use crate::check::{Checker, Retention};
-    use crate::shipped::recording::{Recording, Sent};
+    use crate::shipped::recording::Recording;
 
     const REPLY: Bytes = Bytes::from_static(b"done");
 
@@ -138,6 +162,8 @@ mod tests {
             id: 0,
             proposal: vec![command].into(),
             session: Some(101),
+            has_key: false,
+            fence: None,
             seen_before: 0,
             is_previous: false,
             fate,
@@ -157,13 +183,8 @@ mod tests {
         let outputs = Outputs { reply: reply.freeze(), ..Outputs::default() };
         group.history().sent = sent;
         group.history().records.extend((1..).zip(log).map(|(index, command)| Record {
-            place: Place { index, ..Place::default() },
-            content: Content::Command(vec![*command].into()),
-            skipped: None,
-            at_nanos: 0,
             outputs: vec![(1, outputs.clone())],
-            states: Vec::new(),
-            disturbance: None,
+            ..Record::new(Place { index, ..Place::default() }, Content::Command(vec![*command].into()), 0)
         }));
         let deliveries = linked.iter().map(|command| Delivery {
             proposal: value_of(group.family.types.proposal, &[*command]),
@@ -183,6 +204,21 @@ mod tests {
         assert_eq!(with_copies(3), None);
         assert_eq!(with_copies(4), Some(Invariant::Once));
         assert_eq!(broken(&[7], vec![sent(7, Fate::NotCommitted)], &[]), Some(Invariant::Once));
+    }
+
+    #[test]
+    fn only_attempts_with_a_key_share_a_record() {
+        let keyed = |command, index| Sent { has_key: true, session: None, ..acknowledged(command, index) };
+        assert_eq!(broken(&[7], vec![keyed(7, 1), keyed(7, 1)], &[]), None);
+        assert_eq!(broken(&[7], vec![keyed(7, 1), keyed(8, 1)], &[]), Some(Invariant::AcknowledgedIsKept));
+    }
+
+    #[test]
+    fn a_fenced_proposal_explains_only_a_record_of_its_term() {
+        let fenced = |term, sent| broken(&[7], vec![Sent { fence: Some(term), ..sent }], &[]);
+        assert_eq!(fenced(0, sent(7, Fate::Unknown)), None);
+        assert_eq!(fenced(1, sent(7, Fate::Unknown)), Some(Invariant::Once));
+        assert_eq!(fenced(1, acknowledged(7, 1)), Some(Invariant::RefusedIsGone));
     }
 
     #[test]

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use lovebird::OwnedKeys;
 use lovebird::check::engine::panics::catch;
 use lovebird::check::engine::scratch;
 use lovebird_core::format::reply::Reply;
@@ -60,11 +59,11 @@ impl Replay {
                     follow_versions(replica, record.place)?;
                     outputs = replica.apply(record.place, &record.content)?;
                 }
-                if group.split == Some(index) {
-                    let keys = OwnedKeys::new(group.group.number, group.family.count, family.count);
+                if group.is_reshaped_after(index) {
+                    let keys = family.keys_in(&group.family, group.group.number);
                     let saved = replica.save()?;
                     *replica = Detached::new((group.family.make)(&group.group), scratch);
-                    replica.inherit(&saved, Some(&keys))?;
+                    replica.inherit(&saved, keys.as_ref())?;
                 }
                 let next_wake = replica.next_wake()?.map(|due| due.max(replica.place().time_ns));
                 let state = keeps_state(index).then(|| replica.capture()?.outline()).transpose()?;

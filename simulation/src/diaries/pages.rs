@@ -1,0 +1,240 @@
+//! The content of a diary, and the rules by which it grows.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use lovebird::check::Rng;
+use lovebird::{Context, Keyed};
+use serde::{Deserialize, Serialize};
+
+use crate::service::nanos;
+use crate::workload::mix;
+
+/// No idempotency key expires in less log time.
+const KEY_LIFETIME: Duration = Duration::from_hours(1);
+
+/// Why a row was written. No two rows of a cluster have the same cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Cause {
+    /// With a random number.
+    Client(u64),
+    /// With the digest of the row that has set the timer.
+    Timer(u64),
+    /// With the digest of the row that the link has read.
+    Link(u64),
+    /// A command that may fail. A skip at a risk can undo it after later rows were written, so its row is no part of
+    /// their digests.
+    Poison(u64),
+}
+
+/// What a command does after it has added its row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Action {
+    Nothing,
+    SetTimer(Duration),
+    /// Sends a command through the link, to a random shard.
+    Forward,
+    /// Takes the row back. A store does that with a rollback.
+    Undo,
+    /// Stands for a new field, which the older build decodes, but does not know.
+    NeedVersion2,
+    /// Comes from the task of a leader, which has read this digest at this log index.
+    HasRead {
+        index: u64,
+        digest: u64,
+    },
+    /// Adds so many bytes to the reply.
+    Reply(usize),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Command {
+    pub(super) cause: Cause,
+    pub(super) action: Action,
+    /// Chooses the shard for a link, or takes room in the log.
+    pub(super) text: String,
+}
+
+impl Keyed for Command {
+    fn key(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
+/// A promise that the library has broken, as a diary sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Flaw {
+    CauseComesTwice,
+    IndexOrTimeGoesBack,
+    CommandBeforeItsVersion,
+    LeaderHasReadAnotherState,
+    WakeFindsNoTimerDue,
+    MigrationIsMissingOrDoubled,
+}
+
+/// A row is also an event, and part of the reply to its command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Row {
+    pub(super) cause: Cause,
+    pub(super) action: Action,
+    index: u64,
+    time: SystemTime,
+    pub(super) random: u64,
+    /// The digest of the earlier rows.
+    pub(super) before: u64,
+    pub(super) flaw: Option<Flaw>,
+}
+
+impl Row {
+    /// The digest of the diary up to this row.
+    pub(super) fn digest(&self) -> u64 {
+        let (Cause::Client(id) | Cause::Timer(id) | Cause::Link(id) | Cause::Poison(id)) = self.cause;
+        [id, self.index, nanos(self.time), self.random].into_iter().fold(self.before, mix)
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Reply {
+    row: Row,
+    /// Random bytes, so that no snapshot can compress them.
+    filler: Bytes,
+}
+
+impl From<Row> for Reply {
+    fn from(row: Row) -> Reply {
+        let Action::Reply(bytes) = row.action else { return Reply { row, filler: Bytes::new() } };
+        let mut rng = Rng::new(row.random, 0);
+        Reply { row, filler: (0..bytes / 8).flat_map(|_| rng.any().to_le_bytes()).collect() }
+    }
+}
+
+/// What a query sees.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Summary {
+    rows: usize,
+    pub(super) digest: u64,
+    timers: usize,
+    poisons: Vec<u64>,
+    version: u32,
+}
+
+/// What a diary keeps of a row.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Line {
+    cause: Cause,
+    index: u64,
+    time_ns: u64,
+    digest: u64,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Pages {
+    lines: Vec<Line>,
+    /// When each timer is due, and the digest of its row.
+    timers: BTreeSet<(SystemTime, u64)>,
+    poisons: Vec<u64>,
+    /// The versions to which a store has migrated. `None` in memory.
+    pub(super) migrations: Option<Vec<u32>>,
+}
+
+impl Pages {
+    /// The size that a store reports.
+    pub(super) fn bytes(&self) -> usize {
+        size_of_val(&self.lines[..])
+    }
+
+    pub(super) fn digest(&self) -> u64 {
+        self.digest_at(u64::MAX)
+    }
+
+    fn digest_at(&self, index: u64) -> u64 {
+        self.lines.iter().rfind(|line| line.index <= index).map_or(0, |line| line.digest)
+    }
+
+    pub(super) fn summary(&self, context: &Context) -> Summary {
+        Summary {
+            rows: self.lines.len(),
+            digest: self.digest(),
+            timers: self.timers.len(),
+            poisons: self.poisons.clone(),
+            version: context.version(),
+        }
+    }
+
+    pub(super) fn next_timer(&self) -> Option<SystemTime> {
+        self.timers.first().map(|(due, _)| *due)
+    }
+
+    /// The row that this record would add.
+    pub(super) fn next_row(&self, context: &Context, cause: Cause, action: Action) -> Row {
+        Row {
+            cause,
+            action,
+            index: context.index(),
+            time: context.time(),
+            random: context.random().next_u64(),
+            before: self.digest(),
+            flaw: self.flaw_of(context, cause, action),
+        }
+    }
+
+    fn flaw_of(&self, context: &Context, cause: Cause, action: Action) -> Option<Flaw> {
+        let time_ns = nanos(context.time());
+        let has_expired = |line: &Line| {
+            matches!(cause, Cause::Client(_)) && time_ns >= line.time_ns + KEY_LIFETIME.as_nanos() as u64
+        };
+        let is_repeat = match cause {
+            Cause::Poison(number) => self.poisons.contains(&number),
+            _ => self.lines.iter().any(|line| line.cause == cause && !has_expired(line)),
+        };
+        let goes_back =
+            self.lines.last().is_some_and(|last| last.index > context.index() || last.time_ns > time_ns);
+        let is_misread =
+            matches!(action, Action::HasRead { index, digest } if digest != self.digest_at(index));
+        let is_migrated =
+            self.migrations.as_ref().is_none_or(|done| done.iter().copied().eq(1..=context.version()));
+        let flaws = [
+            (is_repeat, Flaw::CauseComesTwice),
+            (goes_back, Flaw::IndexOrTimeGoesBack),
+            (action == Action::NeedVersion2 && context.version() < 2, Flaw::CommandBeforeItsVersion),
+            (is_misread, Flaw::LeaderHasReadAnotherState),
+            (!is_migrated, Flaw::MigrationIsMissingOrDoubled),
+        ];
+        flaws.into_iter().find_map(|(applies, flaw)| applies.then_some(flaw))
+    }
+
+    pub(super) fn execute(&mut self, context: &Context, Command { cause, action, .. }: Command) -> Row {
+        let row = self.next_row(context, cause, action);
+        if let Action::SetTimer(delay) = action {
+            self.timers.insert((context.time() + delay, row.digest()));
+        }
+        self.add(context, row);
+        row
+    }
+
+    pub(super) fn ring_timers(&mut self, context: &Context) {
+        let later = self.timers.split_off(&(context.time(), u64::MAX));
+        let due = std::mem::replace(&mut self.timers, later);
+        if due.is_empty() {
+            let row = self.next_row(context, Cause::Timer(0), Action::Nothing);
+            self.add(context, Row { flaw: Some(Flaw::WakeFindsNoTimerDue), ..row });
+        }
+        for (_, digest) in due {
+            self.add(context, self.next_row(context, Cause::Timer(digest), Action::Nothing));
+        }
+    }
+
+    fn add(&mut self, context: &Context, row: Row) {
+        context.emit(&row);
+        match row.cause {
+            Cause::Poison(number) => self.poisons.push(number),
+            cause => self.lines.push(Line {
+                cause,
+                index: row.index,
+                time_ns: nanos(row.time),
+                digest: row.digest(),
+            }),
+        }
+    }
+}

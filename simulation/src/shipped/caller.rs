@@ -1,0 +1,332 @@
+//! One client. It sends the workload's commands and queries, and records what it is told.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use lovebird::check::Rng;
+use lovebird::check::engine::{Exchange, Types};
+use lovebird_core::client::{Client, ClientOptions, Committed, OnceKey};
+use lovebird_core::error::{Cause, ProposeError};
+use lovebird_core::format::identity::{GroupId, NodeId};
+use lovebird_core::ports::runtime;
+use lovebird_core::ports::transport::Read;
+
+use super::clients::{Clients, Drawn, choose_family};
+use super::handles::{Handle, Handles};
+use super::recording::{Fate, Sent};
+use super::untyped::{Encoded, Proposed, Untyped};
+use crate::check::Invariant;
+use crate::lock;
+use crate::mixed::scene::INTERVAL;
+use crate::plan::{Op, OpKind, ReadKind};
+use crate::trace::Stage;
+
+/// A caller that insists waits this often for the outcome of its command.
+const TRIES: u32 = 5;
+
+pub(super) struct Caller {
+    pub(super) all: Arc<Clients>,
+    handles: Handles,
+    timeout: Duration,
+}
+
+/// How a proposal is sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Planned(OpKind),
+    WithKey,
+}
+
+impl Clients {
+    /// A client with this address. With `through`, it knows only these nodes.
+    pub(super) fn connect(self: &Arc<Self>, address: u64, through: Option<&[NodeId]>) -> Caller {
+        let timeout = ClientOptions::default().timeout;
+        Caller { all: self.clone(), handles: Handles::new(self, address, through), timeout }
+    }
+}
+
+/// The error of a command that was not sent, because the client does not know the groups of a new cluster yet.
+pub(super) fn not_begun() -> ProposeError {
+    ProposeError::NotCommitted {
+        reason: "the client has not found the group".to_owned(),
+        cause: Cause::Temporary,
+    }
+}
+
+impl Caller {
+    pub(super) fn with_timeout(self, timeout: Duration) -> Caller {
+        Caller { timeout, ..self }
+    }
+
+    /// Executes the operations one after the other.
+    pub(super) async fn run(self: Arc<Self>, from: Duration, ops: Vec<Op>) {
+        runtime::sleep(from).await;
+        for Op { pause_ms, seed, kind } in ops {
+            runtime::sleep(Duration::from_millis(pause_ms)).await;
+            let has_enough = lock(&self.all.lives.present().growth).is_enough();
+            if has_enough || self.all.is_stopped() {
+                return;
+            }
+            let rng = |number| Rng::new(seed, number);
+            match kind {
+                OpKind::Read(kind) => self.read(kind, rng(0)).await,
+                OpKind::ReadBurst { reads } => {
+                    join_all((0..reads).map(|number| self.read(ReadKind::Linearizable, rng(number)))).await;
+                }
+                OpKind::Burst { commands } | OpKind::NewSession { commands } => {
+                    join_all((0..commands).map(|number| self.propose(kind, rng(number)))).await;
+                }
+                _ => drop(self.propose(kind, rng(0)).await),
+            }
+        }
+    }
+
+    /// Draws a command, and proposes it. Like each of the next functions, it returns the error, if there is one.
+    pub(super) async fn propose(&self, kind: OpKind, mut rng: Rng) -> Option<ProposeError> {
+        self.send(&self.all.draw_any(&mut rng)?, kind).await
+    }
+
+    pub(super) async fn send(&self, drawn: &Drawn, kind: OpKind) -> Option<ProposeError> {
+        self.attempt(drawn, Way::Planned(kind)).await
+    }
+
+    /// Makes one attempt, with the proposal's id as its idempotency key.
+    pub(super) async fn send_with_key(&self, drawn: &Drawn) -> Option<ProposeError> {
+        self.attempt(drawn, Way::WithKey).await
+    }
+
+    /// Repeats a proposal with its key until it has a final result. One that needs a later version may wait for ever.
+    pub(super) async fn insist_with_key(&self, drawn: &Drawn) -> Option<ProposeError> {
+        loop {
+            match self.send_with_key(drawn).await {
+                Some(error) if error.is_retryable() && drawn.unstated_version == 1 => {
+                    runtime::sleep(INTERVAL).await
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn attempt(&self, drawn: &Drawn, way: Way) -> Option<ProposeError> {
+        let Drawn { id, ref bytes, unstated_version, is_previous, .. } = *drawn;
+        let Clients { lives, .. } = &*self.all;
+        let (checker, address, recording) = (&lives.checker, self.handles.address, lives.present());
+        let Some(group) = recording.with_id(drawn.group) else { return Some(not_begun()) };
+        let Some(handle) = self.handles.get(&self.all, &recording, drawn.group).await else {
+            return Some(not_begun());
+        };
+
+        // Record the proposal before it leaves.
+        let types = group.family.types;
+        let shown = format!("{}: {}", group.label(), Types::show(types.proposal, bytes));
+        let operation = checker.begin_operation(address, "propose", || shown);
+        lives.causes.on_proposal(group, bytes);
+        let number = group.history().sent.len();
+        let is_repeat = drawn.was_sent.swap(true, Ordering::Relaxed);
+        let seen_before = if is_repeat { 0 } else { group.history().seen };
+        let has_key = way == Way::WithKey;
+        let session = (!has_key && way != Way::Planned(OpKind::NoSession)).then_some(handle.session);
+        let (proposal, fate) = (bytes.clone(), Fate::Unknown);
+        group.history().sent.push(Sent {
+            id,
+            proposal,
+            session,
+            has_key,
+            fence: None,
+            seen_before,
+            is_previous,
+            fate,
+        });
+
+        let proposed = Proposed { bytes: Encoded(bytes.to_vec()), unstated_version };
+        let outcome = submit(&handle.client.with_timeout(self.timeout), way, id, proposed).await;
+        if let Some(result) = &outcome {
+            checker.on_outcome(drawn.group, address, result.as_ref().err());
+            if let Some(error) = result.as_ref().err().filter(|error| !self.is_expected(error)) {
+                self.on_final_error(&handle, &group.label(), error);
+            }
+        }
+
+        let end = |stage, detail: String| checker.end_operation(address, operation, stage, || detail);
+        match outcome {
+            Some(result) if recording.has_ended() => {
+                end(Stage::Unknown, "the history has forked meanwhile".to_owned());
+                checker.count(|stats| stats.unknown += 1);
+                result.err()
+            }
+            Some(Ok(Committed { index, reply, .. })) => {
+                let reply = Bytes::from(reply.0);
+                end(Stage::Succeeded(index), Types::show(types.reply, &reply));
+                checker.count(|stats| stats.acknowledged += 1);
+                let exchange = Exchange { id, proposal: bytes.to_vec(), reply: reply.clone() };
+                lock(&recording.exchanges).entry(group.family.name.clone()).or_default().push(exchange);
+                let mut history = group.history();
+                history.seen = history.seen.max(index);
+                history.sent[number].fate = Fate::Acknowledged { index, reply };
+                None
+            }
+            Some(Err(error @ ProposeError::NotCommitted { .. })) => {
+                end(Stage::Failed, error.to_string());
+                checker.count(|stats| stats.not_committed += 1);
+                group.history().sent[number].fate = Fate::NotCommitted;
+                Some(error)
+            }
+            Some(Err(error)) => {
+                end(Stage::Unknown, error.to_string());
+                checker.count(|stats| match error {
+                    ProposeError::Expired { .. } => stats.expired += 1,
+                    _ => stats.unknown += 1,
+                });
+                Some(error)
+            }
+            None => {
+                end(Stage::Unknown, "the caller stopped waiting".to_owned());
+                checker.count(|stats| stats.unknown += 1);
+                None
+            }
+        }
+    }
+
+    /// The witnesses check each skip.
+    fn is_expected(&self, error: &ProposeError) -> bool {
+        match error {
+            ProposeError::NotCommitted { cause: Cause::Temporary | Cause::Skipped, .. }
+            | ProposeError::Unknown { cause: Cause::Temporary, .. } => true,
+            // Sessions expire by log time.
+            ProposeError::Expired { .. } => self.all.cluster.world().clocks.last_wrong().is_some(),
+            // Only the text says that a command needs a version which is not in force.
+            _ => ["version", "no hold may be set"].iter().any(|words| error.to_string().contains(words)),
+        }
+    }
+
+    /// A fork may end a connection for good. Without one, only a user's service can cause such an error.
+    fn on_final_error(&self, handle: &Arc<Handle>, group: &str, error: impl Display) {
+        let (checker, address) = (&self.all.lives.checker, self.handles.address);
+        if handle.opened_in.has_ended() {
+            checker.record("reconnected clients", format_args!("client {address}: {error}"));
+            self.handles.close(handle);
+        } else if self.all.has_diaries {
+            let message = format!("Client {address} gets a final error from {group}: {error}");
+            checker.violation(Invariant::NoEarlyError, message);
+        }
+    }
+
+    /// Draws a query, and asks it.
+    pub(super) async fn read(&self, kind: ReadKind, rng: Rng) {
+        drop(self.read_from(None, kind, self.timeout, rng).await);
+    }
+
+    /// Like [`Caller::read`]. With `wanted`, it asks that group. Returns the answer, or `None` if the workload has no query.
+    pub(super) async fn read_from(
+        &self,
+        wanted: Option<GroupId>,
+        kind: ReadKind,
+        timeout: Duration,
+        mut rng: Rng,
+    ) -> Result<Option<Bytes>, String> {
+        let (checker, address, recording) =
+            (&self.all.lives.checker, self.handles.address, self.all.lives.present());
+        let ids = recording.ids.get().ok_or("the cluster has not begun")?;
+        let id = wanted.or_else(|| {
+            let family = choose_family(&recording, &mut rng, |family| family.queries.is_some())?;
+            Some(ids[recording.position(&family.name, rng.below(family.count.into()) as u32)])
+        });
+        let Some((id, group)) = id.and_then(|id| Some((id, recording.with_id(id)?))) else { return Ok(None) };
+        let family = &group.family;
+        let Some(query) =
+            self.all.draw(&recording, family, |knowledge| family.draw_query(knowledge, &mut rng))
+        else {
+            return Ok(None);
+        };
+        let query = Bytes::from(query);
+        let handle =
+            self.handles.get(&self.all, &recording, id).await.ok_or("the client has not found the group")?;
+        let (kind, read, index_min) = guarantee(kind, group.history().seen, self.all.keeps_leases);
+        let shown = format!("{}: {}", group.label(), Types::show(family.types.query, &query));
+        let operation = checker.begin_operation(address, kind.kind(), || shown);
+        group.history().queries.insert(query.clone());
+
+        let answered = match handle.client.with_timeout(timeout).query(Encoded(query.to_vec()), read).await {
+            Ok(answered) => answered,
+            // If the service is at fault, the verdict finds that.
+            Err(error) => {
+                checker.count(|stats| stats.reads_failed += 1);
+                checker.end_operation(address, operation, Stage::Failed, || error.to_string());
+                if !error.is_retryable() {
+                    self.on_final_error(&handle, &group.label(), &error);
+                }
+                return Err(error.to_string());
+            }
+        };
+        let (index, answer) = (answered.index, Bytes::from(answered.answer.0));
+        let shown = Types::show(family.types.answer, &answer);
+        checker.end_operation(address, operation, Stage::Succeeded(index), || shown);
+        checker.count(|stats| *stats.reads.entry(kind.kind().to_owned()).or_default() += 1);
+        if recording.has_ended() {
+            return Ok(Some(answer));
+        }
+        if index < index_min {
+            let what = format!("A read ({}) of {}", kind.kind(), group.label());
+            let message =
+                format!("{what} was answered from record {index}, but a client had seen record {index_min}.");
+            checker.violation(Invariant::Linearizable, message);
+        }
+        let mut history = group.history();
+        history.seen = history.seen.max(index);
+        history.reads.entry(index).or_default().entry(query).or_default().answers.insert(answer.clone());
+        Ok(Some(answer))
+    }
+}
+
+/// Returns `None` if the caller stops waiting.
+async fn submit(
+    handle: &Client<Untyped>,
+    way: Way,
+    id: u64,
+    proposal: Proposed,
+) -> Option<Result<Committed<Encoded>, ProposeError>> {
+    let Way::Planned(kind) = way else {
+        return Some(handle.propose_once(&OnceKey::plain(id.to_string()), proposal).await);
+    };
+    match kind {
+        OpKind::NoSession => Some(handle.without_session().propose(proposal).await),
+        OpKind::Cancel { after_ms } => {
+            runtime::timeout(Duration::from_millis(after_ms), handle.propose(proposal)).await.ok()
+        }
+        // A key would expire when days pass, and its command could then rightly take effect twice.
+        OpKind::Retry | OpKind::Keyed => Some(insist(handle, proposal).await),
+        _ => Some(handle.propose(proposal).await),
+    }
+}
+
+pub(super) async fn insist(
+    handle: &Client<Untyped>,
+    proposal: Proposed,
+) -> Result<Committed<Encoded>, ProposeError> {
+    let mut attempt = handle.attempt(proposal)?;
+    for _ in 1..TRIES {
+        match attempt.outcome().await {
+            Err(ProposeError::Unknown { cause: Cause::Temporary, .. }) => {}
+            known => return known,
+        }
+    }
+    attempt.outcome().await
+}
+
+/// The read that stands for a planned one, and the lowest log index that it may see. `seen` is the highest so far.
+fn guarantee(planned: ReadKind, seen: u64, keeps_leases: bool) -> (ReadKind, Read, u64) {
+    match planned {
+        ReadKind::Linearizable | ReadKind::MonotonicLinearizable => {
+            (ReadKind::Linearizable, Read::Linearizable, seen)
+        }
+        ReadKind::Lease => (ReadKind::Lease, Read::Lease, if keeps_leases { seen } else { 0 }),
+        ReadKind::AtLeast(_) | ReadKind::AfterOtherHandle => {
+            (ReadKind::AtLeast(0), Read::AtLeast(seen), seen)
+        }
+        ReadKind::Stale | ReadKind::Monotonic => (ReadKind::Stale, Read::Stale, 0),
+    }
+}
