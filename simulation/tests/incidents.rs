@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use lovebird::check::{Incident, Workload};
+use lovebird::check::{Incident, Need, Workload};
 use lovebird::feeds::{InMemory, events};
 use lovebird::reshape::OwnedKeys;
 use lovebird::{Context, Keyed, StateMachine, store};
@@ -117,8 +117,12 @@ impl StateMachine for Plain {
 }
 
 fn jars(flaw: Flaw) -> Workload<Jars> {
+    jars_in(2, flaw)
+}
+
+fn jars_in(shards: u32, flaw: Flaw) -> Workload<Jars> {
     let mut model = BTreeMap::<u8, usize>::new();
-    Workload::groups(JARS, 2, move |_| Jars(flaw, BTreeMap::new()))
+    Workload::groups(JARS, shards, move |_| Jars(flaw, BTreeMap::new()))
         .commands(|rng| Command::Put { jar: [rng.below(8) as u8] })
         .queries(|_| ())
         .feed(
@@ -267,6 +271,52 @@ fn a_retain_keys_that_fails_is_reported_and_one_that_is_missing_is_named() {
         excluded.iter().any(|(name, why)| *name == "reshape" && why.contains("does not implement")),
         "{excluded:?}"
     );
+}
+
+#[test]
+fn a_reshape_leads_to_the_workload_that_is_named() {
+    let to_six =
+        |flaw| Scenario::of("jars", move || jars(Flaw::None).reshaped_to(jars_in(6, flaw)).all_incidents());
+    passing_run_with(&to_six(Flaw::None), &[], &["reshape"], "finished reshapes");
+    let (_, report) = first_report(&to_six(Flaw::KeepsAllKeys), &[], &["reshape"]);
+    assert!(report.contains("wrong coins") && report.contains("jars/5 is split from jars/1"), "{report}");
+}
+
+#[test]
+fn a_successor_that_no_reshape_can_make_is_refused() {
+    let put = |_: &mut _| Command::Put { jar: [0] };
+    let plain = move |name, count| Workload::groups(name, count, |_| Plain).commands(put);
+    let successors = [
+        (plain(JARS, 2), "must add groups to a service, or move one to disk"),
+        (plain(JARS, 3), "with 2 groups or a multiple"),
+        (plain("pots", 4), "with the name \"jars\""),
+        (plain(JARS, 4).and(plain("pots", 1)), "cannot add the groups \"pots\""),
+        (Workload::groups_without_keys(JARS, 4, |_| Plain).commands(put), "need keys"),
+        (Workload::groups(JARS, 4, |_| Plain), "after its reshape, it has no commands"),
+    ];
+    for (next, words) in successors {
+        let refusal = plain(JARS, 2).reshaped_to(next).try_check().unwrap_err().to_string();
+        assert!(refusal.contains(words), "no {words:?} in {refusal}");
+    }
+}
+
+#[test]
+fn only_a_command_that_is_offered_for_it_is_skipped_at_a_risk() {
+    let risked_runs = |offers: bool| {
+        let scenario = Scenario::of("jars", move || {
+            let undoable = move |need, rng: &mut lovebird::check::Rng| {
+                let command = Command::Show { jar: [rng.below(8) as u8], receipt: rng.any() };
+                (offers && need == Need::Undoable).then_some(command)
+            };
+            jars(Flaw::None).commands_for_incidents(undoable).all_incidents()
+        });
+        let outcomes =
+            (1..=8).map(|seed| scenario.plan(plan(&scenario, seed, &["Skips"], &["poison"])).run());
+        let passed = outcomes.inspect(|outcome| assert_eq!(outcome.broken(), None, "{outcome}"));
+        passed.filter(|outcome| outcome.stats.changes.contains_key("skips at a risk")).count()
+    };
+    assert!(risked_runs(true) > 0);
+    assert_eq!(risked_runs(false), 0);
 }
 
 #[test]

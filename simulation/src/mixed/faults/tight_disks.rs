@@ -74,7 +74,9 @@ async fn watch_floor(scene: &Scene, machine: &NodeState) -> Result<(), Broken> {
     let mut applies = !has_store && before.iter().all(|file| is_snapshot(file));
     for _ in 0..PHASE.div_duration_f32(INTERVAL) as u32 {
         runtime::sleep(INTERVAL).await;
-        applies &= machine.starts() == starts
+        // A power loss can bring back an old snapshot whose removal was not synced.
+        applies &= machine.is_up()
+            && machine.starts() == starts
             && machine.disk.free_bytes(&machine.path).is_some_and(|free| free < FLOOR_BYTES * 2 / 3);
         if let Some(new) = files().iter().find(|file| applies && is_snapshot(file) && !before.contains(file))
         {
