@@ -5,8 +5,9 @@
 //!
 //! # Other pages
 //!
-//! The glossary, the guarantees, the audit, the simulator's reference and the pages for operators are Markdown files in the folder `docs`
-//! of the repository and of this crate's package. `docs/README.md` is their index. For certificates, also see [`crate::security`].
+//! The glossary, the guarantees, the audit and the pages for operators are Markdown files in the folder `docs` of the repository and of
+//! this crate's package. `docs/README.md` is their index. The simulator's reference is the README of the crate `lovebird-simulation`. For
+//! certificates, also see [`crate::security`].
 
 /// A page in `docs/guide` as the documentation of a module. So rustdoc shows the page, and compiles its examples.
 ///
@@ -31,7 +32,7 @@ macro_rules! page {
             "[primary-backup]: crate::guide::primary_backup\n",
             "[upgrades]: crate::guide::upgrades\n",
             "[openapi]: crate::guide::openapi\n",
-            "[schemas]: crate::guide::schemas\n",
+            "[schemas]: crate::guide::openapi#keep-old-callers-working\n",
             "[groups]: crate::guide::groups\n",
             "[large-states]: crate::guide::large_states\n",
             "[on-disk]: crate::guide::on_disk\n",
@@ -57,7 +58,7 @@ macro_rules! page {
             "[backups]: crate::guide#other-pages\n",
             "[benchmarks]: crate::guide#other-pages\n",
             "[examples]: crate::guide#other-pages\n",
-            "[features]: crate::guide#other-pages\n",
+            "[features]: crate::guide::choosing#which-feature-works-with-which-kind-of-service\n",
             "[formats]: crate::guide#other-pages\n",
             "[glossary]: crate::guide#other-pages\n",
             "[guarantees]: crate::guide#other-pages\n",
@@ -111,7 +112,7 @@ pub mod primary_backup {}
 pub mod upgrades {}
 #[doc = page!("openapi.md")]
 pub mod openapi {}
-#[doc = page!("schemas.md")]
+/// This page is a section of the page on OpenAPI: [Keep old callers working](openapi#keep-old-callers-working).
 pub mod schemas {}
 #[doc = page!("groups.md")]
 pub mod groups {}

@@ -5,7 +5,7 @@
 //! simulated ones, and adds faults. Then it checks every promise of the library. If a run breaks a promise, you can repeat this run with
 //! its seed.
 //!
-//! `docs/guide/simulator.md` explains how to test your own service, and `docs/simulator.md` lists the commands.
+//! `docs/guide/simulator.md` explains how to test your own service, and this crate's README lists the commands.
 //! This text explains how the simulator works.
 //!
 //! # Two kinds of workloads
@@ -146,7 +146,7 @@
 //!
 //! # The mixed world
 //!
-//! A plan may have a *script* of features and incidents, which `docs/mixed-world.md` describes. It runs on the same cluster, beside the
+//! A plan may have a *script* of features and incidents, which the README describes. It runs on the same cluster, beside the
 //! timed faults, and reports to the same checker. The module `mixed` has the scripts, the incidents and the operator. It serves the
 //! library's own workloads in `diaries`, and those of users in `shipped`, and knows neither.
 //!
@@ -200,7 +200,7 @@
 //!
 //! Planted bugs test the simulator itself. The feature `planted` compiles these bugs into the library's production code
 //! (`lovebird_core::planted`). A normal build does not contain them. `cargo sim bugs` counts the seeds that are needed to find each bug.
-//! `docs/planted-bugs.md` has the results. The template in `examples/` tests the simulator with typical mistakes in services.
+//! The README has the results. The template in `examples/` tests the simulator with typical mistakes in services.
 //!
 //! # What is missing
 //!

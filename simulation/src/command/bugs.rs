@@ -23,7 +23,7 @@ const SEED_STRIDE: u64 = 10_000;
 const AT_MARKS: &[Bug] =
     &[Bug::KeepContradiction, Bug::RefuseDiscarded, Bug::UnconfirmedVerdict, Bug::SimpleMajority];
 
-/// Bugs that need several rare events. `docs/planted-bugs.md` shows how many seeds were needed to find each bug.
+/// Bugs that need several rare events. The crate's README says how many seeds a search needs.
 const RARE: &[Bug] = &[
     Bug::TakeTornFrame,
     Bug::KeepCutEntry,

@@ -1,4 +1,4 @@
-//! The mixed world, in which features meet faults. `docs/mixed-world.md` describes it.
+//! The mixed world, in which features meet faults. The crate's README describes it.
 //!
 //! It knows a workload only as a [`Cast`](cast::Cast). Each module uses only those below it.
 //!

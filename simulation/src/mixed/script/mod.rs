@@ -164,7 +164,7 @@ impl Plan {
     }
 
     /// Whether the workload is the library's own. Its values have one encoding, it refuses no command, and its timers end.
-    /// So such a run lets no days pass, and can ask more of the library: `docs/mixed-world.md` says what.
+    /// So such a run lets no days pass, and can ask more of the library: the crate's README says what.
     pub(crate) fn has_diaries(&self) -> bool {
         self.script().is_some()
             && Preset::named(self.scenario_name()).is_some()
@@ -217,7 +217,7 @@ pub(crate) fn check(plan: &Plan) -> Result<(), String> {
     for Incident { kind, .. } in &script.incidents {
         if !(Kind::named(kind)?.fits)(plan) {
             return Err(format!(
-                "the incident {kind:?} does not fit the workload, the features or the nodes of this plan: see docs/mixed-world.md"
+                "the incident {kind:?} does not fit the workload, the features or the nodes of this plan: see the README of lovebird-simulation"
             ));
         }
     }
