@@ -16,7 +16,7 @@ use crate::{Keyed, OwnedKeys, Service, Versions, group_of};
 const BEGINNING: Duration = Duration::from_secs(1_767_225_600);
 
 /// A store may round a deadline by this much.
-const ROUNDING_MAX: Duration = Duration::from_secs(1);
+pub(super) const ROUNDING_MAX: Duration = Duration::from_secs(1);
 
 /// The old group fires at most so many wakes, in case its timers repeat for ever.
 const WAKES_MAX: usize = 1_000;

@@ -258,8 +258,11 @@ impl<S: HasState> Workload<S> {
     /// this call, a reshape splits each shard in two.
     ///
     /// `next` needs groups of the same names, and for each name the same number of groups or a multiple. So call this after
-    /// [`Workload::and`]. From the reshape on, the run uses the commands, queries, tasks and feeds of `next`. A group whose
-    /// service has another type also gets the invariants of `next`.
+    /// [`Workload::and`]. A group that moves to disk as a whole must keep its next timer, and its answers to the same queries.
+    ///
+    /// From the reshape on, the run uses the commands, queries, tasks, feeds and `when_idle` of `next`. It keeps this workload's
+    /// [`Workload::on_incident`] and [`Workload::without_incident`]. A group keeps its invariants if its service keeps its
+    /// type. Otherwise it gets those of `next`, whose first step then follows the imported state, and not an empty one.
     pub fn reshaped_to<T: Service>(mut self, next: Workload<T>) -> Self {
         self.definition.successor = Some(Arc::new(next.definition));
         self

@@ -198,6 +198,12 @@ impl Definition {
         if let Some(next) = &self.successor {
             next.validate_shape().map_err(|reason| format!("after its reshape, {reason}"))?;
             self.current.check_successor(&next.current)?;
+            if next.idle.is_empty() && !self.idle.is_empty() {
+                return Err(
+                    "its `when_idle` ends with the reshape: give one to the argument of `reshaped_to`, too"
+                        .to_owned(),
+                );
+            }
         }
         self.whole_previous().map_or(Ok(()), |previous| previous.validate())
     }

@@ -4,10 +4,17 @@ use std::sync::Arc;
 
 use lovebird_core::format::identity::ClusterId;
 
+use super::judge::compare_values;
 use super::panics::catch;
 use super::replica::Replica;
-use super::{Definition, Family, Finding, Judge, Kind, Logged, Release, label, states};
+use super::timers::different_timers;
+use super::{Definition, Family, Finding, Judge, Kind, Knowledge, Logged, Release, Types, label, states};
 use crate::OwnedKeys;
+use crate::check::Rng;
+use crate::check::reshaping::ROUNDING_MAX;
+
+/// So many queries compare a state before and after its move to disk.
+const QUERIES: u64 = 32;
 
 impl Family {
     /// Whether a reshape into `next` converts these groups. It leaves all others as they are.
@@ -47,6 +54,11 @@ impl Release {
         for old in &self.families {
             let service = old.types.name;
             let Some(new) = next.family(&old.name).filter(|new| new.count.is_multiple_of(old.count)) else {
+                if old.name.is_empty() {
+                    return Err(format!(
+                        "the simulator cannot shard the unsharded `{service}`: declare it with `Workload::of` in both workloads"
+                    ));
+                }
                 return Err(format!(
                     "`reshaped_to` needs a successor of `{service}` with the name {:?}, and with {} groups or a multiple",
                     old.name, old.count
@@ -108,6 +120,44 @@ impl Replica {
         // The new nodes get only what a snapshot has.
         converted.restarted_with(&converted.save()?)
     }
+
+    /// A group that moves to disk as a whole keeps its timer, and answers as before.
+    fn check_move(&mut self, moved: &mut Replica) -> Result<(), Finding> {
+        let headline = format!(
+            "A move to disk (+) changes {} after record {}:",
+            label(&self.group),
+            self.detached.place().index
+        );
+        let advice = "`import_snapshot` must take over all that the snapshot has, with its timers.";
+        let is_near = |(old, new): (u64, u64)| u128::from(old.abs_diff(new)) <= ROUNDING_MAX.as_nanos();
+        let timers = (self.next_wake()?, moved.next_wake()?);
+        if timers.0 != timers.1 && !timers.0.zip(timers.1).is_some_and(is_near) {
+            let finding = different_timers(self, timers.0, timers.1);
+            return Err(Finding { kind: Kind::Migration, headline, ..finding }.advise(advice));
+        }
+
+        // The two services may have other types. Then the same random numbers give other queries, which prove nothing.
+        let knowledge =
+            Knowledge { time_ns: self.detached.place().time_ns, version: self.version(), earlier: &[] };
+        for number in 0..QUERIES {
+            let draw = |replica: &Replica| replica.family.draw_query(knowledge, &mut Rng::new(number, 0));
+            let Some((query, new_query)) = draw(self)?.zip(draw(moved)?) else { break };
+            let shown = Types::show(self.family.types.query, &query);
+            let [before, again] = [(); 2].map(|()| self.answer(&query).map(|answer| answer.unordered()));
+            let Some(before) = before.ok().filter(|before| again.is_ok_and(|again| again == *before)) else {
+                continue;
+            };
+            if shown == Types::show(moved.family.types.query, &new_query) {
+                compare_values(headline.clone(), "answer", &before, &moved.answer(&new_query)?.unordered())
+                    .map_err(|finding| {
+                    Finding { kind: Kind::Migration, ..finding }
+                        .with(format!("query: {shown}"))
+                        .advise(advice)
+                })?;
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Judge {
@@ -117,7 +167,12 @@ impl Judge {
         if family.types.id != self.family().types.id {
             self.invariants = family.invariants.iter().map(|make| make()).collect();
         }
-        self.reference = self.reference.child(family, number)?;
+        let mut child = self.reference.child(family, number)?;
+        // The reshape may also bring a new version, which may answer differently.
+        if child.keys.is_none() && child.version() == self.reference.version() {
+            self.reference.check_move(&mut child)?;
+        }
+        self.reference = child;
         self.twin = self.twin.child(family, number)?;
         self.old = None;
         self.stale = None;

@@ -2,7 +2,7 @@
 
 use crate::contacts::{Second, Skipping, Sorted, Tagged, release, upgrade};
 use crate::wallet::{COMMAND_UNDECLARED, FIELD_UNDECLARED, VERSION_UNDECLARED};
-use crate::{Card, billing, carts, clicks, club, raffle, shipping, stock, tasks, wallet};
+use crate::{Card, billing, carts, clicks, club, points, raffle, shipping, stock, tasks, wallet};
 
 /// The services with one mistake each.
 pub fn mistakes() -> Vec<Card> {
@@ -17,6 +17,7 @@ pub fn mistakes() -> Vec<Card> {
         in_billing(),
         in_club(),
         in_shipping(),
+        in_points(),
     ]
     .into_iter()
     .flatten()
@@ -41,6 +42,7 @@ pub fn through_incidents() -> Vec<Card> {
     vec![
         Card::new("club", || club::workload(club::Mistake::None)),
         Card::new("shipping", || shipping::workload(shipping::Mistake::None)),
+        Card::new("points", || points::workload(points::Mistake::None)),
         Card::new("wallet-through-incidents", || wallet::workload(wallet::Mistake::None).all_incidents()),
         Card::new("tasks-through-incidents", || tasks::workload(tasks::Mistake::None).all_incidents()),
         Card::new("raffle-through-incidents", || raffle::workload(raffle::Mistake::None).all_incidents()),
@@ -212,6 +214,25 @@ fn in_club() -> Vec<Card> {
             .says(&["two members have got the card", "a reshape splits"]),
         Card::new("club-total-from-log-index", || club::workload(Mistake::TotalFromLogIndex))
             .says(&["each command must cost one fee", "skips record"]),
+    ];
+    cards.map(Card::missed_by_the_plain_check).into()
+}
+
+fn in_points() -> Vec<Card> {
+    use points::Mistake;
+    let cards = [
+        Card::new("points-import-drops-field", || points::workload(Mistake::ImportDropsField)).says(&[
+            "A move to disk",
+            "answer",
+            "`import_snapshot`",
+        ]),
+        Card::new("points-import-drops-timers", || points::workload(Mistake::ImportDropsTimers)).says(&[
+            "A move to disk",
+            "next_wake",
+            "`import_snapshot`",
+        ]),
+        Card::new("points-undoable-changes-replies", || points::workload(Mistake::UndoableChangesReplies))
+            .says(&["skipped at a risk", "`Need::Undoable`"]),
     ];
     cards.map(Card::missed_by_the_plain_check).into()
 }

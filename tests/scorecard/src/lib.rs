@@ -12,6 +12,7 @@ mod carts;
 mod clicks;
 mod club;
 mod contacts;
+mod points;
 mod raffle;
 mod shipping;
 mod stock;
