@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, Weak};
 
-use lovebird::NodeId;
+use lovebird::{GroupId, NodeId};
 
 use crate::cluster::Cluster;
 use crate::lock;
@@ -11,6 +11,7 @@ use crate::lock;
 /// How one command fails.
 #[derive(Clone, Debug)]
 pub(super) struct Poison {
+    pub(super) group: GroupId,
     pub(super) passes_on: Vec<NodeId>,
     /// Whether those nodes can apply it only until their next restart.
     pub(super) passes_once: bool,

@@ -12,12 +12,13 @@ use lovebird::check::engine::{Exchange, Types};
 use lovebird_core::client::{Client, ClientOptions, Committed, OnceKey};
 use lovebird_core::error::{Cause, ProposeError};
 use lovebird_core::format::identity::{GroupId, NodeId};
+use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Read;
 
 use super::clients::{Clients, Drawn, choose_family};
 use super::handles::{Handle, Handles};
-use super::recording::{Fate, Sent};
+use super::recording::{Fate, RecordedGroup, Sent};
 use super::untyped::{Encoded, Proposed, Untyped};
 use crate::check::Invariant;
 use crate::lock;
@@ -146,7 +147,8 @@ impl Caller {
         let outcome = submit(&handle.client.with_timeout(self.timeout), way, id, proposed).await;
         if let Some(result) = &outcome {
             checker.on_outcome(drawn.group, address, result.as_ref().err());
-            if let Some(error) = result.as_ref().err().filter(|error| !self.is_expected(error)) {
+            if let Some(error) = result.as_ref().err().filter(|error| !self.is_expected(group, drawn, error))
+            {
                 self.on_final_error(&handle, &group.label(), error);
             }
         }
@@ -165,7 +167,7 @@ impl Caller {
                 let exchange = Exchange { id, proposal: bytes.to_vec(), reply: reply.clone() };
                 lock(&recording.exchanges).entry(group.family.name.clone()).or_default().push(exchange);
                 let mut history = group.history();
-                history.seen = history.seen.max(index);
+                history.see(index);
                 history.sent[number].fate = Fate::Acknowledged { index, reply };
                 None
             }
@@ -191,15 +193,19 @@ impl Caller {
         }
     }
 
-    /// The witnesses check each skip.
-    fn is_expected(&self, error: &ProposeError) -> bool {
+    fn is_expected(&self, group: &RecordedGroup, drawn: &Drawn, error: &ProposeError) -> bool {
+        // The planted bug hides a command's version from the simulator, too.
+        let needs_version = drawn.unstated_version > 1 || planted::is(Bug::SendBeforeVersion);
+        let says = |words| error.to_string().contains(words);
         match error {
-            ProposeError::NotCommitted { cause: Cause::Temporary | Cause::Skipped, .. }
+            ProposeError::NotCommitted { cause: Cause::Temporary, .. }
             | ProposeError::Unknown { cause: Cause::Temporary, .. } => true,
+            ProposeError::NotCommitted { cause: Cause::Skipped, .. } => {
+                group.history().has_skipped(&drawn.bytes)
+            }
             // Sessions expire by log time.
             ProposeError::Expired { .. } => self.all.cluster.world().clocks.last_wrong().is_some(),
-            // Only the text says that a command needs a version which is not in force.
-            _ => ["version", "no hold may be set"].iter().any(|words| error.to_string().contains(words)),
+            _ => (needs_version && says("version")) || (self.all.has_builds && says("no hold may be set")),
         }
     }
 
@@ -276,7 +282,7 @@ impl Caller {
             checker.violation(Invariant::Linearizable, message);
         }
         let mut history = group.history();
-        history.seen = history.seen.max(index);
+        history.see(index);
         history.reads.entry(index).or_default().entry(query).or_default().answers.insert(answer.clone());
         Ok(Some(answer))
     }

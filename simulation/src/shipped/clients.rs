@@ -25,6 +25,7 @@ pub(super) struct Clients {
     old_senders: Vec<(Family, u32)>,
     pub(super) keeps_leases: bool,
     pub(super) has_keys: bool,
+    pub(super) has_builds: bool,
     /// Such clients find the nodes themselves, keep their connections through forks, and must get no final error otherwise.
     pub(super) has_diaries: bool,
     is_stopped: AtomicBool,
@@ -50,6 +51,7 @@ impl Clients {
             lives,
             cluster,
             keeps_leases: plan.keeps_leases(),
+            has_builds: plan.has_builds(),
             has_keys: plan.has(Feature::Keys),
             has_diaries: plan.has_diaries(),
             is_stopped: AtomicBool::new(false),

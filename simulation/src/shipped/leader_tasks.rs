@@ -94,6 +94,7 @@ impl Running {
             let message = format!("{what} ({:?}), but a client had seen record {seen}.", self.read);
             recording.checker.violation(Invariant::Linearizable, message);
         }
+        group.history().see(index);
         planned.answer.inspect_err(|finding| recording.report(finding)).ok()?
     }
 
@@ -119,6 +120,7 @@ impl Running {
             _ if recording.has_ended() => return false,
             Some(Ok(Committed { index, reply })) => {
                 self.lives.checker.tally("commands of leaders");
+                group.history().see(index);
                 Fate::Acknowledged { index, reply: reply.0.into() }
             }
             None | Some(Err(ProposeError::NotCommitted { .. })) => Fate::NotCommitted,

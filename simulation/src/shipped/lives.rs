@@ -229,6 +229,8 @@ impl Lives {
         if lanes(&next.definition.current).iter().all(is_drained) {
             lock(&next.idle_moments).push(next.last_indexes());
         }
+        let names = next.definition.current.families.iter().map(|family| family.name.clone());
+        ancestor.drained.get_or_init(|| names.filter(|name| next.is_converted(name)).collect());
         self.begin(next, text, &Incident::Reshape);
     }
 

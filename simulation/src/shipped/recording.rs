@@ -40,6 +40,8 @@ pub(super) struct Recording {
     pub(super) has_lost_link: AtomicBool,
     /// The nodes on which its ancestors were restored or reshaped.
     pub(super) founders: BTreeSet<NodeId>,
+    /// If a reshape has ended it: the names of the groups whose links that reshape has waited for.
+    pub(super) drained: OnceLock<Vec<String>>,
     /// When a fork has ended it, since the start of the run.
     pub(super) ended_at_nanos: OnceLock<u64>,
 }
@@ -159,6 +161,8 @@ pub(super) struct Read {
     pub(super) has_met_previous: bool,
     /// The answers that have reached clients.
     pub(super) answers: BTreeSet<Bytes>,
+    /// Those that may have the effect of a record that is [skipped at a risk](super::skips), or may lack it.
+    pub(super) unsettled_answers: BTreeSet<Bytes>,
 }
 
 /// The timers of a group, as log times.
@@ -224,6 +228,17 @@ impl History {
 
     pub(super) fn record_mut(&mut self, index: u64) -> Option<&mut Record> {
         self.records.get_mut(index.checked_sub(1)? as usize)
+    }
+
+    /// A client or a leader's task has seen this record.
+    pub(super) fn see(&mut self, index: u64) {
+        self.seen = self.seen.max(index);
+    }
+
+    /// Whether the group has skipped a command with these bytes.
+    pub(super) fn has_skipped(&self, command: &Bytes) -> bool {
+        let skipped = Some(Content::Command(command.clone()));
+        self.records.iter().chain(&self.doubted).any(|record| record.skipped == skipped)
     }
 
     /// Whether a replica has asked for a wake that no record has reached. The service may have dropped that timer since.
@@ -308,6 +323,7 @@ impl Recording {
             is_rescued: false,
             has_lost_link: AtomicBool::new(false),
             founders: BTreeSet::new(),
+            drained: OnceLock::new(),
             ended_at_nanos: OnceLock::new(),
         }
     }

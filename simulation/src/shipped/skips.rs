@@ -1,14 +1,14 @@
 //! Follows the records that a group skips.
 //!
 //! No replica may have applied such a record, and no subscriber may have got it, unless an operator has accepted the risk.
-//! The replicas that have applied it then need time to undo it. So from that record on, states and answers are judged only
-//! once the cluster is at rest. Replies and events are always judged, as [`Need::Undoable`](lovebird::check::Need) allows.
+//! The replicas that have applied it then need time to undo it. So until the cluster is at rest, the later states are not
+//! judged, and an answer may have the record's effect or lack it. Replies and events are always judged, as [`Need::Undoable`](lovebird::check::Need) allows.
 
 use lovebird::check::Incident;
 use lovebird_core::service::detached::Content;
 
 use super::lives::Lives;
-use super::recording::{History, RecordedGroup, Recording};
+use super::recording::{History, Record, RecordedGroup, Recording};
 use crate::check::Invariant;
 use crate::mixed::cast::Turn;
 use crate::world::true_time;
@@ -59,16 +59,19 @@ pub(super) fn on_skip(lives: &Lives, group: &RecordedGroup, index: u64, subject:
 }
 
 impl Recording {
-    /// Called when each replica has served at rest. Returns whether earlier answers were forgotten, so that new ones are needed.
+    /// Called when each replica has served at rest. Returns whether that has settled a risk, so that new answers are needed.
     pub(super) fn settle(&self) -> bool {
-        let mut has_risks = false;
+        let mut has_settled = false;
         for group in &self.groups {
             let mut history = group.history();
-            has_risks |= history.forget_after_first_risk();
-            history.is_settled =
-                !history.records.iter().any(|it| it.risk.is_some_and(|risk| risk.is_in_doubt));
+            if !history.is_settled {
+                history.excuse_unsettled();
+                let risks = Vec::from_iter(history.records.iter().filter_map(|record| record.risk));
+                history.is_settled = risks.iter().all(|risk| !risk.is_in_doubt);
+                has_settled |= history.is_settled && !risks.is_empty();
+            }
         }
-        has_risks
+        has_settled
     }
 
     /// A restore point must have a skip at a risk only if it has a record that was caused after that skip.
@@ -85,18 +88,24 @@ impl Recording {
 }
 
 impl History {
-    /// Called before the verdict.
-    pub(super) fn forget_unsettled(&mut self) {
-        if !self.is_settled {
-            self.forget_after_first_risk();
-        }
+    /// The log index of each record that an operator has tried to skip at a risk.
+    pub(super) fn risked(&self) -> Vec<u64> {
+        self.records.iter().filter(|record| record.risk.is_some()).map(|record| record.place.index).collect()
     }
 
-    /// Forgets the states and the answers that may have the effect of an undone record. Returns whether there is such a record.
-    fn forget_after_first_risk(&mut self) -> bool {
-        let Some(first) = self.records.iter().position(|record| record.risk.is_some()) else { return false };
-        self.records[first..].iter_mut().for_each(|record| record.states.clear());
-        self.reads.retain(|index, _| *index <= first as u64);
-        true
+    /// Unless the risks are settled, this forgets the states that they may have affected, and marks such answers.
+    pub(super) fn excuse_unsettled(&mut self) {
+        let Some(&first) = self.risked().first().filter(|_| !self.is_settled) else { return };
+        self.records[first as usize - 1..].iter_mut().for_each(|record| record.states.clear());
+        for read in self.reads.range_mut(first..).flat_map(|(_, reads)| reads.values_mut()) {
+            read.unsettled_answers.append(&mut read.answers);
+        }
+    }
+}
+
+impl Record {
+    /// Its content if its skip at a risk had ended the other way.
+    pub(super) fn other_content(&self) -> &Content {
+        self.skipped.as_ref().unwrap_or(&Content::Skipped)
     }
 }

@@ -91,7 +91,7 @@ impl Subscriber<'_> {
             checker.tally("outputs");
             let mut history = self.group.history();
             history.confirm(output.index);
-            history.seen = history.seen.max(output.index);
+            history.see(output.index);
             if !is_right(&history, next..=output.index, &output) {
                 let (index, label) = (output.index, self.group.label());
                 return Err(format!(

@@ -80,14 +80,16 @@ pub(super) async fn operate(clients: &Clients<'_>, number: u64, live: &Cell<u32>
 
 /// After the faults, each remaining version must become live once, and the doomed one must go. An abandoned switch may still interfere.
 pub(super) async fn finish(clients: &Clients<'_>) -> Result<(), Broken> {
-    let (operator, doomed) = (clients.scene.operator(), clients.setup.shape.doomed);
-    let jobs = JobOperator::new(&operator);
+    let doomed = clients.setup.shape.doomed;
+    // A node that has dropped out of the cluster shows the stages that it has last known. So each attempt may ask another node.
     let is_live = async |version| {
-        let statuses = jobs.status().await?;
+        let statuses = JobOperator::new(&clients.scene.operator()).status().await?;
         Ok::<_, Broken>(
             statuses.iter().any(|status| status.version == version && status.stage == Stage::Live),
         )
     };
+    let operator = clients.scene.operator();
+    let jobs = JobOperator::new(&operator);
     for version in clients.setup.versions().into_iter().filter(|version| *version != doomed) {
         clients.scene.checker.note(format!("the last operator switches to version {version}"));
         let comparison = until(async || {

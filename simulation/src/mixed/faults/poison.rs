@@ -57,13 +57,14 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     };
     let aborts = (!is_latent && rng.once_in(5)).then(|| Arc::downgrade(&scene.cluster));
     let poison = Poison {
+        group,
         passes_on: passes_on.clone(),
         passes_once: is_latent || (aborts.is_none() && rng.once_in(3)),
         aborts,
         passed: BTreeMap::new(),
         index: None,
     };
-    scene.begin(&KIND, &[], format_args!("command {number} of group {group}: {poison:?}"));
+    scene.begin(&KIND, &[], format_args!("command {number}: {poison:?}"));
     lock(&cast.poisons().active).insert(number, poison);
 
     let has_result = Cell::new(false);
@@ -98,6 +99,14 @@ impl Episode<'_> {
             return Ok(None);
         }
         Ok(Some(self.scene.cluster.leader_of(self.group).ok_or("no node leads")?))
+    }
+
+    /// Whether another poisoned command may hold up a majority. This one has then not failed on a majority, so only an operator can skip it.
+    fn has_rival(&self) -> bool {
+        let active = lock(&self.scene.cast().poisons().active);
+        active.iter().any(|(number, other)| {
+            *number != self.number && other.group == self.group && !other.passed.is_empty()
+        })
     }
 
     fn may_risk(&self) -> bool {
@@ -201,7 +210,7 @@ impl Episode<'_> {
                     cluster.ids().into_iter().for_each(|node| {
                         cluster.inject(&Fault::RestartInProcess { target: Target::Node(node) })
                     });
-                } else if !has_proofs || !all_skip(plan.seed) {
+                } else if !has_proofs || !all_skip(plan.seed) || self.has_rival() {
                     self.skip(!has_proofs).await;
                 }
                 next_step.set(Instant::now() + PATIENCE);

@@ -46,8 +46,10 @@ pub(super) fn route(plan: &Plan, recording: &Recording) -> Result<Vec<Vec<Delive
     }
     previous.retain(|key, routed| current.get(key) != Some(routed));
 
-    let is_complete =
-        !plan.beyond && !recording.has_ended() && !recording.has_lost_link.load(Ordering::Relaxed);
+    let is_drained = |end: &usize| {
+        recording.drained.get().is_some_and(|it| it.contains(&recording.groups[*end].group.name))
+    };
+    let has_worked = !plan.beyond && !recording.has_lost_link.load(Ordering::Relaxed);
     let mut deliveries: Vec<Vec<Delivery>> = recording.groups.iter().map(|_| Vec::new()).collect();
     for (key @ (name, source, index), routed) in current.iter().chain(&previous) {
         let is_before_reshape = *index <= recording.groups[*source].history().accounted;
@@ -61,6 +63,8 @@ pub(super) fn route(plan: &Plan, recording: &Recording) -> Result<Vec<Vec<Delive
             }
             let origin =
                 format!("the link {name}, for record {index} of {}", recording.groups[*source].label());
+            let is_complete =
+                has_worked && (!recording.has_ended() || is_drained(source) || is_drained(target));
             let is_certain = is_complete && !is_before_reshape && !is_given_up && !previous.contains_key(key);
             deliveries[*target].push(Delivery { proposal: proposal.clone(), origin, is_certain });
         }

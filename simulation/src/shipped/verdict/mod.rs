@@ -63,7 +63,13 @@ pub(super) fn examine(
     recording: &Recording,
     reshaped: Option<&Definition>,
 ) -> Result<(), Breach> {
-    recording.groups.iter().for_each(|group| group.history().forget_unsettled());
+    for group in &recording.groups {
+        let mut history = group.history();
+        history.excuse_unsettled();
+        // A new node of a reshaped cluster answers from an empty state, until it has the converted one.
+        let first_index = group.parent.as_ref().map_or(0, |parent| parent.last_index);
+        history.reads.retain(|index, _| *index >= first_index);
+    }
     let has_failed = !recording.checker.stats().violations.is_empty();
     if lock(&recording.growth).is_flood() {
         // The beginnings of the logs are enough to show another cause.
@@ -91,6 +97,9 @@ pub(super) fn examine(
     let deliveries = deliveries?;
     if has_failed {
         return Ok(());
+    }
+    if plan.has_diaries() && !recording.has_ended() {
+        trials.iter().try_for_each(replicas::check_no_timer_is_left)?;
     }
     // A link may have delivered records that its source has lost since, or not at all. So its commands cannot be counted.
     let counted = |deliveries| (!recording.lineage.is_uneven).then_some(deliveries);

@@ -40,6 +40,16 @@ pub(super) enum States {
 impl Replay {
     /// `before_record` runs before each record.
     pub(super) fn of(group: &RecordedGroup, states: States, before_record: fn()) -> Replay {
+        Replay::with_other_outcomes(group, states, before_record, &[])
+    }
+
+    /// A replay in which the skips at a risk of these log indexes have ended the other way.
+    pub(super) fn with_other_outcomes(
+        group: &RecordedGroup,
+        states: States,
+        before_record: fn(),
+        others: &[u64],
+    ) -> Replay {
         let history = group.history();
         let keeps_state = |index: u64| match states {
             States::Recorded => {
@@ -57,7 +67,9 @@ impl Replay {
                 if let Some(record) = history.record(index) {
                     before_record();
                     follow_versions(replica, record.place)?;
-                    outputs = replica.apply(record.place, &record.content)?;
+                    let content =
+                        if others.contains(&index) { record.other_content() } else { &record.content };
+                    outputs = replica.apply(record.place, content)?;
                 }
                 if group.is_reshaped_after(index) {
                     let keys = family.keys_in(&group.family, group.group.number);

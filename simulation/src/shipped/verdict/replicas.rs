@@ -2,14 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use lovebird::check::engine::{Finding, Kind, Types};
 use lovebird_core::service::detached::Outputs;
+use lovebird_core::service::outline::Outline;
 
 use super::trials::Trials;
 use super::{Breach, compare};
+use crate::check::Invariant;
 
 const ADVICE: &str =
     "The service probably keeps something that its snapshot or its store lacks, or that a query changes.";
+
+const ADVICE_AFTER_RISK: &str = "An earlier command was skipped at a risk. A command for `Need::Undoable` must change no later reply, event or timer.";
 
 pub(super) fn compare(trials: &Trials<'_>) -> Result<(), Breach> {
     compare_records(trials)?;
@@ -19,6 +24,16 @@ pub(super) fn compare(trials: &Trials<'_>) -> Result<(), Breach> {
         wrong.retain(|variant, _| !varying.contains(variant));
     }
     wrong.into_values().next().map_or(Ok(()), Err)
+}
+
+/// For a run that has waited for all timers.
+pub(super) fn check_no_timer_is_left(Trials { group, usual, .. }: &Trials<'_>) -> Result<(), Breach> {
+    match usual.steps.last().and_then(|step| step.next_wake) {
+        Some(_) => {
+            Err(Breach::new(Invariant::Timers, format!("A timer of {} has never rung.", group.label())))
+        }
+        None => Ok(()),
+    }
 }
 
 fn compare_records(Trials { group, usual, .. }: &Trials<'_>) -> Result<(), Breach> {
@@ -40,7 +55,9 @@ fn compare_records(Trials { group, usual, .. }: &Trials<'_>) -> Result<(), Breac
                 group.label()
             );
             let shown = format!("record {index}: {}", types.show_content(&record.content));
-            let finding = Finding::new(Kind::Difference, headline).with_all(lines).with(shown).advise(ADVICE);
+            let follows_risk = history.risked().first().is_some_and(|first| *first < index);
+            let advice = if follows_risk { ADVICE_AFTER_RISK } else { ADVICE };
+            let finding = Finding::new(Kind::Difference, headline).with_all(lines).with(shown).advise(advice);
             return Err(Breach::from(finding).at(&history, index));
         }
     }
@@ -48,17 +65,25 @@ fn compare_records(Trials { group, usual, .. }: &Trials<'_>) -> Result<(), Breac
 }
 
 /// The first answer that the replay does not give, for each variant of the queries.
-fn wrong_answers(Trials { group, usual, .. }: &Trials<'_>) -> BTreeMap<&'static str, Breach> {
+fn wrong_answers(trials: &Trials<'_>) -> BTreeMap<&'static str, Breach> {
+    let Trials { group, usual, .. } = trials;
+    let others = trials.other_outcomes();
     let history = group.history();
     let types = &group.family.types;
     let mut wrong = BTreeMap::new();
-    for (index, step) in (0..).zip(&usual.steps) {
+    for (index, step) in (0u64..).zip(&usual.steps) {
         for (query, read) in
             history.reads.get(&index).into_iter().flatten().filter(|(_, read)| !read.has_met_previous)
         {
             let expected = step.answers.get(query).map_or(&[][..], Vec::as_slice);
-            let mut answers =
-                read.answers.iter().map(|answer| compare::value_of(types.answer, answer).unordered());
+            let value = |answer: &Bytes| compare::value_of(types.answer, answer).unordered();
+            let is_of_another_outcome = |answer: &Outline| {
+                let mut steps =
+                    others.iter().filter_map(|other| other.steps.get(index as usize)?.answers.get(query));
+                steps.any(|answers| answers.contains(answer))
+            };
+            let unsettled = read.unsettled_answers.iter().map(value).filter(|it| !is_of_another_outcome(it));
+            let mut answers = read.answers.iter().map(value).chain(unsettled);
             let Some(answer) = answers.find(|answer| !expected.contains(answer)) else { continue };
             let headline = format!(
                 "A client has got another answer (+) than a replay gives (-) after record {index} of {}.",

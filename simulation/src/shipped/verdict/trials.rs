@@ -83,6 +83,20 @@ impl<'a> Trials<'a> {
         varying
     }
 
+    /// A replay for each other way in which the skips at a risk could have ended.
+    pub(super) fn other_outcomes(&self) -> Vec<Replay> {
+        let risked = self.group.history().risked();
+        let replay = |bits: u32| {
+            let others = Vec::from_iter(
+                (0..).zip(&risked).filter(|(bit, _)| bits >> bit & 1 == 1).map(|(_, index)| *index),
+            );
+            in_simulation(self.seed, || {
+                Replay::with_other_outcomes(self.group, States::Recorded, || {}, &others)
+            })
+        };
+        (1..1 << risked.len()).map(replay).collect()
+    }
+
     fn run(&self, trial: Trial, states: States) -> Replay {
         replay(self.seed, self.group, trial, states)
     }
