@@ -79,6 +79,8 @@ impl Subscriber<'_> {
             let output = match runtime::timeout(TIMEOUT, outputs.next()).await {
                 _ if self.recording.has_ended() => break,
                 Err(_) | Ok(Err(SubscribeError::Purged { .. })) => break,
+                // A shard is revived some time after the loss of its majority has begun a recording.
+                Ok(Err(SubscribeError::OtherCluster { .. })) if self.recording.lineage.is_uneven => break,
                 // Perhaps no node can replay the record.
                 Ok(Err(_))
                     if cluster.undamaged() != cluster.ids()

@@ -62,7 +62,9 @@ impl DiskStateMachine for Sums {
                 let blob = blob();
                 (0..16_000).for_each(|key| drop(blobs.insert(key, &blob[..])));
             }
-            Command::RashFlood => (0..).for_each(|key| drop(blobs.insert(key, &blob()[..]).unwrap())),
+            Command::RashFlood => {
+                (0..1_000_000).for_each(|key| drop(blobs.insert(key, &blob()[..]).unwrap()))
+            }
         }
         Ok(())
     }
