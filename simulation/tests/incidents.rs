@@ -295,14 +295,26 @@ fn a_successor_that_no_reshape_can_make_is_refused() {
         (Workload::groups(JARS, 4, |_| Plain), "after its reshape, it has no commands"),
     ];
     for (next, words) in successors {
-        let refusal = plain(JARS, 2).reshaped_to(next).try_check().unwrap_err().to_string();
+        let refusal = plain(JARS, 2).reshaped_to(next).into_definition().validate().unwrap_err().to_string();
         assert!(refusal.contains(words), "no {words:?} in {refusal}");
     }
     let unsharded = Workload::of(|| Plain).commands(put).reshaped_to(plain(JARS, 2));
-    assert!(unsharded.try_check().unwrap_err().to_string().contains("cannot shard the unsharded"));
+    assert!(
+        unsharded
+            .into_definition()
+            .validate()
+            .unwrap_err()
+            .to_string()
+            .contains("cannot shard the unsharded")
+    );
     let without_when_idle = jars(Flaw::None).reshaped_to(plain(JARS, 4));
     assert!(
-        without_when_idle.try_check().unwrap_err().to_string().contains("`when_idle` ends with the reshape")
+        without_when_idle
+            .into_definition()
+            .validate()
+            .unwrap_err()
+            .to_string()
+            .contains("`when_idle` ends with the reshape")
     );
 }
 

@@ -186,8 +186,15 @@ impl Episode<'_> {
     async fn resolve(&self, has_result: &Cell<bool>, was_protected: bool) -> Result<(), Broken> {
         let Scene { cluster, plan, .. } = self.scene;
         let next_step = Cell::new(Instant::now() + PATIENCE);
+        let index_at_fix = Cell::new(None);
         until(async || {
-            let Some(poison) = self.poison() else { return self.wait_for_replicas(has_result, None) };
+            let Some(poison) = self.poison() else {
+                // A member that has promised to skip the record does not run it, even with a corrected build.
+                if let Some(index) = index_at_fix.get().filter(|index| self.is_advised_to_risk(*index)) {
+                    self.skip_record(index, true).await;
+                }
+                return self.wait_for_replicas(has_result, None);
+            };
             let waiting = self.wait_for_replicas(has_result, poison.index);
             if poison.aborts.is_some() {
                 cluster
@@ -207,6 +214,7 @@ impl Episode<'_> {
                         .checker
                         .record("corrected builds", format_args!("for command {}", self.number));
                     lock(&self.scene.cast().poisons().active).remove(&self.number);
+                    index_at_fix.set(poison.index);
                     cluster.ids().into_iter().for_each(|node| {
                         cluster.inject(&Fault::RestartInProcess { target: Target::Node(node) })
                     });
@@ -233,8 +241,22 @@ impl Episode<'_> {
         }
     }
 
+    /// Whether a node still asks for `--accept-risk`, although the timed faults have ended.
+    fn is_advised_to_risk(&self, index: u64) -> bool {
+        let mut troubles = self.scene.cluster.ids().into_iter().flat_map(|node| self.scene.troubles(node));
+        let is_advice = |text: String| {
+            text.contains(&format!("before record {index},")) && text.contains("add --accept-risk")
+        };
+        self.scene.is_attended() && troubles.any(is_advice)
+    }
+
     async fn skip(&self, accepts_risk: bool) {
-        let Some(index) = self.poison().and_then(|poison| poison.index) else { return };
+        if let Some(index) = self.poison().and_then(|poison| poison.index) {
+            self.skip_record(index, accepts_risk).await;
+        }
+    }
+
+    async fn skip_record(&self, index: u64, accepts_risk: bool) {
         if accepts_risk && !self.may_risk() {
             return;
         }
