@@ -1,5 +1,7 @@
 //! The list of cards. Each service's `Mistake` describes its mistakes.
 
+use lovebird::check::Workload;
+
 use crate::contacts::{Second, Skipping, Sorted, Tagged, release, upgrade};
 use crate::wallet::{COMMAND_UNDECLARED, FIELD_UNDECLARED, VERSION_UNDECLARED};
 use crate::{Card, billing, carts, clicks, club, points, raffle, shipping, stock, tasks, wallet};
@@ -231,8 +233,14 @@ fn in_points() -> Vec<Card> {
             "next_wake",
             "`import_snapshot`",
         ]),
-        Card::new("points-undoable-changes-replies", || points::workload(Mistake::UndoableChangesReplies))
-            .says(&["skipped at a risk", "`Need::Undoable`"]),
+        Card::new("points-undoable-changes-replies", || {
+            // Few runs undo a command that has taken effect. Without these incidents, more runs have a failing command.
+            let others = ["restore", "reshape", "lost majority"];
+            others
+                .into_iter()
+                .fold(points::workload(Mistake::UndoableChangesReplies), Workload::without_incident)
+        })
+        .says(&["skipped at a risk", "`Need::Undoable`"]),
     ];
     cards.map(Card::missed_by_the_plain_check).into()
 }
@@ -241,7 +249,7 @@ fn in_shipping() -> Vec<Card> {
     use shipping::Mistake;
     vec![
         Card::new("shipping-log-index-as-key", || shipping::workload(Mistake::LogIndexAsKey))
-            .says(&["each order must be shipped", "restored from a backup"])
+            .says(&["each order must be shipped", "These incidents have changed the logs"])
             .missed_by_the_plain_check(),
     ]
 }

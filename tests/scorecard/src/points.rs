@@ -11,7 +11,7 @@ use lovebird::{Context, DiskStateMachine, Keyed, MemorySnapshot, OnDisk, StateMa
 use lovebird_sqlite::{SqliteStore, Transaction, View};
 use serde::{Deserialize, Serialize};
 
-const NAMES: [&str; 6] = ["ada", "bob", "cyd", "dan", "eve", "fay"];
+const NAMES: [&str; 4] = ["ada", "bob", "cyd", "dan"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mistake {
