@@ -106,7 +106,12 @@ impl Probe<'_> {
                 self.look_at_start(&self.lives.present()).await?;
             }
             for node in members {
-                let has_all_groups = self.plan.groups.is_none_or(|groups| groups.replicas.is_none());
+                // A node whose removal has begun stays a member, but has given its groups away.
+                let directory = self.cluster.directory();
+                let is_leaving =
+                    directory.is_some_and(|it| it.nodes.get(&node).is_some_and(|it| !it.should_vote()));
+                let has_all_groups =
+                    self.plan.groups.is_none_or(|groups| groups.replicas.is_none() && !is_leaving);
                 let caller = clients.connect(ADDRESS, has_all_groups.then_some(&[node]));
                 let caller = caller.with_timeout(Duration::from_millis(CALL_TIMEOUT_MS));
                 match caller.propose(OpKind::NoSession, Rng::new(rng.any(), 0)).await {
