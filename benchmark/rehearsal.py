@@ -36,6 +36,7 @@ class Service:
     program: str
     command: Callable[[str], object]
     records: int
+    small_records: int
     environment: dict[str, str] = field(default_factory=dict)
 
 
@@ -44,9 +45,9 @@ def entry(account: str) -> object:
 
 
 SERVICES = [
-    Service("in memory", "savings", lambda account: {"Deposit": [account, 1]}, 1_000_000),
-    Service("SQLite", "ledger", entry, 300_000, {"LOVEBIRD_STORE": "sqlite"}),
-    Service("redb", "ledger", entry, 300_000, {"LOVEBIRD_STORE": "redb"}),
+    Service("in memory", "savings", lambda account: {"Deposit": [account, 1]}, 1_000_000, 500_000),
+    Service("SQLite", "ledger", entry, 300_000, 30_000, {"LOVEBIRD_STORE": "sqlite"}),
+    Service("redb", "ledger", entry, 300_000, 30_000, {"LOVEBIRD_STORE": "redb"}),
 ]
 
 
@@ -134,8 +135,7 @@ def measure(cluster: Cluster, records: int) -> Measured:
     )
 
 
-def compare(service: Service, build: Path, tool: Path, divisor: int) -> None:
-    records = service.records // divisor
+def compare(service: Service, build: Path, tool: Path, records: int) -> None:
     few = records // 10
     with Cluster(program(service.program, build), *NO_SNAPSHOTS, size=1, tool=tool) as cluster:
         cluster.environment = service.environment
@@ -161,9 +161,11 @@ def main() -> None:
     parser.add_argument("build", type=Path, help="the folder with test-program, such as target/release")
     parser.add_argument("tool", type=Path, help="the tool lovebird")
     parser.add_argument("--smoke", action="store_true", help="only check that the benchmark works")
+    parser.add_argument("--small", action="store_true", help="use fewer records, for a debug build")
     options = parser.parse_args()
     for service in SERVICES:
-        compare(service, options.build, options.tool, 200 if options.smoke else 1)
+        records = service.small_records if options.small else service.records
+        compare(service, options.build, options.tool, service.records // 200 if options.smoke else records)
 
 
 if __name__ == "__main__":
