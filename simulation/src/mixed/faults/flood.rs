@@ -11,6 +11,7 @@ use lovebird::{GroupId, NodeId};
 use lovebird_core::ports::runtime::{self, Instant};
 use tokio::sync::Notify;
 
+use super::tight_disks::room_for_images;
 use super::{Kind, VISITOR};
 use crate::cluster::features::FLOOR_BYTES;
 use crate::lock;
@@ -158,7 +159,10 @@ impl Trouble {
             Trouble::Slow => {}
             // A paused node cannot notice that its disk fills, and would then write all that has queued up.
             Trouble::Full if cluster.machine(node).is_paused() => {}
-            Trouble::Full => cluster.machine(node).leave_free(FLOOR_BYTES / 2),
+            Trouble::Full => {
+                let machine = cluster.machine(node);
+                machine.leave_free(FLOOR_BYTES / 2 + room_for_images(machine));
+            }
         }
         scene.checker.tally(&format!("floods with a member that is {self:?}").to_lowercase());
         let deadline = Instant::now() + TROUBLE_MAX;

@@ -57,8 +57,8 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     Ok(())
 }
 
-/// A real store syncs in place, but a simulated one writes its whole image anew. A small image fits into what is left anyway.
-fn room_for_images(machine: &NodeState) -> u64 {
+/// A database syncs in place, but any other store writes its whole image anew. A small image fits into what is left anyway.
+pub(super) fn room_for_images(machine: &NodeState) -> u64 {
     let images = files_in(&machine.disk, &machine.path.join("stores"));
     let largest = images.iter().filter_map(|image| machine.disk.open(image).ok()?.len().ok()).max();
     largest.filter(|bytes| *bytes > FLOOR_BYTES / 4).unwrap_or(0)

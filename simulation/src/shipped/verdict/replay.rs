@@ -87,8 +87,13 @@ impl Replay {
     }
 }
 
+/// A query from before a reshape has an older version than the reshaped replica, which must not migrate again.
 fn follow_versions(replica: &mut Detached, place: Place) -> Result<(), String> {
-    if replica.place().versions == place.versions { Ok(()) } else { replica.switch(place.versions) }
+    let own = replica.place().versions;
+    if own == place.versions || own.service > place.versions.service {
+        return Ok(());
+    }
+    replica.switch(place.versions)
 }
 
 /// Asks the queries that nodes have got at the replica's log index.
