@@ -79,6 +79,17 @@ bugs! {
     /// records are neither in the log nor in a snapshot (breaks promise 4).
     PurgeBeforeSnapshot = "purge-before-snapshot",
 
+    /// SQLite's store records the frames of a checkpoint before it begins and after it ends, but not the commits in
+    /// between. After a crash within it and one damaged frame, commands apply twice (breaks promise 5).
+    RecordAfterCheckpoint = "record-after-checkpoint",
+    /// The same for a checkpoint that fails: the record does not cover the pages that it has copied.
+    ForgetFailedCheckpoint = "forget-failed-checkpoint",
+    /// The same for the checkpoint with which the store closes. That one also does not check the frames first.
+    CloseWithoutRecord = "close-without-record",
+    /// SQLite's store records only the frames that a checkpoint copies. `verify` calls a store sound that has lost
+    /// other synced frames.
+    RecordOnlyCopiedFrames = "record-only-copied-frames",
+
     /// Snapshots lack the sessions. A retried command is applied again, or refused for ever (breaks promise 8).
     SnapshotWithoutSessions = "snapshot-without-sessions",
     /// A snapshot claims to be one entry older than its state. After a restart that entry is applied twice (breaks promise 5).

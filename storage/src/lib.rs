@@ -64,7 +64,7 @@ pub mod snapshot;
 
 mod stores;
 #[doc(hidden)]
-pub use stores::sqlite_wal;
+pub use stores::synced;
 
 mod group_files;
 

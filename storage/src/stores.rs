@@ -6,12 +6,13 @@
 //! | `NUMBER-RANDOM.partial/` | a store that is being created or imported. With `format-NAME`, it is whole, or *sealed* |
 //! | `format-NAME`, in a store | an empty file that names the kind of database |
 //! | `unchecked`, `rescued` or `unusable`, in a store | an empty file for a [`Doubt`] |
+//! | `export-synced`, in a store of SQLite or redb | the [record of what was synced](synced) |
 //! | `only-copy`, in a store | an empty file from an operator: starts and rescues use this store in spite of its damage |
 //!
 //! No name is used twice. So a replaced database that is still open cannot touch the files of its successor.
 
 mod verify;
-pub mod sqlite_wal;
+pub mod synced;
 #[cfg(feature = "redb")]
 mod redb_pages;
 
@@ -35,7 +36,7 @@ const FORMAT_PREFIX: &str = "format-";
 const MARKS: [(Doubt, &str); 3] =
     [(Doubt::Unusable, "unusable"), (Doubt::Rescued, "rescued"), (Doubt::Unchecked, "unchecked")];
 
-/// The file that stands for a store on a simulated disk: an image, and its CRC-32C.
+/// On a simulated disk, this file stands for a store that needs real files: an image, and its CRC-32C.
 const IMAGE: &str = "image";
 
 /// The folders of one group.
@@ -319,6 +320,10 @@ impl StoreFolders for GroupStore {
 
     fn is_simulated(&self) -> bool {
         cfg!(madsim) || self.disk.is_simulated()
+    }
+
+    fn disk(&self) -> Option<Arc<dyn Disk>> {
+        Some(self.disk.clone())
     }
 
     fn scratch(&self) -> io::Result<Scratch> {

@@ -171,6 +171,11 @@ impl Audited {
         self.divergences().into_iter().flat_map(|found| found.outvoted).collect()
     }
 
+    /// Whether a majority has outvoted this replica, and no operator has overruled that.
+    pub(crate) fn is_outvoted(&self) -> bool {
+        self.outvoted().contains(&self.id.node) && !lock(&self.state).is_pardoned
+    }
+
     /// Whether the node should now repair this replica by itself. Memory that fails twice in an hour needs an operator.
     pub(crate) fn begins_repair(&self) -> bool {
         let state = &mut *lock(&self.state);

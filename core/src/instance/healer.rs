@@ -3,15 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc::UnboundedReceiver;
-
 use super::{Instance, Servers, Tasks, spawn_critical};
-use crate::audit::Audited;
 use crate::monitoring::troubles::Trouble;
-use crate::ports::runtime;
+use crate::ports::runtime::{self, Signal};
 use crate::raft::snapshots::Provenance;
 use crate::repair::lenders::Lenders;
-use crate::service::on_disk::healing::{Extent, Message, Plea};
+use crate::service::on_disk::healing::Extent;
 use crate::service::on_disk::live::LiveStore;
 
 /// The pause after a failed attempt. It doubles up to [`PAUSE_MAX`].
@@ -25,12 +22,10 @@ const ALARM: &str = "store";
 
 struct Healer {
     instance: Arc<Instance>,
-    audit: Arc<Audited>,
     provenance: Provenance,
     store: Arc<LiveStore>,
-    messages: UnboundedReceiver<Message>,
-    /// A plea that has arrived, and is not answered yet.
-    plea: Option<Plea>,
+    /// Raised at each new damage.
+    reports: Arc<Signal>,
 }
 
 /// Starts the healer, if the replica has a store and its node repairs itself.
@@ -38,10 +33,10 @@ pub(super) fn start(servers: &Servers, tasks: &Tasks) {
     let instance = servers.instance.clone();
     let is_automatic = instance.upkeep.as_ref().is_some_and(|upkeep| upkeep.is_automatic);
     let Some(store) = instance.replica.store().filter(|_| is_automatic).cloned() else { return };
-    let Some(messages) = store.appoint_healer() else { return };
+    let reports = store.appoint_healer();
     let stop = instance.stop.clone();
     let provenance = servers.receiving.provenance.clone();
-    let healer = Healer { instance, audit: servers.audit.clone(), provenance, store, messages, plea: None };
+    let healer = Healer { instance, provenance, store, reports };
     tasks.add(spawn_critical(&servers.instance.stop, async move {
         tokio::select! {
             biased;
@@ -52,22 +47,18 @@ pub(super) fn start(servers: &Servers, tasks: &Tasks) {
 }
 
 impl Healer {
-    async fn run(mut self) {
+    async fn run(self) {
         loop {
-            self.receive().await;
+            let reports = self.reports.count();
             self.heal().await;
-            self.plea = None;
-        }
-    }
-
-    async fn receive(&mut self) {
-        if let Some(Message::Plea(plea)) = self.messages.recv().await {
-            self.plea = Some(plea);
+            // A leader's snapshot may have ended the pause.
+            self.instance.replica.resume(&self.store);
+            self.reports.after(reports).await;
         }
     }
 
     /// Returns when the store is sound, or when the replica has stopped.
-    async fn heal(&mut self) {
+    async fn heal(&self) {
         let telemetry = self.instance.replica.telemetry().clone();
         let mut pause = PAUSE;
         let mut attempts_left = ATTEMPTS;
@@ -83,7 +74,10 @@ impl Healer {
             }
             // If all replicas are damaged, the leadership must not go round for ever.
             let hands_over = pause == PAUSE || damage.extent == Extent::Writes;
-            match self.attempt(hands_over).await {
+            let reports = self.reports.count();
+            let attempt = self.attempt(hands_over).await;
+            self.instance.replica.resume(&self.store);
+            match attempt {
                 Ok(done) => {
                     telemetry.repaired(&format!("{text}; {done}"));
                     continue;
@@ -97,7 +91,7 @@ impl Healer {
             }
             if damage.extent == Extent::Reads {
                 // A write that meets the damage ends the pause.
-                _ = runtime::timeout(pause, self.receive()).await;
+                _ = runtime::timeout(pause, self.reports.after(reports)).await;
             } else if attempts_left > 1 {
                 runtime::sleep(PAUSE * (1 << (ATTEMPTS - attempts_left))).await;
                 attempts_left -= 1;
@@ -111,55 +105,28 @@ impl Healer {
     }
 
     /// Both results are parts of a sentence.
-    async fn attempt(&mut self, hands_over: bool) -> Result<String, String> {
-        let instance = self.instance.clone();
-        let Instance { identity, group, peers, replica, history, changer, .. } = &*instance;
-        let mut lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
-        let outvoted = self.audit.outvoted();
-        lenders.0.retain(|lender| !outvoted.contains(&lender.status.id));
+    async fn attempt(&self, hands_over: bool) -> Result<String, String> {
+        let Instance { identity, group, peers, replica, history, changer, .. } = &*self.instance;
+        let lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
         if lenders.0.is_empty() {
             return Err("no other replica runs".to_owned());
         }
         // Commands would wait for the import. If nobody takes over, they have to.
-        if hands_over && instance.leads() {
+        if hands_over && self.instance.leads() {
             drop(changer.hand_over.run(None).await);
         }
-        // The replica stands still from here on, so the image cannot fall behind it.
-        let plea = self.halt_replica().await.ok_or("the replica has not asked for a copy")?;
-        let position = replica.position();
-        let applied = position.last.map_or(0, |last| last.raft_index);
-        let is_within_entry = plea.wanted.index > position.numbering.last_index
-            || plea.wanted.version > position.version_entry.versions.service;
-        let borrowed =
-            lenders.snapshot(&history.past.snapshots, applied + u64::from(is_within_entry)).await?;
+        let needed = replica.pause_for_image(&self.store).await.map_err(|reason| reason.summary())?;
+        let borrowed = lenders.snapshot(&self.provenance, &history.past.snapshots, needed).await?;
         let lender = borrowed.lender;
         let index = borrowed.file.meta().numbering.last_index;
-        let unusable = |error| format!("the copy from node {lender} cannot be used: {error}");
-        self.provenance.note_received(index).await.map_err(unusable)?;
-        let imported = plea.answer(borrowed.file.clone()).await;
+        let imported = replica.heal(borrowed.file.clone()).await;
         runtime::blocking(move || drop(borrowed)).await;
-        imported.map_err(unusable)?;
+        imported.map_err(|error| format!("the copy from node {lender} cannot be used: {error}"))?;
         history.forget_replays();
         // The next start needs a checkpoint that fits the new store. Taking it also removes the borrowed file.
-        // It needs the replica's thread, which may plead again, so this task must not wait for it.
-        let snapshots = instance.snapshots.clone();
+        // It may need a replica that goes on, so this task must not wait for it.
+        let snapshots = self.instance.snapshots.clone();
         runtime::spawn(async move { drop(snapshots.renew().await) });
         Ok(format!("copied the store at log index {index} from node {lender}, and moved the old one aside"))
-    }
-
-    /// Returns `None` if the replica has stopped, or if a leader's image has replaced its store meanwhile.
-    async fn halt_replica(&mut self) -> Option<Plea> {
-        let replica = self.instance.replica.clone();
-        let pleading = async {
-            while self.plea.is_none() {
-                self.receive().await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = pleading => {}
-            () = replica.plead_for_image() => {}
-        }
-        self.plea.take()
     }
 }

@@ -46,10 +46,8 @@ impl Servers {
     /// Replaces the state and the snapshots, and ends a suspension. Both results are sentences.
     pub(crate) async fn rebuild(&self) -> Result<String, String> {
         let Instance { identity, group, peers, replica, log, history, changer, .. } = &*self.instance;
-        let mut lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
+        let lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
         lenders.check_majority()?;
-        let outvoted = self.audit.outvoted();
-        lenders.0.retain(|lender| !outvoted.contains(&lender.status.id));
         // Commands would wait for the rebuild, and a primary has a second copy of the state.
         if self.instance.leads() {
             changer.hand_over.run(None).await.map_err(|refusal| refusal.reason)?;
@@ -58,8 +56,8 @@ impl Servers {
         drop(self.instance.snapshots.take_now().await);
         let _no_snapshots = replica.rebuilding.write().await;
         let store = &history.past.snapshots;
-        let borrowed =
-            lenders.snapshot(store, replica.position().last.map_or(0, |last| last.raft_index)).await?;
+        let applied = replica.position().last.map_or(0, |last| last.raft_index);
+        let borrowed = lenders.snapshot(&self.receiving.provenance, store, applied).await?;
         let (lender, meta) = (borrowed.lender, borrowed.file.meta().clone());
         let mut reached = None;
         while runtime::timeout(STALL_MAX, replica.wait_applied(meta.last_entry().raft_index)).await.is_err() {
@@ -67,13 +65,9 @@ impl Servers {
                 return Err("the replica does not catch up with its group".to_owned());
             }
         }
-        let storing = async {
-            replica.check_readable(borrowed.file.clone()).await?;
-            self.receiving.provenance.note_received(meta.numbering.last_index).await?;
-            // A topic has no state that could be wrong, and needs its oldest snapshot to give its records to a new replica.
-            borrowed.keep(store.clone(), !replica.is_topic).await
-        };
-        let file = storing
+        // A topic has no state that could be wrong, and needs its oldest snapshot to give its records to a new replica.
+        let file = borrowed
+            .keep(store.clone(), !replica.is_topic)
             .await
             .map_err(|error| format!("the snapshot of node {lender} cannot be stored: {error}"))?;
         replica.rebuild(file, log.clone()).await.map_err(|reason| reason.summary())?;

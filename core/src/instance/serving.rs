@@ -94,6 +94,10 @@ pub(super) fn start_servers(
         trusts_leader,
     });
     let audit = Audited::new(*group, identity.id, options.build, consensus.clone(), &source, stop.clone());
+    let audit = Arc::new(audit);
+    let asked = Arc::downgrade(&audit);
+    let outvoted = move || asked.upgrade().map(|audit| audit.outvoted()).unwrap_or_default();
+    receiving.provenance.outvoted.get_or_init(|| Box::new(outvoted));
     let query_server = QueryServer::new(
         replica.clone(),
         reads.clone(),
@@ -101,5 +105,5 @@ pub(super) fn start_servers(
         stop.clone(),
         instance.look_up_troubles(),
     );
-    Servers { instance, query_server, rounds, receiving: Arc::new(receiving), source, audit: Arc::new(audit) }
+    Servers { instance, query_server, rounds, receiving: Arc::new(receiving), source, audit }
 }

@@ -178,6 +178,7 @@ impl Foundation {
             incarnation: self.identity.id.incarnation,
             replica: replica.clone(),
             metadata: self.metadata.clone(),
+            outvoted: Arc::default(),
         };
         Ok(Base { replica, peers, stop, room, provenance, retention })
     }

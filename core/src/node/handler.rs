@@ -250,6 +250,10 @@ impl Handler {
 
     async fn fetch_snapshot(&self, route: Route, last: EntryId) -> TransportResult<Replies<SnapshotPiece>> {
         self.admit(&route)?;
+        // A replica that has only warned of its difference serves, but must not spread it.
+        if self.servers.audit.is_outvoted() && !self.instance.replica.is_suspended() {
+            return Err(TransportError::Refused("the audit has outvoted this replica".to_owned()));
+        }
         tokio::select! {
             biased;
             reason = self.instance.stop.until_refusal() => Err(TransportError::Refused(self.instance.stop.summary(&reason))),

@@ -11,7 +11,7 @@ use crate::instance::Instance;
 use crate::ports::medium::Receipts;
 use crate::ports::runtime;
 
-/// Time between two saves. They need no sync.
+/// Time between two saves. No command waits for them.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the node stops.
@@ -22,7 +22,7 @@ pub(super) async fn keep_saving(mender: Mender) {
         runtime::sleep(INTERVAL).await;
         let receipts = collect(&mender, &saved);
         let log_bytes = mender.upkeep.medium.synced_log_bytes();
-        if (receipts != saved || log_bytes != saved_log_bytes) && save(&mender, receipts.clone(), false).await
+        if (receipts != saved || log_bytes != saved_log_bytes) && save(&mender, receipts.clone()).await
         {
             saved = receipts;
             saved_log_bytes = log_bytes;
@@ -30,14 +30,14 @@ pub(super) async fn keep_saving(mender: Mender) {
     }
 }
 
-/// Saves the receipts durably, because the node ends.
+/// Saves the receipts, because the node ends.
 pub(super) async fn save_last(mender: &Mender) {
-    save(mender, collect(mender, &mender.upkeep.receipts), true).await;
+    save(mender, collect(mender, &mender.upkeep.receipts)).await;
 }
 
 /// Returns whether the receipts were saved.
-async fn save(mender: &Mender, receipts: Receipts, syncs: bool) -> bool {
-    let saved = mender.upkeep.on_disk(move |medium| medium.save_receipts(&receipts, syncs)).await;
+async fn save(mender: &Mender, receipts: Receipts) -> bool {
+    let saved = mender.upkeep.on_disk(move |medium| medium.save_receipts(&receipts)).await;
     saved.inspect_err(|error| tracing::debug!(%error, "cannot save the receipts")).is_ok()
 }
 

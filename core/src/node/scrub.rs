@@ -127,11 +127,7 @@ impl Scrub {
     }
 
     async fn check_store(&mut self, instance: &Instance) {
-        // On a simulated disk, a database runs in files that no fault reaches.
-        let Some(store) = instance.replica.store().filter(|store| !store.setting().folders.is_simulated())
-        else {
-            return;
-        };
+        let Some(store) = instance.replica.store() else { return };
         for _ in 0..STORE_STEPS_MAX {
             let store = store.clone();
             match runtime::blocking(move || store.scrub()).await {

@@ -52,8 +52,8 @@ pub trait Medium: Send + Sync + 'static {
     /// How many bytes the log has synced since its beginning. It is saved with the receipts. Never waits.
     fn synced_log_bytes(&self) -> u64;
 
-    /// Replaces the receipts. They are only evidence, so a power loss may destroy them unless `syncs`.
-    fn save_receipts(&self, receipts: &Receipts, syncs: bool) -> io::Result<()>;
+    /// Replaces the receipts. They are durable when this returns.
+    fn save_receipts(&self, receipts: &Receipts) -> io::Result<()>;
 
     /// Waits for a change in progress. No method changes a file after this call.
     fn close(&self);

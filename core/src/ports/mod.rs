@@ -4,6 +4,7 @@
 //! and the limits of callers, and the bounded queue in which their requests wait.
 
 pub mod runtime;
+pub mod disk;
 pub mod log_store;
 pub mod snapshot_store;
 #[doc(hidden)]

@@ -3,6 +3,9 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::disk::Disk;
 
 /// What is known against a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,7 +81,13 @@ pub trait StoreFolders: Send + Sync + 'static {
     /// Whether the folders are on a simulated disk. Only then are the following methods needed. Never waits.
     fn is_simulated(&self) -> bool;
 
-    /// Creates a folder in which a database can run.
+    /// The disk with the folders, for a database that [can use any](crate::service::on_disk::Store::open_on).
+    #[doc(hidden)]
+    fn disk(&self) -> Option<Arc<dyn Disk>> {
+        None
+    }
+
+    /// Creates a folder in which any other database can run.
     fn scratch(&self) -> io::Result<Scratch>;
 
     /// Replaces the image in a folder, atomically and durably.

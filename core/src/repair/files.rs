@@ -110,13 +110,12 @@ impl ClosedReplica<'_> {
         if own < needed || (mend >= Mend::Store && !provenance.replica.is_topic) {
             let lenders =
                 nodes.of_group(group, RaftId::new(first.local().node, provenance.incarnation)).await;
-            let borrowed = match lenders.snapshot(snapshots, needed.max(own).unwrap_or(0)).await {
+            let borrowed = match lenders.snapshot(provenance, snapshots, needed.max(own).unwrap_or(0)).await {
                 Ok(borrowed) => borrowed,
                 Err(reason) => return Ok(Err(reason)),
             };
             crate::sometimes!("a starting replica borrows a snapshot");
             let (lender, index) = (borrowed.lender, borrowed.file.meta().numbering.last_index);
-            provenance.note_received(index).await?;
             if let Some(store) = provenance.replica.store().cloned() {
                 runtime::blocking(move || store.doubt()).await;
             }

@@ -1,7 +1,6 @@
 //! Finds the running members of the cluster, and borrows entries and snapshots from them. This needs nothing from the borrower's disk.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,21 +8,20 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use crate::collections::{CollectMap, SharedSort};
-use crate::format::entry::{Entry, EntryId};
+use crate::format::entry::Entry;
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId, Standing};
 use crate::peers::Peers;
 use crate::ports::runtime::{self, Instant};
-use crate::ports::snapshot_store::{SnapshotFile, SnapshotReceiver, SnapshotStore};
-use crate::ports::transport::{Endpoint, Hello, Role, Route, SnapshotPiece, Status, calls};
+use crate::ports::snapshot_store::SnapshotStore;
+use crate::ports::transport::{Endpoint, Hello, Role, Route, Status, calls};
+use crate::raft::snapshots::Provenance;
+use crate::raft::snapshots::borrow::{Borrowed, Loan, PIECE_TIMEOUT, Use};
 
 /// Timeout for a question. [`gather`] waits longer for slow nodes.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout for the first node that answers. This takes up to five round trips.
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
-
-/// Timeout for an entry, or for a piece of a snapshot.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Another node, whose replica of one group runs.
 pub(crate) struct Lender {
@@ -57,58 +55,6 @@ impl Lender {
         let bytes = runtime::timeout(PIECE_TIMEOUT, asking).await.map_err(drop)?.map_err(drop)?;
         Ok(bytes.and_then(|mut bytes| Entry::decode(&mut bytes).ok()))
     }
-
-    async fn snapshot(&self, store: &Arc<dyn SnapshotStore>, raft_index: u64) -> io::Result<Borrowed> {
-        // A large snapshot may take any time, as long as its node answers.
-        let is_gone = async {
-            runtime::sleep(ANSWER_TIMEOUT).await;
-            while let Ok(Ok(_)) = runtime::timeout(PIECE_TIMEOUT, self.endpoint.status(0)).await {
-                runtime::sleep(ANSWER_TIMEOUT).await;
-            }
-        };
-        // But the call itself may have been lost. Each repeat starts the lender's work again, so the timeout grows fast.
-        let asking = async {
-            let mut timeout = PIECE_TIMEOUT;
-            loop {
-                match runtime::timeout(
-                    timeout,
-                    self.endpoint.fetch_snapshot(self.route, EntryId::new(0, raft_index)),
-                )
-                .await
-                {
-                    Ok(pieces) => return pieces,
-                    Err(_) => timeout *= 16,
-                }
-            }
-        };
-        let mut pieces = tokio::select! {
-            biased;
-            pieces = asking => pieces.map_err(io::Error::other)?,
-            () = is_gone => return Err(io::Error::other("it no longer answers")),
-        };
-        let (mut begun, mut offset): (Option<Box<dyn SnapshotReceiver>>, u64) = (None, 0);
-        loop {
-            let piece = runtime::timeout(PIECE_TIMEOUT, pieces.next()).await.ok().flatten();
-            let SnapshotPiece { id, bytes } =
-                piece.ok_or(io::Error::other("the transfer has stalled"))?.map_err(io::Error::other)?;
-            if id.last.raft_index < raft_index {
-                return Err(io::Error::other("its snapshot is too old"));
-            }
-            let (store, length) = (store.clone(), bytes.len() as u64);
-            let write = move || {
-                let mut receiver = begun.map_or_else(|| store.receive(id), Ok)?;
-                // The store may still have the beginning of this file from an earlier attempt.
-                let known = (receiver.offset() - offset).min(length);
-                receiver.write(&bytes[known as usize..])?;
-                let file = (receiver.offset() >= id.length).then(|| receiver.read_back()).transpose()?;
-                io::Result::Ok((receiver, file))
-            };
-            match runtime::blocking(write).await? {
-                (receiver, Some(file)) => return Ok(Borrowed { receiver, file, lender: self.status.id }),
-                (receiver, None) => (begun, offset) = (Some(receiver), offset + length),
-            }
-        }
-    }
 }
 
 /// Collects the nodes that answer. Each answer shows how slow the world is, and so how long to wait for the others.
@@ -121,38 +67,6 @@ async fn gather(mut asked: FuturesUnordered<impl Future<Output = Option<Lender>>
         }
     }
     found
-}
-
-/// A snapshot from another node. It is verified, but not in the store yet.
-pub(crate) struct Borrowed {
-    receiver: Box<dyn SnapshotReceiver>,
-    pub(crate) file: Arc<dyn SnapshotFile>,
-    pub(crate) lender: NodeId,
-}
-
-impl Borrowed {
-    /// Stores the snapshot. If it `displaces` the older ones, sets them aside.
-    pub(crate) async fn keep(
-        self,
-        store: Arc<dyn SnapshotStore>,
-        displaces: bool,
-    ) -> io::Result<Arc<dyn SnapshotFile>> {
-        runtime::blocking(move || {
-            let last = self.file.meta().last_entry();
-            let mut own: Vec<EntryId> = store
-                .list()
-                .iter()
-                .filter_map(|base| base.last)
-                .filter(|own| displaces && *own <= last)
-                .collect();
-            // The newest one stays until the end, so that the node can start after a crash. But two files cannot have the same name.
-            let newest = own.pop_if(|newest| *newest < last);
-            own.into_iter().try_for_each(|own| store.set_aside(own))?;
-            let file = self.receiver.finish()?;
-            newest.map_or(Ok(()), |newest| store.set_aside(newest)).map(|()| file)
-        })
-        .await
-    }
 }
 
 /// The running replicas of one group on other nodes, the leader first.
@@ -232,15 +146,17 @@ impl Lenders {
         }
     }
 
-    /// Borrows a snapshot that covers this raft index. The error is a sentence.
+    /// Borrows a snapshot that covers this raft index, from the first lender that can. The error is a sentence.
     pub(crate) async fn snapshot(
         &self,
+        provenance: &Provenance,
         store: &Arc<dyn SnapshotStore>,
         raft_index: u64,
     ) -> Result<Borrowed, String> {
+        let loan = Loan { provenance, store, purpose: Use::Replace(raft_index), patience: PIECE_TIMEOUT };
         let mut reasons = String::new();
         for lender in &self.0 {
-            match lender.snapshot(store, raft_index).await {
+            match loan.take_from(&*lender.endpoint, lender.route, std::future::pending()).await {
                 Ok(borrowed) => return Ok(borrowed),
                 Err(error) => reasons += &format!(" (node {}: {error})", lender.status.id),
             }

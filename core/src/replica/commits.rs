@@ -12,6 +12,7 @@
 //! | it has the outputs of purged records | [`Replica::remove_purged_outputs`] |
 //! | the replica ends | [`AppliedState::commit_at_end`] |
 
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -31,6 +32,9 @@ const SYNC_DELAY: Duration = Duration::from_secs(1);
 
 /// The same during an export. Its view keeps the store from reusing pages, so far more of them wait for each sync.
 const SYNC_DELAY_IN_EXPORT: Duration = Duration::from_millis(100);
+
+/// A simulated disk takes no time. But on a real one, commits come between the steps of a sync.
+const SIMULATED_STEP_TIME: Duration = Duration::from_millis(150);
 
 /// Whether a slow command holds up the store's regular commit.
 pub(super) fn is_commit_overdue(store: &LiveStore) -> bool {
@@ -101,9 +105,8 @@ impl Replica {
             if store.has_purged_outputs() {
                 drop(self.remove_purged_outputs().await);
             }
-            let synced = store.clone();
             // A sync may wait for a transaction that has begun since. So the commits go on meanwhile.
-            let mut syncing = pin!(runtime::blocking(move || synced.sync()));
+            let mut syncing = pin!(sync_in_steps(&store));
             let result = loop {
                 match runtime::timeout(SYNC_DELAY, &mut syncing).await {
                     Ok(result) => break result,
@@ -115,6 +118,19 @@ impl Replica {
             }
         }
     }
+}
+
+async fn sync_in_steps(store: &Arc<LiveStore>) -> io::Result<()> {
+    for number in 0.. {
+        let synced = store.clone();
+        if !runtime::blocking(move || synced.sync_step(number)).await? {
+            break;
+        }
+        if cfg!(madsim) {
+            runtime::sleep(SIMULATED_STEP_TIME).await;
+        }
+    }
+    Ok(())
 }
 
 /// A group's part in the size of all stores of its node.

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::{JobSize, Replica};
+use super::interpreter::Interpreter;
+use super::{JobSize, Position, Replica, lock};
+use crate::error::Stopped;
 use crate::ports::room::Purpose;
 use crate::ports::runtime::{self, Worker};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, write_sessions};
-use crate::service::on_disk::healing::Wanted;
 use crate::service::on_disk::live::{LiveStore, View};
 use crate::service::on_disk::pace::Yielding;
 
@@ -19,17 +20,36 @@ impl Replica {
         self.store.as_ref()
     }
 
-    /// Makes the replica's thread ask for an image in place of its damaged store, and wait for it.
-    pub(crate) async fn plead_for_image(&self) {
-        let _whole = self.whole_entries.lock().await;
-        let pleading = self.run(JobSize::Large, |machine, applying| {
+    /// Stops applying records, so that a borrowed image cannot fall behind. Returns the raft index that it must cover.
+    pub(crate) async fn pause_for_image(&self, store: &LiveStore) -> Result<u64, Stopped> {
+        store.pause();
+        self.run(JobSize::Large, |_, applying| {
+            let applied = lock(&applying.position).last.map_or(0, |last| last.raft_index);
+            applied + u64::from(lock(&applying.begun).is_some())
+        })
+        .await
+    }
+
+    /// Imports an image in place of the damaged store. A leader's snapshot may have replaced that meanwhile.
+    pub(crate) async fn heal(&self, image: Arc<dyn SnapshotFile>) -> io::Result<()> {
+        let healing = self.run(JobSize::Large, move |machine, applying| {
+            let Some(store) = machine.store().filter(|store| store.damage().is_some()).cloned() else {
+                return Ok(());
+            };
             let context = applying.context();
-            let index = context.index();
-            if let Some(store) = machine.store().filter(|store| store.damage().is_some()) {
-                store.plead(Wanted { applied: index, index, version: context.version() });
-            }
+            store.heal(&*image, context.index(), context.version())?;
+            machine.roll_back(context.index());
+            let Position { numbering, version_entry, .. } = *lock(&applying.position);
+            applying.update_next_wake(&Interpreter::after(numbering, version_entry), machine.as_ref());
+            Ok(())
         });
-        drop(pleading.await);
+        healing.await.map_err(io::Error::other)?
+    }
+
+    /// Ends [`Replica::pause_for_image`].
+    pub(crate) fn resume(&self, store: &LiveStore) {
+        store.resume();
+        self.gate().changes.raise();
     }
 
     /// Adds an image of the store to a checkpoint. The snapshot of a state in memory is whole already.

@@ -16,7 +16,6 @@ use crate::ports::runtime;
 use crate::service::allowance::Allowance;
 use crate::service::context::Context;
 use crate::service::machine::Machine;
-use crate::service::on_disk::healing::Extent;
 use crate::service::on_disk::live::{LiveStore, Unanswered, View};
 use crate::service::panics::contain;
 
@@ -123,10 +122,8 @@ impl Replica {
         loop {
             match runtime::timeout(VIEW_PAUSE, self.commit_store(applied.index())).await {
                 Ok(committed) => return committed.map(|()| applied),
-                // The replica may be waiting for a new store. The query then goes to another node.
-                Err(_) if store.damage().is_some_and(|damage| damage.extent == Extent::Writes) => {
-                    return Ok(applied);
-                }
+                // The replica may be importing a new store. The query then goes to another node.
+                Err(_) if store.is_broken() => return Ok(applied),
                 Err(_) if is_commit_overdue(store) && store.head().last.index >= at_least => {
                     return Ok(last_commit());
                 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::apply::Backlog;
+use super::apply::{Backlog, StepEnd};
 use super::{AppliedState, CommittedEntry, JobSize, Replica, halt, lock, or_halt_on_disk};
 use crate::error::Stopped;
 use crate::ports::log_store::LogStore;
@@ -84,6 +84,9 @@ impl AppliedState {
             );
             while !backlog.is_empty() {
                 backlog.apply_some(self, machine);
+                if backlog.end == StepEnd::Stalled {
+                    return Err(io::Error::other("the new store is damaged, too"));
+                }
             }
         }
         Ok(())

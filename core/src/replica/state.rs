@@ -139,13 +139,14 @@ impl Replica {
     }
 
     /// Checks that this build can read a snapshot that another node has written. That node may run another build. Commands continue
-    /// meanwhile.
-    pub(crate) async fn check_readable(self: &Arc<Self>, file: Arc<dyn SnapshotFile>) -> io::Result<()> {
+    /// meanwhile. Returns the skips that its state reflects.
+    pub(crate) async fn check_readable(self: &Arc<Self>, file: Arc<dyn SnapshotFile>) -> io::Result<Verdicts> {
         let (read, replica) = (self.state_check, Arc::downgrade(self));
         let reading = move || {
             let reached = || replica.upgrade().map_or(0, |replica| replica.reached());
-            read_sessions_without_keys(file.meta(), &mut Paced::new(file.open()?, &reached))?;
-            check(read, file.meta(), Paced::new(file.open()?, &reached), "another node has written").map(drop)
+            let skips = read_sessions_without_keys(file.meta(), &mut Paced::new(file.open()?, &reached))?.skips;
+            check(read, file.meta(), Paced::new(file.open()?, &reached), "another node has written")?;
+            verdicts_in(&skips)
         };
         // Reading a deeply nested state needs the large stack of a worker thread.
         let (done, checked) = tokio::sync::oneshot::channel();
@@ -175,7 +176,7 @@ impl AppliedState {
         or_halt(check_versions(meta.version_entry.versions, machine));
         let mut input = file.open()?;
         let sessions = read_sessions(&meta, &mut *input)?;
-        let verdicts = if sessions.skips.is_empty() { Verdicts::new() } else { unseal(&sessions.skips)? };
+        let verdicts = verdicts_in(&sessions.skips)?;
         match contain(|| machine.restore(meta.service_version(), &mut *input)) {
             Ok(Err(_)) if machine.store().is_none() && !matches!(contents_of(file)?, Contents::State) => {
                 return Err(io::Error::other(
@@ -206,4 +207,8 @@ impl AppliedState {
         self.digests.iter().for_each(|digests| digests.restart_at(meta.numbering.last_index));
         Ok(meta.numbering.last_index)
     }
+}
+
+fn verdicts_in(sealed: &[u8]) -> io::Result<Verdicts> {
+    if sealed.is_empty() { Ok(Verdicts::new()) } else { unseal(sealed) }
 }

@@ -7,17 +7,22 @@
 //! only enter a queue, and [`Files::settle`] runs them after the commit. Any other change of the files runs the queue first. So the disk sees
 //! redb's steps in redb's order, while new transactions go on in the cache.
 //!
+//! **The record** of [what was synced](lovebird_storage::synced) follows each header that has become durable.
+//!
 //! **Limits.** Only a failed write ends a call whose loop checks no limits, and redb refuses all work after that. So the files are then
 //! *abandoned*: nothing touches them any more, as after a crash, and the library opens them again. If it has not offered
 //! that, the call ends when it next opens a table, or when it returns.
 
 use std::fs::File;
-use std::io;
+use std::{fmt, io};
 use std::ops::{Bound, Range};
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use lovebird_storage::DiskFile;
+use lovebird_storage::disk::read_exact_at;
+use lovebird_storage::synced::redb::{CHECKSUMS, record_of};
+use lovebird_storage::synced::{Folder, RecordFile};
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
@@ -32,12 +37,12 @@ const CHECKSUM_BYTES: usize = 4;
 /// A new store is synced in pieces of this size. One large sync would delay those of the log.
 const PIECE_BYTES: usize = 1 << 20;
 
-#[derive(Debug)]
 pub(crate) struct Files {
-    pages: FileBackend,
-    /// The file of `pages`, for its holes.
-    file: File,
-    checksums: FileBackend,
+    pages: Arc<dyn DiskFile>,
+    checksums: Arc<dyn DiskFile>,
+    /// The file of `pages`, for redb's locks. A simulated disk has none.
+    locks: Option<FileBackend>,
+    record: Mutex<RecordFile>,
     /// Held during each change of the files.
     queue: Mutex<Queue>,
     failure: OnceLock<io::Error>,
@@ -54,6 +59,8 @@ pub(crate) struct Files {
 struct Queue {
     steps: Vec<Step>,
     has_unsynced_checksums: bool,
+    /// The record for a header that is written, but not synced.
+    next_record: Option<Vec<u8>>,
     /// While a new store is filled: the bytes since its last piece.
     piece_bytes: Option<usize>,
 }
@@ -81,20 +88,20 @@ enum Step {
 
 impl Files {
     /// Creates the files if they are missing.
-    pub(crate) fn open(pages: &Path, checksums: &Path) -> io::Result<Arc<Self>> {
-        let open = |path| File::options().read(true).write(true).create(true).truncate(false).open(path);
-        let backend = |file| FileBackend::new(file).map_err(|error| to_io(error.into()));
+    pub(crate) fn open(folder: &Folder<'_>, name: &str) -> io::Result<Arc<Self>> {
         // A killed process may have left unsynced writes.
-        let queue =
-            Mutex::new(Queue { steps: vec![Step::Sync], has_unsynced_checksums: true, piece_bytes: None });
-        let file = open(pages)?;
-        let pages = backend(file.try_clone()?)?;
-        let checksums = backend(open(checksums)?)?;
+        let steps = vec![Step::Sync];
+        let queue = Mutex::new(Queue { steps, has_unsynced_checksums: true, next_record: None, piece_bytes: None });
+        let pages = folder.open_or_create(name)?;
+        let checksums = folder.open_or_create(CHECKSUMS)?;
+        let backend = |file: &File| FileBackend::new(file.try_clone()?).map_err(|error| to_io(error.into()));
+        let locks = pages.of_system().map(backend).transpose()?;
         let written_bytes = pages.len()?.min(checksums.len()? / CHECKSUM_BYTES as u64 * PAGE_BYTES as u64);
         Ok(Arc::new(Files {
             pages,
-            file,
             checksums,
+            locks,
+            record: Mutex::new(RecordFile::open(folder)?),
             sound: PageSet::default(),
             written_bytes: AtomicU64::new(written_bytes),
             queue,
@@ -121,10 +128,10 @@ impl Files {
         if is_header(offset, &page) || offset >= self.written_bytes() {
             return Ok(true);
         }
-        self.pages.read(offset, &mut page).map_err(short_as_damage)?;
+        read_exact_at(&*self.pages, offset, &mut page).map_err(short_as_damage)?;
         let (found, place) = checksums_of(offset, &page)?;
         let mut expected = [0; CHECKSUM_BYTES];
-        self.checksums.read(place, &mut expected).map_err(short_as_damage)?;
+        read_exact_at(&*self.checksums, place, &mut expected).map_err(short_as_damage)?;
         if found != expected && self.sound.contains(offset / PAGE_BYTES as u64) {
             return Err(mismatch(offset));
         }
@@ -164,7 +171,7 @@ impl Files {
     fn abandon_if_exceeded(&self, bytes: Range<u64>) {
         let mut call = self.call();
         let Call::Running { limits, kept_length, filled_holes } = &mut *call else { return };
-        let hole = bytes.start..holes::end_of_hole(&self.file, bytes.clone());
+        let hole = bytes.start..holes::end_of_hole(&*self.pages, bytes.clone());
         let beyond = self.written_bytes().clamp(hole.end, bytes.end)..bytes.end;
         let taken = limits.take((hole.end - hole.start) + (beyond.end - beyond.start));
         if taken.is_ok() || !self.may_abandon.load(Ordering::Relaxed) {
@@ -174,9 +181,9 @@ impl Files {
         let reason = io::Error::other("the store is opened again, because a command has exceeded a limit");
         if self.failure.set(reason).is_ok() {
             // Give back the room that the call has taken. If the file stays locked, opening it again says so.
-            filled_holes.drain(..).for_each(|hole| holes::punch(&self.file, hole));
+            filled_holes.drain(..).for_each(|hole| holes::punch(&*self.pages, hole));
             drop(self.pages.set_len(*kept_length));
-            drop(self.pages.close());
+            drop(self.unlock());
             *call = Call::Ended;
         }
     }
@@ -205,16 +212,42 @@ impl Files {
         self.settled().map(drop)
     }
 
+    /// Also makes the record durable. No commit waits for that.
+    pub(crate) fn settle_with_record(&self) -> io::Result<()> {
+        self.settle()?;
+        self.access(|| self.record().sync())
+    }
+
+    fn record(&self) -> MutexGuard<'_, RecordFile> {
+        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn unlock(&self) -> io::Result<()> {
+        self.locks.as_ref().map_or(Ok(()), FileBackend::close)
+    }
+
+    fn locks(&self) -> Result<&FileBackend, BackendError> {
+        self.locks.as_ref().ok_or(BackendError::Unsupported)
+    }
+
     fn settled(&self) -> io::Result<MutexGuard<'_, Queue>> {
         let mut queue = self.queue();
         self.access(|| {
             std::mem::take(&mut queue.steps).into_iter().try_for_each(|step| match step {
-                Step::WriteHeader(offset, bytes) => self.pages.write(offset, &bytes),
+                Step::WriteHeader(offset, bytes) => {
+                    queue.next_record = bytes.first_chunk().filter(|_| offset == 0).map(record_of);
+                    self.pages.write_at(offset, &bytes)
+                }
                 Step::Sync => {
                     if std::mem::take(&mut queue.has_unsynced_checksums) {
                         self.checksums.sync_data()?;
                     }
-                    self.pages.sync_data()
+                    self.pages.sync_data()?;
+                    if let Some(record) = queue.next_record.take() {
+                        // A full disk must not fail the sync, and an outdated record only proves less.
+                        drop(self.record().write(&record));
+                    }
+                    Ok(())
                 }
             })
         })?;
@@ -233,6 +266,12 @@ impl Files {
     fn access(&self, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.check()?;
         work().map_err(|error| copy_of(self.failure.get_or_init(|| short_as_damage(error))))
+    }
+}
+
+impl fmt::Debug for Files {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Files").field("failure", &self.failure).finish_non_exhaustive()
     }
 }
 
@@ -277,13 +316,13 @@ impl StorageBackend for Backend {
         let files = &self.0;
         if is_header(offset, out) {
             let _queue = files.settled()?;
-            return files.access(|| files.pages.read(offset, out));
+            return files.access(|| read_exact_at(&*files.pages, offset, out));
         }
         files.access(|| {
-            files.pages.read(offset, out)?;
+            read_exact_at(&*files.pages, offset, out)?;
             let (found, place) = checksums_of(offset, out)?;
             let mut expected = vec![0; found.len()];
-            files.checksums.read(place, &mut expected)?;
+            read_exact_at(&*files.checksums, place, &mut expected)?;
             if found != expected {
                 return Err(mismatch(offset));
             }
@@ -303,8 +342,8 @@ impl StorageBackend for Backend {
         queue.has_unsynced_checksums = true;
         files.access(|| {
             let (checksums, place) = checksums_of(offset, data)?;
-            files.pages.write(offset, data)?;
-            files.checksums.write(place, &checksums)?;
+            files.pages.write_at(offset, data)?;
+            files.checksums.write_at(place, &checksums)?;
             files.sound.set(pages_in(offset..end), true);
             files.written_bytes.fetch_max(end, Ordering::Relaxed);
             if let Some(bytes) = &mut queue.piece_bytes {
@@ -330,30 +369,30 @@ impl StorageBackend for Backend {
     }
 
     fn close(&self) -> io::Result<()> {
-        self.0.settle().and(self.0.pages.close())
+        self.0.settle_with_record().and(self.0.unlock())
     }
 
     fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
-        self.0.pages.try_lock_range(start, end)
+        self.0.locks()?.try_lock_range(start, end)
     }
 
     fn try_lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
-        self.0.pages.try_lock_shared_range(start, end)
+        self.0.locks()?.try_lock_shared_range(start, end)
     }
 
     fn lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
-        self.0.pages.lock_range(start, end)
+        self.0.locks()?.lock_range(start, end)
     }
 
     fn lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
-        self.0.pages.lock_shared_range(start, end)
+        self.0.locks()?.lock_shared_range(start, end)
     }
 
     fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
-        self.0.pages.unlock_range(start, end)
+        self.0.locks()?.unlock_range(start, end)
     }
 
     fn query_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
-        self.0.pages.query_lock_range(start, end)
+        self.0.locks()?.query_lock_range(start, end)
     }
 }

@@ -1,13 +1,15 @@
 //! The parts of a file that take no room on the disk. redb doubles its file long before it fills it, and writes its cache in any order.
 //!
-//! Other systems than Linux, and some file systems, show no holes.
+//! Other systems than Linux, some file systems and a simulated disk show no holes.
 
-use std::fs::File;
 use std::ops::Range;
+
+use lovebird_storage::DiskFile;
 
 /// Where the hole ends with which `bytes` begin. That is their start if they begin with data.
 #[cfg(target_os = "linux")]
-pub(crate) fn end_of_hole(file: &File, bytes: Range<u64>) -> u64 {
+pub(crate) fn end_of_hole(file: &dyn DiskFile, bytes: Range<u64>) -> u64 {
+    let Some(file) = file.of_system() else { return bytes.start };
     match rustix::fs::seek(file, rustix::fs::SeekFrom::Data(bytes.start)) {
         Ok(data) => data.min(bytes.end),
         Err(rustix::io::Errno::NXIO) => bytes.end,
@@ -17,8 +19,9 @@ pub(crate) fn end_of_hole(file: &File, bytes: Range<u64>) -> u64 {
 
 /// Makes these bytes a hole again. If that fails, only room is lost.
 #[cfg(target_os = "linux")]
-pub(crate) fn punch(file: &File, bytes: Range<u64>) {
+pub(crate) fn punch(file: &dyn DiskFile, bytes: Range<u64>) {
     use rustix::fs::FallocateFlags as Flags;
+    let Some(file) = file.of_system() else { return };
     _ = rustix::fs::fallocate(
         file,
         Flags::PUNCH_HOLE | Flags::KEEP_SIZE,
@@ -28,9 +31,9 @@ pub(crate) fn punch(file: &File, bytes: Range<u64>) {
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn end_of_hole(_: &File, bytes: Range<u64>) -> u64 {
+pub(crate) fn end_of_hole(_: &dyn DiskFile, bytes: Range<u64>) -> u64 {
     bytes.start
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn punch(_: &File, _: Range<u64>) {}
+pub(crate) fn punch(_: &dyn DiskFile, _: Range<u64>) {}

@@ -15,6 +15,7 @@
 //! | what | how |
 //! |---|---|
 //! | `state.redb` | an ordinary redb file. Open only a copy: a write by another program counts as damage |
+//! | `export-synced` | the last header that was synced, so that a start notices if redb would go back |
 //! | `state.checksums` | a checksum for each page. Every read verifies it, so damage reaches neither the service nor another node |
 //! | memory | a cache of 32 MiB for each group, and up to 16 MiB for its commands and replies since the last sync |
 //! | disk | while an export or a query runs, redb keeps the pages that commands replace. It reuses them afterwards |

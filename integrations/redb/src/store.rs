@@ -1,6 +1,5 @@
 //! The store. Its commits are not durable. A sync is an empty durable commit, which also saves redb's map of free pages for the next start.
 
-use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::path::Path;
@@ -9,20 +8,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use lovebird_core::service::context::Context;
 use lovebird_core::service::on_disk::{CallEnd, Error, Store};
+use lovebird_storage::synced::redb::DATABASE;
+use lovebird_storage::synced::{self, Folder};
+use lovebird_storage::{Disk, RealDisk};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, WriteTransaction};
 
 use crate::access::{NOTES, Transaction, View};
-use crate::errors::{damaged, failure_of};
+use crate::errors::failure_of;
 use crate::files::{Backend, Files, PAGE_BYTES};
 use crate::limits::Limits;
 use crate::{describe, image};
 
-const PAGES_FILE: &str = "state.redb";
 const UNFINISHED_FILE: &str = "state.unfinished";
-const CHECKSUMS_FILE: &str = "state.checksums";
 
-/// The operating system caches the rest.
-const CACHE_BYTES: usize = 32 << 20;
+/// The operating system caches the rest. In the simulator, a small store must already read and write between its syncs.
+const CACHE_BYTES: usize = if cfg!(madsim) { 64 << 10 } else { 32 << 20 };
 
 /// One step of the scrub reads this much.
 const SCRUBBED_BYTES: u64 = 1 << 20;
@@ -41,8 +41,8 @@ pub struct RedbStore {
 }
 
 impl RedbStore {
-    fn open_file(folder: &Path, name: &str) -> io::Result<Self> {
-        let files = Files::open(&folder.join(name), &folder.join(CHECKSUMS_FILE))?;
+    fn open_file(folder: &Folder<'_>, name: &str) -> io::Result<Self> {
+        let files = Files::open(folder, name)?;
         let backend = Backend(files.clone());
         let database = files
             .run(|| Ok(Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(backend)?))?;
@@ -57,17 +57,50 @@ impl RedbStore {
     }
 
     /// The file gets its name last, because redb refuses a file whose creation was interrupted.
-    fn create(folder: &Path, fill: impl FnOnce(&Self) -> Result<(), redb::Error>) -> io::Result<Self> {
-        File::create(folder.join(UNFINISHED_FILE))?;
+    fn create(folder: &Folder<'_>, fill: impl FnOnce(&Self) -> Result<(), redb::Error>) -> io::Result<Self> {
+        let Folder { disk, path, .. } = *folder;
+        folder.open_or_create(UNFINISHED_FILE)?.set_len(0)?;
         let store = Self::open_file(folder, UNFINISHED_FILE)?;
         store.files.fill(|| fill(&store).and_then(|()| Ok(store.sync()?)))?;
         // The file of checksums must exist whenever the final name does.
-        // Windows cannot open a folder in this way. There, the node's own sync before it uses a new store must do.
-        let names = cfg!(unix).then(|| File::open(folder)).transpose()?;
-        names.iter().try_for_each(File::sync_all)?;
-        fs::rename(folder.join(UNFINISHED_FILE), folder.join(PAGES_FILE))?;
-        names.iter().try_for_each(File::sync_all)?;
+        disk.sync_dir(path)?;
+        disk.rename(&path.join(UNFINISHED_FILE), &path.join(DATABASE))?;
+        disk.sync_dir(path)?;
         Ok(store)
+    }
+
+    fn open_in(folder: &Folder<'_>) -> io::Result<Self> {
+        synced::redb::check(folder)?;
+        if folder.has(DATABASE)? {
+            let store = Self::open_file(folder, DATABASE)?;
+            // The record may be new.
+            return folder.disk.sync_dir(folder.path).map(|()| store);
+        }
+        Self::create(folder, |store| {
+            let transaction = store.begin()?;
+            transaction.inner.open_table(NOTES)?;
+            Ok(store.commit(transaction)?)
+        })
+    }
+
+    fn import_in(folder: &Folder<'_>, image: &mut dyn Read) -> io::Result<Self> {
+        if folder.has(DATABASE)? {
+            let text = format!("{} has a store already: import into an empty folder", folder.path.display());
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
+        }
+        Self::create(folder, |store| image::import(store, image))
+    }
+
+    fn commit_durably(&self) -> io::Result<()> {
+        self.files.run(|| {
+            let mut transaction = self.begin_write()?;
+            if self.needs_sync.swap(false, Ordering::SeqCst) {
+                transaction.set_quick_repair(true);
+                transaction.commit()?;
+            }
+            Ok(())
+        })?;
+        self.files.settle()
     }
 
     fn begin_write(&self) -> Result<WriteTransaction, redb::Error> {
@@ -81,26 +114,19 @@ impl Store for RedbStore {
     type View = View;
 
     const FORMAT: &'static str = "redb";
+    const OPENS_ON_ANY_DISK: bool = true;
 
     fn open(folder: &Path) -> io::Result<Self> {
-        match fs::metadata(folder.join(PAGES_FILE)) {
-            Ok(file) if file.len() == 0 => Err(damaged(format!("{PAGES_FILE} is empty"))),
-            Ok(_) => Self::open_file(folder, PAGES_FILE),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Self::create(folder, |store| {
-                let transaction = store.begin()?;
-                transaction.inner.open_table(NOTES)?;
-                Ok(store.commit(transaction)?)
-            }),
-            Err(error) => Err(error),
-        }
+        Self::open_in(&Folder::new(&RealDisk, folder))
     }
 
     fn import(folder: &Path, image: &mut dyn Read) -> io::Result<Self> {
-        if folder.join(PAGES_FILE).try_exists()? {
-            let text = format!("{} has a store already: import into an empty folder", folder.display());
-            return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
-        }
-        Self::create(folder, |store| image::import(store, image))
+        Self::import_in(&Folder::new(&RealDisk, folder), image)
+    }
+
+    fn open_on(disk: Arc<dyn Disk>, folder: &Path, image: Option<&mut dyn Read>) -> io::Result<Self> {
+        let folder = Folder::new(&*disk, folder);
+        image.map_or_else(|| Self::open_in(&folder), |image| Self::import_in(&folder, image))
     }
 
     fn begin(&self) -> io::Result<Transaction> {
@@ -123,15 +149,12 @@ impl Store for RedbStore {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.files.run(|| {
-            let mut transaction = self.begin_write()?;
-            if self.needs_sync.swap(false, Ordering::SeqCst) {
-                transaction.set_quick_repair(true);
-                transaction.commit()?;
-            }
-            Ok(())
-        })?;
-        self.files.settle()
+        self.commit_durably().and_then(|()| self.files.settle_with_record())
+    }
+
+    /// The log keeps these commits until the next snapshot. So their record can reach the disk later.
+    fn sync_step(&self, _: u32) -> io::Result<bool> {
+        self.commit_durably().map(|()| false)
     }
 
     fn view(&self) -> io::Result<View> {

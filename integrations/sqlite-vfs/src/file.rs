@@ -6,11 +6,17 @@
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::{io, ptr, slice};
 
 use rusqlite::ffi::{self, SQLITE_OK, sqlite3_file};
 
+use crate::simulated::path_of;
 use crate::{Observer, Role};
+
+/// The index of the write-ahead log has the number of committed frames here, in the first copy of its header. See
+/// <https://sqlite.org/walformat.html>.
+const FRAMES_OFFSET: usize = 16;
 
 /// The inner file lies directly behind this value.
 #[repr(C, align(8))]
@@ -20,6 +26,10 @@ pub(crate) struct File {
     role: Role,
     /// The length of a temporary file.
     length: Cell<i64>,
+    /// For a database: the first region of the index of its write-ahead log, while that is mapped.
+    index: Cell<*mut c_void>,
+    /// For a write-ahead log: its database, which SQLite closes later.
+    database: *mut sqlite3_file,
     /// The inner file keeps a pointer to its name.
     _temporary_name: Option<Vec<u8>>,
 }
@@ -74,15 +84,15 @@ static METHODS: ffi::sqlite3_io_methods = ffi::sqlite3_io_methods {
     xFileControl: forward!(xFileControl(operation: c_int, argument: *mut c_void)),
     xSectorSize: forward!(xSectorSize()),
     xDeviceCharacteristics: Some(characteristics),
-    xShmMap: forward!(xShmMap(region: c_int, bytes: c_int, extends: c_int, out: *mut *mut c_void)),
+    xShmMap: Some(map),
     xShmLock: forward!(xShmLock(first: c_int, count: c_int, flags: c_int)),
     xShmBarrier: Some(barrier),
-    xShmUnmap: forward!(xShmUnmap(deletes: c_int)),
+    xShmUnmap: Some(unmap),
     xFetch: None,
     xUnfetch: None,
 };
 
-/// Opens a file through the VFS `default`.
+/// Opens a file through the VFS `default`, or on the observer's simulated disk.
 ///
 /// # Safety
 /// The last four arguments must be those of `xOpen`. `file` must have room for a [`File`] and a file of `default`.
@@ -112,7 +122,17 @@ pub(crate) unsafe fn open(
     unsafe {
         (*inner(file)).pMethods = ptr::null();
         let Some(open) = (*default).xOpen else { return ffi::SQLITE_CANTOPEN };
-        let code = open(default, name, inner(file), flags, out_flags);
+        let code = match observer.simulated_files().map(|files| files.open(path_of(name), flags)) {
+            None => open(default, name, inner(file), flags, out_flags),
+            Some(Ok(simulated)) => {
+                simulated.put_at(inner(file));
+                if !out_flags.is_null() {
+                    out_flags.write(flags);
+                }
+                SQLITE_OK
+            }
+            Some(Err(_)) => ffi::SQLITE_CANTOPEN,
+        };
         // SQLite closes every file that has methods, even if opening it has failed.
         if !(*inner(file)).pMethods.is_null() {
             let base = sqlite3_file { pMethods: &METHODS };
@@ -121,6 +141,8 @@ pub(crate) unsafe fn open(
                 observer,
                 role,
                 length: Cell::new(0),
+                index: Cell::new(ptr::null_mut()),
+                database: if role == Role::Wal { ffi::sqlite3_database_file_object(name) } else { ptr::null_mut() },
                 _temporary_name: temporary_name,
             });
         }
@@ -149,11 +171,17 @@ unsafe extern "C" fn close(file: *mut sqlite3_file) -> c_int {
 unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, count: c_int, offset: i64) -> c_int {
     // SAFETY: See the module. The whole buffer is initialized after a read, because a short one fills it with zeros.
     unsafe {
-        let code = call!(file.xRead(buffer, count, offset));
-        if code != SQLITE_OK && code != ffi::SQLITE_IOERR_SHORT_READ {
-            return code;
-        }
         let own = &*file.cast::<File>();
+        let mut code = call!(file.xRead(buffer, count, offset));
+        if code != SQLITE_OK && code != ffi::SQLITE_IOERR_SHORT_READ {
+            buffer.cast::<u8>().write_bytes(0, count as usize);
+            let bytes = slice::from_raw_parts_mut(buffer.cast(), count as usize);
+            code = match own.observer.read_again(own.role, offset as u64, bytes) {
+                Ok(length) if length == bytes.len() => SQLITE_OK,
+                Ok(_) => ffi::SQLITE_IOERR_SHORT_READ,
+                Err(error) => return code_of(error),
+            };
+        }
         let bytes = slice::from_raw_parts(buffer.cast(), count as usize);
         own.observer.after_read(own.role, offset as u64, bytes).map_or_else(code_of, |()| code)
     }
@@ -177,12 +205,16 @@ unsafe extern "C" fn write(
             Ok(()) if own.observer.discards_writes(own.role) => SQLITE_OK,
             Ok(()) => call!(file.xWrite(buffer, count, offset)),
         };
-        match code {
+        let code = match code {
             SQLITE_OK => {
                 own.observer.after_write(own.role, offset as u64, bytes).map_or_else(code_of, |()| SQLITE_OK)
             }
             code => code,
+        };
+        if code == ffi::SQLITE_FULL {
+            own.observer.on_full_disk();
         }
+        code
     }
 }
 
@@ -197,10 +229,44 @@ unsafe extern "C" fn truncate(file: *mut sqlite3_file, length: i64) -> c_int {
 }
 
 unsafe extern "C" fn sync(file: *mut sqlite3_file, flags: c_int) -> c_int {
-    // SAFETY: See the module.
+    // SAFETY: See the module. A connection uses its files on one thread. The index is mapped, and SQLite changes the
+    // aligned number in it from other threads.
     unsafe {
         let own = &*file.cast::<File>();
-        own.observer.before_sync(own.role).map_or_else(code_of, |()| call!(file.xSync(flags)))
+        let index = own.database.cast::<File>().as_ref().map_or(ptr::null_mut(), |database| database.index.get());
+        let frames = (!index.is_null())
+            .then(|| AtomicU32::from_ptr(index.byte_add(FRAMES_OFFSET).cast()).load(Ordering::SeqCst));
+        match own.observer.before_sync(own.role).map_or_else(code_of, |()| call!(file.xSync(flags))) {
+            SQLITE_OK if own.role == Role::Wal => {
+                own.observer.after_wal_sync(frames).map_or_else(code_of, |()| SQLITE_OK)
+            }
+            code => code,
+        }
+    }
+}
+
+unsafe extern "C" fn map(
+    file: *mut sqlite3_file,
+    region: c_int,
+    bytes: c_int,
+    extends: c_int,
+    out: *mut *mut c_void,
+) -> c_int {
+    // SAFETY: See the module.
+    unsafe {
+        let code = call!(file.xShmMap(region, bytes, extends, out));
+        if region == 0 && code == SQLITE_OK {
+            (*file.cast::<File>()).index.set(*out);
+        }
+        code
+    }
+}
+
+unsafe extern "C" fn unmap(file: *mut sqlite3_file, deletes: c_int) -> c_int {
+    // SAFETY: See the module.
+    unsafe {
+        (*file.cast::<File>()).index.set(ptr::null_mut());
+        call!(file.xShmUnmap(deletes))
     }
 }
 

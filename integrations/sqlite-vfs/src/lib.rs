@@ -3,6 +3,7 @@
 //! | item | lets safe code |
 //! |---|---|
 //! | [`open`] | see and refuse the reads and writes of a connection, and place its temporary files |
+//! | [`SimulatedFiles`] | put the files of a connection on a simulated disk |
 //! | [`watch_memory`] | see and refuse the allocations of a statement |
 //! | [`watch_progress`] | pause and interrupt a long statement |
 //! | [`has_deferred_violations`] | check deferred foreign keys without a commit |
@@ -14,15 +15,17 @@
 mod file;
 mod memory;
 mod progress;
+mod simulated;
 mod vfs;
 mod writeback;
 
 use std::io;
 use std::path::PathBuf;
 
-pub use memory::watch_memory;
+pub use memory::{has_lacked_memory, watch_memory};
 pub use progress::watch_progress;
 use rusqlite::{Connection, ffi};
+pub use simulated::SimulatedFiles;
 pub use vfs::open;
 pub use writeback::start_writeback;
 
@@ -44,6 +47,19 @@ pub enum Role {
 pub trait Observer: Send + Sync + 'static {
     /// An unused, absolute path for a temporary file. SQLite removes the name as soon as it has opened the file.
     fn temporary_path(&self) -> PathBuf;
+
+    /// The place of all files, unless that is the operating system.
+    fn simulated_files(&self) -> Option<&SimulatedFiles> {
+        None
+    }
+
+    /// Called when a read has failed. May read the bytes in another way, and return their number.
+    fn read_again(&self, _role: Role, _offset: u64, _bytes: &mut [u8]) -> io::Result<usize> {
+        Err(io::ErrorKind::Other.into())
+    }
+
+    /// Called when a write has failed, because the disk is full.
+    fn on_full_disk(&self) {}
 
     /// Called before a temporary file grows by this many bytes, and with a negative number after it has shrunk.
     fn resize_temporary(&self, _bytes: i64) -> io::Result<()> {
@@ -77,6 +93,12 @@ pub trait Observer: Send + Sync + 'static {
 
     /// Called before each sync.
     fn before_sync(&self, _role: Role) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Called after each sync of the write-ahead log, with the number of frames that were committed before it. Each
+    /// checkpoint begins with such a sync, and copies no later frame. `None` if the connection shares no index.
+    fn after_wal_sync(&self, _frames: Option<u32>) -> io::Result<()> {
         Ok(())
     }
 }

@@ -29,6 +29,20 @@ struct Watch<'a> {
 
 thread_local!(static WATCH: Cell<*const Watch<'static>> = const { Cell::new(ptr::null()) });
 
+thread_local!(static HAS_LACKED: Cell<bool> = const { Cell::new(false) });
+
+/// Whether the system has refused SQLite an allocation on this thread, since the last [`watch_memory`] has begun.
+pub fn has_lacked_memory() -> bool {
+    HAS_LACKED.get()
+}
+
+fn noting_lack(block: *mut c_void) -> *mut c_void {
+    if block.is_null() {
+        HAS_LACKED.set(true);
+    }
+    block
+}
+
 /// Runs `work`. Meanwhile, SQLite's allocations on this thread fail if `allows` refuses them. It gets the number of
 /// bytes that `work` would then hold, and must not call SQLite. Within another such call, only the outer one counts.
 pub fn watch_memory<T>(allows: &dyn Fn(u64) -> bool, work: impl FnOnce() -> T) -> T {
@@ -41,6 +55,7 @@ pub fn watch_memory<T>(allows: &dyn Fn(u64) -> bool, work: impl FnOnce() -> T) -
     if !WATCH.get().is_null() {
         return work();
     }
+    HAS_LACKED.set(false);
     let watch = Watch { allows, held: Cell::new(0), unasked: Cell::new(0) };
     WATCH.set(ptr::from_ref(&watch).cast());
     let _end = End;
@@ -70,14 +85,14 @@ fn original() -> &'static Allocator {
 
 unsafe extern "C" fn allocate(bytes: c_int) -> *mut c_void {
     // SAFETY: The argument is the one that SQLite has meant for this function.
-    unsafe { if admits(|| bytes) { (original().allocate)(bytes) } else { ptr::null_mut() } }
+    unsafe { if admits(|| bytes) { noting_lack((original().allocate)(bytes)) } else { ptr::null_mut() } }
 }
 
 unsafe extern "C" fn reallocate(block: *mut c_void, bytes: c_int) -> *mut c_void {
     // SAFETY: SQLite passes a live block of the original allocator.
     unsafe {
         if admits(|| bytes - (original().size)(block)) {
-            (original().reallocate)(block, bytes)
+            noting_lack((original().reallocate)(block, bytes))
         } else {
             ptr::null_mut()
         }

@@ -60,7 +60,7 @@ impl<T> Sqlite<T> {
         // The path may also be a URI, or `:memory:`. SQLite knows which file it means.
         let mut connection = Connection::open(&self.path)?;
         if let Some(folder) = connection.path().and_then(|file| Path::new(file).parent()) {
-            let folder = Arc::new(Folder(folder.to_owned()));
+            let folder = Arc::new(Folder::real(folder.to_owned()));
             connection = lovebird_sqlite_vfs::open(&self.path, OpenFlags::default(), folder)?;
         }
         connection.busy_timeout(BUSY_TIMEOUT)?;

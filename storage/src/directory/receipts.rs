@@ -8,7 +8,7 @@
 //! checksum 5a1b0c2d
 //! ```
 //!
-//! The node overwrites the file in place, and ignores a file that it cannot read. Older builds ignore it, too.
+//! The node overwrites and syncs the file about once a second, and ignores a file that it cannot read. Older builds ignore it, too.
 
 use std::io;
 use std::path::Path;
@@ -51,20 +51,16 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Option<(u64, Receipts)> {
     Some((decimal(lines.next()?)?, lines.map(read_line).collect::<Option<_>>()?))
 }
 
-pub(crate) fn write(
-    disk: &dyn Disk,
-    dir: &Path,
-    synced: u64,
-    receipts: &Receipts,
-    syncs: bool,
-) -> io::Result<()> {
+pub(crate) fn write(disk: &dyn Disk, dir: &Path, synced: u64, receipts: &Receipts) -> io::Result<()> {
     let lines = receipts.iter().map(|(group, Receipt { incarnation, after, last, digest })| {
         format!("{group} {incarnation:016x} {after} {last} {digest:016x}\n")
     });
     let (path, text) =
         (dir.join(RECEIPTS), text_file::seal(format!("{TITLE}{synced}\n") + &lines.collect::<String>()));
-    let file = if disk.exists(&path)? { disk.open(&path)? } else { disk.create(&path)? };
+    let is_new = !disk.exists(&path)?;
+    let file = if is_new { disk.create(&path)? } else { disk.open(&path)? };
     file.write_at(0, text.as_bytes())?;
     file.set_len(text.len() as u64)?;
-    if syncs { file.sync_data().and_then(|()| disk.sync_dir(dir)) } else { Ok(()) }
+    file.sync_data()?;
+    if is_new { disk.sync_dir(dir) } else { Ok(()) }
 }

@@ -3,6 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `ledgers` | the skipped records of all groups, and this node's promises. It is replaced as a whole |
+//! | `has-ledgers` | an empty file that says that `ledgers` must exist |
 //! | `marks` | how far each replica has shown its state. It is overwritten in place |
 //! | `group-G-record-N` | a failed command, for the debugger |
 
@@ -15,11 +16,14 @@ use lovebird_core::format::skip::{Ledgers, seal, unseal};
 use lovebird_core::ports::medium::ADVICE;
 use lovebird_core::ports::skip_files::{MarkFile, SkipFiles};
 
+use super::identity::IDENTITY;
 use super::text_file;
+use crate::disk::unreadable::Witnesses;
 use crate::disk::{Disk, DiskFile, read_exact_at};
 
 pub(crate) const SKIPS: &str = "skips";
 const LEDGERS: &str = "ledgers";
+const HAS_LEDGERS: &str = "has-ledgers";
 const MARKS: &str = "marks";
 
 /// Number of failed commands that a node keeps of each group.
@@ -29,16 +33,30 @@ const KEPT_RECORDS: usize = 16;
 pub(crate) fn read(disk: &dyn Disk, data: &Path) -> io::Result<Ledgers> {
     let path = data.join(SKIPS).join(LEDGERS);
     if !disk.exists(&path)? {
+        if disk.exists(&data.join(SKIPS).join(HAS_LEDGERS))? {
+            let text = format!("{} is lost, so the node could run a skipped command", path.display());
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
         return Ok(Ledgers::new());
     }
-    let ledgers = content(&*disk.open(&path)?).and_then(|bytes| unseal(&bytes));
+    let ledgers = content(&*Witnesses::with(disk.open(&data.join(IDENTITY)).ok()).watch(disk.open(&path)?)).and_then(|bytes| unseal(&bytes));
     ledgers
         .map_err(|error| io::Error::new(error.kind(), format!("{} cannot be read: {error}", path.display())))
 }
 
 fn write(disk: &dyn Disk, data: &Path, ledgers: &Ledgers) -> io::Result<()> {
     disk.create_dir(&data.join(SKIPS))?;
-    text_file::replace_bytes(disk, &data.join(SKIPS), LEDGERS, &seal(ledgers))
+    text_file::replace_bytes(disk, &data.join(SKIPS), LEDGERS, &seal(ledgers))?;
+    require(disk, data)
+}
+
+/// Makes the absence of the ledgers count as damage. Their name must be durable.
+fn require(disk: &dyn Disk, data: &Path) -> io::Result<()> {
+    let mark = data.join(SKIPS).join(HAS_LEDGERS);
+    if disk.exists(&mark)? {
+        return Ok(());
+    }
+    disk.create(&mark).and_then(|_| disk.sync_dir(&data.join(SKIPS)))
 }
 
 /// Gives a rescued or restored directory what outlasts the old cluster of these ledgers.
@@ -72,6 +90,8 @@ impl SkipFiles for SkipFolder {
         // An earlier process may have ended between the rename and the sync.
         if !ledgers.is_empty() {
             self.disk.sync_dir(&self.data.join(SKIPS))?;
+            // An older release has no such mark. A full disk must not keep the node from starting.
+            drop(require(&*self.disk, &self.data));
         }
         Ok(ledgers)
     }
@@ -95,7 +115,7 @@ impl SkipFiles for SkipFolder {
     }
 
     fn boot_id(&self) -> Option<u64> {
-        self.disk.boot_id()
+        self.disk.cache_id(&self.data)
     }
 
     fn keep_record(&self, group: GroupId, index: u64, bytes: &[u8]) -> io::Result<()> {

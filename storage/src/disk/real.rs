@@ -27,6 +27,12 @@ impl Disk for RealDisk {
         Some((id ^ (id >> 64)) as u64)
     }
 
+    #[cfg(target_os = "linux")]
+    fn cache_id(&self, dir: &Path) -> Option<u64> {
+        let device = std::os::unix::fs::MetadataExt::dev(&fs::metadata(dir).ok()?);
+        Some(self.boot_id()? ^ super::mounts::mount_id(Path::new("/sys"), device))
+    }
+
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         open_with(path, private_file().read(true).write(true).create_new(true))
     }
@@ -232,6 +238,10 @@ impl DiskFile for RealFile {
             std::num::NonZero::new(bytes),
             rustix::fs::Advice::DontNeed,
         );
+    }
+
+    fn of_system(&self) -> Option<&File> {
+        Some(&self.file)
     }
 
     fn mark_as_private(&self) {

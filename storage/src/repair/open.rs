@@ -99,8 +99,8 @@ impl Medium for OpenFiles {
         self.scrub.synced()
     }
 
-    fn save_receipts(&self, all: &Receipts, syncs: bool) -> io::Result<()> {
-        self.change(|disk| receipts::write(disk, &self.path, self.scrub.synced(), all, syncs))
+    fn save_receipts(&self, all: &Receipts) -> io::Result<()> {
+        self.change(|disk| receipts::write(disk, &self.path, self.scrub.synced(), all))
     }
 
     fn close(&self) {

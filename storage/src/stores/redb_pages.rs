@@ -7,26 +7,43 @@ use std::{fmt, io};
 
 use redb::{Database, StorageBackend};
 
+use super::synced::redb::HEADER_BYTES;
 use super::verify::{Mismatch, PAGE_BYTES, Pages};
 use crate::sync::lock;
 
 const CACHE_BYTES: usize = 32 << 20;
 
-/// The first damaged page that redb reads when it checks the whole database.
+/// Opens the database as a start does, but writes nothing. Returns the first damaged page that redb needs.
 pub(super) fn damaged_page(pages: Pages) -> io::Result<Option<u64>> {
     let suspects =
         BTreeMap::from_iter(pages.mismatches()?.into_iter().map(|mismatch| (mismatch.page, mismatch)));
-    if suspects.is_empty() {
-        return Ok(None);
-    }
+    let has_suspects = !suspects.is_empty();
+    let database = pages.database.clone();
+    let header = || {
+        let mut header = [0; HEADER_BYTES];
+        database.read_at(0, &mut header).map(|_| header)
+    };
+    let first_header = header()?;
+
     let found = Arc::new(OnceLock::new());
     let length = Mutex::new(pages.database.len()?);
     let overlay = Overlay { pages, suspects, found: found.clone(), length, written: Mutex::default() };
-    let check =
-        || Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(overlay)?.check_integrity();
-    // redb's own verdict does not count, because a running node changes the file under it.
-    drop(catch_unwind(AssertUnwindSafe(check)));
-    Ok(found.get().copied())
+    let check = || {
+        let mut database = Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(overlay)?;
+        if has_suspects { database.check_integrity().map(drop) } else { Ok(()) }
+    };
+    let refusal = match catch_unwind(AssertUnwindSafe(check)) {
+        Ok(Ok(())) => None,
+        Ok(Err(error)) => Some(error.to_string()),
+        Err(_) => Some("it has panicked".to_owned()),
+    };
+    // A running node changes the pages of a commit only after it has written another header.
+    match (found.get(), refusal) {
+        (None, Some(refusal)) if header()? == first_header => {
+            Err(io::Error::new(io::ErrorKind::InvalidData, format!("redb cannot open it: {refusal}")))
+        }
+        (page, _) => Ok(page.copied()),
+    }
 }
 
 /// The database file, with redb's writes kept in memory.

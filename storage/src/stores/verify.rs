@@ -1,4 +1,5 @@
-//! Compares the pages of a store with their checksums. This changes no file, and the store's node may run meanwhile.
+//! Makes [the check of a start](super::synced), and compares the pages of a store with their checksums.
+//! This changes no file, and the store's node may run meanwhile.
 //!
 //! SQLite and redb both have pages of 4 KiB, and a second file with a CRC-32C for each page. A write or a crash can
 //! separate a page from its checksum. So a difference is damage only if it stays, and if the database needs the page.
@@ -8,7 +9,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::sqlite_wal::{self, ReadAt};
+use super::synced::{Folder, redb, sqlite};
+use crate::disk::stable_read::stable_read;
 use crate::disk::{Disk, DiskFile};
 
 pub(super) const PAGE_BYTES: u64 = 4096;
@@ -30,6 +32,8 @@ pub(super) struct Mismatch {
 pub(super) struct Pages {
     pub(super) database: Arc<dyn DiskFile>,
     checksums: Arc<dyn DiskFile>,
+    /// Whether the checksum 0 stands for none.
+    has_gaps: bool,
 }
 
 /// What lies beyond the end of the file is zero.
@@ -40,14 +44,10 @@ fn read(file: &dyn DiskFile, offset: u64, length: u64) -> io::Result<Vec<u8>> {
 
 impl Pages {
     /// Returns `None` if the folder has no such checksums.
-    fn open(disk: &dyn Disk, folder: &Path, database: &str, checksums: &str) -> io::Result<Option<Pages>> {
-        if !disk.exists(&folder.join(checksums))? {
-            return Ok(None);
-        }
-        Ok(Some(Pages {
-            database: disk.open(&folder.join(database))?,
-            checksums: disk.open(&folder.join(checksums))?,
-        }))
+    fn open(folder: &Folder<'_>, database: &str, checksums: &str) -> io::Result<Option<Pages>> {
+        let has_gaps = checksums == sqlite::CHECKSUMS;
+        let files = folder.open(database)?.zip(folder.open(checksums)?);
+        Ok(files.map(|(database, checksums)| Pages { database, checksums, has_gaps }))
     }
 
     fn mismatches_in(&self, first: u64, count: u64) -> io::Result<Vec<Mismatch>> {
@@ -57,10 +57,10 @@ impl Pages {
         for ((page, bytes), checksum) in
             (first..).zip(pages.chunks(PAGE_BYTES as usize)).zip(checksums.as_chunks().0)
         {
-            // The value 0 means that a page has no checksum.
             let expected = u32::from_le_bytes(*checksum);
-            let found = crc32c::crc32c(bytes).max(1);
-            if expected != 0 && found != expected {
+            let found = crc32c::crc32c(bytes).max(self.has_gaps.into());
+            let needs_none = expected == 0 && (self.has_gaps || page == 0 || bytes.iter().all(|byte| *byte == 0));
+            if found != expected && !needs_none {
                 mismatches.push(Mismatch { page, found, expected });
             }
         }
@@ -70,7 +70,8 @@ impl Pages {
     /// All pages that differ from their checksums, in their order.
     pub(super) fn mismatches(&self) -> io::Result<Vec<Mismatch>> {
         let mut mismatches = Vec::new();
-        for first in (0..self.checksums.len()? / CHECKSUM_BYTES).step_by(PIECE_PAGES as usize) {
+        let pages = (self.checksums.len()? / CHECKSUM_BYTES).max(self.database.len()? / PAGE_BYTES);
+        for first in (0..pages).step_by(PIECE_PAGES as usize) {
             mismatches.extend(self.mismatches_in(first, PIECE_PAGES)?);
         }
         Ok(mismatches)
@@ -83,15 +84,14 @@ impl Pages {
 
 /// Fails with `InvalidData` if the store in this folder is damaged. A store of an unknown kind passes.
 pub(super) fn verify(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
-    let problem = match check_wal(disk, folder).and_then(|()| damaged_page(disk, folder)) {
-        Ok(None) => return Ok(()),
-        Ok(Some(page)) => format!("the page at offset {} does not match its checksum", page * PAGE_BYTES),
-        // A running node has replaced the store.
-        Err(_) if !disk.exists(folder)? => return Ok(()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => "one of its files is missing".to_owned(),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
-        Err(error) => return Err(error),
+    // A running node changes its files during a look. Damage stays the same.
+    let look = || match find_damage(&Folder::new(disk, folder)) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Some(error.to_string())),
+        result => result.map(|()| None),
     };
+    let problem = stable_read(folder, look, Option::clone);
+    // It may also have replaced the store.
+    let Some(problem) = (if disk.exists(folder)? { problem? } else { None }) else { return Ok(()) };
     let text = format!(
         "the store {} is damaged: {problem}. `lovebird repair --data DIR` makes the next start replace it. If it \
          is the only copy, create an empty file `only-copy` in its folder instead",
@@ -100,31 +100,33 @@ pub(super) fn verify(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::InvalidData, text))
 }
 
-fn check_wal(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
-    let note = folder.join(sqlite_wal::NOTE_FILE);
-    if !disk.exists(&note)? {
-        return Ok(());
+fn find_damage(folder: &Folder<'_>) -> io::Result<()> {
+    let has_any = |names: [&str; 2]| Ok::<_, io::Error>(folder.has(names[0])? || folder.has(names[1])?);
+    let mut page = None;
+    if has_any([sqlite::DATABASE, sqlite::CHECKSUMS])? {
+        let finding = sqlite::check(folder)?;
+        if let Some(loss) = finding.loss {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, loss));
+        }
+        page = damaged_page_of_sqlite(folder, finding.is_wal_obsolete)?;
+    } else if has_any([redb::DATABASE, redb::CHECKSUMS])? {
+        redb::check(folder)?;
+        #[cfg(feature = "redb")]
+        if let Some(pages) = Pages::open(folder, redb::DATABASE, redb::CHECKSUMS)? {
+            page = super::redb_pages::damaged_page(pages)?;
+        }
     }
-    let note = disk.open(&note)?;
-    let wal = match disk.open(&folder.join("state.sqlite-wal")) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        opened => Some(opened?),
-    };
-    let read_note: ReadAt<'_> = &|offset, bytes| note.read_at(offset, bytes);
-    let read_wal: ReadAt<'_> = &|offset, bytes| wal.as_ref().map_or(Ok(0), |wal| wal.read_at(offset, bytes));
-    sqlite_wal::check(read_note, read_wal)?;
-    sqlite_wal::check_synced(read_note, read_wal)
+    page.map_or(Ok(()), |page| {
+        let text = format!("the page at offset {} does not match its checksum", page * PAGE_BYTES);
+        Err(io::Error::new(io::ErrorKind::InvalidData, text))
+    })
 }
 
-fn damaged_page(disk: &dyn Disk, folder: &Path) -> io::Result<Option<u64>> {
-    #[cfg(feature = "redb")]
-    if let Some(pages) = Pages::open(disk, folder, "state.redb", "state.checksums")? {
-        return super::redb_pages::damaged_page(pages);
-    }
-    let Some(pages) = Pages::open(disk, folder, "state.sqlite", "export-checksums")? else { return Ok(None) };
+fn damaged_page_of_sqlite(folder: &Folder<'_>, is_wal_obsolete: bool) -> io::Result<Option<u64>> {
+    let Some(pages) = Pages::open(folder, sqlite::DATABASE, sqlite::CHECKSUMS)? else { return Ok(None) };
     // The order matters: a page that has left the WAL after the first look has got its checksum before the second.
     let mismatches = pages.mismatches()?;
-    let replaced = pages_in_wal(disk, &folder.join("state.sqlite-wal"))?;
+    let replaced = if is_wal_obsolete { BTreeSet::new() } else { pages_in_wal(folder)? };
     for mismatch in mismatches {
         if !replaced.contains(&mismatch.page) && pages.still_has(mismatch)? {
             return Ok(Some(mismatch.page));
@@ -134,12 +136,9 @@ fn damaged_page(disk: &dyn Disk, folder: &Path) -> io::Result<Option<u64>> {
 }
 
 /// The pages that SQLite would take from its write-ahead log after a start.
-fn pages_in_wal(disk: &dyn Disk, path: &Path) -> io::Result<BTreeSet<u64>> {
+fn pages_in_wal(folder: &Folder<'_>) -> io::Result<BTreeSet<u64>> {
     let mut pages = BTreeSet::new();
-    let wal = match disk.open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(pages),
-        opened => opened?,
-    };
+    let Some(wal) = folder.open(sqlite::WAL)? else { return Ok(pages) };
     let header = read(&*wal, 0, WAL_HEADER_BYTES)?;
     for offset in (WAL_HEADER_BYTES..wal.len()?).step_by((FRAME_HEADER_BYTES + PAGE_BYTES) as usize) {
         let frame = read(&*wal, offset, FRAME_HEADER_BYTES)?;

@@ -18,18 +18,15 @@ pub(super) async fn jump(instance: &Instance, provenance: &Provenance, case: &Ca
     let has_own = || has_snapshot_with(instance, case.record.index);
     if !has_own() {
         let mut lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
-        lenders.0.retain(|lender| {
-            lender.status.applied >= case.record.index && !replica.gate().suspects(lender.route.to)
-        });
-        let borrowed = lenders.snapshot(&snapshots, case.raft_index).await.map_err(io::Error::other)?;
+        lenders.0.retain(|lender| lender.status.applied >= case.record.index);
+        let borrowed =
+            lenders.snapshot(provenance, &snapshots, case.raft_index).await.map_err(io::Error::other)?;
         let meta = borrowed.file.meta().clone();
         // A state must not be ahead of its own log.
         while log.state().committed < Some(meta.last_entry()) && !has_own() {
             runtime::sleep(RETRY_PAUSE).await;
         }
         if !has_own() {
-            replica.check_readable(borrowed.file.clone()).await?;
-            provenance.note_received(meta.numbering.last_index).await?;
             // This node cannot replay the record, so its history begins anew.
             borrowed.keep(snapshots.clone(), true).await?;
         }

@@ -1,11 +1,8 @@
 //! Lets a leader fetch its snapshots from its followers, so that it need not stop its commands to capture the state.
 //!
-//! The leader asks one follower after the other for a snapshot that covers its own last applied entry. A snapshot replaces the log. So the
-//! leader makes the file visible only after these checks:
-//!
-//! 1. The file is complete and undamaged.
-//! 2. The leader itself has applied the file's last entry. The leader's log has the same entry, with the same numbering.
-//! 3. The leader's build can read the sessions and the state.
+//! The leader [borrows](super::borrow) from one follower after the other a snapshot that covers its own last applied entry. A snapshot
+//! replaces the log. So the leader makes the file visible only when it has applied the file's last entry itself, and its log has the same
+//! entry, with the same numbering.
 //!
 //! After these checks, the file is as good as a snapshot that this node has taken at that entry. This stays true if the node loses its
 //! leadership, or installs a later snapshot meanwhile: the store keeps the newest file.
@@ -15,8 +12,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-
+use super::borrow::{Loan, Use};
 use super::provenance::Provenance;
 use crate::collections::SharedSort;
 use crate::format::entry::{Entry, EntryId};
@@ -24,8 +20,8 @@ use crate::format::identity::RaftId;
 use crate::peers::Peers;
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime::{self, Instant};
-use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, SnapshotReceiver, SnapshotStore};
-use crate::ports::transport::{Replies, Role, SnapshotPiece};
+use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, SnapshotStore};
+use crate::ports::transport::Role;
 use crate::raft::Consensus;
 use crate::replica::Replica;
 
@@ -90,18 +86,19 @@ impl SnapshotFetcher {
     }
 
     async fn fetch_from(&self, follower: RaftId, last: EntryId) -> io::Result<Arc<dyn SnapshotFile>> {
-        let mut receiver = tokio::select! {
+        let patience = self.peers.patience().stretch(self.consensus.lease) * SILENT_ELECTIONS_MAX;
+        let purpose = Use::Compact(last);
+        let loan = Loan { provenance: &self.provenance, store: &self.snapshots, purpose, patience };
+        let endpoint = self.peers.endpoint_of(follower, &self.consensus.membership());
+        let route = self.peers.route(follower);
+        let borrowed = loan.take_from(&*endpoint, route, self.until_hopeless(follower)).await?;
+        tokio::select! {
             biased;
+            _ = self.replica.wait_applied(borrowed.file.meta().last_entry().raft_index) => {}
             reason = self.until_hopeless(follower) => return Err(io::Error::other(reason)),
-            receiver = self.download(follower, last) => receiver?,
-        };
-        let (receiver, file) =
-            runtime::blocking(move || receiver.read_back().map(|file| (receiver, file))).await?;
-        self.check_position(file.meta()).await?;
-        let index = file.meta().numbering.last_index;
-        self.replica.check_readable(file).await?;
-        self.provenance.note_fetched(index).await?;
-        runtime::blocking(move || receiver.finish()).await
+        }
+        self.check_position(borrowed.file.meta()).await?;
+        borrowed.keep(self.snapshots.clone(), false).await
     }
 
     /// Returns when the leader should stop waiting for this follower, with the reason.
@@ -124,42 +121,6 @@ impl SnapshotFetcher {
                 return format!("it has not delivered within {:?}", self.timeout);
             }
             runtime::sleep(election.min(self.timeout - waited)).await;
-        }
-    }
-
-    /// Receives a whole file that covers the entry `last`. Then waits until this node has applied all entries of the file.
-    async fn download(&self, follower: RaftId, last: EntryId) -> io::Result<Box<dyn SnapshotReceiver>> {
-        let endpoint = self.peers.endpoint_of(follower, &self.consensus.membership());
-        let mut pieces =
-            endpoint.fetch_snapshot(self.peers.route(follower), last).await.map_err(io::Error::other)?;
-        let SnapshotPiece { id, mut bytes } = self.next_piece(&mut pieces).await?;
-        if id.last.raft_index < last.raft_index {
-            return Err(io::Error::other(format!("its snapshot ends at entry {}, before {last}", id.last)));
-        }
-        let snapshots = self.snapshots.clone();
-        let mut receiver = runtime::blocking(move || snapshots.receive(id)).await?;
-        // The store may still have the beginning of this file from an earlier attempt.
-        let mut known = receiver.offset();
-        loop {
-            let skipped = known.min(bytes.len() as u64);
-            known -= skipped;
-            let new = bytes.slice(skipped as usize..);
-            receiver = runtime::blocking(move || receiver.write(&new).map(|()| receiver)).await?;
-            if receiver.offset() >= id.length {
-                break;
-            }
-            bytes = self.next_piece(&mut pieces).await?.bytes;
-        }
-        self.replica.wait_applied(id.last.raft_index).await;
-        Ok(receiver)
-    }
-
-    async fn next_piece(&self, pieces: &mut Replies<SnapshotPiece>) -> io::Result<SnapshotPiece> {
-        match self.peers.patience().timeout(self.consensus.lease * SILENT_ELECTIONS_MAX, pieces.next()).await
-        {
-            Ok(Some(piece)) => piece.map_err(io::Error::other),
-            Ok(None) => Err(io::Error::other("the transfer ended before the snapshot was complete")),
-            Err(_) => Err(io::Error::other("the transfer has stalled")),
         }
     }
 

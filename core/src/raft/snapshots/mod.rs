@@ -3,6 +3,7 @@
 mod manager;
 mod holds;
 mod metered;
+pub(crate) mod borrow;
 mod fetch;
 pub(super) mod closed;
 pub(super) mod images;

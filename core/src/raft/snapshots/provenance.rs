@@ -4,15 +4,17 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use crate::format::identity::GroupId;
+use crate::format::identity::{GroupId, NodeId};
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::metadata_store::Metadata;
 use crate::replica::Replica;
 
 /// For each group, the incarnation of this node's replica and a log index.
 type Notes = BTreeMap<GroupId, (u64, u64)>;
+
+type Outvoted = Box<dyn Fn() -> Vec<NodeId> + Send + Sync>;
 
 /// Tells the audit of one replica about the snapshots from other replicas, even after a restart.
 #[derive(Clone)]
@@ -21,6 +23,8 @@ pub(crate) struct Provenance {
     pub(crate) incarnation: u64,
     pub(crate) replica: Arc<Replica>,
     pub(crate) metadata: Arc<NodeMetadata>,
+    /// Names the nodes that the audit has outvoted. Empty until the replica runs.
+    pub(crate) outvoted: Arc<OnceLock<Outvoted>>,
 }
 
 impl Provenance {

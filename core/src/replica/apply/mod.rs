@@ -68,7 +68,7 @@ pub(super) enum StepEnd {
     Complete,
     /// The next job continues within the entry.
     Paused,
-    /// The gate holds the next record back.
+    /// The gate holds the next record back, or the replica waits for another store.
     Stalled,
 }
 
@@ -109,6 +109,10 @@ impl Backlog {
             && self.end != StepEnd::Stalled
             && let Some(next) = self.entries.front()
         {
+            if machine.store().is_some_and(|store| store.is_paused()) {
+                self.end = StepEnd::Stalled;
+                break;
+            }
             job.steps += 1;
             // The replica may have restored a snapshot while it waited before a record.
             if applying.may_be_ahead.load(Ordering::Relaxed)

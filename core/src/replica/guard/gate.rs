@@ -265,6 +265,14 @@ impl Gate {
         self.change_mark(|mark| mark.attempts = Default::default())
     }
 
+    /// Lets this record begin again later. It is not to blame for its failure.
+    pub(in crate::replica) fn put_back(&self, index: u64) -> io::Result<()> {
+        let mut state = lock(&self.state);
+        self.end_call(&mut state, index - 1, None);
+        drop(state);
+        self.change_mark(|mark| mark.attempts = Default::default())
+    }
+
     fn end_call(&self, state: &mut State, index: u64, obstacle: Option<Obstacle>) {
         self.rewind_to(index - u64::from(obstacle.is_some()));
         self.allowance.set_interrupted(false);

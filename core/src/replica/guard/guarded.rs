@@ -8,7 +8,7 @@ use crate::format::record::RecordRef;
 use crate::format::skip::RecordId;
 use crate::monitoring::spans;
 use crate::replica::interpreter::Interpreter;
-use crate::replica::{AppliedState, or_halt, or_halt_on_disk};
+use crate::replica::{AppliedState, or_halt_on_disk};
 use crate::service::allowance::DiskShare;
 use crate::service::context::Context;
 use crate::service::machine::Machine;
@@ -97,7 +97,13 @@ impl<'a> Guarded<'a> {
             }
             Admission::Skip => {
                 applying.keep_record(entry, *place);
-                return Some(or_halt(place.skip_next(entry, machine, &mut self.context, replies)));
+                match place.skip_next(entry, machine, &mut self.context, replies) {
+                    Ok(record) => return Some(record),
+                    Err(fault) => {
+                        replies.truncate(reply_start);
+                        *place = applying.park(machine, entry, self.begun, id.index, Some(fault));
+                    }
+                }
             }
             Admission::Wait => {}
         }

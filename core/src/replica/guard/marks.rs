@@ -4,7 +4,7 @@
 //! but not the machine. The marks therefore count only if both of these hold:
 //!
 //! - The directory's previous run has written them. An older build, or a run with other settings, does not.
-//! - The machine has not restarted since, or that run has synced them at its end.
+//! - The machine has not restarted since, and the volume was not mounted again. Or that run has synced them at its end.
 //!
 //! The file consists of slots. Each has one byte of length, and a sealed value. The first slot holds the [`Header`].
 

@@ -63,6 +63,10 @@ impl AppliedState {
         fault: Option<Fault>,
     ) -> Interpreter {
         match (fault, self.gate.settings.and(machine.last_failure())) {
+            (Some(Fault::Panic { .. }), _) if machine.store().is_some_and(|store| store.is_broken()) => {
+                crate::sometimes!("a record waits for another store");
+                or_halt_on_disk(self.gate.put_back(index));
+            }
             (Some(Fault::Panic { panic, .. }), Some(failure)) => {
                 crate::sometimes!("a replica parks before a record that has failed");
                 self.telemetry.log(Severity::Warning, &format!("record {index} has failed: {panic}"));

@@ -9,6 +9,7 @@ use bytes::BytesMut;
 use super::live::LiveStore;
 use super::machine::migrate;
 use super::notes::open_state;
+use super::pending::contained;
 use super::untyped::{Call, Failure};
 use crate::format::versions::Versions;
 use crate::ports::snapshot_store::SnapshotFile;
@@ -26,7 +27,7 @@ impl LiveStore {
             let mut transaction = opened.store.begin()?;
             let mut head = self.head();
             migrate(&mut *transaction, &mut head, origin, versions, Some(allowance))?;
-            transaction.next_wake(&head.context(origin)).map(drop)
+            contained(|| transaction.next_wake(&head.context(origin))).map(drop)
         })
     }
 

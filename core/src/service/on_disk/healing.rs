@@ -1,32 +1,26 @@
 //! Replaces a damaged store while its replica runs.
 //!
 //! A store may be ahead of its replica, which then repeats the stored outputs. So the replica keeps its position, its
-//! sessions and its log. Its thread only waits, even within an entry, until it has imported another node's image:
+//! sessions and its log. It only pauses, even within an entry, until it has another node's image:
 //!
 //! 1. A query, an export, a sync, the scrub or a command finds damage, and reports it.
-//! 2. The replica's thread sends a [`Plea`]. It does so by itself if a command cannot go on, and otherwise on request.
-//! 3. The instance's healer borrows an image, and answers the plea with it.
+//! 2. The replica pauses: at once if its store can no longer write, and otherwise when the healer has found a lender.
+//! 3. The instance's healer borrows an image, and the replica imports it and goes on.
 //!
-//! Without a healer, damage stops the replica, and its next start replaces the store.
+//! No thread waits meanwhile, so the simulator runs the same steps. Without a healer, damage stops the replica, and its
+//! next start replaces the store.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-use tokio::sync::oneshot::error::TryRecvError;
-use tokio::sync::{mpsc, oneshot};
 
 use super::live::{LiveStore, without_panic};
-use super::notes::{Head, damaged, open_state};
+use super::notes::{damaged, open_state};
 use super::opened::Opened;
 use crate::ports::room::Purpose;
-use crate::ports::runtime::{self, lock};
+use crate::ports::runtime::{Signal, lock};
 use crate::ports::snapshot_store::SnapshotFile;
 use crate::ports::store_folders::Doubt;
-
-/// The replica's thread looks for the answer to its plea at this interval.
-const ANSWER_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What is wrong with an open store.
 #[derive(Clone, Debug)]
@@ -44,50 +38,33 @@ pub(crate) enum Extent {
     Writes,
 }
 
-/// What a store tells its healer.
-pub(crate) enum Message {
-    Damaged,
-    Plea(Plea),
-}
-
-/// The replica's thread waits for an image. Dropping this value refuses the plea.
-pub(crate) struct Plea {
-    pub(crate) wanted: Wanted,
-    image: oneshot::Sender<Arc<dyn SnapshotFile>>,
-    imported: oneshot::Receiver<io::Result<()>>,
-}
-
-impl Plea {
-    /// Hands the image to the replica's thread, and waits for the import.
-    pub(crate) async fn answer(self, image: Arc<dyn SnapshotFile>) -> io::Result<()> {
-        drop(self.image.send(image));
-        self.imported.await.map_err(io::Error::other)?
-    }
-}
-
-/// What a new store must have, so that the replica can continue with it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted {
-    /// The replica has the outputs up to this log index, and must find all later ones in the store.
-    pub(crate) applied: u64,
-    /// The store must have the records up to this log index.
-    pub(crate) index: u64,
-    /// The store must have this version of the service.
-    pub(crate) version: u32,
-}
-
-impl Wanted {
-    fn is_met_by(self, head: Head) -> bool {
-        head.outputs_after <= self.applied && head.last.index >= self.index && head.version >= self.version
-    }
-}
-
 impl LiveStore {
-    /// From now on, damage goes to the returned channel, and does not stop the replica. Returns `None` on a simulated
-    /// disk, where no thread may wait.
-    pub(crate) fn appoint_healer(&self) -> Option<mpsc::UnboundedReceiver<Message>> {
-        let (sender, messages) = mpsc::unbounded_channel();
-        (!self.setting().folders.is_simulated() && self.healer.set(sender).is_ok()).then_some(messages)
+    /// From now on, damage raises the returned signal, and does not stop the replica.
+    pub(crate) fn appoint_healer(&self) -> Arc<Signal> {
+        self.healer.get_or_init(Arc::default).clone()
+    }
+
+    /// Whether the replica must apply nothing, because it waits for another store. Never waits.
+    #[inline]
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn pause(&self) {
+        self.is_paused.store(true, Ordering::SeqCst);
+    }
+
+    /// Ends a pause, unless the store cannot write.
+    pub(crate) fn resume(&self) {
+        self.is_paused.store(false, Ordering::SeqCst);
+        if self.is_broken() {
+            self.pause();
+        }
+    }
+
+    /// Whether the store can no longer write, and waits for its healer. It may then lack records that were applied.
+    pub(crate) fn is_broken(&self) -> bool {
+        self.damage().is_some_and(|damage| damage.extent == Extent::Writes)
     }
 
     /// The damage of the current store. Never waits.
@@ -122,7 +99,10 @@ impl LiveStore {
         let mut damage = lock(&opened.damage);
         let damage = damage.get_or_insert_with(|| Damage { text: error.to_string(), extent });
         damage.extent = damage.extent.max(extent);
-        drop(healer.send(Message::Damaged));
+        if extent == Extent::Writes {
+            self.pause();
+        }
+        healer.raise();
     }
 
     /// Stops the replica, because it cannot go on with its store and gets no other.
@@ -144,55 +124,31 @@ impl LiveStore {
         Ok(next.map(|next| next.saturating_sub(position)))
     }
 
-    /// Called on the replica's thread after a write has failed. Returns whether a new store has taken over.
-    pub(super) fn heal_after(&self, error: &io::Error, wanted: Wanted) -> bool {
-        let Some(healer) = self.healer.get().filter(|_| error.kind() == io::ErrorKind::InvalidData) else {
-            return false;
-        };
-        if let Ok(opened) = self.opened() {
+    /// Reports the error of a write. Returns whether a healer takes care of it.
+    pub(super) fn leaves_to_healer(&self, error: &io::Error) -> bool {
+        if let Some(opened) = self.opened().ok().filter(|_| self.healer.get().is_some()) {
             self.report(&opened, error, Extent::Writes);
         }
-        // The healer decides when to give up. Its end closes the channel.
-        while !healer.is_closed() {
-            if self.plead(wanted) {
-                return true;
-            }
-        }
-        false
+        self.is_broken()
     }
 
-    /// Waits for an image, and imports it. Returns whether that has succeeded. Only the replica's thread may call this,
-    /// and no transaction may be open.
-    pub(crate) fn plead(&self, wanted: Wanted) -> bool {
-        let Some(healer) = self.healer.get() else { return false };
-        let (image, mut answer) = oneshot::channel();
-        let (done, imported) = oneshot::channel();
-        drop(healer.send(Message::Plea(Plea { wanted, image, imported })));
-        let image = loop {
-            match answer.try_recv() {
-                Ok(image) => break image,
-                Err(TryRecvError::Empty) if !healer.is_closed() => runtime::rest(ANSWER_INTERVAL),
-                Err(_) => return false,
-            }
-        };
-        let before = self.opened().map(|opened| opened.folder.clone()).ok();
-        let result = self.import(&*image, wanted);
-        // The new store counts even if the old one could not be moved aside.
-        let is_replaced = self.opened().is_ok_and(|opened| Some(&opened.folder) != before.as_ref());
-        drop(done.send(if is_replaced { Ok(()) } else { result }));
-        is_replaced
-    }
-
-    fn import(&self, image: &dyn SnapshotFile, wanted: Wanted) -> io::Result<()> {
+    /// Replaces a damaged store by an image that continues after the record `index`, and has the service's `version`.
+    /// Only the replica's thread may call this, and no transaction may be open.
+    pub(crate) fn heal(&self, image: &dyn SnapshotFile, index: u64, version: u32) -> io::Result<()> {
         let mut state = open_state(image, &mut io::sink())?;
         let checkpoint = self.read_checkpoint(&mut state)?;
-        if !checkpoint.has_image || !wanted.is_met_by(checkpoint.head) {
-            return Err(io::Error::other(format!("it does not continue after record {}", wanted.applied)));
+        let head = checkpoint.head;
+        let continues = (head.outputs_after..=head.last.index).contains(&index) && head.version >= version;
+        if !checkpoint.has_image || !continues {
+            return Err(io::Error::other(format!("it does not continue after record {index}")));
         }
         // The transfer of the image still holds the room for the new store.
         let mut state = self.setting().room.reserve_for(Purpose::Upkeep, 0)?.meter(state);
         // The mark makes the old store move aside, so that it is not deleted.
         self.mark(Doubt::Unusable);
-        self.replace_by_image(&mut state, checkpoint.head)
+        let imported = self.replace_by_image(&mut state, head);
+        crate::sometimes!(self.damage().is_none(), "a running replica replaces its damaged store");
+        // The new store counts even if the old one could not be moved aside.
+        if self.damage().is_none() { Ok(()) } else { imported }
     }
 }

@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 
-use super::healing::{Extent, Message};
+use super::healing::Extent;
 use super::notes::{Checkpoint, Head, damaged, open_state};
 use super::opened::Opened;
 use super::pace::Yielding;
@@ -24,7 +24,7 @@ use crate::monitoring::load::Load;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
 use crate::ports::room::{Purpose, Reservation, Room};
-use crate::ports::runtime::{self, WorkerPool, lock};
+use crate::ports::runtime::{self, Signal, WorkerPool, lock};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotStore};
 use crate::ports::store_folders::{Doubt, StoreFolders};
 use crate::service::context::Context;
@@ -64,7 +64,10 @@ pub(crate) struct LiveStore {
     changing: RwLock<()>,
     is_closed: AtomicBool,
     has_disk_failed: AtomicBool,
-    pub(super) healer: OnceLock<mpsc::UnboundedSender<Message>>,
+    /// Raised at each new damage, once the store has a healer.
+    pub(super) healer: OnceLock<Arc<Signal>>,
+    /// See [`LiveStore::is_paused`].
+    pub(super) is_paused: AtomicBool,
     /// See [`LiveStore::take_output_bytes`].
     pub(super) output_bytes: AtomicU64,
     /// The number of running exports.
@@ -88,6 +91,7 @@ impl LiveStore {
             is_closed: AtomicBool::new(false),
             has_disk_failed: AtomicBool::new(false),
             healer: OnceLock::new(),
+            is_paused: AtomicBool::new(false),
             output_bytes: AtomicU64::new(0),
             exports: AtomicU64::new(0),
             postponed: Postponed::default(),
@@ -195,8 +199,17 @@ impl LiveStore {
 
     /// A sync may wait for the open transaction. So [`LiveStore::close`] waits for it only as long as for the service.
     pub(crate) fn sync(&self) -> io::Result<()> {
+        self.sync_with(Opened::sync)
+    }
+
+    /// See [`Store::sync_step`](super::Store::sync_step).
+    pub(crate) fn sync_step(&self, number: u32) -> io::Result<bool> {
+        self.sync_with(|opened| opened.sync_step(number))
+    }
+
+    fn sync_with<T>(&self, sync: impl FnOnce(&Opened) -> io::Result<T>) -> io::Result<T> {
         let opened = self.opened().inspect_err(|error| self.fail(error))?;
-        opened.sync().inspect_err(|error| match error.kind() {
+        sync(&opened).inspect_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => self.report(&opened, error, Extent::Writes),
             _ => self.fail(error),
         })
@@ -317,6 +330,8 @@ impl LiveStore {
         )?;
         let head = Head::read(&*opened.store.view()?)?;
         let old = lock(&self.current).replace((Arc::new(opened), head));
+        self.postponed.end();
+        self.resume();
         drop(old);
         Ok(())
     }

@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 
-use super::healing::Wanted;
 use super::live::{LiveStore, without_panic};
 use super::notes::{Head, Stamp, damaged, outputs_from};
 use super::pending::Pending;
@@ -92,6 +91,11 @@ impl DiskMachine {
         self.last_failure = None;
         let text = match failure {
             Failure::Undecodable(error) => return Err(error),
+            // The replica pauses before this record, and the next store has all earlier ones.
+            Failure::Store(error) if !self.is_replay && self.live.leaves_to_healer(&error) => {
+                self.pending = None;
+                error.to_string()
+            }
             Failure::Store(error) if self.is_guarded && is_lack_of_space(&error) => {
                 self.last_failure = Some(FailureKind::Space);
                 error.to_string()
@@ -121,19 +125,11 @@ impl DiskMachine {
     fn record(&mut self, context: &Context, call: Call, replies: &mut BytesMut) -> Result<(), CodecError> {
         self.is_guarded = context.allowance().is_some() && !matches!(call, Call::Skip);
         let start = replies.len();
-        self.or_stop(|this| {
-            let result = match this.repeats() {
-                true => this.repeat(context, replies).map_err(Failure::Store),
-                false => {
-                    this.pending.get_or_insert_with(|| Pending::new(&this.live)).apply(context, call, replies)
-                }
-            };
-            if !this.has_healed(&result, context.index(), context.version()) {
-                return result;
+        self.or_stop(|this| match this.repeats() {
+            true => this.repeat(context, replies).map_err(Failure::Store),
+            false => {
+                this.pending.get_or_insert_with(|| Pending::new(&this.live)).apply(context, call, replies)
             }
-            replies.truncate(start);
-            context.with_events(BytesMut::clear);
-            Ok(this.repeat(context, replies)?)
         })?;
         self.index = context.index();
         if !self.is_replay {
@@ -144,25 +140,18 @@ impl DiskMachine {
         Ok(())
     }
 
-    /// If `result` shows damage, waits for a new store that has this record and this version already.
-    fn has_healed(&mut self, result: &Result<(), Failure>, index: u64, version: u32) -> bool {
-        let Err(Failure::Store(error)) = result else { return false };
-        self.stored.clear();
-        let wanted = Wanted { applied: self.index, index, version };
-        let has_healed = !self.is_replay && self.live.heal_after(error, wanted);
-        if has_healed {
-            self.pending = None;
-            self.live.postponed.end();
-        }
-        has_healed
-    }
-
-    /// Does work that no record is to blame for, such as a commit.
-    fn between_records(&mut self, version: u32, work: impl FnOnce(&mut Self) -> Result<(), Failure>) {
+    /// Does work that no record is to blame for, such as a commit. A store that awaits its healer gets none.
+    fn between_records(&mut self, work: impl FnOnce(&mut Self) -> Result<(), Failure>) {
         self.is_guarded = false;
         let done = self.or_stop(|this| {
-            let result = work(this);
-            if this.has_healed(&result, this.index, version) { Ok(()) } else { result }
+            if !(this.live.is_paused() && this.live.is_broken()) {
+                match work(this) {
+                    Err(Failure::Store(error)) if this.live.leaves_to_healer(&error) => {}
+                    result => return result,
+                }
+            }
+            this.pending = None;
+            Ok(())
         });
         done.expect("each pending command has been decoded before");
     }
@@ -320,7 +309,7 @@ impl Machine for DiskMachine {
     fn postpone_commit(&mut self, version: u32) -> bool {
         let (seed, mut is_postponed) = (self.seed(), false);
         if !self.live.postponed.take_query() && self.live.head().version >= version {
-            self.between_records(version, |this| {
+            self.between_records(|this| {
                 is_postponed = this.pending.as_mut().map_or(Ok(false), |pending| pending.postpone(seed))?;
                 Ok(())
             });
@@ -330,7 +319,7 @@ impl Machine for DiskMachine {
 
     fn commit(&mut self, version: u32) {
         let (seed, versions) = (self.seed(), Versions { library: self.library, service: version });
-        self.between_records(version, |this| {
+        self.between_records(|this| {
             this.pending.take().map_or(Ok(()), |pending| pending.commit(seed))?;
             if this.live.head().version < version {
                 let mut migration = Pending::new(&this.live);
@@ -341,12 +330,12 @@ impl Machine for DiskMachine {
         });
     }
 
-    fn remove_purged_outputs(&mut self, version: u32) {
+    fn remove_purged_outputs(&mut self, _: u32) {
         // A commit that fails stops the replica. So this one waits for as much room as a checkpoint needs.
         let has_room = || self.live.setting().room.reserve_for(Purpose::Checkpoint, 0).is_ok();
         if self.pending.is_none() && self.live.damage().is_none() && has_room() {
             crate::sometimes!("a store commits, only to remove purged outputs");
-            self.between_records(version, |this| Pending::remove_purged_outputs(&this.live));
+            self.between_records(|this| Pending::remove_purged_outputs(&this.live));
         }
     }
 

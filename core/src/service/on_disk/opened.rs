@@ -1,7 +1,7 @@
 //! One open store.
 //!
-//! A database cannot use a simulated disk. There, it runs in a temporary folder, and each sync saves its image on the simulated disk. So
-//! any store works in a test, and a crash loses what was not synced.
+//! SQLite and redb run on a simulated disk as on a real one. Any other database needs real files. So there it runs in a
+//! temporary folder, and each sync saves its image on the simulated disk. A crash then loses what was not synced, too.
 
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use super::untyped::{AnyService, AnyStore, AnyTransaction};
 use crate::ports::runtime::{self, lock};
 use crate::ports::store_folders::{Scratch, StoreFolders};
 
-/// On a simulated disk, one of this many commits survives a crash without a sync, unless the image is larger than [`LUCKY_BYTES_MAX`].
+/// Of a store that saves images, one of this many commits survives a crash without a sync, unless the image is larger than [`LUCKY_BYTES_MAX`].
 const LUCKY_COMMITS: u64 = 8;
 const LUCKY_BYTES_MAX: usize = 64 << 10;
 
@@ -27,7 +27,8 @@ pub(super) struct Opened {
     pub(super) scrubbed: AtomicU64,
     /// How a sync has failed. A second attempt might succeed without writing the data.
     sync_failure: Mutex<Option<(io::ErrorKind, String)>>,
-    saved_bytes: AtomicUsize,
+    /// The size of the last saved image. `None` if the store's own files lie in its folder.
+    saved_bytes: Option<AtomicUsize>,
     _scratch: Option<Scratch>,
 }
 
@@ -39,12 +40,15 @@ impl Opened {
         folder: PathBuf,
         image: Option<&mut dyn Read>,
     ) -> io::Result<Opened> {
-        let scratch =
-            (folders.is_simulated() && !service.has_no_files).then(|| folders.scratch()).transpose()?;
+        let simulated = folders.disk().filter(|_| folders.is_simulated()).zip(service.open_on.as_ref());
+        let saves_images = folders.is_simulated() && simulated.is_none();
+        let scratch = (saves_images && !service.has_no_files).then(|| folders.scratch()).transpose()?;
         let path = scratch.as_ref().map_or(&*folder, |scratch| (**scratch).as_ref());
-        let store = match folders.is_simulated().then(|| folders.load(&folder)).transpose()?.flatten() {
-            Some(saved) => (service.open)(path, Some(&mut &saved[..]))?,
-            None => (service.open)(path, image)?,
+        let saved = if saves_images { folders.load(&folder)? } else { None };
+        let store = match (simulated, saved) {
+            (Some((disk, open_on)), _) => open_on(disk)(path, image)?,
+            (None, Some(saved)) => (service.open)(path, Some(&mut &saved[..]))?,
+            (None, None) => (service.open)(path, image)?,
         };
         Ok(Opened {
             store,
@@ -53,37 +57,44 @@ impl Opened {
             damage: Mutex::default(),
             scrubbed: AtomicU64::new(0),
             sync_failure: Mutex::default(),
-            saved_bytes: AtomicUsize::new(0),
+            saved_bytes: saves_images.then(AtomicUsize::default),
             _scratch: scratch,
         })
     }
 
     pub(super) fn commit(&self, transaction: Box<dyn AnyTransaction>) -> io::Result<()> {
         transaction.commit()?;
-        let is_lucky = self.folders.is_simulated()
-            && self.saved_bytes.load(Ordering::Relaxed) <= LUCKY_BYTES_MAX
+        let is_small = |bytes: &AtomicUsize| bytes.load(Ordering::Relaxed) <= LUCKY_BYTES_MAX;
+        let is_lucky = self.saved_bytes.as_ref().is_some_and(is_small)
             && runtime::random_u64().is_multiple_of(LUCKY_COMMITS);
         if is_lucky { self.sync() } else { Ok(()) }
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
+        self.sync_with(|| self.store.sync().map(|()| false)).map(drop)
+    }
+
+    /// See [`Store::sync_step`](super::Store::sync_step).
+    pub(super) fn sync_step(&self, number: u32) -> io::Result<bool> {
+        self.sync_with(|| self.store.sync_step(number))
+    }
+
+    fn sync_with(&self, sync: impl FnOnce() -> io::Result<bool>) -> io::Result<bool> {
         let mut failure = lock(&self.sync_failure);
         if let Some((kind, cause)) = &*failure {
             return Err(io::Error::new(*kind, format!("an earlier sync has failed: {cause}")));
         }
-        without_panic(|| self.write_through())
-            .inspect_err(|error| *failure = Some((error.kind(), error.to_string())))
+        let synced = without_panic(|| match &self.saved_bytes {
+            Some(saved_bytes) => self.save_image(saved_bytes).map(|()| false),
+            None => sync(),
+        });
+        synced.inspect_err(|error| *failure = Some((error.kind(), error.to_string())))
     }
 
-    fn write_through(&self) -> io::Result<()> {
-        if self.folders.is_simulated() {
-            let mut image = Vec::new();
-            self.store.view()?.export(&mut image)?;
-            self.saved_bytes.store(image.len(), Ordering::Relaxed);
-            self.folders.save(&self.folder, &image)?;
-        } else {
-            self.store.sync()?;
-        }
-        Ok(())
+    fn save_image(&self, saved_bytes: &AtomicUsize) -> io::Result<()> {
+        let mut image = Vec::new();
+        self.store.view()?.export(&mut image)?;
+        saved_bytes.store(image.len(), Ordering::Relaxed);
+        self.folders.save(&self.folder, &image)
     }
 }

@@ -21,6 +21,7 @@ use crate::planted::{self, Bug};
 use crate::ports::room::TransactionRoom;
 use crate::ports::runtime::{Instant, lock};
 use crate::service::context::Context;
+use crate::service::panics::contain;
 
 /// A commit is due when the calls have taken this long, because a rollback repeats all of them.
 const WORK_MAX: Duration = Duration::from_millis(50);
@@ -94,7 +95,7 @@ impl Pending {
         let forgotten = usize::from(has_shown && planted::is(Bug::ForgetPostponedRecord));
         for Applied { context, call, .. } in self.records.iter().skip(forgotten) {
             if let Some(call) = call
-                && open.transaction.call(context, call, &mut BytesMut::new())? != CallEnd::Kept
+                && contained(|| open.transaction.call(context, call, &mut BytesMut::new()))? != CallEnd::Kept
             {
                 return Err(Failure::Service(format!("record {} is not deterministic", context.index())));
             }
@@ -114,7 +115,7 @@ impl Pending {
         self.resumed.get_or_insert_with(Instant::now);
         let (reply_start, outputs_start) = (replies.len(), self.outputs.len());
         let mut open = self.take_open()?;
-        let is_kept = open.transaction.call(context, &call, replies)? == CallEnd::Kept;
+        let is_kept = contained(|| open.transaction.call(context, &call, replies))? == CallEnd::Kept;
         self.open = is_kept.then_some(open);
 
         self.head.last = stamp;
@@ -169,7 +170,7 @@ impl Pending {
             return Ok(false);
         }
         let mut open = self.take_open()?;
-        self.head.next_wake = open.transaction.next_wake(&self.head.context(seed))?;
+        self.head.next_wake = contained(|| open.transaction.next_wake(&self.head.context(seed)))?;
         self.open = Some(open);
         if self.live.postponed.extend_to(&self.outputs) {
             self.live.changed.notify_one();
@@ -181,7 +182,7 @@ impl Pending {
     pub(super) fn commit(mut self, seed: ClusterId) -> Result<(), Failure> {
         let Open { store, mut transaction } = self.take_open()?;
         let (live, mut head) = (&self.live, self.head);
-        head.next_wake = transaction.next_wake(&head.context(seed))?;
+        head.next_wake = contained(|| transaction.next_wake(&head.context(seed)))?;
         if planted::is(Bug::PositionOutsideTransaction) {
             store.commit(transaction)?;
             transaction = store.store.begin()?;
@@ -215,4 +216,10 @@ impl Open {
         }
         Ok(())
     }
+}
+
+/// Ends a panic of the service before it drops the transaction. redb undoes no transaction that a panic drops: its
+/// pages leak until the next start has read the whole file.
+pub(super) fn contained<T>(call: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+    contain(call).map_err(Failure::Service)?
 }

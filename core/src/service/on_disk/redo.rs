@@ -186,6 +186,16 @@ impl AnyStore for Redoing {
         self.0.sync()
     }
 
+    fn sync_step(&self, number: u32) -> io::Result<bool> {
+        self.0.outlast_abandoning(|store, commits| {
+            let goes_on = store.sync_step(number)?;
+            if number == 0 {
+                lock(&self.0.state).forget_up_to(commits);
+            }
+            Ok(goes_on)
+        })
+    }
+
     fn bytes(&self) -> io::Result<u64> {
         self.0.store()?.bytes()
     }

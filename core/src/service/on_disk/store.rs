@@ -3,7 +3,9 @@
 use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 
+use crate::ports::disk::Disk;
 use crate::service::context::Context;
 
 /// Any error of a store or of a service on disk.
@@ -38,6 +40,10 @@ pub trait Store: Sized + Send + Sync + 'static {
     #[doc(hidden)]
     const HAS_NO_FILES: bool = false;
 
+    /// Whether the store has [`Store::open_on`].
+    #[doc(hidden)]
+    const OPENS_ON_ANY_DISK: bool = false;
+
     /// The version of the library's rules that a group with this store asks for.
     #[doc(hidden)]
     const LIBRARY_VERSION: u32 = 0;
@@ -54,6 +60,13 @@ pub trait Store: Sized + Send + Sync + 'static {
     #[doc(hidden)]
     fn import_temporary(folder: &Path, image: &mut dyn Read) -> io::Result<Self> {
         Self::import(folder, image)
+    }
+
+    /// Like [`Store::open`], or with an image like [`Store::import`], but all files lie on `disk`. So the database's own
+    /// recovery meets the faults of a simulated disk.
+    #[doc(hidden)]
+    fn open_on(_disk: Arc<dyn Disk>, _folder: &Path, _image: Option<&mut dyn Read>) -> io::Result<Self> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Begins a transaction.
@@ -73,6 +86,13 @@ pub trait Store: Sized + Send + Sync + 'static {
     /// Makes all earlier commits durable. The library calls this once a second while it writes, and more often during an export.
     /// It runs on a thread beside the transaction's, and may wait for the open transaction.
     fn sync(&self) -> io::Result<()>;
+
+    /// One step of the sync that the library makes once a second. The step 0 makes all earlier commits durable, and
+    /// further ones tidy up. Returns whether another step follows. Commits may come between two steps.
+    #[doc(hidden)]
+    fn sync_step(&self, _number: u32) -> io::Result<bool> {
+        self.sync().map(|()| false)
+    }
 
     /// Opens a view of the last commit.
     fn view(&self) -> io::Result<Self::View>;

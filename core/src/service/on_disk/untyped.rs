@@ -14,6 +14,7 @@ use super::{CallEnd, DiskStateMachine, Error, OnDisk, Store};
 use crate::format::codec::CodecError;
 use crate::format::reply::push_reply;
 use crate::format::skip::SKIPPED_REPLY;
+use crate::ports::disk::Disk;
 use crate::service::context::Context;
 use crate::service::encoding::Values;
 use crate::service::machine::{Describer, Validator, nanos_of, push_answer_of, push_reply_of, validate};
@@ -64,6 +65,8 @@ pub(super) enum ReshapeStep<'a> {
 /// Opens the store in a folder, or imports an image there.
 type Open = dyn Fn(&Path, Option<&mut dyn Read>) -> io::Result<Box<dyn AnyStore>> + Send + Sync;
 
+type OpenOn = dyn Fn(Arc<dyn Disk>) -> Box<Open> + Send + Sync;
+
 pub(super) struct AnyService {
     pub(super) format: &'static str,
     pub(super) has_no_files: bool,
@@ -73,6 +76,8 @@ pub(super) struct AnyService {
     pub(super) open: Box<Open>,
     /// The same for a reshape, which deletes the store afterwards.
     pub(super) open_temporary: Box<Open>,
+    /// Gives the same for a simulated disk. `None` if the store needs real files.
+    pub(super) open_on: Option<Box<OpenOn>>,
 }
 
 /// A [`Store`] with its service.
@@ -80,6 +85,7 @@ pub(super) trait AnyStore: Send + Sync {
     fn begin(&self) -> io::Result<Box<dyn AnyTransaction>>;
     fn view(&self) -> io::Result<Box<dyn AnyView>>;
     fn sync(&self) -> io::Result<()>;
+    fn sync_step(&self, number: u32) -> io::Result<bool>;
     fn bytes(&self) -> io::Result<u64>;
     fn unused_bytes(&self) -> io::Result<u64>;
     fn scrub(&self, position: u64) -> io::Result<Option<u64>>;
@@ -123,8 +129,19 @@ pub(super) fn erase<S: DiskStateMachine>(service: S) -> AnyService {
         validator: validate::<OnDisk<S>>,
         describer: Describer::of::<OnDisk<S>>(),
         open: keeping_commits(opener(service.clone(), S::Store::import)),
-        open_temporary: opener(service, S::Store::import_temporary),
+        open_temporary: opener(service.clone(), S::Store::import_temporary),
+        open_on: S::Store::OPENS_ON_ANY_DISK.then(|| opener_on(service)),
     }
+}
+
+fn opener_on<S: DiskStateMachine>(service: Arc<S>) -> Box<OpenOn> {
+    Box::new(move |disk| {
+        let service = service.clone();
+        keeping_commits(Box::new(move |folder, image| {
+            let store = S::Store::open_on(disk.clone(), folder, image)?;
+            Ok(Box::new(Arc::new(Typed { service: service.clone(), store })))
+        }))
+    })
 }
 
 fn opener<S: DiskStateMachine>(
@@ -173,6 +190,10 @@ impl<S: DiskStateMachine> AnyStore for Arc<Typed<S>> {
 
     fn sync(&self) -> io::Result<()> {
         self.store.sync()
+    }
+
+    fn sync_step(&self, number: u32) -> io::Result<bool> {
+        self.store.sync_step(number)
     }
 
     fn bytes(&self) -> io::Result<u64> {

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
 use lovebird_core::format::versions::SURVIVAL_VERSION;
@@ -18,8 +19,9 @@ use super::{CACHED_STATEMENTS, MAX_VALUE_BYTES, foreign_keys, functions};
 use crate::failure::{error, kind_of, refusal, to_io};
 use crate::store::Guard;
 
-const WRITER_CACHE_KIB: i32 = 4096;
-const READER_CACHE_KIB: i32 = 512;
+/// In the simulator, a small store must already read from its disk.
+const WRITER_CACHE_KIB: i32 = if cfg!(madsim) { 64 } else { 4096 };
+const READER_CACHE_KIB: i32 = if cfg!(madsim) { 32 } else { 512 };
 
 pub(crate) struct Session {
     pub(crate) raw: rusqlite::Connection,
@@ -151,6 +153,7 @@ impl Session {
         let strict =
             (self.is_writer && context.library_version() >= SURVIVAL_VERSION).then(|| context.clone());
         *self.shared.call() = Call { unix_time, random, strict, ..Call::default() };
+        self.shared.guard.has_met_full_disk.store(false, Ordering::Relaxed);
         // SQLite may have ended the transaction, so an excess holds until the library drops it.
         if !self.is_exceeded() {
             self.shared.guard.limits.begin(context.allowance().cloned());
@@ -323,10 +326,9 @@ impl Session {
         result
     }
 
-    /// Keeps a failure, and gives any other error of a service's statement the same form on all replicas. Call it right after SQLite
-    /// has returned, because it reads `errno`.
+    /// Keeps a failure, and gives any other error of a service's statement the same form on all replicas. Call it before the next
+    /// statement.
     pub(super) fn judge(&self, cause: Error) -> Error {
-        let from_system = io::Error::last_os_error().kind();
         let refusal = self.shared.call().refusal.take();
         let Some(kind) = kind_of(&cause) else {
             return refusal.unwrap_or(match cause {
@@ -335,7 +337,11 @@ impl Session {
             });
         };
         // SQLite has the same codes for two limits of its own. But then no call of the system has failed.
-        let is_from_sql = cfg!(unix) && from_system != kind;
+        let is_from_sql = match kind {
+            ErrorKind::StorageFull => !self.shared.guard.has_met_full_disk.swap(false, Ordering::Relaxed),
+            ErrorKind::OutOfMemory => !lovebird_sqlite_vfs::has_lacked_memory(),
+            _ => false,
+        };
         if !is_from_sql {
             self.shared.guard.limits.notice_shortage(kind);
         }

@@ -10,20 +10,14 @@
 //! **The WAL.** SQLite verifies its frames only when it recovers them. So their checksums are kept in memory as well.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::path::Path;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
-use lovebird_storage::disk::system::FileExt;
+use lovebird_storage::DiskFile;
 
 use crate::failure::damaged;
 use crate::lock;
-
-/// Release 0.2.1 takes a file with this name for a leftover, and removes it before it writes. So after a rollback to that
-/// release, no stale checksum remains.
-pub(super) const FILE: &str = "export-checksums";
 
 pub(super) const PAGE: usize = super::PAGE_BYTES as usize;
 const UNKNOWN: u32 = 0;
@@ -55,14 +49,8 @@ fn checksum(page: &[u8]) -> u32 {
 }
 
 /// Like SQLite, takes what lies beyond the end of the file for zeros.
-fn read_padded(file: &File, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-    let mut filled = 0;
-    while filled < bytes.len() {
-        match file.read_at(&mut bytes[filled..], offset + filled as u64)? {
-            0 => break,
-            count => filled += count,
-        }
-    }
+fn read_padded(file: &dyn DiskFile, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+    let filled = file.read_at(offset, bytes)?;
     bytes[filled..].fill(0);
     Ok(())
 }
@@ -78,7 +66,7 @@ fn place_of(offset: u64) -> u64 {
 }
 
 pub(super) struct Checksums {
-    file: File,
+    file: Arc<dyn DiskFile>,
     /// The offsets of the pages that may differ from their checksums, because a write or a crash has come between.
     unsettled: Mutex<BTreeSet<u64>>,
     /// The checksum of the page in each frame of the WAL.
@@ -86,18 +74,8 @@ pub(super) struct Checksums {
 }
 
 impl Checksums {
-    pub(super) fn new(file: File) -> Checksums {
+    pub(super) fn new(file: Arc<dyn DiskFile>) -> Checksums {
         Checksums { file, unsettled: Mutex::default(), frames: Mutex::default() }
-    }
-
-    pub(super) fn open(folder: &Path) -> io::Result<Checksums> {
-        File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(folder.join(FILE))
-            .map(Checksums::new)
     }
 
     /// Verifies bytes of the database file. Returns whether they have a checksum.
@@ -106,7 +84,7 @@ impl Checksums {
             return Ok(false);
         }
         let mut expected = [0; CHECKSUM_BYTES as usize];
-        read_padded(&self.file, place_of(offset), &mut expected)?;
+        read_padded(&*self.file, place_of(offset), &mut expected)?;
         verify_page(offset, bytes, expected)
     }
 
@@ -124,12 +102,12 @@ impl Checksums {
 
     fn write(&self, offset: u64, pages: &[u8]) -> io::Result<()> {
         let checksums: Vec<u8> = pages.chunks(PAGE).flat_map(|page| checksum(page).to_le_bytes()).collect();
-        self.file.write_all_at(&checksums, place_of(offset))
+        self.file.write_at(place_of(offset), &checksums)
     }
 
     /// The length of the database file that the checksums cover.
     pub(super) fn covered_bytes(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.len() / CHECKSUM_BYTES * PAGE as u64)
+        Ok(self.file.len()? / CHECKSUM_BYTES * PAGE as u64)
     }
 
     pub(super) fn truncate(&self, length: u64) -> io::Result<()> {
@@ -141,7 +119,7 @@ impl Checksums {
     }
 
     /// Verifies pages of the database file, or gives them their first checksums. The numbers count from 0.
-    pub(super) fn scrub_pages(&self, database: &File, numbers: Range<u64>) -> io::Result<()> {
+    pub(super) fn scrub_pages(&self, database: &dyn DiskFile, numbers: Range<u64>) -> io::Result<()> {
         let mut pages = vec![[0; PAGE]; RUN_PAGES];
         let mut checksums = [[0; CHECKSUM_BYTES as usize]; RUN_PAGES];
         for (first, count) in runs(numbers) {
@@ -149,7 +127,7 @@ impl Checksums {
             // The lock keeps a checkpoint from beginning to write these pages.
             let unsettled = lock(&self.unsettled);
             read_padded(database, start, pages[..count].as_flattened_mut())?;
-            read_padded(&self.file, place_of(start), checksums[..count].as_flattened_mut())?;
+            read_padded(&*self.file, place_of(start), checksums[..count].as_flattened_mut())?;
             for ((offset, page), expected) in (start..).step_by(PAGE).zip(&pages[..count]).zip(checksums) {
                 if !unsettled.contains(&offset) && !verify_page(offset, page, expected)? {
                     self.write(offset, page)?;
@@ -194,7 +172,7 @@ impl Checksums {
         verify_frame(frame, page, expected)
     }
 
-    pub(super) fn scrub_frames(&self, wal: &File, numbers: Range<u64>) -> io::Result<()> {
+    pub(super) fn scrub_frames(&self, wal: &dyn DiskFile, numbers: Range<u64>) -> io::Result<()> {
         let mut frames = vec![[0; FRAME]; RUN_PAGES];
         for (first, count) in runs(numbers) {
             // The lock keeps the writer from beginning to overwrite these frames.
@@ -208,7 +186,7 @@ impl Checksums {
     }
 
     /// Verifies those of these frames that a checkpoint reads: the newest one of each page. Nobody may write meanwhile.
-    pub(super) fn verify_newest_frames(&self, wal: &File, numbers: Range<u64>) -> io::Result<()> {
+    pub(super) fn verify_newest_frames(&self, wal: &dyn DiskFile, numbers: Range<u64>) -> io::Result<()> {
         let expected = lock(&self.frames);
         let mut pages = BTreeSet::new();
         let mut bytes = [0; FRAME];

@@ -1,19 +1,20 @@
-//! Stands between one connection and its files. It applies the checksums, and counts the room that a call takes.
+//! Stands between one connection and its files. It applies the checksums, keeps the record, and counts the room that a call takes.
 
-use std::fs::File;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
+use lovebird_core::planted::{self, Bug};
 use lovebird_core::service::allowance::DiskUse;
-use lovebird_sqlite_vfs::{Observer, Role};
-use lovebird_storage::disk::system::FileExt;
-use lovebird_storage::sqlite_wal::{INCOMPLETE, STATE_OFFSET};
+use lovebird_sqlite_vfs::{Observer, Role, SimulatedFiles};
+use lovebird_storage::DiskFile;
+use lovebird_storage::synced::sqlite::{DATABASE, salt_in};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags};
 
 use super::checksums::{Checksums, FRAME, FRAME_HEADER, PAGE, frame_at, page_of};
+use super::record::Record;
 use super::writeback::Writeback;
 use super::{Lifetime, MAGIC};
 use crate::failure::FirstFailure;
@@ -21,58 +22,60 @@ use crate::limits::Limits;
 use crate::lock;
 use crate::temporary::Folder;
 
-/// See [`SqliteStore::omit_checksums_for_benchmark`](super::SqliteStore::omit_checksums_for_benchmark).
-pub(super) static OMITS_CHECKSUMS: AtomicBool = AtomicBool::new(false);
-
-/// A database file with its checksums.
-#[derive(Clone)]
+/// The files of a store, which all its connections share.
 pub(super) struct Database {
-    pub(super) path: PathBuf,
+    pub(super) folder: Folder,
     pub(super) lifetime: Lifetime,
-    /// The note on the WAL.
-    pub(super) note: Arc<File>,
-    pub(super) writeback: Arc<Writeback>,
-    pub(super) checksums: Arc<Checksums>,
+    /// The store's own handle. Closing it drops the POSIX locks of all connections, so each of them keeps it open.
+    pub(super) file: Arc<dyn DiskFile>,
+    /// The same for the WAL. That of a new store exists only after the first connection has opened.
+    pub(super) wal: OnceLock<Arc<dyn DiskFile>>,
+    pub(super) record: Record,
+    pub(super) writeback: Writeback,
+    pub(super) checksums: Checksums,
 }
 
 impl Database {
-    pub(super) fn folder(&self) -> &Path {
-        self.path.parent().unwrap_or(&self.path)
+    pub(super) fn path(&self) -> PathBuf {
+        self.folder.path.join(DATABASE)
+    }
+
+    fn file_of(&self, role: Role) -> Option<&dyn DiskFile> {
+        match role {
+            Role::Database => Some(&*self.file),
+            Role::Wal => self.wal.get().map(|wal| &**wal),
+            _ => None,
+        }
     }
 
     /// Opens the existing file.
-    pub(super) fn connect(&self, limits: Limits) -> rusqlite::Result<(Connection, Arc<Guard>)> {
+    pub(super) fn connect(self: &Arc<Self>, limits: Limits) -> rusqlite::Result<(Connection, Arc<Guard>)> {
         let guard = Arc::new(Guard {
-            folder: Folder(self.folder().to_owned()),
-            checksums: (!OMITS_CHECKSUMS.load(Ordering::Relaxed)).then(|| self.checksums.clone()),
-            note: self.note.clone(),
-            writeback: self.writeback.clone(),
+            database: self.clone(),
             first_page: Mutex::new([0; PAGE]),
-            has_noted_incomplete: AtomicBool::new(false),
             has_written: AtomicBool::new(false),
+            has_met_full_disk: AtomicBool::new(false),
             limits,
             failure: FirstFailure::default(),
             pages: AtomicU64::new(0),
         });
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        let raw = lovebird_sqlite_vfs::open(&self.path, flags, guard.clone())?;
+        let raw = lovebird_sqlite_vfs::open(&self.path(), flags, guard.clone())?;
         raw.execute_batch("PRAGMA synchronous = NORMAL; PRAGMA fullfsync = ON; PRAGMA wal_autocheckpoint = 0; PRAGMA cell_size_check = ON")?;
-        // Only `Wal` may begin a checkpoint, because it keeps the note.
+        // Only `Wal` may begin a checkpoint, because it knows whether the frames are sound.
         raw.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
         Ok((raw, guard))
     }
 }
 
 pub(crate) struct Guard {
-    folder: Folder,
-    checksums: Option<Arc<Checksums>>,
-    note: Arc<File>,
-    writeback: Arc<Writeback>,
+    database: Arc<Database>,
     /// The first page of the database, as this connection has last read it from either file.
     pub(crate) first_page: Mutex<[u8; PAGE]>,
-    has_noted_incomplete: AtomicBool,
     /// Whether the writer's open transaction has outgrown the cache, or has needed a temporary file.
     pub(super) has_written: AtomicBool,
+    /// Whether a write of the current call has found the disk full. SQLite has the same code for a limit of its own.
+    pub(crate) has_met_full_disk: AtomicBool,
     pub(crate) limits: Limits,
     /// SQLite ignores some failed reads, such as those of its statistics. So damage is kept here at once.
     pub(crate) failure: FirstFailure,
@@ -100,22 +103,8 @@ impl Guard {
         self.pages.load(Ordering::Relaxed) * PAGE as u64
     }
 
-    fn note_incomplete(&self) -> io::Result<()> {
-        if !self.has_noted_incomplete.load(Ordering::Relaxed) {
-            self.note.write_all_at(&[INCOMPLETE], STATE_OFFSET)?;
-            self.has_noted_incomplete.store(true, Ordering::Relaxed);
-        }
-        Ok(())
-    }
-
-    /// SQLite syncs the database file only when a checkpoint has copied all frames.
-    fn note_complete(&self) -> io::Result<()> {
-        self.has_noted_incomplete.store(false, Ordering::Relaxed);
-        self.note.write_all_at(&[0], STATE_OFFSET)?;
-        self.note.sync_data()
-    }
-
-    fn before_wal_write(&self, checksums: &Checksums, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    fn before_wal_write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let Database { checksums, record, .. } = &*self.database;
         match frame_at(offset) {
             // A frame with a new page makes the database file grow later.
             Some((_, 0)) if bytes.len() == FRAME_HEADER => {
@@ -129,14 +118,27 @@ impl Guard {
                 checksums.record_frame(frame, None);
                 Ok(())
             }
-            None => Ok(()),
+            None => salt_in(bytes).map_or(Ok(()), |salt| record.before_header(salt)),
         }
     }
 }
 
 impl Observer for Guard {
     fn temporary_path(&self) -> PathBuf {
-        self.folder.temporary_path()
+        self.database.folder.temporary_path()
+    }
+
+    fn simulated_files(&self) -> Option<&SimulatedFiles> {
+        self.database.folder.simulated_files()
+    }
+
+    fn read_again(&self, role: Role, offset: u64, bytes: &mut [u8]) -> io::Result<usize> {
+        let file = self.database.file_of(role).ok_or(io::ErrorKind::Other)?;
+        file.read_at(offset, bytes).inspect_err(|error| self.failure.set(error.kind(), error))
+    }
+
+    fn on_full_disk(&self) {
+        self.has_met_full_disk.store(true, Ordering::Relaxed);
     }
 
     fn resize_temporary(&self, bytes: i64) -> io::Result<()> {
@@ -146,9 +148,9 @@ impl Observer for Guard {
     }
 
     fn after_read(&self, role: Role, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let verified = match (role, &self.checksums) {
-            (Role::Database, Some(checksums)) => checksums.verify(offset, bytes).map(drop),
-            (Role::Wal, Some(checksums)) => checksums.verify_wal(offset, bytes),
+        let verified = match role {
+            Role::Database => self.database.checksums.verify(offset, bytes).map(drop),
+            Role::Wal => self.database.checksums.verify_wal(offset, bytes),
             _ => Ok(()),
         };
         verified.inspect_err(|error| self.failure.set(error.kind(), error))?;
@@ -160,23 +162,23 @@ impl Observer for Guard {
     }
 
     fn before_write(&self, role: Role, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        match (role, &self.checksums) {
-            (Role::Database, Some(checksums)) => {
-                self.note_incomplete()?;
-                checksums.unsettle(offset);
-            }
-            (Role::Wal, Some(checksums)) => self.before_wal_write(checksums, offset, bytes)?,
+        match role {
+            Role::Database => self.database.checksums.unsettle(offset),
+            Role::Wal => self.before_wal_write(offset, bytes)?,
             _ => {}
         }
         Ok(())
     }
 
     fn after_write(&self, role: Role, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let Database { checksums, writeback, lifetime, .. } = &*self.database;
         self.has_written.store(true, Ordering::Relaxed);
-        self.writeback.count(role, bytes.len());
-        match (role, &self.checksums, frame_at(offset)) {
-            (Role::Database, Some(checksums), _) => checksums.record(offset, bytes)?,
-            (Role::Wal, Some(checksums), Some((frame, FRAME_HEADER))) if bytes.len() == PAGE => {
+        if let Some(file) = self.database.file_of(role).filter(|_| *lifetime == Lifetime::Lasting) {
+            writeback.count(role, file, bytes.len());
+        }
+        match (role, frame_at(offset)) {
+            (Role::Database, _) => checksums.record(offset, bytes)?,
+            (Role::Wal, Some((frame, FRAME_HEADER))) if bytes.len() == PAGE => {
                 checksums.record_frame(frame, Some(bytes));
             }
             _ => {}
@@ -185,21 +187,28 @@ impl Observer for Guard {
     }
 
     fn before_truncate(&self, role: Role, length: u64) -> io::Result<()> {
-        match (role, &self.checksums) {
-            (Role::Database, Some(checksums)) => checksums.truncate(length)?,
-            (Role::Wal, Some(checksums)) => checksums.truncate_wal(length),
-            _ => {}
+        let Database { checksums, record, .. } = &*self.database;
+        match role {
+            Role::Database => checksums.truncate(length),
+            Role::Wal => {
+                checksums.truncate_wal(length);
+                if length == 0 { record.before_emptying() } else { Ok(()) }
+            }
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     fn before_sync(&self, role: Role) -> io::Result<()> {
-        match (role, &self.checksums) {
-            // A failed sync must not look like a full disk, after which a checkpoint is tried again.
-            (Role::Database, Some(checksums)) => {
-                checksums.sync().and_then(|()| self.note_complete()).map_err(io::Error::other)
-            }
-            _ => Ok(()),
+        // A failed sync must not look like a full disk, after which a checkpoint is tried again.
+        if role == Role::Database { self.database.checksums.sync().map_err(io::Error::other) } else { Ok(()) }
+    }
+
+    fn after_wal_sync(&self, frames: Option<u32>) -> io::Result<()> {
+        match frames.ok_or_else(|| io::Error::other("the write-ahead log has no index"))? {
+            // This is the sync of a new header.
+            0 => Ok(()),
+            _ if planted::is(Bug::RecordAfterCheckpoint) => Ok(()),
+            frames => self.database.record.before_checkpoint(frames),
         }
     }
 }

@@ -3,20 +3,20 @@
 //! A page is verified whenever it comes from a disk: from the store, and again from the copy. On its way to another
 //! store, the checksums of the snapshot file or of the stream protect it.
 
-use std::fs::File;
 use std::io::{self, Read, Write};
-use std::path::Path;
+use std::sync::Arc;
 
 use lovebird_sqlite_vfs::start_writeback;
-use lovebird_storage::disk::system::FileExt;
+use lovebird_storage::DiskFile;
+use lovebird_storage::disk::read_exact_at;
+use lovebird_storage::synced::sqlite::{CHECKSUMS, DATABASE};
 use rusqlite::{Connection, OpenFlags};
-use tempfile::NamedTempFile;
 
 use super::checksums::{Checksums, PAGE};
 use super::guard::Database;
-use super::{DATABASE, Lifetime, MAGIC, inspect};
+use super::{Lifetime, MAGIC, inspect};
 use crate::failure::{damaged, to_io};
-use crate::temporary;
+use crate::temporary::{Folder, TemporaryFile};
 
 /// The disk writes one piece of a new file while the next one is made.
 const PIECE_BYTES: u32 = 512 << 10;
@@ -29,37 +29,38 @@ const PAGE_SIZE_OFFSET: usize = 16;
 const PAGE_COUNT_OFFSET: usize = 28;
 
 /// Called after each piece of a new file, with the file's length.
-fn write_behind(file: &File, length: u64) -> io::Result<()> {
+fn write_behind(file: &dyn DiskFile, length: u64) -> io::Result<()> {
     if length.is_multiple_of(UNSYNCED_BYTES_MAX) {
         return file.sync_data();
     }
-    start_writeback(file);
+    file.of_system().into_iter().for_each(start_writeback);
     Ok(())
 }
 
 /// A temporary file that takes an image page by page, and then passes it to a receiver that may be slow.
 pub(super) struct Spool<'a> {
-    file: NamedTempFile,
+    copy: TemporaryFile,
+    folder: Folder,
     length: u64,
     checksums: Checksums,
     receiver: &'a mut dyn Write,
 }
 
 impl<'a> Spool<'a> {
-    pub(super) fn create(folder: &Path, receiver: &'a mut dyn Write) -> io::Result<Self> {
-        let checksums = Checksums::new(temporary::file_near(folder)?.into_file());
-        Ok(Spool { file: temporary::file_near(folder)?, length: 0, checksums, receiver })
+    pub(super) fn create(folder: &Folder, receiver: &'a mut dyn Write) -> io::Result<Self> {
+        let checksums = Checksums::new(folder.create_temporary_file()?.file.clone());
+        Ok(Spool { copy: folder.create_temporary_file()?, folder: folder.clone(), length: 0, checksums, receiver })
     }
 
     pub(super) fn send(self) -> io::Result<()> {
-        let mut image =
-            Connection::open_with_flags(self.file.path(), OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(to_io)?;
+        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY;
+        let mut image = lovebird_sqlite_vfs::open(&self.copy.path, flags, Arc::new(self.folder)).map_err(to_io)?;
         image.pragma_update(None, "cell_size_check", true).map_err(to_io)?;
         inspect::check_for_export(&mut image, self.receiver)?;
         let mut piece = vec![0; 16 * PAGE];
         for offset in (0..self.length).step_by(piece.len()) {
             piece.truncate(usize::try_from(self.length - offset).unwrap_or(usize::MAX));
-            self.file.as_file().read_exact_at(&mut piece, offset)?;
+            read_exact_at(&*self.copy.file, offset, &mut piece)?;
             for (offset, page) in (offset..).step_by(PAGE).zip(piece.chunks(PAGE)) {
                 self.checksums.verify(offset, page)?;
             }
@@ -71,11 +72,11 @@ impl<'a> Spool<'a> {
 
 impl Write for Spool<'_> {
     fn write(&mut self, page: &[u8]) -> io::Result<usize> {
-        self.file.as_file().write_all_at(page, self.length)?;
+        self.copy.file.write_at(self.length, page)?;
         self.checksums.record(self.length, page)?;
         self.length += page.len() as u64;
         if self.length.is_multiple_of(PIECE_BYTES.into()) {
-            write_behind(self.file.as_file(), self.length)?;
+            write_behind(&*self.copy.file, self.length)?;
             // An empty write lets the receiver rest. It fails if that has given up, or if the disk is nearly full.
             let _written = self.receiver.write(&[])?;
         }
@@ -83,47 +84,52 @@ impl Write for Spool<'_> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.file.as_file().sync_data()
+        self.copy.file.sync_data()
     }
 }
 
-/// Writes an image without free pages. Unlike a plain `VACUUM`, `VACUUM INTO` keeps the rowids.
+/// Writes an image without free pages. Unlike a plain `VACUUM`, `VACUUM INTO` keeps the rowids. A reshape always
+/// builds its stores on the real disk.
 pub(super) fn send_compacted(database: &Database, out: &mut dyn Write) -> io::Result<()> {
-    let mut copy = NamedTempFile::with_prefix_in(temporary::PREFIX, database.folder())?;
-    let path = copy.path().to_str().ok_or_else(|| io::Error::other("the folder's path is not UTF-8"))?;
+    let copy = database.folder.create_temporary_file()?;
+    let path = copy.path.to_str().ok_or_else(|| io::Error::other("the folder's path is not UTF-8"))?;
     // The store's own connections would apply its checksums to the copy.
     let source =
-        Connection::open_with_flags(&database.path, OpenFlags::SQLITE_OPEN_READ_WRITE).map_err(to_io)?;
+        Connection::open_with_flags(database.path(), OpenFlags::SQLITE_OPEN_READ_WRITE).map_err(to_io)?;
     source.execute_batch("PRAGMA synchronous = OFF").map_err(to_io)?;
     source.execute("VACUUM INTO ?1", [path]).map_err(to_io)?;
     let check = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(to_io)?;
     match check.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0)).map_err(to_io)? {
         verdict if verdict == "ok" => {
-            io::copy(&mut io::BufReader::with_capacity(PIECE_BYTES as usize, copy.as_file_mut()), out)
-                .map(drop)
+            let mut piece = vec![0; PIECE_BYTES as usize];
+            for offset in (0..copy.file.len()?).step_by(piece.len()) {
+                let bytes = copy.file.read_at(offset, &mut piece)?;
+                out.write_all(&piece[..bytes])?;
+            }
+            Ok(())
         }
         verdict => Err(damaged(format!("the compacted copy is damaged: {verdict}"))),
     }
 }
 
-pub(super) fn receive(image: &mut dyn Read, folder: &Path, lifetime: Lifetime) -> io::Result<()> {
+pub(super) fn receive(image: &mut dyn Read, folder: &Folder, lifetime: Lifetime) -> io::Result<()> {
     let mut header = Vec::new();
     image.take(HEADER_BYTES as u64).read_to_end(&mut header)?;
     if header.len() < HEADER_BYTES || !header.starts_with(MAGIC) {
         return Err(damaged("the image is not a SQLite database"));
     }
-    let mut file = File::create_new(folder.join(DATABASE))?;
-    let checksums = Checksums::open(folder)?;
+    let file = folder.disk.create(&folder.path.join(DATABASE))?;
+    let checksums = Checksums::new(folder.disk.create(&folder.path.join(CHECKSUMS))?);
     let mut image = header.as_slice().chain(image);
     let mut piece = Vec::new();
     let mut found = 0;
     while image.by_ref().take(PIECE_BYTES.into()).read_to_end(&mut piece)? > 0 {
-        file.write_all(&piece)?;
+        file.write_at(found, &piece)?;
         checksums.record(found, &piece)?;
         found += piece.len() as u64;
         piece.clear();
         if lifetime == Lifetime::Lasting {
-            write_behind(&file, found)?;
+            write_behind(&*file, found)?;
         }
     }
     if lifetime == Lifetime::Lasting {

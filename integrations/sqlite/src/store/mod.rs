@@ -3,6 +3,7 @@
 mod handles;
 pub(crate) mod notes;
 mod wal;
+mod record;
 mod checksums;
 mod guard;
 mod growth;
@@ -13,30 +14,32 @@ mod inspect;
 mod retain;
 
 use std::fmt;
-use std::fs::File;
 use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use checksums::Checksums;
 use growth::Growth;
 pub(crate) use guard::Guard;
-use guard::{Database, OMITS_CHECKSUMS};
+use guard::Database;
 pub use handles::{Transaction, View};
 use lovebird_core::format::versions::SURVIVAL_VERSION;
 use lovebird_core::service::context::Context;
 use lovebird_core::service::on_disk::{CallEnd, Error, Store};
-use lovebird_storage::sqlite_wal;
-use wal::{Descriptors, Wal};
+use lovebird_storage::synced::sqlite::{CHECKSUMS, DATABASE, WAL};
+use lovebird_storage::{Disk, synced};
+use record::Record;
+use wal::Wal;
+use writeback::Writeback;
 
 use crate::failure::{FirstFailure, kind_of, to_io};
 use crate::limits::{Evictions, Limits};
 use crate::sql::{Connection, Session};
-use crate::{lock, temporary};
+use crate::lock;
+use crate::temporary::Folder;
 
-const DATABASE: &str = "state.sqlite";
 const PAGE_BYTES: u32 = 4096;
 /// The beginning of every database file.
 const MAGIC: &[u8] = b"SQLite format 3\0";
@@ -72,7 +75,7 @@ enum Lifetime {
 }
 
 struct Files {
-    database: Database,
+    database: Arc<Database>,
     evictions: Evictions,
     growth: Growth,
     /// Whether the last limited command was allowed less than [`TIGHT_BYTES`], or has exceeded a limit.
@@ -85,26 +88,35 @@ struct Files {
     sync_failure: FirstFailure,
     /// Must be dropped after the other connections.
     wal: Mutex<Wal>,
-    /// Must be dropped after all connections.
-    descriptors: Arc<Descriptors>,
 }
 
 impl Files {
-    fn remember(&self, result: io::Result<()>) -> io::Result<()> {
+    fn remember<T>(&self, result: io::Result<T>) -> io::Result<T> {
         result.inspect_err(|error| self.sync_failure.set(error.kind(), error))
     }
 
     fn sync(&self) -> io::Result<()> {
+        let mut number = 0;
+        while self.sync_step(number)? {
+            number += 1;
+        }
+        self.remember(self.database.record.sync())
+    }
+
+    fn sync_step(&self, number: u32) -> io::Result<bool> {
         let mut wal = lock(&self.wal);
         self.sync_failure.check()?;
-        self.remember(wal.sync(self.is_disk_tight.load(Ordering::Relaxed)))?;
+        let is_disk_tight = self.is_disk_tight.load(Ordering::Relaxed);
+        if self.remember(if number == 0 { wal.sync(is_disk_tight) } else { wal.copy_some() })? {
+            return Ok(true);
+        }
         // The lock keeps a new transaction out. If one is open, its commit restarts the WAL.
         let writer = lock(&self.writer);
-        if writer.is_some() { self.remember(wal.restart()) } else { Ok(()) }
+        if writer.is_some() { self.remember(wal.restart()).map(|()| false) } else { Ok(false) }
     }
 }
 
-fn connect_writer(database: &Database) -> rusqlite::Result<(Connection, Arc<Guard>)> {
+fn connect_writer(database: &Arc<Database>) -> rusqlite::Result<(Connection, Arc<Guard>)> {
     let (raw, guard) = database.connect(Limits::default())?;
     raw.pragma_update(None, "page_size", PAGE_BYTES)?;
     raw.pragma_update(None, "journal_mode", "WAL")?;
@@ -119,35 +131,34 @@ fn connect_writer(database: &Database) -> rusqlite::Result<(Connection, Arc<Guar
 }
 
 impl SqliteStore {
-    fn open_for(folder: &Path, lifetime: Lifetime) -> io::Result<Self> {
-        let folder = std::path::absolute(folder)?;
-        temporary::remove_all(&folder, &[checksums::FILE, sqlite_wal::NOTE_FILE])?;
-        let note = Arc::new(wal::open_note(&folder)?);
-        let path = folder.join(DATABASE);
-        if !path.try_exists()? {
-            File::create_new(&path)?;
-        }
-        let database = Database {
-            path,
+    fn open_for(folder: Folder, lifetime: Lifetime) -> io::Result<Self> {
+        let files = synced::Folder::new(&*folder.disk, &folder.path);
+        let record = Record::open(&files)?;
+        // This also removes the note of an older release, which the record has replaced.
+        folder.remove_temporary_files(&[CHECKSUMS, synced::FILE])?;
+        let file = files.open_or_create(DATABASE)?;
+        // SQLite removes the WAL of an empty database.
+        let old_wal = if file.is_empty()? { None } else { files.open(WAL)? };
+        let database = Arc::new(Database {
+            folder: folder.clone(),
             lifetime,
-            note: note.clone(),
-            writeback: Arc::default(),
-            checksums: Arc::new(Checksums::open(&folder)?),
-        };
+            file,
+            wal: old_wal.map_or_else(OnceLock::new, OnceLock::from),
+            record,
+            writeback: Writeback::default(),
+            checksums: Checksums::new(files.open_or_create(CHECKSUMS)?),
+        });
         let (writer, writer_guard) = connect_writer(&database).map_err(to_io)?;
-        let descriptors = Arc::new(Descriptors::open(&folder)?);
-        if lifetime == Lifetime::Lasting {
-            database.writeback.attach(&descriptors);
-        }
+        let wal = database.wal.get().cloned().map_or_else(|| files.open_or_create(WAL), Ok)?;
+        database.wal.get_or_init(|| wal.clone());
         let evictions = Evictions::default();
-        let wal = Mutex::new(Wal::open(&database, note, descriptors.clone(), evictions.clone())?);
-        lovebird_storage::disk::system::open_dir(&folder)?.sync_all()?;
+        let wal = Mutex::new(Wal::open(database.clone(), wal, evictions.clone())?);
+        folder.disk.sync_dir(&folder.path)?;
         let store = SqliteStore(Arc::new(Files {
+            growth: Growth::of(&*database.file)?,
             database,
             evictions,
             is_disk_tight: AtomicBool::new(false),
-            growth: Growth::of(&descriptors.database)?,
-            descriptors,
             writer: Mutex::new(Some(writer)),
             writer_guard,
             readers: Mutex::default(),
@@ -174,11 +185,14 @@ impl SqliteStore {
         Ok(())
     }
 
-    /// Turns the checksums off for all stores that this process opens later. Their data must be thrown away afterwards.
-    #[doc(hidden)]
-    pub fn omit_checksums_for_benchmark() {
-        OMITS_CHECKSUMS.store(true, Ordering::Relaxed);
+    fn import_for(folder: Folder, image: &mut dyn Read, lifetime: Lifetime) -> io::Result<Self> {
+        image::receive(image, &folder, lifetime)?;
+        Self::open_for(folder, lifetime)
     }
+}
+
+fn real(folder: &Path) -> io::Result<Folder> {
+    std::path::absolute(folder).map(Folder::real)
 }
 
 /// The size of the pages that a pragma counts.
@@ -192,20 +206,27 @@ impl Store for SqliteStore {
     type View = View;
 
     const FORMAT: &'static str = "sqlite";
+    const OPENS_ON_ANY_DISK: bool = true;
     const LIBRARY_VERSION: u32 = SURVIVAL_VERSION;
 
     fn open(folder: &Path) -> io::Result<Self> {
-        Self::open_for(folder, Lifetime::Lasting)
+        Self::open_for(real(folder)?, Lifetime::Lasting)
     }
 
     fn import(folder: &Path, image: &mut dyn Read) -> io::Result<Self> {
-        image::receive(image, folder, Lifetime::Lasting)?;
-        Self::open(folder)
+        Self::import_for(real(folder)?, image, Lifetime::Lasting)
     }
 
     fn import_temporary(folder: &Path, image: &mut dyn Read) -> io::Result<Self> {
-        image::receive(image, folder, Lifetime::Temporary)?;
-        Self::open_for(folder, Lifetime::Temporary)
+        Self::import_for(real(folder)?, image, Lifetime::Temporary)
+    }
+
+    fn open_on(disk: Arc<dyn Disk>, folder: &Path, image: Option<&mut dyn Read>) -> io::Result<Self> {
+        let folder = Folder::simulated(disk, folder);
+        match image {
+            Some(image) => Self::import_for(folder, image, Lifetime::Lasting),
+            None => Self::open_for(folder, Lifetime::Lasting),
+        }
     }
 
     fn begin(&self) -> io::Result<Transaction> {
@@ -214,7 +235,7 @@ impl Store for SqliteStore {
 
     fn commit(&self, transaction: Transaction) -> io::Result<()> {
         transaction.0.commit()?;
-        self.0.growth.prepare_for(&self.0.descriptors.database, transaction.0.database_bytes());
+        self.0.growth.prepare_for(&*self.0.database.file, transaction.0.database_bytes());
         self.0.wal.try_lock().map_or(Ok(()), |mut wal| self.0.remember(wal.restart()))
     }
 
@@ -227,6 +248,11 @@ impl Store for SqliteStore {
 
     fn sync(&self) -> io::Result<()> {
         self.0.sync()
+    }
+
+    /// The log keeps these commits until the next snapshot. So their record can reach the disk later.
+    fn sync_step(&self, number: u32) -> io::Result<bool> {
+        self.0.sync_step(number)
     }
 
     fn view(&self) -> io::Result<View> {
@@ -244,8 +270,8 @@ impl Store for SqliteStore {
 
     /// The WAL grows while a view is open, so the view must not wait for a slow receiver.
     fn export(&self, view: View, out: &mut dyn Write) -> io::Result<()> {
-        let mut spool = image::Spool::create(self.0.database.folder(), out)?;
-        let written = pages::write(&view, self.0.database.folder(), &mut spool);
+        let mut spool = image::Spool::create(&self.0.database.folder, out)?;
+        let written = pages::write(&view, &self.0.database.folder, &mut spool);
         self.end_export(view).and(written)?;
         spool.send()
     }
@@ -254,13 +280,13 @@ impl Store for SqliteStore {
         if page_bytes(&view, "page_count")? > DIRECT_EXPORT_BYTES_MAX {
             return self.export(view, out);
         }
-        let exported = pages::write(&view, self.0.database.folder(), out)
+        let exported = pages::write(&view, &self.0.database.folder, out)
             .and_then(|()| view.session_mut().lend(|raw| inspect::check_for_export(raw, out)));
         self.end_export(view).and(exported)
     }
 
     fn export_unchecked(&self, view: View, out: &mut dyn Write) -> io::Result<()> {
-        let exported = pages::write(&view, self.0.database.folder(), out);
+        let exported = pages::write(&view, &self.0.database.folder, out);
         self.end_export(view).and(exported)
     }
 
@@ -290,17 +316,14 @@ impl Store for SqliteStore {
 
     /// The positions count the pages of the database file, and then the frames of the WAL.
     fn scrub(&self, position: u64) -> io::Result<Option<u64>> {
-        if OMITS_CHECKSUMS.load(Ordering::Relaxed) {
-            return Ok(None);
-        }
-        let Descriptors { wal, database } = &*self.0.descriptors;
-        let checksums = &self.0.database.checksums;
+        let Database { file, wal, checksums, .. } = &*self.0.database;
+        let Some(wal) = wal.get() else { return Ok(None) };
         let page_bytes = u64::from(PAGE_BYTES);
-        let pages = database.metadata()?.len().max(checksums.covered_bytes()?) / page_bytes;
+        let pages = file.len()?.max(checksums.covered_bytes()?) / page_bytes;
         let first = position / page_bytes;
         let end = (first + SCRUBBED_PAGES).min(pages + checksums.frame_count() as u64);
-        checksums.scrub_pages(database, first..end.min(pages))?;
-        checksums.scrub_frames(wal, first.saturating_sub(pages)..end.saturating_sub(pages))?;
+        checksums.scrub_pages(&**file, first..end.min(pages))?;
+        checksums.scrub_frames(&**wal, first.saturating_sub(pages)..end.saturating_sub(pages))?;
         Ok((first < end).then_some(end * page_bytes))
     }
 
@@ -348,6 +371,6 @@ impl Store for SqliteStore {
 
 impl fmt::Debug for SqliteStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SqliteStore").field("folder", &self.0.database.folder()).finish_non_exhaustive()
+        f.debug_struct("SqliteStore").field("folder", &self.0.database.folder.path).finish_non_exhaustive()
     }
 }

@@ -6,17 +6,18 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use lovebird_sqlite_vfs::{Observer, Role};
+use lovebird_sqlite_vfs::{Observer, Role, SimulatedFiles};
 use rusqlite::OpenFlags;
 use rusqlite::backup::{Backup, StepResult};
 
 use super::View;
 use super::checksums::PAGE;
 use crate::failure::to_io;
-use crate::{lock, temporary};
+use crate::lock;
+use crate::temporary::Folder;
 
 const PAGES_PER_STEP: i32 = 64;
 
@@ -32,17 +33,17 @@ const MODE: Range<usize> = 18..20;
 /// The first page without the counters and versions that a backup sets anew.
 const COPIED_BYTES: [Range<usize>; 3] = [28..40, 44..92, 100..PAGE];
 
-pub(super) fn write(view: &View, folder: &Path, out: &mut dyn Write) -> io::Result<()> {
+pub(super) fn write(view: &View, folder: &Folder, out: &mut dyn Write) -> io::Result<()> {
     let mut first_page = view.0.first_page();
     // Without WAL mode, the image also opens in a read-only place.
     first_page[MODE].fill(1);
     out.write_all(&first_page)?;
 
-    let empty_file = temporary::file_near(folder)?;
+    let empty_file = folder.create_temporary_file()?;
     let collector =
-        Arc::new(Collector { folder: temporary::Folder(folder.to_owned()), pages: Mutex::default() });
+        Arc::new(Collector { folder: folder.clone(), pages: Mutex::default() });
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    let mut target = lovebird_sqlite_vfs::open(empty_file.path(), flags, collector.clone()).map_err(to_io)?;
+    let mut target = lovebird_sqlite_vfs::open(&empty_file.path, flags, collector.clone()).map_err(to_io)?;
     target.execute_batch(TARGET_SETTINGS).map_err(to_io)?;
     let backup = Backup::new(&view.0.raw, &mut target).map_err(to_io)?;
     let mut offset = PAGE as u64;
@@ -71,7 +72,7 @@ pub(super) fn write(view: &View, folder: &Path, out: &mut dyn Write) -> io::Resu
 
 /// Keeps the pages that SQLite has written, by their offsets.
 struct Collector {
-    folder: temporary::Folder,
+    folder: Folder,
     pages: Mutex<BTreeMap<u64, Vec<u8>>>,
 }
 
@@ -88,6 +89,10 @@ impl Collector {
 impl Observer for Collector {
     fn temporary_path(&self) -> PathBuf {
         self.folder.temporary_path()
+    }
+
+    fn simulated_files(&self) -> Option<&SimulatedFiles> {
+        self.folder.simulated_files()
     }
 
     fn discards_writes(&self, role: Role) -> bool {

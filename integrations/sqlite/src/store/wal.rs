@@ -1,35 +1,32 @@
 //! Syncs the write-ahead log (WAL), and keeps it short.
 //!
 //! SQLite starts the WAL again only when all of it is in the database file. Beside a steady writer that never happens. So
-//! [`Wal::sync`] copies nearly all of it while the writer runs, and [`Wal::restart`] copies the rest between two transactions.
+//! [`Wal::copy_some`] copies nearly all of it while the writer runs, and [`Wal::restart`] copies the rest between two transactions.
 //!
 //! A view keeps the WAL from starting again. So when the WAL has outgrown its limit, the queries must end.
 
-use std::fs::{self, File};
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use lovebird_storage::disk::system::{FileExt, open_dir};
-use lovebird_storage::sqlite_wal::{self, NOTE_BYTES, ReadAt, SYNCED_OFFSET};
+use lovebird_core::planted::{self, Bug};
+use lovebird_storage::DiskFile;
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
 use rusqlite::wal::CheckpointMode;
 use rusqlite::{Connection, ErrorCode};
 
-use super::checksums::Checksums;
 use super::guard::Database;
-use super::{DATABASE, Lifetime, PAGE_BYTES};
+use super::{Lifetime, PAGE_BYTES};
 use crate::failure::to_io;
 use crate::limits::{Evictions, Limits};
 
-/// A shorter WAL is only synced. A frame holds a page of 4 KiB.
-const CHECKPOINT_FRAMES: i32 = 1024;
+/// A shorter WAL is only synced. A frame holds a page of 4 KiB. In the simulator, a small store must already make checkpoints.
+const CHECKPOINT_FRAMES: i32 = if cfg!(madsim) { 8 } else { 1024 };
 /// The writer may wait while this many frames are copied.
-const REST_FRAMES: i32 = 128;
-const MAX_ROUNDS: usize = 4;
+const REST_FRAMES: i32 = if cfg!(madsim) { 2 } else { 128 };
+const MAX_ROUNDS: u32 = 4;
 /// The file keeps this size for reuse.
-pub(super) const KEPT_BYTES: u32 = 16 << 20;
+pub(super) const KEPT_BYTES: u32 = if cfg!(madsim) { 128 << 10 } else { 16 << 20 };
 /// How long a restart waits for views.
 const PATIENCE: Duration = Duration::from_millis(3);
 /// Slow queries that always overlap would let the WAL grow for ever. From this length on, a restart waits longer.
@@ -37,63 +34,6 @@ const URGENT_FRAMES: i32 = 65_536;
 const URGENT_PATIENCE: Duration = Duration::from_secs(2);
 /// The interval at which queries are asked to end, while the writer waits for them.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The store's own handles on SQLite's files.
-pub(super) struct Descriptors {
-    pub(super) wal: File,
-    /// Closing this drops the POSIX locks of all connections. So it must outlive them.
-    pub(super) database: File,
-}
-
-impl Descriptors {
-    pub(super) fn open(folder: &Path) -> io::Result<Descriptors> {
-        let open = |name: &str| File::options().read(true).write(true).open(folder.join(name));
-        Ok(Descriptors { wal: open(&format!("{DATABASE}-wal"))?, database: open(DATABASE)? })
-    }
-}
-
-/// Opens the [note](sqlite_wal) on the WAL, and checks the WAL against it. This must come before any connection, which
-/// would copy the remains of a damaged WAL into the database file when it closes.
-pub(super) fn open_note(folder: &Path) -> io::Result<File> {
-    let path = folder.join(sqlite_wal::NOTE_FILE);
-    let note = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
-    let wal = match File::open(folder.join(format!("{DATABASE}-wal"))) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        opened => Some(opened?),
-    };
-    let read_note: ReadAt<'_> = &|offset, bytes| note.read_at(bytes, offset);
-    let read_wal: ReadAt<'_> = &|offset, bytes| wal.as_ref().map_or(Ok(0), |wal| wal.read_at(bytes, offset));
-    sqlite_wal::check(read_note, read_wal)?;
-    match sqlite_wal::check_synced(read_note, read_wal) {
-        Err(damage) if damage.kind() == io::ErrorKind::InvalidData => keep_damaged(folder, &note, &damage)?,
-        checked => checked?,
-    }
-    Ok(note)
-}
-
-/// Copies a damaged WAL before SQLite discards the frames behind the damage. They may be the only copy of their commits.
-fn keep_damaged(folder: &Path, note: &File, damage: &io::Error) -> io::Result<()> {
-    let copy = folder.join(format!("{DATABASE}-wal.damaged"));
-    if let Err(error) = fs::copy(folder.join(format!("{DATABASE}-wal")), &copy) {
-        drop(fs::remove_file(&copy));
-        return Err(io::Error::new(
-            error.kind(),
-            format!("{damage}, and a copy of it cannot be kept: {error}"),
-        ));
-    }
-    File::options().write(true).open(&copy)?.sync_all()?;
-    open_dir(folder)?.sync_all()?;
-    // SQLite goes on with the same salt and fewer frames. The next start must not take that for damage, and overwrite the copy.
-    note.write_all_at(&[0; NOTE_BYTES], SYNCED_OFFSET)?;
-    note.sync_data()?;
-    tracing::warn!(
-        target: "lovebird",
-        "the store {} is damaged: {damage}. It goes back to the last commit before the damage. The damaged file is kept as {}",
-        folder.display(),
-        copy.display()
-    );
-    Ok(())
-}
 
 /// What a restart does about the views in its way.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -103,73 +43,73 @@ enum Urgency {
     Evict,
 }
 
+/// The checkpoints that follow one sync.
+#[derive(Clone, Copy)]
+struct Copying {
+    first_frames: i32,
+    first_copied: i32,
+    is_oversized: bool,
+    rounds: u32,
+}
+
 pub(super) struct Wal {
     connection: Connection,
-    lifetime: Lifetime,
-    /// The length of the WAL at the last sync, and how much of it was in the database file.
+    /// The length of the WAL at the last look, and how much of it was in the database file.
     frames: i32,
     copied: i32,
+    copying: Option<Copying>,
     /// The checkpoint that is due between two transactions.
     restart: Option<(CheckpointMode, Urgency)>,
     /// The length at which evicting the queries has not helped, because an export or the like was in the way.
     evicted_in_vain: i32,
     evictions: Evictions,
-    checksums: Arc<Checksums>,
-    note: Arc<File>,
-    /// The salt and the number of frames that this run has noted last.
-    noted: Option<([u8; 8], i32)>,
-    files: Arc<Descriptors>,
+    file: Arc<dyn DiskFile>,
+    database: Arc<Database>,
 }
 
 impl Wal {
-    pub(super) fn open(
-        database: &Database,
-        note: Arc<File>,
-        files: Arc<Descriptors>,
-        evictions: Evictions,
-    ) -> io::Result<Wal> {
+    pub(super) fn open(database: Arc<Database>, file: Arc<dyn DiskFile>, evictions: Evictions) -> io::Result<Wal> {
         let (connection, _) = database.connect(Limits::default()).map_err(to_io)?;
         connection.busy_timeout(Duration::ZERO).map_err(to_io)?;
-        let checksums = database.checksums.clone();
         Ok(Wal {
             connection,
-            lifetime: database.lifetime,
             frames: 0,
             copied: 0,
+            copying: None,
             restart: None,
             evicted_in_vain: 0,
             evictions,
-            checksums,
-            note,
-            noted: None,
-            files,
+            file,
+            database,
         })
     }
 
     /// Returns false if another connection is in the way, or if the disk is full.
-    ///
-    /// However a checkpoint ends, the note must cover each frame whose page it may have copied.
     fn checkpoint(&mut self, mode: CheckpointMode) -> io::Result<bool> {
-        let salt = self.salt()?;
-        match self.connection.wal_checkpoint_v2(Some("main"), mode) {
+        let record = &self.database.record;
+        let before = record.get();
+        let result = self.connection.wal_checkpoint_v2(Some("main"), mode);
+        if planted::is(Bug::RecordAfterCheckpoint) && !matches!(mode, CheckpointMode::NOOP) {
+            let (frames, _) = self.count()?;
+            (frames > 0).then(|| record.before_checkpoint(frames.cast_unsigned())).transpose()?;
+        }
+        if planted::is(Bug::ForgetFailedCheckpoint) && result.is_err() {
+            record.change(|record| *record = before)?;
+        }
+        match result {
             Ok(counts) => {
                 (self.frames, self.copied) = counts;
-                // A checkpoint syncs the frames before it copies them.
-                self.note_durable(salt, self.copied).map(|()| true)
-            }
-            // It may have copied all that the views allow, and then have waited for them in vain.
-            Err(error) if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => {
-                self.count().map_or(Ok(()), |(_, copied)| self.note_durable(salt, copied)).map(|()| false)
-            }
-            // It goes page by page, so it has stopped with pages of any commit in the database file.
-            Err(error) => {
-                let noted = self.note_all();
-                match error.sqlite_error_code() {
-                    // The WAL keeps all pages, and a later checkpoint writes them again.
-                    Some(ErrorCode::DiskFull) => noted.map(|()| false),
-                    _ => Err(to_io(error)),
+                // SQLite syncs the database file when it has all frames.
+                if self.frames == self.copied {
+                    record.after_whole_checkpoint(before.salt, self.copied.cast_unsigned());
                 }
+                Ok(true)
             }
+            Err(error) => match error.sqlite_error_code() {
+                // The WAL keeps all pages, and a later checkpoint writes them again.
+                Some(ErrorCode::DatabaseBusy | ErrorCode::DiskFull) => Ok(false),
+                _ => Err(to_io(error)),
+            },
         }
     }
 
@@ -178,78 +118,52 @@ impl Wal {
         self.connection.wal_checkpoint_v2(Some("main"), CheckpointMode::NOOP).map_err(to_io)
     }
 
-    /// Notes durably that the database file needs all frames.
-    fn note_all(&mut self) -> io::Result<()> {
-        let salt = self.salt()?;
-        let (frames, _) = self.count()?;
-        self.files.wal.sync_data()?;
-        self.note_durable(salt, frames)?;
-        self.note.sync_data()
-    }
-
-    fn salt(&self) -> io::Result<Option<[u8; 8]>> {
-        sqlite_wal::salt_of(&|offset, bytes| self.files.wal.read_at(bytes, offset))
-    }
-
-    /// `salt` is from before the frames were counted. The writer may have started the WAL again since then.
-    fn note_durable(&mut self, salt: Option<[u8; 8]>, frames: i32) -> io::Result<()> {
-        let Some(salt) = salt else { return Ok(()) };
-        let known = self.noted.filter(|(noted, _)| *noted == salt).map_or(0, |(_, frames)| frames);
-        if frames > known && self.salt()? == Some(salt) {
-            self.note.write_all_at(&sqlite_wal::note(salt, frames.cast_unsigned()), 0)?;
-            self.noted = Some((salt, frames));
-        }
-        Ok(())
-    }
-
-    /// Like [`Wal::note_durable`], for the second note.
-    fn note_synced(&self, salt: Option<[u8; 8]>, frames: i32) -> io::Result<()> {
-        if let Some(salt) = salt
-            && frames > 0
-            && self.salt()? == Some(salt)
-        {
-            // A full disk must not fail the sync, and an outdated note only proves less.
-            drop(self.note.write_all_at(&sqlite_wal::note(salt, frames.cast_unsigned()), SYNCED_OFFSET));
-        }
-        Ok(())
-    }
-
-    /// If the disk is tight, the file keeps no room for reuse.
-    pub(super) fn sync(&mut self, is_disk_tight: bool) -> io::Result<()> {
-        let salt = self.salt()?;
+    /// Makes all commits durable. Returns whether [`Wal::copy_some`] has work. If the disk is tight, the file keeps no
+    /// room for reuse.
+    pub(super) fn sync(&mut self, is_disk_tight: bool) -> io::Result<bool> {
+        let salt = self.database.record.get().salt;
         let synced_frames = if self.checkpoint(CheckpointMode::NOOP)? { self.frames } else { 0 };
         // A checkpoint is not enough: it syncs nothing while an old view holds it back.
-        self.files.wal.sync_data()?;
-        self.note_synced(salt, synced_frames)?;
+        self.file.sync_data()?;
+        self.database.record.after_sync(salt, synced_frames.cast_unsigned());
         self.checkpoint(CheckpointMode::NOOP)?;
         if self.frames < self.evicted_in_vain {
             self.evicted_in_vain = 0;
         }
         let kept_bytes = if is_disk_tight { 0 } else { u64::from(KEPT_BYTES) };
-        let is_oversized = self.files.wal.metadata()?.len() > kept_bytes;
-        if self.frames < CHECKPOINT_FRAMES && !is_oversized {
-            return Ok(());
+        let is_oversized = self.file.len()? > kept_bytes;
+        let copying = Copying { first_frames: self.frames, first_copied: self.copied, is_oversized, rounds: 0 };
+        self.copying = (self.frames >= CHECKPOINT_FRAMES || is_oversized).then_some(copying);
+        if planted::is(Bug::RecordAfterCheckpoint) && self.copying.is_some() && synced_frames > 0 {
+            self.database.record.before_checkpoint(synced_frames.cast_unsigned())?;
         }
-        // This covers a crash in the middle of the checkpoints.
-        self.note_durable(salt, synced_frames)?;
-        self.note.sync_data()?;
-        let (first_frames, first_copied) = (self.frames, self.copied);
-        for _ in 0..MAX_ROUNDS {
-            self.checkpoint(CheckpointMode::PASSIVE)?;
-            // SQLite would leave this sync to the last checkpoint, for which the writer waits.
-            self.files.database.sync_data()?;
-            self.checksums.sync()?;
-            self.checkpoint(CheckpointMode::NOOP)?;
-            if self.frames - self.copied <= REST_FRAMES {
-                break;
-            }
+        Ok(self.copying.is_some())
+    }
+
+    /// Copies the committed frames while the writer runs. Returns whether another round should follow.
+    pub(super) fn copy_some(&mut self) -> io::Result<bool> {
+        let Some(copying) = self.copying.take() else { return Ok(false) };
+        self.checkpoint(CheckpointMode::PASSIVE)?;
+        // SQLite would leave this sync to the last checkpoint, for which the writer waits.
+        self.database.file.sync_data()?;
+        self.database.checksums.sync()?;
+        self.checkpoint(CheckpointMode::NOOP)?;
+        let rounds = copying.rounds + 1;
+        if self.frames - self.copied > REST_FRAMES && rounds < MAX_ROUNDS {
+            self.copying = Some(Copying { rounds, ..copying });
+            return Ok(true);
         }
+        self.plan_restart(copying).map(|()| false)
+    }
+
+    fn plan_restart(&mut self, copying: Copying) -> io::Result<()> {
+        let Copying { first_frames, first_copied, is_oversized, .. } = copying;
         let has_caught_up = self.copied >= first_frames.min(self.frames) - REST_FRAMES;
         // Without progress, one long view is in the way, such as that of an export. No writer waits for that.
         let is_urgent = self.frames >= URGENT_FRAMES && self.copied > first_copied;
         let is_quiet = self.frames == first_frames;
         let mode = if is_oversized && is_quiet { CheckpointMode::TRUNCATE } else { CheckpointMode::RESTART };
-        let pages = self.files.database.metadata()?.len() / u64::from(PAGE_BYTES);
+        let pages = self.database.file.len()? / u64::from(PAGE_BYTES);
         let is_over_limit = self.frames - self.evicted_in_vain >= URGENT_FRAMES && self.frames as u64 > pages;
         self.restart = match (has_caught_up, is_urgent) {
             _ if is_over_limit => Some((mode, Urgency::Evict)),
@@ -286,13 +200,19 @@ impl Wal {
         Ok(())
     }
 
-    /// Lets SQLite make a last checkpoint when this connection closes, unless that checkpoint would meet a damaged frame.
-    fn allow_last_checkpoint(&mut self) -> io::Result<()> {
+    /// Makes a last checkpoint, unless that would meet a damaged frame. SQLite then removes the empty WAL at the close.
+    fn finish(&mut self) -> io::Result<()> {
         let (frames, copied) = self.count()?;
-        if copied < frames {
-            self.checksums.verify_newest_frames(&self.files.wal, copied as u64..frames as u64)?;
-            // A crash can interrupt it, too.
-            self.note_all()?;
+        if planted::is(Bug::CloseWithoutRecord) {
+            let before = self.database.record.get();
+            if self.checkpoint(CheckpointMode::TRUNCATE).is_err() {
+                return self.database.record.change(|record| *record = before);
+            }
+        } else if copied < frames {
+            self.database.checksums.verify_newest_frames(&*self.file, copied as u64..frames as u64)?;
+        }
+        if !self.checkpoint(CheckpointMode::TRUNCATE)? {
+            return Ok(());
         }
         self.connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, false).map(drop).map_err(to_io)
     }
@@ -301,8 +221,8 @@ impl Wal {
 /// Without the last checkpoint, the files stay as a kill would leave them.
 impl Drop for Wal {
     fn drop(&mut self) {
-        if self.lifetime == Lifetime::Lasting {
-            drop(self.allow_last_checkpoint());
+        if self.database.lifetime == Lifetime::Lasting {
+            drop(self.finish());
         }
     }
 }
