@@ -26,6 +26,7 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::store_folders::{Doubt, Scratch, StoreFolders};
 use lovebird_core::service::on_disk::{Contents, contents_of};
 
+pub use self::verify::verify as verify_store;
 use crate::directory::{STORES, aside};
 use crate::disk::{Disk, ScratchFolder, list_own, read_exact_at};
 use crate::snapshot::inspect::{Depth, SnapshotView, State, directory_of, open_file};

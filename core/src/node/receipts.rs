@@ -22,8 +22,7 @@ pub(super) async fn keep_saving(mender: Mender) {
         runtime::sleep(INTERVAL).await;
         let receipts = collect(&mender, &saved);
         let log_bytes = mender.upkeep.medium.synced_log_bytes();
-        if (receipts != saved || log_bytes != saved_log_bytes) && save(&mender, receipts.clone()).await
-        {
+        if (receipts != saved || log_bytes != saved_log_bytes) && save(&mender, receipts.clone()).await {
             saved = receipts;
             saved_log_bytes = log_bytes;
         }

@@ -140,11 +140,15 @@ impl Replica {
 
     /// Checks that this build can read a snapshot that another node has written. That node may run another build. Commands continue
     /// meanwhile. Returns the skips that its state reflects.
-    pub(crate) async fn check_readable(self: &Arc<Self>, file: Arc<dyn SnapshotFile>) -> io::Result<Verdicts> {
+    pub(crate) async fn check_readable(
+        self: &Arc<Self>,
+        file: Arc<dyn SnapshotFile>,
+    ) -> io::Result<Verdicts> {
         let (read, replica) = (self.state_check, Arc::downgrade(self));
         let reading = move || {
             let reached = || replica.upgrade().map_or(0, |replica| replica.reached());
-            let skips = read_sessions_without_keys(file.meta(), &mut Paced::new(file.open()?, &reached))?.skips;
+            let skips =
+                read_sessions_without_keys(file.meta(), &mut Paced::new(file.open()?, &reached))?.skips;
             check(read, file.meta(), Paced::new(file.open()?, &reached), "another node has written")?;
             verdicts_in(&skips)
         };

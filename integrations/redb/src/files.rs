@@ -14,10 +14,10 @@
 //! that, the call ends when it next opens a table, or when it returns.
 
 use std::fs::File;
-use std::{fmt, io};
 use std::ops::{Bound, Range};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::{fmt, io};
 
 use lovebird_storage::DiskFile;
 use lovebird_storage::disk::read_exact_at;
@@ -91,7 +91,8 @@ impl Files {
     pub(crate) fn open(folder: &Folder<'_>, name: &str) -> io::Result<Arc<Self>> {
         // A killed process may have left unsynced writes.
         let steps = vec![Step::Sync];
-        let queue = Mutex::new(Queue { steps, has_unsynced_checksums: true, next_record: None, piece_bytes: None });
+        let queue =
+            Mutex::new(Queue { steps, has_unsynced_checksums: true, next_record: None, piece_bytes: None });
         let pages = folder.open_or_create(name)?;
         let checksums = folder.open_or_create(CHECKSUMS)?;
         let backend = |file: &File| FileBackend::new(file.try_clone()?).map_err(|error| to_io(error.into()));

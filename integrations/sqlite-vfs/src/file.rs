@@ -142,7 +142,11 @@ pub(crate) unsafe fn open(
                 role,
                 length: Cell::new(0),
                 index: Cell::new(ptr::null_mut()),
-                database: if role == Role::Wal { ffi::sqlite3_database_file_object(name) } else { ptr::null_mut() },
+                database: if role == Role::Wal {
+                    ffi::sqlite3_database_file_object(name)
+                } else {
+                    ptr::null_mut()
+                },
                 _temporary_name: temporary_name,
             });
         }
@@ -233,7 +237,8 @@ unsafe extern "C" fn sync(file: *mut sqlite3_file, flags: c_int) -> c_int {
     // aligned number in it from other threads.
     unsafe {
         let own = &*file.cast::<File>();
-        let index = own.database.cast::<File>().as_ref().map_or(ptr::null_mut(), |database| database.index.get());
+        let index =
+            own.database.cast::<File>().as_ref().map_or(ptr::null_mut(), |database| database.index.get());
         let frames = (!index.is_null())
             .then(|| AtomicU32::from_ptr(index.byte_add(FRAMES_OFFSET).cast()).load(Ordering::SeqCst));
         match own.observer.before_sync(own.role).map_or_else(code_of, |()| call!(file.xSync(flags))) {

@@ -112,7 +112,7 @@ impl Cluster {
         }
     }
 
-    fn lose_power(&self, nodes: &[u64], unsynced: UnsyncedData) {
+    pub(crate) fn lose_power(&self, nodes: &[u64], unsynced: UnsyncedData) {
         let mut keep = sector_filter(unsynced);
         for node in nodes {
             self.kill(*node, Crash::Machine(&mut keep));
@@ -132,13 +132,26 @@ impl Cluster {
     /// Makes the machine lose power in the middle of a disk operation. If the current run of the node ends before this operation, the
     /// machine does not lose power.
     pub(super) fn schedule_crash(&self, state: &Arc<NodeState>, operation: u64, unsynced: UnsyncedData) {
-        state.schedule_crash(self.power_losses.clone(), operation, unsynced);
+        self.schedule_crash_within(state, Path::new(""), operation, Some(unsynced));
+    }
+
+    /// The same, but only the operations on this file or folder count. With `None`, all writes survive, as after a kill.
+    pub(crate) fn schedule_crash_within(
+        &self,
+        state: &Arc<NodeState>,
+        path: &Path,
+        operation: u64,
+        unsynced: Option<UnsyncedData>,
+    ) {
+        state.schedule_crash(self.power_losses.clone(), path, operation, unsynced);
     }
 
     fn crash_in_erase(&self, state: &Arc<NodeState>, operation: u64, unsynced: UnsyncedData) {
         let (node_state, power_losses) = (Arc::downgrade(state), self.power_losses.clone());
         *lock(&state.before_erase) = Some(Box::new(move || {
-            node_state.upgrade().inspect(|state| state.schedule_crash(power_losses, operation, unsynced));
+            node_state.upgrade().inspect(|state| {
+                state.schedule_crash(power_losses, Path::new(""), operation, Some(unsynced))
+            });
         }));
     }
 
@@ -277,8 +290,9 @@ impl NodeState {
     fn schedule_crash(
         self: &Arc<Self>,
         power_losses: mpsc::UnboundedSender<u64>,
+        path: &Path,
         operation: u64,
-        unsynced: UnsyncedData,
+        unsynced: Option<UnsyncedData>,
     ) {
         if self.has_undetected_damage() {
             // This machine must not lose power yet. A comment in `Cluster::kill` explains the reason.
@@ -286,7 +300,9 @@ impl NodeState {
         }
         self.expect_disk_fault();
         let id = self.id;
-        self.disk.crash_at(operation, sector_filter(unsynced), move || {
+        let mut filter = unsynced.map(sector_filter);
+        let keep = move || filter.as_mut().is_none_or(|keep| keep());
+        self.disk.crash_within(path, operation, keep, move || {
             // An error means that the simulated run has ended.
             let _ = power_losses.send(id);
         });

@@ -259,7 +259,6 @@ impl NodeState {
     pub(crate) fn take_new_disk(&self, if_empty: IfEmpty) {
         self.machine.replace_disk();
         self.data_lost.store(false, Ordering::Relaxed);
-        crate::world::bad_pages::forget_bad_pages(&self.path);
         self.forget_cluster(if_empty);
     }
 

@@ -41,6 +41,10 @@ const RARE: &[Bug] = &[
     Bug::ReplaceNeededDisk,
     Bug::HoldLogForFullFollower,
     Bug::DelayIgnoresReplies,
+    Bug::RecordAfterCheckpoint,
+    Bug::ForgetFailedCheckpoint,
+    Bug::CloseWithoutRecord,
+    Bug::RecordOnlyCopiedFrames,
 ];
 
 /// Bugs that show only in a cluster with many groups.
@@ -70,6 +74,10 @@ const IN_PRESETS: &[(Bug, &str)] = &[
     (Bug::ReadBeforeCommit, "world-stores"),
     (Bug::SkipByMajority, "world-poison"),
     (Bug::HalfAnImport, "world-stores"),
+    (Bug::RecordAfterCheckpoint, "world-sqlite"),
+    (Bug::ForgetFailedCheckpoint, "world-sqlite"),
+    (Bug::CloseWithoutRecord, "world-sqlite"),
+    (Bug::RecordOnlyCopiedFrames, "world-sqlite"),
     (Bug::CutInOneRound, "world-archives"),
     (Bug::NewSeedForRestoredRecords, "world-archives"),
     (Bug::ForgetLease, "world-failover"),

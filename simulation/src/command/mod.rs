@@ -62,6 +62,12 @@ enum Command {
     Slow(presets::Options),
     /// Run a state on disk through crashes, failing disks and damaged stores. This tests the library with a service and a store of its own.
     Stores(presets::Options),
+    /// Run the real SQLite on the simulated disk, through power cuts, bad sectors and full disks. This uses the same service.
+    #[cfg(feature = "stores")]
+    Sqlite(presets::Options),
+    /// Run the real redb through the same faults.
+    #[cfg(feature = "stores")]
+    Redb(presets::Options),
     /// Send commands that fail on one, two or all nodes, while nodes crash. This tests the library with a service of its own.
     Poison(presets::Options),
     /// Kill leaders and reset their connections, beside lease reads. This tests the library with a service of its own.
@@ -112,6 +118,10 @@ pub fn main(scenarios: &[Scenario]) -> ExitCode {
         Command::Poison(options) => presets::run("world-poison", options),
         Command::Failover(options) => presets::run("world-failover", options),
         Command::Stores(options) => presets::run("world-stores", options),
+        #[cfg(feature = "stores")]
+        Command::Sqlite(options) => presets::run("world-sqlite", options),
+        #[cfg(feature = "stores")]
+        Command::Redb(options) => presets::run("world-redb", options),
         Command::Archives(options) => presets::run("world-archives", options),
         Command::Jobs(options) => presets::run("world-jobs", options),
         #[cfg(feature = "planted")]

@@ -15,6 +15,8 @@ mod workload;
 mod service;
 mod pages;
 mod store;
+#[cfg(feature = "stores")]
+mod databases;
 mod jobs;
 
 use std::sync::Arc;

@@ -144,6 +144,23 @@ impl Pages {
         size_of_val(&self.lines[..])
     }
 
+    /// Deals the lines to so many parts, in turn. The last part has all else.
+    #[cfg(feature = "stores")]
+    pub(super) fn split(&self, parts: usize) -> Vec<Pages> {
+        let lines_from = |first| self.lines.iter().skip(first).step_by(parts - 1).copied().collect();
+        let with_lines = (0..parts - 1).map(|first| Pages { lines: lines_from(first), ..Pages::default() });
+        with_lines.chain([Pages { lines: Vec::new(), ..self.clone() }]).collect()
+    }
+
+    /// The reverse of [`Pages::split`]. Parts from different times give a diary that never existed.
+    #[cfg(feature = "stores")]
+    pub(super) fn join(mut parts: Vec<Pages>) -> Pages {
+        let rest = parts.pop().unwrap_or_default();
+        let rounds = parts.iter().map(|part| part.lines.len()).max().unwrap_or(0);
+        let lines = (0..rounds).flat_map(|round| parts.iter().filter_map(move |part| part.lines.get(round)));
+        Pages { lines: lines.copied().collect(), ..rest }
+    }
+
     pub(super) fn digest(&self) -> u64 {
         self.digest_at(u64::MAX)
     }

@@ -11,7 +11,7 @@ use super::pages::{Action, Command, Pages, Reply, Summary};
 use super::store::{Content, ModelStore, Transaction};
 use crate::service::{Build, faults};
 
-fn version_needed(command: &Command) -> u32 {
+pub(super) fn version_needed(command: &Command) -> u32 {
     if command.action == Action::NeedVersion2 && faults::build() == Build::Newer { 2 } else { 1 }
 }
 

@@ -1,9 +1,9 @@
-//! A store in memory. The library saves its image on the simulated disk at each sync, and at some commits.
+//! A store in memory, which stands for a user's own one. The library saves its image on the simulated disk at each sync, and at some commits.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use bytes::{Buf, Bytes};
@@ -12,7 +12,6 @@ use lovebird_core::service::on_disk::{CallEnd, Error, Store};
 
 use super::pages::Pages;
 use crate::lock;
-use crate::world::bad_pages::has_bad_page;
 
 pub(super) struct ModelStore {
     committed: Mutex<Arc<Content>>,
@@ -24,7 +23,6 @@ pub(super) struct ModelStore {
 pub(super) struct Content {
     pub(super) tables: Pages,
     notes: BTreeMap<u64, Bytes>,
-    folder: PathBuf,
 }
 
 pub(super) struct Transaction {
@@ -34,20 +32,13 @@ pub(super) struct Transaction {
 }
 
 impl Content {
-    fn check(&self) -> io::Result<()> {
-        match has_bad_page(&self.folder) {
-            true => Err(io::Error::new(io::ErrorKind::InvalidData, "it has a bad page")),
-            false => Ok(()),
-        }
-    }
-
-    fn decode(folder: &Path, mut image: Bytes) -> Option<Content> {
+    fn decode(mut image: Bytes) -> Option<Content> {
         let mut notes = BTreeMap::new();
         for _ in 0..image.try_get_u64().ok()? {
             let (key, length) = (image.try_get_u64().ok()?, image.try_get_u64().ok()? as usize);
             notes.insert(key, (length <= image.len()).then(|| image.split_to(length))?);
         }
-        Some(Content { tables: Bincode::decode(&image).ok()?, notes, folder: folder.into() })
+        Some(Content { tables: Bincode::decode(&image).ok()?, notes })
     }
 
     fn into_store(self) -> ModelStore {
@@ -62,14 +53,14 @@ impl Store for ModelStore {
     const FORMAT: &'static str = "model";
     const HAS_NO_FILES: bool = true;
 
-    fn open(folder: &Path) -> io::Result<Self> {
-        Ok(Content { folder: folder.into(), ..Content::default() }.into_store())
+    fn open(_: &Path) -> io::Result<Self> {
+        Ok(Content::default().into_store())
     }
 
-    fn import(folder: &Path, image: &mut dyn Read) -> io::Result<Self> {
+    fn import(_: &Path, image: &mut dyn Read) -> io::Result<Self> {
         let mut bytes = Vec::new();
         image.read_to_end(&mut bytes)?;
-        Ok(Content::decode(folder, bytes.into()).ok_or(io::ErrorKind::InvalidData)?.into_store())
+        Ok(Content::decode(bytes.into()).ok_or(io::ErrorKind::InvalidData)?.into_store())
     }
 
     fn begin(&self) -> io::Result<Transaction> {
@@ -101,7 +92,6 @@ impl Store for ModelStore {
     }
 
     fn export(&self, view: Arc<Content>, out: &mut dyn Write) -> io::Result<()> {
-        view.check()?;
         out.write_all(&(view.notes.len() as u64).to_be_bytes())?;
         for (key, note) in &view.notes {
             out.write_all(&key.to_be_bytes())?;
@@ -112,12 +102,11 @@ impl Store for ModelStore {
     }
 
     fn describe(view: &Arc<Content>, out: &mut dyn Write) -> io::Result<()> {
-        view.check()?;
         out.write_all(&serde_json::to_vec(&view.tables)?)
     }
 
     fn check(&mut self) -> io::Result<()> {
-        lock(&self.committed).check()
+        Ok(())
     }
 
     fn put_note(transaction: &mut Transaction, key: u64, note: &[u8]) -> io::Result<()> {
@@ -139,11 +128,6 @@ impl Store for ModelStore {
     }
 
     fn end_call(transaction: &mut Transaction) -> io::Result<CallEnd> {
-        transaction.content.check()?;
         Ok(if transaction.is_rolled_back { CallEnd::RolledBack } else { CallEnd::Kept })
-    }
-
-    fn end_query(view: &mut Arc<Content>) -> io::Result<()> {
-        view.check()
     }
 }

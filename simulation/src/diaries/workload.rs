@@ -9,7 +9,9 @@ use lovebird::check::{Groups, HasState, Incident, Need, Rng, Workload};
 use lovebird::{OnDisk, Primary};
 use lovebird_feeds::{FIRST, events};
 
-use super::pages::{Action, Cause, Command, Pages, Row, Summary};
+#[cfg(feature = "stores")]
+use super::databases::{Database, InDatabase, pages_in};
+use super::pages::{Action, Cause, Command, Row, Summary};
 use super::service::{InMemory, InStore};
 use crate::check::{Checker, Invariant};
 use crate::feeds::Outside;
@@ -24,7 +26,7 @@ const TIMER_DELAY_MS: u64 = 3000;
 trait Form: HasState<Proposal = Command, Command = Command, Query = (), Answer = Summary> {
     fn new() -> Self;
 
-    fn pages(state: &Self::State) -> &Pages;
+    fn digest(state: &Self::State) -> u64;
 }
 
 impl Form for InMemory {
@@ -32,8 +34,8 @@ impl Form for InMemory {
         InMemory::default()
     }
 
-    fn pages(state: &InMemory) -> &Pages {
-        &state.0
+    fn digest(state: &InMemory) -> u64 {
+        state.0.digest()
     }
 }
 
@@ -42,8 +44,8 @@ impl Form for Primary<InMemory> {
         Primary(InMemory::default())
     }
 
-    fn pages(state: &InMemory) -> &Pages {
-        &state.0
+    fn digest(state: &InMemory) -> u64 {
+        state.0.digest()
     }
 }
 
@@ -52,8 +54,20 @@ impl Form for OnDisk<InStore> {
         OnDisk::new(InStore)
     }
 
-    fn pages(view: &Self::State) -> &Pages {
-        &view.tables
+    fn digest(view: &Self::State) -> u64 {
+        view.tables.digest()
+    }
+}
+
+#[cfg(feature = "stores")]
+impl<D: Database> Form for OnDisk<InDatabase<D>> {
+    fn new() -> Self {
+        OnDisk::new(InDatabase(std::marker::PhantomData))
+    }
+
+    /// After a failed read, the library discards the result.
+    fn digest(view: &D::View) -> u64 {
+        pages_in::<D>(view).map_or(0, |pages| pages.digest())
     }
 }
 
@@ -80,6 +94,12 @@ impl Diaries {
     }
 
     pub(super) fn definition(&self) -> Definition {
+        #[cfg(feature = "stores")]
+        if self.plan.has(Feature::Sqlite) {
+            return self.workload::<OnDisk<InDatabase<lovebird_sqlite::SqliteStore>>>().into_definition();
+        } else if self.plan.has(Feature::Redb) {
+            return self.workload::<OnDisk<InDatabase<lovebird_redb::RedbStore>>>().into_definition();
+        }
         if self.plan.has(Feature::OnDisk) {
             self.workload::<OnDisk<InStore>>().into_definition()
         } else if self.plan.has(Feature::Primary) {
@@ -142,7 +162,7 @@ impl Diaries {
     fn with_readers<S: Form>(&self, mut groups: Workload<S>, name: &str) -> Workload<S> {
         if self.plan.has(Feature::LeaderTask) {
             groups = groups.leader_task(|state, context, rng| {
-                let action = Action::HasRead { index: context.index(), digest: S::pages(state).digest() };
+                let action = Action::HasRead { index: context.index(), digest: S::digest(state) };
                 rng.once_in(3).then(|| of_client(action, rng))
             });
         }

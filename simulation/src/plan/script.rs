@@ -34,6 +34,10 @@ pub(crate) enum Feature {
     Splits,
     /// The diaries are in stores, or a service of that workload is.
     OnDisk,
+    /// Those stores are in SQLite.
+    Sqlite,
+    /// Those stores are in redb.
+    Redb,
     /// The diaries run in the primary-backup model.
     Primary,
     Timers,

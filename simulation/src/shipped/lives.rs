@@ -131,6 +131,20 @@ impl Lives {
             kept.abandoned.extend(history.records.iter().skip(end as usize).map(|it| first_random(it.place)));
             kept
         });
+        // A command that was sent to the present cluster may reach the restored one.
+        let present = self.present();
+        for (new, old) in next.groups.iter().zip(&present.groups).filter(|_| life != present.life) {
+            let open = old
+                .history()
+                .sent
+                .iter()
+                .filter(|sent| sent.fate == Fate::Unknown)
+                .cloned()
+                .collect::<Vec<_>>();
+            let sent = &mut new.history().sent;
+            let known: BTreeSet<u64> = sent.iter().map(|sent| sent.id).collect();
+            sent.extend(open.into_iter().filter(|sent| new.group == old.group && !known.contains(&sent.id)));
+        }
         let mut next = Recording { life: self.present().life + 1, has_lost_records: true, ..next };
         next.begin_on(founder);
         next.doubt_later_skips();

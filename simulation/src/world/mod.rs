@@ -12,7 +12,6 @@
 
 mod driver;
 mod machine;
-pub(crate) mod bad_pages;
 mod clocks;
 mod platform;
 pub mod network;

@@ -34,7 +34,7 @@ pub(super) const AUDIT_NEW: &str = "audit.new";
 const TITLE: &str = "lovebird audit 1\n";
 
 /// Adds the facts in the file to `metadata`. The file may be missing.
-pub(super) fn read(disk: &dyn Disk, dir: &Path, metadata: &mut Metadata) -> io::Result<()> {
+pub(crate) fn read(disk: &dyn Disk, dir: &Path, metadata: &mut Metadata) -> io::Result<()> {
     let path = dir.join(AUDIT);
     if !disk.exists(&path)? {
         return Ok(());

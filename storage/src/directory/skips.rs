@@ -39,7 +39,8 @@ pub(crate) fn read(disk: &dyn Disk, data: &Path) -> io::Result<Ledgers> {
         }
         return Ok(Ledgers::new());
     }
-    let ledgers = content(&*Witnesses::with(disk.open(&data.join(IDENTITY)).ok()).watch(disk.open(&path)?)).and_then(|bytes| unseal(&bytes));
+    let ledgers = content(&*Witnesses::with(disk.open(&data.join(IDENTITY)).ok()).watch(disk.open(&path)?))
+        .and_then(|bytes| unseal(&bytes));
     ledgers
         .map_err(|error| io::Error::new(error.kind(), format!("{} cannot be read: {error}", path.display())))
 }

@@ -1,5 +1,6 @@
 //! Gives a node's repairs access to its files. `lovebird_core::repair` decides what to do.
 
+mod findings;
 mod open;
 mod refused;
 
@@ -16,6 +17,7 @@ use crate::directory::{self, IDENTITY_REMOVED, LOCK, LOG, SNAPSHOTS, aside};
 use crate::disk::Disk;
 use crate::log::salvage::salvage;
 use crate::snapshot::damage::verify_all;
+pub use findings::further_damage;
 pub use open::OpenFiles;
 pub use refused::RefusedFiles;
 

@@ -13,7 +13,7 @@ use super::{PARTIAL_SUFFIX, SUFFIX, damaged, format, open_finished, sort_key};
 use crate::disk::stable_read::stable_read;
 use crate::disk::{Disk, list_own};
 #[doc(hidden)]
-pub use crate::stores::verify_stores_without_snapshot;
+pub use crate::stores::{verify_store, verify_stores_without_snapshot};
 
 /// How much of each file to check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

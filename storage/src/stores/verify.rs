@@ -59,7 +59,8 @@ impl Pages {
         {
             let expected = u32::from_le_bytes(*checksum);
             let found = crc32c::crc32c(bytes).max(self.has_gaps.into());
-            let needs_none = expected == 0 && (self.has_gaps || page == 0 || bytes.iter().all(|byte| *byte == 0));
+            let needs_none =
+                expected == 0 && (self.has_gaps || page == 0 || bytes.iter().all(|byte| *byte == 0));
             if found != expected && !needs_none {
                 mismatches.push(Mismatch { page, found, expected });
             }
@@ -83,7 +84,7 @@ impl Pages {
 }
 
 /// Fails with `InvalidData` if the store in this folder is damaged. A store of an unknown kind passes.
-pub(super) fn verify(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
+pub fn verify(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
     // A running node changes its files during a look. Damage stays the same.
     let look = || match find_damage(&Folder::new(disk, folder)) {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Some(error.to_string())),
@@ -104,12 +105,14 @@ fn find_damage(folder: &Folder<'_>) -> io::Result<()> {
     let has_any = |names: [&str; 2]| Ok::<_, io::Error>(folder.has(names[0])? || folder.has(names[1])?);
     let mut page = None;
     if has_any([sqlite::DATABASE, sqlite::CHECKSUMS])? {
+        require_format(folder, "sqlite")?;
         let finding = sqlite::check(folder)?;
         if let Some(loss) = finding.loss {
             return Err(io::Error::new(io::ErrorKind::InvalidData, loss));
         }
         page = damaged_page_of_sqlite(folder, finding.is_wal_obsolete)?;
     } else if has_any([redb::DATABASE, redb::CHECKSUMS])? {
+        require_format(folder, "redb")?;
         redb::check(folder)?;
         #[cfg(feature = "redb")]
         if let Some(pages) = Pages::open(folder, redb::DATABASE, redb::CHECKSUMS)? {
@@ -120,6 +123,14 @@ fn find_damage(folder: &Folder<'_>) -> io::Result<()> {
         let text = format!("the page at offset {} does not match its checksum", page * PAGE_BYTES);
         Err(io::Error::new(io::ErrorKind::InvalidData, text))
     })
+}
+
+/// A user's own store may wrap one of ours, and has a format of its own.
+fn require_format(folder: &Folder<'_>, likely: &str) -> io::Result<()> {
+    if folder.disk.list(folder.path)?.iter().any(|name| name.starts_with(super::FORMAT_PREFIX)) {
+        return Ok(());
+    }
+    Err(io::Error::new(io::ErrorKind::InvalidData, format!("it lacks the empty file `format-{likely}`")))
 }
 
 fn damaged_page_of_sqlite(folder: &Folder<'_>, is_wal_obsolete: bool) -> io::Result<Option<u64>> {

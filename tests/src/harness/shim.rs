@@ -6,7 +6,7 @@ use std::process::Command;
 use super::Cluster;
 
 /// Compiles a C file of this package into `dir`. Returns the argument for `env` that loads it.
-pub(crate) fn compile(source: &str, dir: &Path) -> String {
+pub fn compile(source: &str, dir: &Path) -> String {
     let (source, library) = (Path::new(env!("CARGO_MANIFEST_DIR")).join(source), dir.join("shim.so"));
     let status =
         Command::new("cc").args(["-shared", "-fPIC"]).arg(source).args(["-ldl", "-o"]).arg(&library).status();

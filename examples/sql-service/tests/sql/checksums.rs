@@ -110,7 +110,7 @@ fn the_beginning_of_a_damaged_wal_is_not_laid_over_newer_pages() {
     // This is enough for a checkpoint. The WAL stays valid until the next write.
     replica.write("CREATE TABLE large AS SELECT zeroblob(5 << 20)");
     replica.store.sync().unwrap();
-    Replica::open(after_a_kill(&replica)).store.check().unwrap();
+    let whole = replica.describe();
     let harms: [fn(&mut Vec<u8>); 3] =
         [|wal| wal[30_000] ^= 1, |wal| wal[17] ^= 1, |wal| wal.truncate(30_000)];
     for harm in harms {
@@ -119,10 +119,10 @@ fn the_beginning_of_a_damaged_wal_is_not_laid_over_newer_pages() {
         let mut wal = fs::read(&path).unwrap();
         harm(&mut wal);
         fs::write(path, wal).unwrap();
-        // The first attempt must not destroy the evidence.
-        for _ in 0..2 {
-            assert_eq!(SqliteStore::open(remains.path()).unwrap_err().kind(), ErrorKind::InvalidData);
-        }
+        // The record says that the database file has all of this WAL.
+        let mut restarted = Replica::open(remains);
+        restarted.store.check().unwrap();
+        assert_eq!(restarted.describe(), whole);
     }
     replica.write("DELETE FROM orders");
     Replica::open(after_a_kill(&replica)).store.check().unwrap();
@@ -144,6 +144,7 @@ fn a_lost_wal_is_damage_only_after_a_partial_checkpoint() {
     let remains = without_wal();
     let error = SqliteStore::open(remains.path()).unwrap_err();
     assert!(error.to_string().contains("write-ahead log is lost"), "{error}");
+    // The first attempt must not destroy the evidence.
     fs::write(remains.path().join("state.sqlite-wal"), []).unwrap();
     assert_eq!(SqliteStore::open(remains.path()).unwrap_err().kind(), ErrorKind::InvalidData);
 
@@ -187,15 +188,16 @@ fn closing_loses_nothing_if_the_damaged_frame_is_outdated() {
 }
 
 #[test]
-fn a_damaged_wal_is_refused_after_a_kill_in_the_checkpoint_of_a_close() {
+fn a_damaged_wal_is_ignored_after_a_kill_at_the_end_of_a_close() {
     let (replica, _) = with_order_between_two_commits();
     let remains = after_a_kill(&replica);
+    let last = replica.describe();
     let closed = replica.close();
-    for file in [DATABASE, "export-checksums", "export-wal-note"] {
+    for file in [DATABASE, "export-checksums", "export-synced"] {
         fs::copy(closed.path().join(file), remains.path().join(file)).unwrap();
     }
     flip(&remains.path().join("state.sqlite-wal"));
-    assert_eq!(SqliteStore::open(remains.path()).unwrap_err().kind(), ErrorKind::InvalidData);
+    assert_eq!(Replica::open(remains).describe(), last);
 }
 
 #[test]

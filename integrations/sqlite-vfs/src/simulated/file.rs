@@ -42,7 +42,8 @@ impl SimulatedFile {
     /// # Safety
     /// `place` must have aligned room for two pointers.
     pub(crate) unsafe fn put_at(self, place: *mut sqlite3_file) {
-        let handle = Handle { base: sqlite3_file { pMethods: &METHODS }, file: Box::into_raw(Box::new(self)) };
+        let handle =
+            Handle { base: sqlite3_file { pMethods: &METHODS }, file: Box::into_raw(Box::new(self)) };
         // SAFETY: The caller vouches for it.
         unsafe { place.cast::<Handle>().write(handle) }
     }
@@ -112,7 +113,9 @@ static METHODS: ffi::sqlite3_io_methods = ffi::sqlite3_io_methods {
     xShmLock: method!(|it, first: c_int, count: c_int, flags: c_int| {
         let numbers = first as usize..(first + count) as usize;
         match flags & ffi::SQLITE_SHM_UNLOCK {
-            0 => it.with_locks(|shared, held| shared.lock_slots(held, numbers, flags & ffi::SQLITE_SHM_EXCLUSIVE != 0)),
+            0 => it.with_locks(|shared, held| {
+                shared.lock_slots(held, numbers, flags & ffi::SQLITE_SHM_EXCLUSIVE != 0)
+            }),
             _ => it.release(|shared, held| shared.unlock_slots(held, numbers)),
         }
     }),
@@ -144,7 +147,12 @@ unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, count: c
     }
 }
 
-unsafe extern "C" fn write(file: *mut sqlite3_file, buffer: *const c_void, count: c_int, offset: i64) -> c_int {
+unsafe extern "C" fn write(
+    file: *mut sqlite3_file,
+    buffer: *const c_void,
+    count: c_int,
+    offset: i64,
+) -> c_int {
     // SAFETY: See the module.
     let (own, bytes) = unsafe { (own(file), slice::from_raw_parts(buffer.cast::<u8>(), count as usize)) };
     code_of(own.file.write_at(offset as u64, bytes), ffi::SQLITE_IOERR_WRITE)

@@ -99,7 +99,8 @@ impl Shared {
         }
         for number in numbers {
             let is_new = !std::mem::replace(&mut held.slots[number], true);
-            self.slots[number] = Slot { holders: self.slots[number].holders + usize::from(is_new), is_exclusive };
+            self.slots[number] =
+                Slot { holders: self.slots[number].holders + usize::from(is_new), is_exclusive };
         }
         true
     }

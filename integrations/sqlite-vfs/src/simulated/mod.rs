@@ -57,7 +57,8 @@ impl SimulatedFiles {
     /// Like `xDelete`.
     pub(crate) fn delete(&self, path: &Path, syncs_folder: bool) -> c_int {
         let folder = path.parent().filter(|_| syncs_folder);
-        match self.disk.remove(path).and_then(|()| folder.map_or(Ok(()), |folder| self.disk.sync_dir(folder))) {
+        match self.disk.remove(path).and_then(|()| folder.map_or(Ok(()), |folder| self.disk.sync_dir(folder)))
+        {
             Ok(()) => SQLITE_OK,
             Err(error) if error.kind() == io::ErrorKind::NotFound => ffi::SQLITE_IOERR_DELETE_NOENT,
             Err(_) => ffi::SQLITE_IOERR_DELETE,

@@ -49,12 +49,19 @@ pub(super) struct Spool<'a> {
 impl<'a> Spool<'a> {
     pub(super) fn create(folder: &Folder, receiver: &'a mut dyn Write) -> io::Result<Self> {
         let checksums = Checksums::new(folder.create_temporary_file()?.file.clone());
-        Ok(Spool { copy: folder.create_temporary_file()?, folder: folder.clone(), length: 0, checksums, receiver })
+        Ok(Spool {
+            copy: folder.create_temporary_file()?,
+            folder: folder.clone(),
+            length: 0,
+            checksums,
+            receiver,
+        })
     }
 
     pub(super) fn send(self) -> io::Result<()> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY;
-        let mut image = lovebird_sqlite_vfs::open(&self.copy.path, flags, Arc::new(self.folder)).map_err(to_io)?;
+        let mut image =
+            lovebird_sqlite_vfs::open(&self.copy.path, flags, Arc::new(self.folder)).map_err(to_io)?;
         image.pragma_update(None, "cell_size_check", true).map_err(to_io)?;
         inspect::check_for_export(&mut image, self.receiver)?;
         let mut piece = vec![0; 16 * PAGE];

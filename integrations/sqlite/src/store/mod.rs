@@ -22,8 +22,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use checksums::Checksums;
 use growth::Growth;
-pub(crate) use guard::Guard;
 use guard::Database;
+pub(crate) use guard::Guard;
 pub use handles::{Transaction, View};
 use lovebird_core::format::versions::SURVIVAL_VERSION;
 use lovebird_core::service::context::Context;
@@ -36,8 +36,8 @@ use writeback::Writeback;
 
 use crate::failure::{FirstFailure, kind_of, to_io};
 use crate::limits::{Evictions, Limits};
-use crate::sql::{Connection, Session};
 use crate::lock;
+use crate::sql::{Connection, Session};
 use crate::temporary::Folder;
 
 const PAGE_BYTES: u32 = 4096;

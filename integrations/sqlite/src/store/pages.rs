@@ -40,8 +40,7 @@ pub(super) fn write(view: &View, folder: &Folder, out: &mut dyn Write) -> io::Re
     out.write_all(&first_page)?;
 
     let empty_file = folder.create_temporary_file()?;
-    let collector =
-        Arc::new(Collector { folder: folder.clone(), pages: Mutex::default() });
+    let collector = Arc::new(Collector { folder: folder.clone(), pages: Mutex::default() });
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let mut target = lovebird_sqlite_vfs::open(&empty_file.path, flags, collector.clone()).map_err(to_io)?;
     target.execute_batch(TARGET_SETTINGS).map_err(to_io)?;

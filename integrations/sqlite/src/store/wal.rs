@@ -68,7 +68,11 @@ pub(super) struct Wal {
 }
 
 impl Wal {
-    pub(super) fn open(database: Arc<Database>, file: Arc<dyn DiskFile>, evictions: Evictions) -> io::Result<Wal> {
+    pub(super) fn open(
+        database: Arc<Database>,
+        file: Arc<dyn DiskFile>,
+        evictions: Evictions,
+    ) -> io::Result<Wal> {
         let (connection, _) = database.connect(Limits::default()).map_err(to_io)?;
         connection.busy_timeout(Duration::ZERO).map_err(to_io)?;
         Ok(Wal {
@@ -132,7 +136,8 @@ impl Wal {
         }
         let kept_bytes = if is_disk_tight { 0 } else { u64::from(KEPT_BYTES) };
         let is_oversized = self.file.len()? > kept_bytes;
-        let copying = Copying { first_frames: self.frames, first_copied: self.copied, is_oversized, rounds: 0 };
+        let copying =
+            Copying { first_frames: self.frames, first_copied: self.copied, is_oversized, rounds: 0 };
         self.copying = (self.frames >= CHECKPOINT_FRAMES || is_oversized).then_some(copying);
         if planted::is(Bug::RecordAfterCheckpoint) && self.copying.is_some() && synced_frames > 0 {
             self.database.record.before_checkpoint(synced_frames.cast_unsigned())?;

@@ -207,6 +207,10 @@ pub(crate) fn check(plan: &Plan) -> Result<(), String> {
             Feature::OlderLibrary if !plan.has_builds() => "a step that deploys a build",
             Feature::OneByOne if !plan.steps.is_empty() => "a plan without steps",
             Feature::Primary if plan.has(Feature::OnDisk) => "a state in memory",
+            Feature::Sqlite | Feature::Redb if !plan.has(Feature::OnDisk) => "the feature OnDisk",
+            Feature::Sqlite | Feature::Redb if !cfg!(feature = "stores") => {
+                "a build with the Cargo feature `stores`"
+            }
             Feature::SmallDisks if !plan.has(Feature::SizedDisks) => "the feature SizedDisks",
             Feature::Link if plan.groups.is_none_or(|groups| groups.count == 0) => "shards",
             Feature::Sink | Feature::Jobs if plan.groups.is_none() => "the field `groups`",

@@ -15,6 +15,14 @@ pub(crate) struct Preset {
 
 const WORLD: Preset = Preset { name: "world", features: &[], incidents: &[], is_drill: false };
 
+#[cfg(feature = "stores")]
+const OF_DATABASES: &[Kind] = &[
+    Kind { weight: 8, ..faults::store_damage::KIND },
+    faults::straggler::KIND,
+    faults::failing_disk::KIND,
+    faults::tight_disks::KIND,
+];
+
 pub(crate) const PRESETS: &[Preset] = &[
     WORLD,
     Preset {
@@ -31,6 +39,20 @@ pub(crate) const PRESETS: &[Preset] = &[
         name: "world-stores",
         features: &[Feature::OnDisk, Feature::Keys, Feature::Timers],
         incidents: &[faults::store_damage::KIND, faults::straggler::KIND, faults::failing_disk::KIND],
+        ..WORLD
+    },
+    #[cfg(feature = "stores")]
+    Preset {
+        name: "world-sqlite",
+        features: &[Feature::OnDisk, Feature::Sqlite],
+        incidents: OF_DATABASES,
+        ..WORLD
+    },
+    #[cfg(feature = "stores")]
+    Preset {
+        name: "world-redb",
+        features: &[Feature::OnDisk, Feature::Redb],
+        incidents: OF_DATABASES,
         ..WORLD
     },
     Preset { name: "world-poison", features: &[Feature::Skips], incidents: &[faults::poison::KIND], ..WORLD },

@@ -3,7 +3,8 @@
 use lovebird_storage::Disk;
 use lovebird_storage::log::OpenError;
 use lovebird_storage::log::inspect::{self, Report, SegmentReport, Verdict};
-use lovebird_storage::snapshot::inspect::{Depth, SnapshotView, State, verify_stores_without_snapshot};
+use lovebird_storage::repair::further_damage;
+use lovebird_storage::snapshot::inspect::{Depth, SnapshotView, State};
 use serde_json::{Value, json};
 
 use crate::args::Format;
@@ -38,8 +39,8 @@ struct Findings<'a> {
     /// Report about the log. `None` if the log does not exist yet, because the node has never started.
     log: Option<Report>,
     snapshots: Vec<SnapshotView>,
-    /// The damage in stores that have no snapshot yet. The other stores are checked with their snapshots.
-    stores: Vec<String>,
+    /// The damage in all other files. A store that has a snapshot is checked with it.
+    further: Vec<String>,
 }
 
 impl Findings<'_> {
@@ -64,8 +65,8 @@ impl Findings<'_> {
             Some(node) => snapshots(disk, &node.snapshots, Depth::Everything)?,
             None => Vec::new(),
         };
-        let stores = match &target.node {
-            Some(_) => verify_stores_without_snapshot(disk, &target.dir, &snapshots)?,
+        let further = match &target.node {
+            Some(_) => further_damage(disk, &target.dir, log.as_ref(), &snapshots)?,
             None => Vec::new(),
         };
         let newer = snapshots.iter().find_map(|view| match &view.state {
@@ -74,7 +75,7 @@ impl Findings<'_> {
         });
         match newer {
             Some(message) => Err(Failure::Read(message)),
-            None => Ok(Findings { target, log, snapshots, stores }),
+            None => Ok(Findings { target, log, snapshots, further }),
         }
     }
 
@@ -83,7 +84,7 @@ impl Findings<'_> {
             State::Refused(message) => Some(message.as_str()),
             _ => None,
         });
-        snapshots.chain(self.stores.iter().map(String::as_str))
+        snapshots.chain(self.further.iter().map(String::as_str))
     }
 
     fn log_outcome(&self) -> Outcome {

@@ -65,6 +65,23 @@ impl MemoryDisk {
         Some((location.path, location.sector * SECTOR_BYTES as u64))
     }
 
+    /// The offsets of a file's durable sectors that have no unsynced change, and are not all zeros.
+    #[doc(hidden)]
+    pub fn settled_sectors(&self, path: &Path) -> Vec<u64> {
+        let state = self.state();
+        let sectors = state.names.get(path).into_iter().flat_map(|file| state.files[&file].clean_sectors());
+        sectors.filter(|(_, is_zero)| !is_zero).map(|(number, _)| number * SECTOR_BYTES as u64).collect()
+    }
+
+    /// Changes one of the [settled sectors](MemoryDisk::settled_sectors), on the disk and in its cache.
+    #[doc(hidden)]
+    pub fn damage_sector(&self, path: &Path, offset: u64, change: impl FnOnce(&mut [u8; SECTOR_BYTES])) {
+        let mut state = self.state();
+        if let Some(file) = state.names.get(path) {
+            state.file(file).damage(offset / SECTOR_BYTES as u64, change);
+        }
+    }
+
     /// Makes the sector at this offset of a file unreadable until it is written again.
     ///
     /// # Panics

@@ -61,6 +61,8 @@ struct Failure {
 
 /// A planned power loss during a later call.
 pub(super) struct PowerLoss {
+    /// Only calls on this path, and on paths inside it, are counted.
+    within: PathBuf,
     left: u64,
     pub(super) keep: Box<dyn FnMut() -> bool + Send>,
     then: Box<dyn FnOnce() + Send>,
@@ -86,8 +88,8 @@ impl FaultPlan {
     }
 
     /// Counts the call. Returns the power loss if one is planned for this call.
-    pub(super) fn power_loss(&mut self) -> Option<PowerLoss> {
-        if let Some(loss) = &mut self.power_loss {
+    pub(super) fn power_loss(&mut self, path: &Path) -> Option<PowerLoss> {
+        if let Some(loss) = self.power_loss.as_mut().filter(|loss| path.starts_with(&loss.within)) {
             loss.left -= 1;
         }
         self.power_loss.take_if(|loss| loss.left == 0)
@@ -153,8 +155,22 @@ impl MemoryDisk {
         keep: impl FnMut() -> bool + Send + 'static,
         then: impl FnOnce() + Send + 'static,
     ) {
+        self.crash_within(Path::new(""), nth, keep, then);
+    }
+
+    /// Like [`MemoryDisk::crash_at`], but counts only calls on `path` and paths inside it.
+    ///
+    /// # Panics
+    /// Panics if `nth` is 0.
+    pub fn crash_within(
+        &self,
+        path: &Path,
+        nth: u64,
+        keep: impl FnMut() -> bool + Send + 'static,
+        then: impl FnOnce() + Send + 'static,
+    ) {
         assert!(nth > 0, "the next call is number 1");
-        let loss = PowerLoss { left: nth, keep: Box::new(keep), then: Box::new(then) };
+        let loss = PowerLoss { within: path.into(), left: nth, keep: Box::new(keep), then: Box::new(then) };
         self.state().plan.power_loss = Some(loss);
     }
 

@@ -227,7 +227,7 @@ impl MemoryDisk {
         (kind, path): (Fault, &Path),
         action: impl FnOnce(&mut State) -> io::Result<T>,
     ) -> io::Result<T> {
-        match state.plan.power_loss() {
+        match state.plan.power_loss(path) {
             None => {
                 state.plan.fault(kind, path)?;
                 action(&mut state)
@@ -349,7 +349,7 @@ impl Disk for MemoryDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let mut state = self.begin(Call::SyncDir(dir.into()))?;
-        if let Some(loss) = state.plan.power_loss() {
+        if let Some(loss) = state.plan.power_loss(dir) {
             return Err(loss.trigger(state));
         }
         state.plan.fault(Fault::SyncDir, dir)?;
@@ -414,7 +414,7 @@ impl MemoryFile {
 impl DiskFile for MemoryFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.begin(Call::Write { path: self.path.clone(), offset, bytes: bytes.len() })?;
-        if let Some(mut loss) = state.plan.power_loss() {
+        if let Some(mut loss) = state.plan.power_loss(&self.path) {
             state.file(self.file).write_some(offset, bytes, &mut *loss.keep);
             return Err(loss.trigger(state));
         }
@@ -451,7 +451,7 @@ impl DiskFile for MemoryFile {
 
     fn sync_data(&self) -> io::Result<()> {
         let mut state = self.begin(Call::Sync(self.path.clone()))?;
-        if let Some(loss) = state.plan.power_loss() {
+        if let Some(loss) = state.plan.power_loss(&self.path) {
             return Err(loss.trigger(state));
         }
         if let Err(e) = state.plan.fault(Fault::Sync, &self.path) {

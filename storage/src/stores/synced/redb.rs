@@ -49,7 +49,8 @@ pub fn check(folder: &Folder<'_>) -> io::Result<()> {
     // After a later commit, neither slot is older than the record. redb itself checks the checksum of that commit.
     let found = record_of(&header);
     let Some((constants, slot)) = record.split_at_checked(CONSTANTS_END) else { return Ok(()) };
-    let has_gone_on = SLOT_OFFSETS.iter().all(|offset| transaction_in(&header[*offset..]) >= transaction_in(slot));
+    let has_gone_on =
+        SLOT_OFFSETS.iter().all(|offset| transaction_in(&header[*offset..]) >= transaction_in(slot));
     if found == record || (found.starts_with(constants) && has_gone_on) {
         return Ok(());
     }

@@ -17,8 +17,8 @@
 use std::io;
 use std::ops::Range;
 
-pub use super::wal::{Salt, salt_in};
 use super::wal::{self, FRAME_BYTES, HEADER_BYTES, Recovered};
+pub use super::wal::{Salt, salt_in};
 use super::{Folder, damaged, older_note};
 
 /// The name of the database file.
@@ -53,7 +53,8 @@ impl Synced {
     }
 
     fn decode(bytes: &[u8]) -> Option<Synced> {
-        let salt_at = |offset: usize| Some(*bytes.get(offset..)?.first_chunk()?).filter(|salt| *salt != [0; 8]);
+        let salt_at =
+            |offset: usize| Some(*bytes.get(offset..)?.first_chunk()?).filter(|salt| *salt != [0; 8]);
         let count_at = |offset: usize| Some(u32::from_le_bytes(*bytes.get(offset..)?.first_chunk()?));
         Some(Synced {
             salt: salt_at(0),
@@ -82,7 +83,8 @@ pub fn check(folder: &Folder<'_>) -> io::Result<Finding> {
     let record = folder.record()?.and_then(|bytes| Synced::decode(&bytes));
     let has_synced = record.is_some_and(|record| record.salt.is_some());
     // SQLite would take an empty file for a new database, and delete the WAL.
-    let _database = (has_synced || folder.is_published("sqlite")?).then(|| folder.require(DATABASE)).transpose()?;
+    let _database =
+        (has_synced || folder.is_published("sqlite")?).then(|| folder.require(DATABASE)).transpose()?;
 
     let wal = folder.open(WAL)?;
     let found = wal::recover(wal.as_deref())?;
@@ -123,5 +125,10 @@ fn compare(record: Option<Synced>, found: Recovered) -> io::Result<Finding> {
     }
     let end_of = |frames: u32| HEADER_BYTES as u64 + u64::from(frames) * FRAME_BYTES as u64;
     let first = if record.synced == 0 { 0 } else { end_of(record.synced.min(frames)) };
-    Ok(Finding { loss, is_wal_obsolete, unsynced: first..end_of(frames), next: Synced { synced: frames, ..record } })
+    Ok(Finding {
+        loss,
+        is_wal_obsolete,
+        unsynced: first..end_of(frames),
+        next: Synced { synced: frames, ..record },
+    })
 }

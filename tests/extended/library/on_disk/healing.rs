@@ -175,6 +175,7 @@ fn verify_finds_a_damaged_frame_that_was_synced_and_a_start_keeps_a_copy_of_the_
         for file in fs::read_dir(&running).unwrap().map(Result::unwrap) {
             fs::copy(file.path(), folder.join(file.file_name())).unwrap();
         }
+        fs::write(folder.join("format-sqlite"), []).unwrap();
         let findings = || verify_stores_without_snapshot(&ReadOnlyDisk, data.path(), &[]).unwrap().len();
         assert_eq!(findings(), 0);
 
@@ -198,4 +199,69 @@ fn verify_finds_a_damaged_frame_that_was_synced_and_a_start_keeps_a_copy_of_the_
             assert!(copy.as_ref() == is_synced.then_some(&wal), "commit {damaged}");
         }
     }
+}
+
+/// The steps of `docs/recovery.md`, under "If every replica is damaged".
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn the_rows_survive_a_damaged_page_in_another_table_on_each_replica() {
+    const TABLES: [&str; 3] = ["first", "second", "third"];
+    let mut cluster = with_order(3).await;
+    let client = cluster.node(1).client();
+    for table in TABLES {
+        run(&client, &format!("CREATE TABLE {table} AS SELECT 'PAY' || ' {table}' AS text")).await;
+    }
+    for _ in 0..10 {
+        run(&client, "INSERT INTO other VALUES (1) RETURNING 'done'").await;
+    }
+    cluster.applied(14).await;
+    for id in 1..=3 {
+        operate([cluster.address(id)]).take_snapshot().await.unwrap();
+        until("the log has lost the rows", || (cluster.node(id).status().first > 5).then_some(())).await;
+    }
+    let mut stores = Vec::new();
+    for (id, table) in (1..).zip(TABLES) {
+        cluster.shut_down(id).await;
+        let store = fs::read_dir(cluster.data_dir(id).join("stores/group-0"))
+            .unwrap()
+            .next()
+            .unwrap()
+            .unwrap()
+            .path();
+        let mut bytes = fs::read(store.join("state.sqlite")).unwrap();
+        let text = format!("PAY {table}");
+        let offset = bytes.windows(text.len()).position(|bytes| bytes == text.as_bytes()).unwrap();
+        bytes[offset] = b'S';
+        fs::write(store.join("state.sqlite"), bytes).unwrap();
+        stores.push(store);
+    }
+
+    let finding = verify_stores_without_snapshot(&ReadOnlyDisk, &cluster.data_dir(1), &[]).unwrap().remove(0);
+    let offset: u32 = finding.split("at offset ").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();
+    let own = lovebird_sqlite::rusqlite::Connection::open(stores[0].join("state.sqlite")).unwrap();
+    let value = |sql: &str| own.query_row(sql, [], |row| row.get::<_, String>(0)).unwrap();
+    let table = value(&format!("SELECT name FROM dbstat WHERE pageno = {offset} / 4096 + 1"));
+    own.execute("ATTACH ? AS other", [stores[1].join("state.sqlite").to_str()]).unwrap();
+    let position = |name| {
+        value(&format!("SELECT hex(substr(note, 1, 8)) FROM {name}.lovebird_notes ORDER BY key DESC LIMIT 1"))
+    };
+    assert_eq!(position("main"), position("other"));
+    own.execute_batch(&format!(
+        "DELETE FROM main.{table}; INSERT INTO main.{table} SELECT * FROM other.{table}"
+    ))
+    .unwrap();
+    drop(own);
+    for file in ["export-checksums", "export-synced"] {
+        fs::remove_file(stores[0].join(file)).unwrap();
+    }
+
+    for id in 1..=3 {
+        cluster.restart(id).await;
+    }
+    let all = "SELECT group_concat(text) FROM (SELECT * FROM first UNION ALL SELECT * FROM second UNION ALL SELECT * FROM third)";
+    assert_eq!(run(&cluster.node(1).client(), all).await, "PAY first,PAY second,PAY third");
+    until("the other stores are aside", || stores[1..].iter().all(|store| !store.exists()).then_some(()))
+        .await;
+    cluster.assert_equal_states().await;
+    cluster.kill_all().await;
 }

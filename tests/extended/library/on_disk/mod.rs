@@ -2,6 +2,8 @@
 
 mod commits;
 mod contract;
+mod cruel_disk;
+mod every_file;
 mod files;
 mod healing;
 mod images;

@@ -8,6 +8,7 @@ mod kills;
 mod large_images;
 mod ledger;
 mod power;
+mod power_cuts;
 mod redb;
 mod redb_checks;
 mod wrong_stores;
