@@ -46,8 +46,8 @@ enum Fault {
 const FAULTS: [Fault; 6] =
     [Fault::Missing, Fault::Empty, Fault::CutShort, Fault::FlippedBit, Fault::Unreadable, Fault::OlderCopy];
 
-trait Rows: Service<Proposal = u64, Query = (), Answer = Vec<(u64, u64)>> {}
-impl<S: Service<Proposal = u64, Query = (), Answer = Vec<(u64, u64)>>> Rows for S {}
+trait Rows: Service<Proposal = u64, Reply = (), Query = (), Answer = Vec<(u64, u64)>> {}
+impl<S: Service<Proposal = u64, Reply = (), Query = (), Answer = Vec<(u64, u64)>>> Rows for S {}
 
 /// The disks of a cluster whose processes were killed.
 struct Used {
