@@ -189,6 +189,11 @@ impl Files {
         }
     }
 
+    /// Refuses all later changes. The file stays locked, because one may be in progress.
+    pub(crate) fn let_go(&self) {
+        self.failure.get_or_init(|| io::Error::other("the store is closed"));
+    }
+
     /// Repeats the first failure, if there was one.
     pub(crate) fn check(&self) -> io::Result<()> {
         self.failure.get().map_or(Ok(()), |failure| Err(copy_of(failure)))

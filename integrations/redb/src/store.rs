@@ -245,6 +245,10 @@ impl Store for RedbStore {
         self.files.is_abandoned()
     }
 
+    fn let_go(&self) {
+        self.files.let_go();
+    }
+
     fn begin_query(view: &mut View, context: &Context) -> io::Result<()> {
         view.limits = Limits::of(context);
         Ok(())

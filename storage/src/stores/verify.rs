@@ -4,7 +4,6 @@
 //! SQLite and redb both have pages of 4 KiB, and a second file with a CRC-32C for each page. A write or a crash can
 //! separate a page from its checksum. So a difference is damage only if it stays, and if the database needs the page.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,9 +15,6 @@ use crate::disk::{Disk, DiskFile};
 pub(super) const PAGE_BYTES: u64 = 4096;
 const CHECKSUM_BYTES: u64 = 4;
 const PIECE_PAGES: u64 = 256;
-
-const WAL_HEADER_BYTES: u64 = 32;
-const FRAME_HEADER_BYTES: u64 = 24;
 
 /// A page that differs from its checksum. The first page has the number 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,11 +102,7 @@ fn find_damage(folder: &Folder<'_>) -> io::Result<()> {
     let mut page = None;
     if has_any([sqlite::DATABASE, sqlite::CHECKSUMS])? {
         require_format(folder, "sqlite")?;
-        let finding = sqlite::check(folder)?;
-        if let Some(loss) = finding.loss {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, loss));
-        }
-        page = damaged_page_of_sqlite(folder, finding.is_wal_obsolete)?;
+        page = damaged_page_of_sqlite(folder)?;
     } else if has_any([redb::DATABASE, redb::CHECKSUMS])? {
         require_format(folder, "redb")?;
         redb::check(folder)?;
@@ -133,33 +125,19 @@ fn require_format(folder: &Folder<'_>, likely: &str) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::InvalidData, format!("it lacks the empty file `format-{likely}`")))
 }
 
-fn damaged_page_of_sqlite(folder: &Folder<'_>, is_wal_obsolete: bool) -> io::Result<Option<u64>> {
-    let Some(pages) = Pages::open(folder, sqlite::DATABASE, sqlite::CHECKSUMS)? else { return Ok(None) };
+fn damaged_page_of_sqlite(folder: &Folder<'_>) -> io::Result<Option<u64>> {
     // The order matters: a page that has left the WAL after the first look has got its checksum before the second.
-    let mismatches = pages.mismatches()?;
-    let replaced = if is_wal_obsolete { BTreeSet::new() } else { pages_in_wal(folder)? };
+    let pages = Pages::open(folder, sqlite::DATABASE, sqlite::CHECKSUMS)?;
+    let mismatches = pages.as_ref().map(Pages::mismatches).transpose()?;
+    let finding = sqlite::check(folder)?;
+    if let Some(loss) = finding.loss {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, loss));
+    }
+    let Some((pages, mismatches)) = pages.zip(mismatches) else { return Ok(None) };
     for mismatch in mismatches {
-        if !replaced.contains(&mismatch.page) && pages.still_has(mismatch)? {
+        if !finding.replaced_pages.contains(&mismatch.page) && pages.still_has(mismatch)? {
             return Ok(Some(mismatch.page));
         }
     }
     Ok(None)
-}
-
-/// The pages that SQLite would take from its write-ahead log after a start.
-fn pages_in_wal(folder: &Folder<'_>) -> io::Result<BTreeSet<u64>> {
-    let mut pages = BTreeSet::new();
-    let Some(wal) = folder.open(sqlite::WAL)? else { return Ok(pages) };
-    let header = read(&*wal, 0, WAL_HEADER_BYTES)?;
-    for offset in (WAL_HEADER_BYTES..wal.len()?).step_by((FRAME_HEADER_BYTES + PAGE_BYTES) as usize) {
-        let frame = read(&*wal, offset, FRAME_HEADER_BYTES)?;
-        // A frame from an earlier use of the file has another salt.
-        if frame[8..16] != header[16..24] {
-            break;
-        }
-        pages.extend(
-            frame.first_chunk().and_then(|number| u64::from(u32::from_be_bytes(*number)).checked_sub(1)),
-        );
-    }
-    Ok(pages)
 }

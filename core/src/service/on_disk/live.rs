@@ -372,6 +372,10 @@ impl LiveStore {
         (0..CLOSE_CHECKS)
             .take_while(|_| Arc::strong_count(&opened) > 1)
             .for_each(|_| runtime::rest(CLOSE_INTERVAL));
+        if Arc::strong_count(&opened) > 1 {
+            crate::sometimes!("a service keeps a closed store open");
+            opened.store.let_go();
+        }
         if let Err(panic) = contain(|| drop(opened)) {
             tracing::warn!(panic, "a store has panicked while it was closed");
         }

@@ -230,6 +230,10 @@ impl AnyStore for Redoing {
     fn is_abandoned(&self) -> bool {
         false
     }
+
+    fn let_go(&self) {
+        lock(&self.0.state).store.let_go();
+    }
 }
 
 /// A transaction that keeps its steps.

@@ -184,6 +184,11 @@ pub trait Store: Sized + Send + Sync + 'static {
         false
     }
 
+    /// The library has closed the store, but the service still has a view or the transaction. From now on, the store must
+    /// change no file, not even when it is dropped, because the folder may be opened again.
+    #[doc(hidden)]
+    fn let_go(&self) {}
+
     /// Called before each query.
     fn begin_query(_view: &mut Self::View, _context: &Context) -> io::Result<()> {
         Ok(())

@@ -94,6 +94,7 @@ pub(super) trait AnyStore: Send + Sync {
     fn export_compacted(&self, out: &mut dyn Write) -> io::Result<()>;
     fn allow_abandoning(&self) -> bool;
     fn is_abandoned(&self) -> bool;
+    fn let_go(&self);
 }
 
 pub(super) trait AnyTransaction: Send {
@@ -222,6 +223,10 @@ impl<S: DiskStateMachine> AnyStore for Arc<Typed<S>> {
 
     fn is_abandoned(&self) -> bool {
         self.store.is_abandoned()
+    }
+
+    fn let_go(&self) {
+        self.store.let_go();
     }
 
     fn check(&mut self) -> io::Result<()> {

@@ -33,11 +33,21 @@ pub(super) struct Database {
     pub(super) record: Record,
     pub(super) writeback: Writeback,
     pub(super) checksums: Checksums,
+    /// See [`Store::let_go`](lovebird_core::service::on_disk::Store::let_go).
+    pub(super) has_let_go: AtomicBool,
 }
 
 impl Database {
     pub(super) fn path(&self) -> PathBuf {
         self.folder.path.join(DATABASE)
+    }
+
+    /// Fails if the files may belong to another store by now.
+    pub(super) fn check_own(&self) -> io::Result<()> {
+        match self.has_let_go.load(Ordering::SeqCst) {
+            true => Err(io::Error::other("the store is closed")),
+            false => Ok(()),
+        }
     }
 
     fn file_of(&self, role: Role) -> Option<&dyn DiskFile> {
@@ -162,6 +172,7 @@ impl Observer for Guard {
     }
 
     fn before_write(&self, role: Role, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.database.check_own()?;
         match role {
             Role::Database => self.database.checksums.unsettle(offset),
             Role::Wal => self.before_wal_write(offset, bytes)?,

@@ -105,7 +105,7 @@ impl Files {
 
     fn sync_step(&self, number: u32) -> io::Result<bool> {
         let mut wal = lock(&self.wal);
-        self.sync_failure.check()?;
+        self.sync_failure.check().and(self.database.check_own())?;
         let is_disk_tight = self.is_disk_tight.load(Ordering::Relaxed);
         if self.remember(if number == 0 { wal.sync(is_disk_tight) } else { wal.copy_some() })? {
             return Ok(true);
@@ -146,6 +146,7 @@ impl SqliteStore {
             wal: old_wal.map_or_else(OnceLock::new, OnceLock::from),
             record,
             writeback: Writeback::default(),
+            has_let_go: AtomicBool::new(false),
             checksums: Checksums::new(files.open_or_create(CHECKSUMS)?),
         });
         let (writer, writer_guard) = connect_writer(&database).map_err(to_io)?;
@@ -303,7 +304,8 @@ impl Store for SqliteStore {
     }
 
     fn describe(view: &View, out: &mut dyn Write) -> io::Result<()> {
-        inspect::describe(&view.0.raw, out)
+        let described = inspect::describe(&view.0.raw, out);
+        view.0.check().and(described)
     }
 
     fn check(&mut self) -> io::Result<()> {
@@ -357,6 +359,10 @@ impl Store for SqliteStore {
     fn end_call(transaction: &mut Transaction) -> io::Result<CallEnd> {
         transaction.0.end_call()?;
         Ok(if transaction.is_rolled_back() { CallEnd::RolledBack } else { CallEnd::Kept })
+    }
+
+    fn let_go(&self) {
+        self.0.database.has_let_go.store(true, Ordering::SeqCst);
     }
 
     fn begin_query(view: &mut View, context: &Context) -> io::Result<()> {

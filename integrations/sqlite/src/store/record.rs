@@ -27,7 +27,7 @@ pub(super) struct Record(Mutex<(RecordFile, Synced)>);
 impl Record {
     /// Checks the files, and brings the WAL and the record into agreement. This must come before any connection.
     pub(super) fn open(folder: &Folder<'_>) -> io::Result<Record> {
-        let Finding { loss, is_wal_obsolete, unsynced, next } = sqlite::check(folder)?;
+        let Finding { loss, is_wal_obsolete, unsynced, next, .. } = sqlite::check(folder)?;
         if let Some(wal) = folder.open(WAL)? {
             if let Some(loss) = &loss {
                 keep_damaged(folder, &*wal, loss)?;

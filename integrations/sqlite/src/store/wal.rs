@@ -90,6 +90,7 @@ impl Wal {
 
     /// Returns false if another connection is in the way, or if the disk is full.
     fn checkpoint(&mut self, mode: CheckpointMode) -> io::Result<bool> {
+        self.database.check_own()?;
         let record = &self.database.record;
         let before = record.get();
         let result = self.connection.wal_checkpoint_v2(Some("main"), mode);
@@ -207,6 +208,7 @@ impl Wal {
 
     /// Makes a last checkpoint, unless that would meet a damaged frame. SQLite then removes the empty WAL at the close.
     fn finish(&mut self) -> io::Result<()> {
+        self.database.check_own()?;
         let (frames, copied) = self.count()?;
         if planted::is(Bug::CloseWithoutRecord) {
             let before = self.database.record.get();

@@ -16,7 +16,7 @@ pub(super) const FILE: &str = "export-wal-note";
 const INCOMPLETE: u8 = 0x5a;
 
 /// What the note proves about a WAL of which SQLite would recover this much.
-pub(super) fn read(folder: &Folder<'_>, found: Recovered, has_wal: bool) -> io::Result<Option<Synced>> {
+pub(super) fn read(folder: &Folder<'_>, found: &Recovered, has_wal: bool) -> io::Result<Option<Synced>> {
     let mut note = [0; 33];
     if folder.open(FILE)?.is_none_or(|file| file.read_at(0, &mut note).is_err()) {
         return Ok(None);

@@ -14,6 +14,7 @@
 //!
 //! A store that has lost commits is consistent, and the Raft log may still have them. So it opens.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 
@@ -74,6 +75,8 @@ pub struct Finding {
     pub is_wal_obsolete: bool,
     /// The bytes of the WAL that SQLite will use, but that may be only in the cache.
     pub unsynced: Range<u64>,
+    /// The pages that SQLite will take from the WAL. The first page has the number 0.
+    pub replaced_pages: BTreeSet<u64>,
     /// The record, once those bytes are durable and an obsolete WAL is gone.
     pub next: Synced,
 }
@@ -89,11 +92,12 @@ pub fn check(folder: &Folder<'_>) -> io::Result<Finding> {
     let wal = folder.open(WAL)?;
     let found = wal::recover(wal.as_deref())?;
     let has_frames = wal.map_or(Ok(0), |wal| wal.len())? > HEADER_BYTES as u64;
-    let record = if record.is_some() { record } else { older_note::read(folder, found, has_frames)? };
+    let record = if record.is_some() { record } else { older_note::read(folder, &found, has_frames)? };
+    let frames = found.frames;
     let mut finding = compare(record, found)?;
     // Without a record of its own, a checkpoint may have copied any frame.
-    if !has_synced && found.frames > 0 {
-        finding.next = Synced { copied: found.frames, is_whole: false, ..finding.next };
+    if !has_synced && frames > 0 {
+        finding.next = Synced { copied: frames, is_whole: false, ..finding.next };
     }
     Ok(finding)
 }
@@ -121,7 +125,7 @@ fn compare(record: Option<Synced>, found: Recovered) -> io::Result<Finding> {
     let loss = (frames.max(record.copied) < record.synced).then_some(shortfall);
     if is_wal_obsolete || found.salt.is_none() {
         let next = Synced { copied: 0, synced: 0, is_whole: true, ..record };
-        return Ok(Finding { loss, is_wal_obsolete, unsynced: 0..0, next });
+        return Ok(Finding { loss, is_wal_obsolete, unsynced: 0..0, replaced_pages: BTreeSet::new(), next });
     }
     let end_of = |frames: u32| HEADER_BYTES as u64 + u64::from(frames) * FRAME_BYTES as u64;
     let first = if record.synced == 0 { 0 } else { end_of(record.synced.min(frames)) };
@@ -129,6 +133,7 @@ fn compare(record: Option<Synced>, found: Recovered) -> io::Result<Finding> {
         loss,
         is_wal_obsolete,
         unsynced: first..end_of(frames),
+        replaced_pages: found.pages,
         next: Synced { synced: frames, ..record },
     })
 }

@@ -1,5 +1,6 @@
 //! Reads SQLite's write-ahead log (WAL) as its recovery does. A missing file counts as empty.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use crate::disk::DiskFile;
@@ -14,12 +15,14 @@ pub(super) const FRAME_BYTES: usize = FRAME_HEADER_BYTES + 4096;
 pub type Salt = [u8; 8];
 
 /// What SQLite would recover.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Default)]
 pub(super) struct Recovered {
     /// `None` without a sound header.
     pub(super) salt: Option<Salt>,
     /// The number of frames up to the last whole commit.
     pub(super) frames: u32,
+    /// The pages in those frames. The first page has the number 0.
+    pub(super) pages: BTreeSet<u64>,
 }
 
 /// The salt in a header.
@@ -39,7 +42,8 @@ pub(super) fn recover(wal: Option<&dyn DiskFile>) -> io::Result<Recovered> {
         return Ok(Recovered::default());
     }
 
-    let mut recovered = Recovered { salt: salt_in(&header), frames: 0 };
+    let mut recovered = Recovered { salt: salt_in(&header), ..Recovered::default() };
+    let mut uncommitted = Vec::new();
     let mut frame = [0; FRAME_BYTES];
     for number in 0..u32::MAX {
         let length = wal.read_at(HEADER_BYTES as u64 + u64::from(number) * FRAME_BYTES as u64, &mut frame)?;
@@ -48,9 +52,12 @@ pub(super) fn recover(wal: Option<&dyn DiskFile>) -> io::Result<Recovered> {
         if length < FRAME_BYTES || frame[8..16] != header[16..24] || !checksum.matches(&frame[16..24]) {
             break;
         }
+        uncommitted
+            .extend(frame.first_chunk().and_then(|page| u64::from(u32::from_be_bytes(*page)).checked_sub(1)));
         // The last frame of a commit has the size of the database.
         if frame[4..8] != [0; 4] {
             recovered.frames = number + 1;
+            recovered.pages.extend(uncommitted.drain(..));
         }
     }
     Ok(recovered)
