@@ -180,8 +180,8 @@
 //!    have had the replies, events, states and answers of a replay. Each acknowledged command and each command of a
 //!    link must be in its log once.
 //!
-//! A run ends at its first violation, and reports the cause before it. Values are compared, and not their bytes. A
-//! real store runs in a temporary folder. A crash takes it back to an earlier commit, but tears none of its pages.
+//! A run ends at its first violation, and reports the cause before it. Values are compared, and not their bytes. SQLite
+//! and redb run on the simulated disk. Any other store runs in a temporary folder, and a crash takes it back to an earlier commit.
 //!
 //! A workload that calls `all_incidents` also meets the incidents of the mixed world. Each fork of the history then ends a
 //! recording, and the checks of step 4 examine each recording from its first record (`shipped/lives.rs`).

@@ -7,6 +7,7 @@ use super::{Instance, Servers, Tasks, spawn_critical};
 use crate::monitoring::troubles::Trouble;
 use crate::ports::runtime::{self, Signal};
 use crate::raft::snapshots::Provenance;
+use crate::raft::snapshots::borrow::Use;
 use crate::repair::lenders::Lenders;
 use crate::service::on_disk::healing::Extent;
 use crate::service::on_disk::live::LiveStore;
@@ -116,7 +117,8 @@ impl Healer {
             drop(changer.hand_over.run(None).await);
         }
         let needed = replica.pause_for_image(&self.store).await.map_err(|reason| reason.summary())?;
-        let borrowed = lenders.snapshot(&self.provenance, &history.past.snapshots, needed).await?;
+        let borrowed =
+            lenders.snapshot(&self.provenance, &history.past.snapshots, Use::Replace(needed)).await?;
         let lender = borrowed.lender;
         let index = borrowed.file.meta().numbering.last_index;
         let imported = replica.heal(borrowed.file.clone()).await;

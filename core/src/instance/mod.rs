@@ -9,6 +9,7 @@
 //! | `rebuild` | gives a running replica the state of another one |
 //! | `skips` | agrees with the other members on a record that cannot be applied |
 //! | `healer` | borrows an image for a running replica whose store is damaged |
+//! | `refill` | borrows a snapshot from before the retained records, after a repair |
 //! | `supervisor` | watches the instance's role and membership |
 //! | `troubles` | lists what is wrong with the replica |
 //! | `tasks` | tasks that end together |
@@ -20,6 +21,7 @@ mod serving;
 mod rebuild;
 mod failover;
 mod healer;
+mod refill;
 mod heirs;
 pub(crate) mod skips;
 pub(crate) mod supervisor;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{Instance, Servers};
 use crate::ports::runtime;
+use crate::raft::snapshots::borrow::Use;
 use crate::repair::lenders::Lenders;
 
 /// A rebuild fails if the replica is behind the borrowed snapshot, and applies nothing for this time.
@@ -17,7 +18,7 @@ impl Servers {
     }
 
     /// A rebuild sets the old snapshots aside, and a new replica can get retained records only with a snapshot from before
-    /// them. So another replica must still have one.
+    /// them. So another replica must still have one, from which this one [refills](super::refill).
     async fn check_history_is_spare(&self) -> Result<(), String> {
         let Instance { identity, group, peers, replica, log, history, .. } = &*self.instance;
         // A topic keeps its snapshots, and a whole log needs none.
@@ -57,7 +58,7 @@ impl Servers {
         let _no_snapshots = replica.rebuilding.write().await;
         let store = &history.past.snapshots;
         let applied = replica.position().last.map_or(0, |last| last.raft_index);
-        let borrowed = lenders.snapshot(&self.receiving.provenance, store, applied).await?;
+        let borrowed = lenders.snapshot(&self.receiving.provenance, store, Use::Replace(applied)).await?;
         let (lender, meta) = (borrowed.lender, borrowed.file.meta().clone());
         let mut reached = None;
         while runtime::timeout(STALL_MAX, replica.wait_applied(meta.last_entry().raft_index)).await.is_err() {

@@ -462,6 +462,7 @@ impl Foundation {
         }
         let servers = start_servers(instance, receiving, &options, tasks);
         super::healer::start(&servers, tasks);
+        super::refill::start(&servers, tasks);
         servers
     }
 }

@@ -14,6 +14,7 @@ use crate::ports::log_store::LogStore;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::raft::snapshots::Provenance;
+use crate::raft::snapshots::borrow::Use;
 
 /// After a power cut, the other nodes may start a little later. So a repair waits this long for them.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
@@ -110,7 +111,10 @@ impl ClosedReplica<'_> {
         if own < needed || (mend >= Mend::Store && !provenance.replica.is_topic) {
             let lenders =
                 nodes.of_group(group, RaftId::new(first.local().node, provenance.incarnation)).await;
-            let borrowed = match lenders.snapshot(provenance, snapshots, needed.max(own).unwrap_or(0)).await {
+            let borrowed = match lenders
+                .snapshot(provenance, snapshots, Use::Replace(needed.max(own).unwrap_or(0)))
+                .await
+            {
                 Ok(borrowed) => borrowed,
                 Err(reason) => return Ok(Err(reason)),
             };

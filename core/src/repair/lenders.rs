@@ -146,14 +146,14 @@ impl Lenders {
         }
     }
 
-    /// Borrows a snapshot that covers this raft index, from the first lender that can. The error is a sentence.
+    /// Borrows a snapshot from the first lender that can. The error is a sentence.
     pub(crate) async fn snapshot(
         &self,
         provenance: &Provenance,
         store: &Arc<dyn SnapshotStore>,
-        raft_index: u64,
+        purpose: Use,
     ) -> Result<Borrowed, String> {
-        let loan = Loan { provenance, store, purpose: Use::Replace(raft_index), patience: PIECE_TIMEOUT };
+        let loan = Loan { provenance, store, purpose, patience: PIECE_TIMEOUT };
         let mut reasons = String::new();
         for lender in &self.0 {
             match loan.take_from(&*lender.endpoint, lender.route, std::future::pending()).await {

@@ -57,6 +57,8 @@ pub(crate) struct NodeState {
     pub(super) pause: Mutex<Option<(u64, Instant)>>,
     /// The size of the node's stores when another program last took room on its disk, or gave it back.
     pub(super) settled_store_bytes: AtomicU64,
+    /// Whether another program has taken room beside a store in redb, which may then stop its node.
+    pub(super) is_redb_squeezed: AtomicBool,
     pub(super) running: Mutex<Option<Replica>>,
 }
 
@@ -100,6 +102,7 @@ impl NodeState {
             has_lost_writes: AtomicBool::new(false),
             pause: Mutex::default(),
             settled_store_bytes: AtomicU64::new(0),
+            is_redb_squeezed: AtomicBool::new(false),
             running: Mutex::default(),
         }
     }
@@ -144,7 +147,9 @@ impl NodeState {
 
     /// Whether a fault of the disk, and not its content, may have stopped the node.
     pub(crate) fn has_failing_disk(&self) -> bool {
-        self.has_disk_fault.load(Ordering::Relaxed) || self.full.load(Ordering::Relaxed)
+        [&self.has_disk_fault, &self.full, &self.is_redb_squeezed]
+            .iter()
+            .any(|flag| flag.load(Ordering::Relaxed))
     }
 
     pub(crate) fn is_paused(&self) -> bool {

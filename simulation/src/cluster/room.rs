@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use lovebird_core::format::identity::GroupId;
+use lovebird_storage::synced::redb;
 use lovebird_storage::{Disk, MemoryDisk};
 
 use super::copies::is_snapshot;
@@ -151,6 +152,16 @@ impl NodeState {
     pub(crate) fn leave_free(&self, bytes: u64) {
         self.settled_store_bytes.store(bytes_at(&self.disk, &self.path.join("stores")), Ordering::Relaxed);
         self.disk.leave_free(bytes);
+        // redb writes more between two syncs than a simulated floor has, and this disk has no holes for its growth.
+        let is_squeezed = bytes < u64::MAX && self.has_store_file(redb::DATABASE);
+        if self.is_redb_squeezed.swap(is_squeezed, Ordering::Relaxed) && !is_squeezed {
+            self.has_disk_fault.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether any store of the node has a file with this name.
+    pub(crate) fn has_store_file(&self, name: &str) -> bool {
+        files_in(&self.disk, &self.path.join("stores")).iter().any(|file| file.ends_with(name))
     }
 }
 

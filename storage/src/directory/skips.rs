@@ -3,7 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `ledgers` | the skipped records of all groups, and this node's promises. It is replaced as a whole |
-//! | `has-ledgers` | an empty file that says that `ledgers` must exist |
+//! | `has-ledgers` | the number of skipped records that `ledgers` must have, as text. So a loss of that file shows, and so does an older copy |
 //! | `marks` | how far each replica has shown its state. It is overwritten in place |
 //! | `group-G-record-N` | a failed command, for the debugger |
 
@@ -29,35 +29,51 @@ const MARKS: &str = "marks";
 /// Number of failed commands that a node keeps of each group.
 const KEPT_RECORDS: usize = 16;
 
-/// Reads the ledgers in the data directory `data`.
+/// Reads the ledgers in the data directory `data`. Without a skipped record in them, the node could run that record.
 pub(crate) fn read(disk: &dyn Disk, data: &Path) -> io::Result<Ledgers> {
+    // A running node writes the ledgers first, so they are read last.
+    let required = required(disk, data)?;
     let path = data.join(SKIPS).join(LEDGERS);
+    let damaged =
+        |what: &str| io::Error::new(io::ErrorKind::InvalidData, format!("{} {what}", path.display()));
     if !disk.exists(&path)? {
-        if disk.exists(&data.join(SKIPS).join(HAS_LEDGERS))? {
-            let text = format!("{} is lost, so the node could run a skipped command", path.display());
-            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
-        }
-        return Ok(Ledgers::new());
+        return if required.is_none() { Ok(Ledgers::new()) } else { Err(damaged("is lost")) };
     }
-    let ledgers = content(&*Witnesses::with(disk.open(&data.join(IDENTITY)).ok()).watch(disk.open(&path)?))
-        .and_then(|bytes| unseal(&bytes));
-    ledgers
-        .map_err(|error| io::Error::new(error.kind(), format!("{} cannot be read: {error}", path.display())))
+    let file = Witnesses::with(disk.open(&data.join(IDENTITY)).ok()).watch(disk.open(&path)?);
+    let ledgers = content(&*file).and_then(|bytes| unseal(&bytes)).map_err(|error| {
+        io::Error::new(error.kind(), format!("{} cannot be read: {error}", path.display()))
+    })?;
+    if Some(count_skips(&ledgers)) < required {
+        return Err(damaged("is an older copy, which lacks a skipped record"));
+    }
+    Ok(ledgers)
 }
 
 fn write(disk: &dyn Disk, data: &Path, ledgers: &Ledgers) -> io::Result<()> {
     disk.create_dir(&data.join(SKIPS))?;
     text_file::replace_bytes(disk, &data.join(SKIPS), LEDGERS, &seal(ledgers))?;
-    require(disk, data)
+    require(disk, data, ledgers)
 }
 
-/// Makes the absence of the ledgers count as damage. Their name must be durable.
-fn require(disk: &dyn Disk, data: &Path) -> io::Result<()> {
-    let mark = data.join(SKIPS).join(HAS_LEDGERS);
-    if disk.exists(&mark)? {
+/// This number never falls, in any release.
+fn count_skips(ledgers: &Ledgers) -> u64 {
+    ledgers.values().map(|ledger| ledger.verdicts.len() as u64).sum()
+}
+
+/// `None` if the ledgers need not exist. A damaged file only says that they must.
+fn required(disk: &dyn Disk, data: &Path) -> io::Result<Option<u64>> {
+    let path = data.join(SKIPS).join(HAS_LEDGERS);
+    let count = || text_file::decimal(text_file::unseal(&text_file::read(disk, &path).ok()?)?.trim_end());
+    Ok(disk.exists(&path)?.then(|| count().unwrap_or(0)))
+}
+
+/// These ledgers must be durable.
+fn require(disk: &dyn Disk, data: &Path, ledgers: &Ledgers) -> io::Result<()> {
+    let count = count_skips(ledgers);
+    if required(disk, data)? == Some(count) {
         return Ok(());
     }
-    disk.create(&mark).and_then(|_| disk.sync_dir(&data.join(SKIPS)))
+    text_file::replace(disk, &data.join(SKIPS), HAS_LEDGERS, &text_file::seal(format!("{count}\n")))
 }
 
 /// Gives a rescued or restored directory what outlasts the old cluster of these ledgers.
@@ -92,7 +108,7 @@ impl SkipFiles for SkipFolder {
         if !ledgers.is_empty() {
             self.disk.sync_dir(&self.data.join(SKIPS))?;
             // An older release has no such mark. A full disk must not keep the node from starting.
-            drop(require(&*self.disk, &self.data));
+            drop(require(&*self.disk, &self.data, &ledgers));
         }
         Ok(ledgers)
     }

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::Path;
 
+use lovebird_core::ports::medium::ADVICE;
+
 use crate::disk::{Disk, DiskFile, read_exact_at};
 
 /// Maximum size of a file in bytes. The metadata of a node with the most groups has about 140 KiB.
@@ -30,7 +32,7 @@ pub(crate) fn replace_bytes(disk: &dyn Disk, dir: &Path, name: &str, bytes: &[u8
 
 /// Reads a file. If the file is larger than [`BYTES_MAX`], reads only this number of bytes.
 pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<String> {
-    read_file(&*disk.open(path)?)
+    read_file(&*disk.open(path)?).map_err(|error| io::Error::new(error.kind(), format!("{error}. {ADVICE}")))
 }
 
 fn read_file(file: &dyn DiskFile) -> io::Result<String> {

@@ -23,6 +23,10 @@ pub fn further_damage(
     for read in [metadata::read(disk, data).map(drop), skips::read(disk, data).map(drop)] {
         found.extend(damage_in(read)?);
     }
+    // Each release that writes receipts has noted its run before.
+    if disk.exists(&data.join(receipts::RECEIPTS))? && !disk.exists(&data.join(metadata::METADATA))? {
+        found.push(format!("{} is lost", data.join(metadata::METADATA).display()));
+    }
     for group in log.iter().flat_map(|log| &log.groups).filter(|group| lacks_snapshot(group, snapshots)) {
         let folder = data.join(SNAPSHOTS).join(directory_of(group.group));
         found.push(format!("{} lacks the snapshot that the log continues", folder.display()));

@@ -483,7 +483,9 @@ fn check_location(snapshot: OpenSnapshot, path: &Path, group: GroupId) -> io::Re
 }
 
 fn damaged(error: io::Error) -> io::Error {
-    if !matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) {
+    // Any other error comes from the content, or from a sector that cannot be read.
+    use io::ErrorKind::{NotFound, OutOfMemory, PermissionDenied, Unsupported};
+    if matches!(error.kind(), NotFound | OutOfMemory | PermissionDenied | Unsupported) {
         return error;
     }
     lovebird_core::sometimes!("a damaged snapshot is refused at open");

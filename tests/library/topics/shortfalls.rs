@@ -86,6 +86,13 @@ async fn a_repair_spares_the_last_replica_that_can_pass_on_the_retained_records(
     }
     let refusal = operator.repair(&transport, 3).await.unwrap_err().to_string();
     assert!(refusal.contains("retained records up to log index"), "{refusal}");
-    pass(17).await;
+
+    // Each repaired replica borrows a snapshot from before the records. So one after the other can be repaired.
+    pass(6).await;
     operator.repair(&transport, 3).await.unwrap();
+    pass(6).await;
+    for node in [1, 2, 3] {
+        let first = status(&cluster, node).await.history.unwrap().first;
+        assert!(first < 25, "node {node} can pass on no record before {first}");
+    }
 }

@@ -8,6 +8,7 @@ use crate::error::Stopped;
 use crate::instance::Instance;
 use crate::ports::runtime;
 use crate::raft::snapshots::Provenance;
+use crate::raft::snapshots::borrow::Use;
 use crate::repair::lenders::Lenders;
 
 /// Gives the replica a snapshot that covers its record.
@@ -19,8 +20,10 @@ pub(super) async fn jump(instance: &Instance, provenance: &Provenance, case: &Ca
     if !has_own() {
         let mut lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
         lenders.0.retain(|lender| lender.status.applied >= case.record.index);
-        let borrowed =
-            lenders.snapshot(provenance, &snapshots, case.raft_index).await.map_err(io::Error::other)?;
+        let borrowed = lenders
+            .snapshot(provenance, &snapshots, Use::Replace(case.raft_index))
+            .await
+            .map_err(io::Error::other)?;
         let meta = borrowed.file.meta().clone();
         // A state must not be ahead of its own log.
         while log.state().committed < Some(meta.last_entry()) && !has_own() {

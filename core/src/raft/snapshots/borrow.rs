@@ -1,6 +1,6 @@
 //! The one way in which a replica asks another one for its state. Only the leader's own sending of snapshots goes past it.
 //!
-//! A repair, a rebuild, a healer, a parked replica and a leader that saves itself a snapshot all get the same guards:
+//! A repair, a rebuild, a healer, a refill, a parked replica and a leader that saves itself a snapshot all get the same guards:
 //!
 //! | guard | checked by |
 //! |---|---|
@@ -30,6 +30,11 @@ pub(crate) const PIECE_TIMEOUT: Duration = Duration::from_secs(90);
 /// While a lender prepares its snapshot, the borrower asks at this interval whether it still runs.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// No entry has these terms. So a request with one of them is not a leader's: it asks for a new snapshot, or for the oldest
+/// one. A release before 0.2.4 refuses the second, or sends its newest snapshot.
+pub(super) const NEW_TERM: u64 = 0;
+pub(super) const OLDEST_TERM: u64 = u64::MAX;
+
 /// What a replica needs a snapshot for.
 #[derive(Clone, Copy)]
 pub(crate) enum Use {
@@ -37,6 +42,8 @@ pub(crate) enum Use {
     Replace(u64),
     /// To shorten its log up to this entry, as the leader. It keeps its own state.
     Compact(EntryId),
+    /// To stand before its retained records. It is the lender's oldest one that covers this raft index.
+    Refill(u64),
 }
 
 /// A replica's request for a snapshot.
@@ -85,7 +92,7 @@ impl Loan<'_> {
             return Err(io::Error::other(format!("it may have applied the skipped record {}", record.index)));
         }
         match self.purpose {
-            Use::Replace(_) => self.provenance.note_received(index).await?,
+            Use::Replace(_) | Use::Refill(_) => self.provenance.note_received(index).await?,
             Use::Compact(_) => self.provenance.note_fetched(index).await?,
         }
         Ok(Borrowed { receiver, file, lender })
@@ -98,10 +105,10 @@ impl Loan<'_> {
         }
     }
 
-    /// No leader has applied anything in the term 0. So that term asks for a new snapshot, also of a leader.
     fn last_needed(&self) -> EntryId {
         match self.purpose {
-            Use::Replace(raft_index) => EntryId::new(0, raft_index),
+            Use::Replace(raft_index) => EntryId::new(NEW_TERM, raft_index),
+            Use::Refill(raft_index) => EntryId::new(OLDEST_TERM, raft_index),
             Use::Compact(last) => last,
         }
     }

@@ -18,6 +18,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::{mpsc, oneshot};
 
+use super::borrow::{NEW_TERM, OLDEST_TERM};
 use super::holds::{Purger, Schedule};
 use super::{EXPORT_BYTES, Holds, SnapshotFetcher, export};
 use crate::format::codec::UnfitState;
@@ -308,15 +309,19 @@ impl SnapshotManagerHandle {
         Ok(())
     }
 
-    /// Streams a snapshot that covers the entry `last` to this node's leader. A member that repairs itself asks with the term 0, in which
-    /// no leader has applied anything. It gets a new snapshot, because the audit vouches only for the state in memory.
+    /// Streams a snapshot that covers the entry `last` to this node's leader. Any other member [asks](super::borrow) with a term of its own.
+    /// One that repairs itself gets a new snapshot, because the audit vouches only for the state in memory.
     pub(crate) async fn send_to_member(
         &self,
         route: Route,
         last: EntryId,
         account: &Account,
     ) -> TransportResult<Replies<SnapshotPiece>> {
-        if last.term == 0 && self.consensus.membership().members.contains_key(&route.from) {
+        let is_member = self.consensus.membership().members.contains_key(&route.from);
+        if last.term == OLDEST_TERM && is_member {
+            // The borrower has a store of its own, so a checkpoint needs no image.
+            return send(self.oldest_from(last.raft_index).await?, account);
+        } else if last.term == NEW_TERM && is_member {
             // Two replicas that rebuild themselves must not wait for each other.
             drop(self.replica.rebuilding.try_read().map_err(|_| refused("this replica is under repair"))?);
             if self.replica.store().is_some_and(|store| store.damage().is_some()) {
@@ -334,10 +339,18 @@ impl SnapshotManagerHandle {
             // No snapshot ever covers an entry with a false term. Each such request would cost a new snapshot.
             self.cover(self.replica.position().last.map_or(last, |applied| applied.min(last))).await?;
         }
-        let held = account.hold(EXPORT_BYTES).ok_or_else(|| refused(&account.refuse()))?;
-        let file = self.replica.complete(self.newest().await?).await.map_err(no_image)?;
-        let id = file.id();
-        Ok(export(file, held).map_ok(move |piece| SnapshotPiece { id, bytes: piece.bytes }).boxed())
+        // An image takes long, so a busy node refuses before it.
+        drop(account.hold(EXPORT_BYTES).ok_or_else(|| refused(&account.refuse()))?);
+        send(self.replica.complete(self.newest().await?).await.map_err(no_image)?, account)
+    }
+
+    async fn oldest_from(&self, raft_index: u64) -> TransportResult<Arc<dyn SnapshotFile>> {
+        let snapshots = self.snapshots.clone();
+        let oldest =
+            snapshots.list().iter().find_map(|base| base.last.filter(|last| last.raft_index >= raft_index));
+        let oldest = oldest.ok_or_else(|| refused("there is no such snapshot"))?;
+        let opened = runtime::blocking(move || snapshots.open(oldest)).await;
+        opened.map_err(|error| TransportError::refused("the snapshot cannot be read", &error))
     }
 
     async fn newest(&self) -> TransportResult<Arc<dyn SnapshotFile>> {
@@ -353,6 +366,12 @@ impl SnapshotManagerHandle {
     pub(crate) async fn replace_damaged_snapshot(&self) {
         self.consensus.replace_damaged_snapshot().await;
     }
+}
+
+fn send(file: Arc<dyn SnapshotFile>, account: &Account) -> TransportResult<Replies<SnapshotPiece>> {
+    let held = account.hold(EXPORT_BYTES).ok_or_else(|| refused(&account.refuse()))?;
+    let id = file.id();
+    Ok(export(file, held).map_ok(move |piece| SnapshotPiece { id, bytes: piece.bytes }).boxed())
 }
 
 fn no_image(error: io::Error) -> TransportError {

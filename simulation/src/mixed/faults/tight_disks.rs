@@ -48,8 +48,10 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         machine.leave_free(free + room_for_images(machine));
     }
     try_join_all(tight.iter().map(|node| watch_floor(scene, cluster.machine(*node)))).await?;
-    // Another workload may have commands that need more room, or groups without commands.
-    if scene.is_calm() && scene.plan.has_diaries() {
+    // Another workload may have commands that need more room, or groups without commands. A database takes and
+    // gives back room in whole pages, so it may cross the mark during the check.
+    let has_database = scene.plan.has(Feature::Sqlite) || scene.plan.has(Feature::Redb);
+    if scene.is_calm() && scene.plan.has_diaries() && !has_database {
         check_service(scene, &members).await?;
     }
     scene.checker.note("the disks have room again");
@@ -60,7 +62,8 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
 /// A database syncs in place, but any other store writes its whole image anew. A small image fits into what is left anyway.
 pub(super) fn room_for_images(machine: &NodeState) -> u64 {
     let images = files_in(&machine.disk, &machine.path.join("stores"));
-    let largest = images.iter().filter_map(|image| machine.disk.open(image).ok()?.len().ok()).max();
+    let images = images.iter().filter(|file| file.ends_with("image"));
+    let largest = images.filter_map(|image| machine.disk.open(image).ok()?.len().ok()).max();
     largest.filter(|bytes| *bytes > FLOOR_BYTES / 4).unwrap_or(0)
 }
 

@@ -204,15 +204,12 @@ fn verify_finds_a_damaged_frame_that_was_synced_and_a_start_keeps_a_copy_of_the_
 /// The steps of `docs/recovery.md`, under "If every replica is damaged".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn the_rows_survive_a_damaged_page_in_another_table_on_each_replica() {
-    const TABLES: [&str; 3] = ["first", "second", "third"];
+async fn the_rows_survive_a_damaged_page_on_each_replica() {
     let mut cluster = with_order(3).await;
     let client = cluster.node(1).client();
-    for table in TABLES {
-        run(&client, &format!("CREATE TABLE {table} AS SELECT 'PAY' || ' {table}' AS text")).await;
-    }
-    for _ in 0..10 {
-        run(&client, "INSERT INTO other VALUES (1) RETURNING 'done'").await;
+    run(&client, "INSERT INTO other VALUES ('PAY 2000') RETURNING 'done'").await;
+    for _ in 0..12 {
+        run(&client, "SELECT 'done'").await;
     }
     cluster.applied(14).await;
     for id in 1..=3 {
@@ -220,7 +217,7 @@ async fn the_rows_survive_a_damaged_page_in_another_table_on_each_replica() {
         until("the log has lost the rows", || (cluster.node(id).status().first > 5).then_some(())).await;
     }
     let mut stores = Vec::new();
-    for (id, table) in (1..).zip(TABLES) {
+    for (id, text) in (1..).zip(["PAY 1000", "PAY 2000", "PAY 2000"]) {
         cluster.shut_down(id).await;
         let store = fs::read_dir(cluster.data_dir(id).join("stores/group-0"))
             .unwrap()
@@ -229,7 +226,6 @@ async fn the_rows_survive_a_damaged_page_in_another_table_on_each_replica() {
             .unwrap()
             .path();
         let mut bytes = fs::read(store.join("state.sqlite")).unwrap();
-        let text = format!("PAY {table}");
         let offset = bytes.windows(text.len()).position(|bytes| bytes == text.as_bytes()).unwrap();
         bytes[offset] = b'S';
         fs::write(store.join("state.sqlite"), bytes).unwrap();
@@ -243,7 +239,7 @@ async fn the_rows_survive_a_damaged_page_in_another_table_on_each_replica() {
     let table = value(&format!("SELECT name FROM dbstat WHERE pageno = {offset} / 4096 + 1"));
     own.execute("ATTACH ? AS other", [stores[1].join("state.sqlite").to_str()]).unwrap();
     let position = |name| {
-        value(&format!("SELECT hex(substr(note, 1, 8)) FROM {name}.lovebird_notes ORDER BY key DESC LIMIT 1"))
+        value(&format!("SELECT hex(substr(note, 1, 8)) FROM {name}.lovebird_notes ORDER BY id DESC LIMIT 1"))
     };
     assert_eq!(position("main"), position("other"));
     own.execute_batch(&format!(
@@ -258,8 +254,8 @@ async fn the_rows_survive_a_damaged_page_in_another_table_on_each_replica() {
     for id in 1..=3 {
         cluster.restart(id).await;
     }
-    let all = "SELECT group_concat(text) FROM (SELECT * FROM first UNION ALL SELECT * FROM second UNION ALL SELECT * FROM third)";
-    assert_eq!(run(&cluster.node(1).client(), all).await, "PAY first,PAY second,PAY third");
+    let all = "SELECT text || ', ' || a FROM orders, other";
+    assert_eq!(run(&cluster.node(1).client(), all).await, "PAY 1000, PAY 2000");
     until("the other stores are aside", || stores[1..].iter().all(|store| !store.exists()).then_some(()))
         .await;
     cluster.assert_equal_states().await;

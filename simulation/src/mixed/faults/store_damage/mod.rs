@@ -13,7 +13,7 @@ use lovebird::GroupId;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_storage::snapshot::inspect::verify_store;
 use lovebird_storage::synced::{redb, sqlite};
-use lovebird_storage::{Disk, disk};
+use lovebird_storage::{Disk, MemoryDisk, disk};
 
 use self::harm::{Files, Harm};
 use super::Kind;
@@ -100,11 +100,11 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         let harm = Harm::draw(is_down, prefers_journal, &mut rng);
         let place = harm.inflict(&machine.disk, folder, &older, foreign.as_ref(), &mut rng)?;
         scene.checker.record(harm.kind(), place);
-        let is_sound = is_down
+        let needs_no_repair = is_down
             && database.is_some()
             && harm.shows_in(&machine.disk, folder)
-            && verify_store(&machine.disk, folder).is_ok();
-        match is_sound {
+            && is_sound(&machine.disk, folder);
+        match needs_no_repair {
             true => scene.checker.tally("harmed stores that verify calls sound"),
             false => machine.expect_damage(),
         }
@@ -131,6 +131,13 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         }
     }
     Ok(())
+}
+
+/// The power may fail before the next start has synced what is only in the cache now.
+fn is_sound(disk: &MemoryDisk, folder: &Path) -> bool {
+    let after_power_cut = disk.copy();
+    after_power_cut.crash();
+    verify_store(disk, folder).is_ok() && verify_store(&after_power_cut, folder).is_ok()
 }
 
 /// Lets the node meet the fault of this moment. A node that writes nothing meanwhile stays up.

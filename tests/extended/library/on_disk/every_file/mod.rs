@@ -205,6 +205,8 @@ async fn try_cell<S: Rows>(
     seed: u64,
 ) -> Result<&'static str, String> {
     let mut cluster = cluster(make);
+    // If the victim moves its data aside, its new directory gets another incarnation.
+    cluster.lose_disk(VICTIM);
     for (id, disk) in ALL.into_iter().zip(&used.disks) {
         cluster.put_disk(id, disk.copy());
     }
@@ -239,9 +241,9 @@ async fn follow_advice<S: Rows>(
         if foreseen.is_none() && fault != Fault::OlderCopy {
             return Err(format!("`verify` finds nothing, but the node says: {words}"));
         }
-        // The cause is the file, or the folder at the top that it belongs to.
+        // The cause is the file, or the folder at the top that it belongs to. Only the metadata says how old a directory is.
         let part = file.iter().next().unwrap().to_str().unwrap().trim_end_matches('s');
-        if !words.contains(part) && !(fault == Fault::OlderCopy && words.contains("older copy")) {
+        if !words.contains(part) && !(name == "metadata" && words.contains("older copy")) {
             return Err(format!("it does not name the cause: {words}"));
         }
         if words.contains("delete this file") {
