@@ -106,6 +106,11 @@ pub struct Ledger {
 }
 
 impl Ledger {
+    /// The number of records that the group has skipped.
+    pub fn skip_count(&self) -> usize {
+        self.verdicts.len()
+    }
+
     /// The ledger of a replica that is restored up to the log index `last`. The suspects belong to the old cluster.
     pub fn restored(mut verdicts: Verdicts, last: u64) -> Ledger {
         verdicts.retain(|record, _| record.index <= last);

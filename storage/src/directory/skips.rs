@@ -57,7 +57,7 @@ fn write(disk: &dyn Disk, data: &Path, ledgers: &Ledgers) -> io::Result<()> {
 
 /// This number never falls, in any release.
 fn count_skips(ledgers: &Ledgers) -> u64 {
-    ledgers.values().map(|ledger| ledger.verdicts.len() as u64).sum()
+    ledgers.values().map(|ledger| ledger.skip_count() as u64).sum()
 }
 
 /// `None` if the ledgers need not exist. A damaged file only says that they must.
