@@ -104,8 +104,8 @@ impl Wal {
         match result {
             Ok(counts) => {
                 (self.frames, self.copied) = counts;
-                // SQLite syncs the database file when it has all frames.
-                if self.frames == self.copied {
+                // Only a checkpoint that keeps the writer out is sure to sync the database file.
+                if matches!(mode, CheckpointMode::RESTART | CheckpointMode::TRUNCATE) {
                     record.after_whole_checkpoint(before.salt, self.copied.cast_unsigned());
                 }
                 Ok(true)
@@ -149,10 +149,14 @@ impl Wal {
     /// Copies the committed frames while the writer runs. Returns whether another round should follow.
     pub(super) fn copy_some(&mut self) -> io::Result<bool> {
         let Some(copying) = self.copying.take() else { return Ok(false) };
-        self.checkpoint(CheckpointMode::PASSIVE)?;
+        let salt = self.database.record.get().salt;
+        let has_copied_all = self.checkpoint(CheckpointMode::PASSIVE)? && self.frames == self.copied;
         // SQLite would leave this sync to the last checkpoint, for which the writer waits.
         self.database.file.sync_data()?;
         self.database.checksums.sync()?;
+        if has_copied_all {
+            self.database.record.after_whole_checkpoint(salt, self.copied.cast_unsigned());
+        }
         self.checkpoint(CheckpointMode::NOOP)?;
         let rounds = copying.rounds + 1;
         if self.frames - self.copied > REST_FRAMES && rounds < MAX_ROUNDS {

@@ -8,7 +8,7 @@ use lovebird::store::Store;
 use lovebird::{OnDisk, Options, Read};
 use lovebird_redb::RedbStore;
 use lovebird_sqlite::SqliteStore;
-use lovebird_storage::disk::{Fault, Space};
+use lovebird_storage::disk::{Call, Fault, Space};
 use lovebird_storage::snapshot::inspect::verify_store;
 use lovebird_storage::{Disk, MemoryDisk};
 use lovebird_tests::in_memory::{Cluster, LONG, steady, until};
@@ -60,6 +60,54 @@ fn a_commit_that_comes_between_a_sync_and_its_checkpoint_is_in_the_record() {
     assert_eq!(verify_store(&disk, Path::new(FOLDER)).unwrap_err().kind(), ErrorKind::InvalidData);
     let opened = open::<SqliteStore>(&disk).map(|store| [0, 1999].map(|key| get(&store, key)));
     assert_eq!(opened.map_err(|error| error.kind()), Err(ErrorKind::InvalidData));
+}
+
+/// SQLite does not sync the database file if a commit comes during the checkpoint. The simulator cannot draw that moment.
+#[test]
+fn the_record_never_changes_while_the_database_file_has_unsynced_pages() {
+    let disk = MemoryDisk::new();
+    let store: SqliteStore = open(&disk).unwrap();
+    disk.start_recording();
+    for round in 0..5 {
+        put(&store, 0..1500, round);
+        assert!(store.sync_step(0).unwrap());
+        std::thread::scope(|scope| {
+            let checkpoint = scope.spawn(|| store.sync_step(1).unwrap());
+            for byte in (0..=u8::MAX).take_while(|_| !checkpoint.is_finished()) {
+                put(&store, [2000], byte);
+            }
+        });
+    }
+    let (mut unsynced, mut copied) = (0, 0);
+    for call in disk.take_calls() {
+        match call {
+            Call::Write { path, .. } if path.ends_with("state.sqlite") => unsynced += 1,
+            Call::Sync(path) if path.ends_with("state.sqlite") => copied += std::mem::take(&mut unsynced),
+            Call::Write { path, .. } if path.ends_with("export-synced") => assert_eq!(unsynced, 0),
+            _ => {}
+        }
+    }
+    assert!(copied > 0);
+}
+
+#[test]
+fn the_only_copy_opens_although_the_header_of_redb_names_an_earlier_commit() {
+    let (running, remains) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let store = RedbStore::open(running.path()).unwrap();
+    for byte in [1, 2] {
+        put(&store, 0..3, byte);
+        store.sync().unwrap();
+    }
+    for entry in std::fs::read_dir(running.path()).unwrap().map(Result::unwrap) {
+        let mut bytes = std::fs::read(entry.path()).unwrap();
+        if entry.file_name() == "state.redb" {
+            bytes[9] ^= 1;
+        }
+        std::fs::write(remains.path().join(entry.file_name()), bytes).unwrap();
+    }
+    assert_eq!(RedbStore::open(remains.path()).map(drop).unwrap_err().kind(), ErrorKind::InvalidData);
+    std::fs::write(remains.path().join("only-copy"), []).unwrap();
+    assert_eq!(get(&RedbStore::open(remains.path()).unwrap(), 0), 1);
 }
 
 #[test]
