@@ -1,8 +1,8 @@
 //! Lets a repaired replica pass on its retained records again.
 //!
 //! A repair keeps the log, but sets the old snapshots aside. A new replica, and a reader of old replies or events, can use
-//! the retained records only with a snapshot from before them. So the replica borrows the oldest one that its log
-//! continues. It serves meanwhile.
+//! the retained records only with a snapshot from before them. So the replica borrows the older snapshots that its
+//! log continues. It serves meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,13 +52,21 @@ async fn refill(instance: &Instance, provenance: &Provenance) -> Result<(), Stri
     let first = history.status().first;
     let mut lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
     lenders.0.retain(|lender| lender.status.history.as_ref().is_some_and(|history| history.first < first));
-    let borrowed = lenders.snapshot(provenance, snapshots, Use::Refill(start.raft_index)).await?;
-    let (lender, index) = (borrowed.lender, borrowed.file.meta().numbering.last_index);
-    if index >= first {
-        return Err(format!("node {lender} has no older snapshot that this log continues"));
+    let mut own = snapshots.list().into_iter().filter_map(|base| base.last);
+    let before = own.find(|own| *own > start).ok_or("the replica has no snapshot yet")?.raft_index;
+
+    // The oldest one is not enough. The log of a replica that is repaired later may begin behind it.
+    let mut from = start.raft_index;
+    loop {
+        let borrowed = match lenders.snapshot(provenance, snapshots, Use::Refill { from, before }).await {
+            Ok(borrowed) => borrowed,
+            Err(_) if from > start.raft_index => return Ok(()),
+            Err(reason) => return Err(reason),
+        };
+        let (lender, index) = (borrowed.lender, borrowed.file.meta().numbering.last_index);
+        from = borrowed.file.meta().last_entry().raft_index + 1;
+        let _no_repair = replica.rebuilding.read().await;
+        borrowed.keep(snapshots.clone(), false).await.map_err(|error| error.to_string())?;
+        tracing::info!(group, index, lender, "borrowed an older snapshot for the retained records");
     }
-    let _no_repair = replica.rebuilding.read().await;
-    borrowed.keep(snapshots.clone(), false).await.map_err(|error| error.to_string())?;
-    tracing::info!(group, index, lender, "borrowed a snapshot from before the retained records");
-    Ok(())
 }

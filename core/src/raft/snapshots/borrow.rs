@@ -33,7 +33,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// No entry has these terms. So a request with one of them is not a leader's: it asks for a new snapshot, or for the oldest
 /// one. A release before 0.2.4 refuses the second, or sends its newest snapshot.
 pub(super) const NEW_TERM: u64 = 0;
-pub(super) const OLDEST_TERM: u64 = u64::MAX;
+pub(super) const OLDEST_TERM: u64 = 1 << 63;
 
 /// What a replica needs a snapshot for.
 #[derive(Clone, Copy)]
@@ -42,8 +42,8 @@ pub(crate) enum Use {
     Replace(u64),
     /// To shorten its log up to this entry, as the leader. It keeps its own state.
     Compact(EntryId),
-    /// To stand before its retained records. It is the lender's oldest one that covers this raft index.
-    Refill(u64),
+    /// To stand before its retained records. It is the lender's oldest one between these raft indexes.
+    Refill { from: u64, before: u64 },
 }
 
 /// A replica's request for a snapshot.
@@ -92,7 +92,7 @@ impl Loan<'_> {
             return Err(io::Error::other(format!("it may have applied the skipped record {}", record.index)));
         }
         match self.purpose {
-            Use::Replace(_) | Use::Refill(_) => self.provenance.note_received(index).await?,
+            Use::Replace(_) | Use::Refill { .. } => self.provenance.note_received(index).await?,
             Use::Compact(_) => self.provenance.note_fetched(index).await?,
         }
         Ok(Borrowed { receiver, file, lender })
@@ -108,7 +108,7 @@ impl Loan<'_> {
     fn last_needed(&self) -> EntryId {
         match self.purpose {
             Use::Replace(raft_index) => EntryId::new(NEW_TERM, raft_index),
-            Use::Refill(raft_index) => EntryId::new(OLDEST_TERM, raft_index),
+            Use::Refill { from, .. } => EntryId::new(OLDEST_TERM, from),
             Use::Compact(last) => last,
         }
     }
@@ -123,6 +123,9 @@ impl Loan<'_> {
                 piece.ok_or(io::Error::other("the transfer has stalled"))?.map_err(io::Error::other)?;
             if id.last.raft_index < self.last_needed().raft_index {
                 return Err(io::Error::other("its snapshot is too old"));
+            }
+            if matches!(self.purpose, Use::Refill { before, .. } if id.last.raft_index >= before) {
+                return Err(io::Error::other("it has no snapshot in the gap"));
             }
             let store = self.store.clone();
             let length = bytes.len() as u64;
