@@ -154,9 +154,8 @@ pub(crate) struct StoreCheck(BTreeMap<PathBuf, io::Result<()>>);
 
 impl StoreCheck {
     pub(crate) fn check(&mut self, disk: &dyn Disk, snapshot: &Path) -> io::Result<()> {
-        let Some(folder) = needed_by(disk, snapshot)?.filter(|folder| !is_only_copy(disk, folder)) else {
-            return Ok(());
-        };
+        let needed = needed_by(disk, snapshot).map_err(|error| self.with_cause(disk, snapshot, error))?;
+        let Some(folder) = needed.filter(|folder| !is_only_copy(disk, folder)) else { return Ok(()) };
         // Only the service's own program can tell whether the snapshot belongs to a sealed store instead.
         let sealed = sealed(disk, folder.parent().unwrap_or(&folder))?;
         for folder in sealed.into_iter().chain([folder]) {
@@ -166,6 +165,16 @@ impl StoreCheck {
             }
         }
         Ok(())
+    }
+
+    /// Adds the place of the damage to the error about a store that a node has refused.
+    fn with_cause(&mut self, disk: &dyn Disk, snapshot: &Path, error: io::Error) -> io::Error {
+        let folder = current(disk, &dir_beside(snapshot.parent().unwrap_or(snapshot))).ok().flatten();
+        let refused = folder.filter(|folder| doubt(disk, folder).is_ok_and(|doubt| doubt == Doubt::Unusable));
+        match refused.map(|folder| self.0.entry(folder).or_insert_with_key(|at| verify::verify(disk, at))) {
+            Some(Err(cause)) => io::Error::new(error.kind(), format!("{error}. Its check says: {cause}")),
+            _ => error,
+        }
     }
 }
 

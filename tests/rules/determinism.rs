@@ -63,6 +63,9 @@ const DRIVERS: &[Driver] = &[
         names: &["std::fs"],
         reason: "the disk of production, behind the Disk traits",
     },
+    Driver { file: "storage/src/disk/mounts.rs", names: &["std::fs"], reason: "the same" },
+    Driver { file: "core/src/ports/disk.rs", names: &["std::fs"], reason: "names the real disk's file" },
+    Driver { file: "storage/src/disk/unreadable.rs", names: &["std::fs"], reason: "passes that file on" },
     Driver { file: "storage/src/disk/system/unix.rs", names: &["std::fs"], reason: "the same" },
     Driver { file: "storage/src/disk/system/windows.rs", names: &["std::fs"], reason: "the same" },
     Driver {

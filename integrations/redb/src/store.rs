@@ -70,7 +70,7 @@ impl RedbStore {
     }
 
     fn open_in(folder: &Folder<'_>) -> io::Result<Self> {
-        synced::redb::check(folder)?;
+        synced::redb::check_at_start(folder)?;
         if folder.has(DATABASE)? {
             let store = Self::open_file(folder, DATABASE)?;
             // The record may be new.

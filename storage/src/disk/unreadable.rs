@@ -37,11 +37,25 @@ impl Witnesses {
         let can_read = |file: Arc<dyn DiskFile>| {
             let last = file.len().unwrap_or(0).saturating_sub(1);
             file.forget_cached(0, last + 1);
-            [0, last].into_iter().any(|offset| file.read_at(offset, &mut [0]).is_ok_and(|bytes| bytes == 1))
+            let mut offsets = [0, last].into_iter().filter(|offset| !is_cached(&*file, *offset));
+            offsets.any(|offset| file.read_at(offset, &mut [0]).is_ok_and(|bytes| bytes == 1))
         };
         let watched: Vec<_> = lock(&self.watched).iter().filter_map(Weak::upgrade).collect();
         watched.into_iter().chain(self.other.clone()).any(can_read)
     }
+}
+
+/// The cache keeps a page that is not written yet. A read of it says nothing about the device.
+#[cfg(target_os = "linux")]
+fn is_cached(file: &dyn DiskFile, offset: u64) -> bool {
+    use rustix::io::{ReadWriteFlags, preadv2};
+    let read = |file| preadv2(file, &mut [io::IoSliceMut::new(&mut [0])], offset, ReadWriteFlags::NOWAIT);
+    file.of_system().is_some_and(|file| read(file).is_ok())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn is_cached(_: &dyn DiskFile, _: u64) -> bool {
+    false
 }
 
 struct Watched {
@@ -101,6 +115,7 @@ mod tests {
     #[test]
     fn a_read_error_is_damage_only_while_other_ranges_can_be_read() {
         let disk = MemoryDisk::new();
+        disk.create_dir(Path::new("")).unwrap();
         let witnesses = Witnesses::default();
         let [first, _second] = ["first", "second"].map(|name| {
             let file = disk.create(Path::new(name)).unwrap();

@@ -56,10 +56,11 @@ impl LiveStore {
 
     /// Ends a pause, unless the store cannot write.
     pub(crate) fn resume(&self) {
-        self.is_paused.store(false, Ordering::SeqCst);
-        if self.is_broken() {
-            self.pause();
-        }
+        let Ok(opened) = self.opened() else { return };
+        // The lock keeps a report of new damage from coming between these two steps.
+        let damage = lock(&opened.damage);
+        let is_broken = damage.as_ref().is_some_and(|damage| damage.extent == Extent::Writes);
+        self.is_paused.store(is_broken, Ordering::SeqCst);
     }
 
     /// Whether the store can no longer write, and waits for its healer. It may then lack records that were applied.

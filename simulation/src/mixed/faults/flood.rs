@@ -87,7 +87,10 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     if claim.is_some() {
         let has_large_replies = rng.below(4) < if scene.cast().is_on_disk(group) { 3 } else { 1 };
         let wanted = if has_large_replies { [LARGE_REPLIES, LONG] } else { [LONG, LARGE_REPLIES] };
-        flood = wanted.into_iter().find(can_send).unwrap_or(flood);
+        // redb doubles its file as it grows, and a simulated disk has no holes. So the disk would stay full for good.
+        let fits =
+            |flood: &Flood| !(scene.plan.has(Feature::Redb) && matches!(flood.need, Need::LargeReply(_)));
+        flood = wanted.into_iter().filter(fits).find(can_send).unwrap_or(flood);
         let voters = scene.cluster.leader_of(group).map(|leader| Vec::from_iter(leader.voters()));
         if let Some(voters) = voters.filter(|voters| voters.len() >= 3 && !rng.once_in(5)) {
             let kind = *rng.one_of(&[Trouble::Absent, Trouble::Slow, Trouble::Full, Trouble::Full]);

@@ -32,6 +32,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use lovebird_core::ports::medium::ADVICE;
 
 use crate::disk::{DiskFile, SECTOR_BYTES};
 
@@ -143,7 +144,8 @@ pub(crate) struct Segment {
 /// Reads the header of a segment.
 pub(crate) fn verdict(segment: &Segment) -> io::Result<HeaderVerdict> {
     let mut sector = [0; SEGMENT_HEADER_BYTES];
-    let bytes = segment.file.read_at(0, &mut sector)?;
+    let bytes = segment.file.read_at(0, &mut sector);
+    let bytes = bytes.map_err(|error| io::Error::new(error.kind(), format!("{error}. {ADVICE}")))?;
     Ok(SegmentHeader::decode(&sector[..bytes]))
 }
 

@@ -7,6 +7,7 @@
 use std::io;
 
 use super::{Folder, damaged};
+use crate::stores::is_only_copy;
 
 /// The name of the database file.
 pub const DATABASE: &str = "state.redb";
@@ -36,13 +37,22 @@ fn transaction_in(slot: &[u8]) -> Option<u64> {
 
 /// Fails with `InvalidData` if a file is missing, or if redb would not find the last synced commit.
 pub fn check(folder: &Folder<'_>) -> io::Result<()> {
+    check_with(folder, folder.record()?)
+}
+
+/// Like [`check`], but lets the only copy go back by a commit. Its node then applies the later records again.
+pub fn check_at_start(folder: &Folder<'_>) -> io::Result<()> {
+    check_with(folder, folder.record()?.filter(|_| !is_only_copy(folder.disk, folder.path)))
+}
+
+fn check_with(folder: &Folder<'_>, record: Option<Vec<u8>>) -> io::Result<()> {
     // The database file gets its name last.
     if !folder.has(DATABASE)? && !folder.is_published("redb")? {
         return Ok(());
     }
     let database = folder.require(DATABASE)?;
     let _checksums = folder.require(CHECKSUMS)?;
-    let Some(record) = folder.record()? else { return Ok(()) };
+    let Some(record) = record else { return Ok(()) };
     let mut header = [0; HEADER_BYTES];
     database.read_at(0, &mut header)?;
 

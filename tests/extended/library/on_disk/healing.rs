@@ -238,10 +238,9 @@ async fn the_rows_survive_a_damaged_page_on_each_replica() {
     let value = |sql: &str| own.query_row(sql, [], |row| row.get::<_, String>(0)).unwrap();
     let table = value(&format!("SELECT name FROM dbstat WHERE pageno = {offset} / 4096 + 1"));
     own.execute("ATTACH ? AS other", [stores[1].join("state.sqlite").to_str()]).unwrap();
-    let position = |name| {
-        value(&format!("SELECT hex(substr(note, 1, 8)) FROM {name}.lovebird_notes ORDER BY id DESC LIMIT 1"))
-    };
-    assert_eq!(position("main"), position("other"));
+    let manual = include_str!("../../../../docs/recovery.md");
+    let query = manual.split_once("AS other;").unwrap().1.split_once(';').unwrap().0;
+    assert_eq!([value(query), value(&query.replace("main.", "other."))], ["0000000E"; 2]);
     own.execute_batch(&format!(
         "DELETE FROM main.{table}; INSERT INTO main.{table} SELECT * FROM other.{table}"
     ))

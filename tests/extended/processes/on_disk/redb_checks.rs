@@ -45,6 +45,7 @@ fn the_scrub_and_verify_find_damage_but_excuse_a_free_page() -> Result<()> {
     fs::create_dir_all(&folder)?;
     let findings = || verify_stores_without_snapshot(&ReadOnlyDisk, data.path(), &[]).unwrap().len();
     let store = RedbStore::open(&folder)?;
+    fs::write(folder.join("format-redb"), [])?;
     write(&store, 1, Some(&b"deleted ".repeat(10_000)))?;
     write(&store, 2, Some(&b"pay 1000".repeat(40_000)))?;
     write(&store, 1, None)?;
