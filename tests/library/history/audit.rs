@@ -160,6 +160,22 @@ async fn a_node_goes_on_if_its_audit_only_warns() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn a_repair_borrows_no_state_from_an_outvoted_leader() {
+    let (cluster, probes) = start(3, Options { audit: Audit::Warn, ..options() }).await;
+    cluster.make_leader(1).await;
+    flip(&probes, 1);
+    write(&cluster.client(), 1..=60).await;
+    for node in ALL {
+        finding(&cluster, node, |found| found.outvoted == [1]).await;
+    }
+    // A repair asks the leader first.
+    cluster.operator().repair(&cluster.network.transport("operator"), 2).await.unwrap();
+    let repaired = cluster.node(2).client().query((), Read::Stale).await.unwrap();
+    assert_eq!(repaired.answer, state_at(60));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_replay_convicts_a_damaged_node_during_an_upgrade() {
     let cluster = with_damage_on_a_node_with(Options { build: 7, ..options() }).await;
     assert_eq!(finding(&cluster, 3, |found| found.has_stopped).await.first, 53);

@@ -243,7 +243,7 @@ async fn follow_advice<S: Rows>(
         }
         // The cause is the file, or the folder at the top that it belongs to. Only the metadata says how old a directory is.
         let part = file.iter().next().unwrap().to_str().unwrap().trim_end_matches('s');
-        if !words.contains(part) && !(name == "metadata" && words.contains("older copy")) {
+        if !(words.contains(part) || name == "metadata" && words.contains("older copy")) {
             return Err(format!("it does not name the cause: {words}"));
         }
         if words.contains("delete this file") {
