@@ -1,4 +1,4 @@
-//! Statistics and tables for the benchmark in `benches/cluster`. `docs/benchmarks.md` says how to run it.
+//! Statistics and tables for the benchmark in `benches/cluster`. `README.md` says how to run it.
 //!
 //! # Method
 //!
