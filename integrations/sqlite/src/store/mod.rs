@@ -67,6 +67,10 @@ const SCRUBBED_PAGES: u64 = 256;
 ///   of the database: a write by another program counts as damage.
 pub struct SqliteStore(Arc<Files>);
 
+// The handles of the disk and its files are trait objects, but a panic leaves none of them half changed.
+impl std::panic::UnwindSafe for Files {}
+impl std::panic::RefUnwindSafe for Files {}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lifetime {
     Lasting,
