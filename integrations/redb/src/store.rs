@@ -145,7 +145,8 @@ impl Store for RedbStore {
 
     /// A commit writes at most the cache. It must not wait if a sync waits for it.
     fn commit_bytes(&self, _: &Transaction) -> Option<u64> {
-        self.next_writer.try_lock().is_ok().then_some(CACHE_BYTES as u64)
+        // In the simulator, a sync shares the transaction's thread, and would wait for ever.
+        (!cfg!(madsim) && self.next_writer.try_lock().is_ok()).then_some(CACHE_BYTES as u64)
     }
 
     fn sync(&self) -> io::Result<()> {

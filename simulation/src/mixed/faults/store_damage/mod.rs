@@ -98,9 +98,12 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         let prefers_journal =
             !matches!(moment, Moment::WhileRunning | Moment::AfterKill | Moment::AfterPowerCut);
         let harm = Harm::draw(is_down, prefers_journal, &mut rng);
-        let place = harm.inflict(&machine.disk, folder, &older, foreign.as_ref(), &mut rng)?;
-        scene.checker.record(harm.kind(), place);
+        // A fault that waits on this disk may interrupt the harm.
+        let place = harm.inflict(&machine.disk, folder, &older, foreign.as_ref(), &mut rng);
+        let is_complete = place.is_ok();
+        scene.checker.record(harm.kind(), place.unwrap_or_else(|error| error.to_string()));
         let needs_no_repair = is_down
+            && is_complete
             && database.is_some()
             && harm.shows_in(&machine.disk, folder)
             && is_sound(&machine.disk, folder);
@@ -157,6 +160,10 @@ async fn bring_down(scene: &Scene, machine: &Arc<NodeState>, moment: Moment, dat
         Moment::AfterFailedCheckpoint => {
             machine.expect_disk_fault();
             let error = *rng.one_of(&[ErrorKind::Other, ErrorKind::Other, ErrorKind::StorageFull]);
+            // A command may meet the full disk instead. Its replica then takes over a later state.
+            if error == ErrorKind::StorageFull {
+                machine.expect_damage();
+            }
             machine.disk.fail_within(database, disk::Fault::Any, nth, error);
         }
         _ => return,
