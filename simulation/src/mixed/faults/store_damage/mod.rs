@@ -15,7 +15,7 @@ use lovebird_storage::snapshot::inspect::verify_store;
 use lovebird_storage::synced::{redb, sqlite};
 use lovebird_storage::{Disk, MemoryDisk, disk};
 
-use self::harm::{Files, Harm};
+use self::harm::{Files, Harm, SectorHarm};
 use super::Kind;
 use super::straggler::start_shakily;
 use crate::cluster::{Cluster, NodeState};
@@ -97,7 +97,13 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         let foreign = foreign.map(|folder| Files::of(&machine.disk, &folder));
         let prefers_journal =
             !matches!(moment, Moment::WhileRunning | Moment::AfterKill | Moment::AfterPowerCut);
-        let harm = Harm::draw(is_down, prefers_journal, &mut rng);
+        let harm = match Harm::draw(is_down, prefers_journal, &mut rng) {
+            // An image stands for files that the library does not read itself. So it cannot judge their read errors.
+            Harm::Sector(SectorHarm::Unreadable, aim) if database.is_none() => {
+                Harm::Sector(SectorHarm::Zeros, aim)
+            }
+            harm => harm,
+        };
         // A fault that waits on this disk may interrupt the harm.
         let place = harm.inflict(&machine.disk, folder, &older, foreign.as_ref(), &mut rng);
         let is_complete = place.is_ok();
