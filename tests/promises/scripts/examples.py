@@ -23,6 +23,15 @@ Files = frozenset[tuple[Path, bytes]]
 # A released test may expect the lack of something that was added later. Only those expectations are changed, and never a
 # program. Each entry has a commit, a file, a text in it, and its replacement.
 REFUSALS = "sql-service/tests/sql/refusals.rs"
+CHECKSUMS = "sql-service/tests/sql/checksums.rs"
+IS_REFUSED = "assert_eq!(SqliteStore::open(remains.path()).unwrap_err().kind(), ErrorKind::InvalidData);"
+IS_WHOLE = "SqliteStore::open(remains.path()).unwrap().check().unwrap();"
+TWICE = "for _ in 0..2 {\n            "
+AFTER_CLOSE = """] {
+        fs::copy(closed.path().join(file), remains.path().join(file)).unwrap();
+    }
+    flip(&remains.path().join("state.sqlite-wal"));
+    """
 OUTDATED_EXPECTATIONS = [
     # Deferred foreign keys work from library version 6 on. The present tests check the refusal before that version.
     ("ed78cb42", REFUSALS, '"CREATE TABLE u (a REFERENCES t DEFERRABLE INITIALLY /**/ deferred)",', ""),
@@ -31,6 +40,10 @@ OUTDATED_EXPECTATIONS = [
     ("ed78cb42", REFUSALS, '"EXPLAIN SELECT * FROM t",', ""),
     # A store has two more files in its own folder.
     ("ed78cb42", "sql-service/tests/sql/files.rs", '3, "the copy is gone"', '5, "the copy is gone"'),
+    # A store opens in spite of a damaged write-ahead log if its record, a private file, proves the database file whole.
+    ("c6d1059e", CHECKSUMS, TWICE + IS_REFUSED, TWICE + IS_WHOLE),
+    ("bd48c8b6", CHECKSUMS, TWICE + IS_REFUSED, TWICE + IS_WHOLE),
+    ("bd48c8b6", CHECKSUMS, '"export-wal-note"' + AFTER_CLOSE + IS_REFUSED, '"export-synced"' + AFTER_CLOSE + IS_WHOLE),
 ]
 
 
