@@ -221,10 +221,13 @@ impl Replay {
             true => interpreter.skip_next(entry, machine.as_mut(), &mut context, reply),
             false => interpreter.apply_next(entry, machine.as_mut(), &mut context, reply, |_, _| ()),
         };
-        // A store drops the outputs of purged records.
+        // A store drops the outputs of purged records. If it fails, it heals or its node stops. The service is not to blame.
         let is_gone = || source.past.bases().first().is_none_or(|base| base.index >= interpreter.index);
-        let record =
-            record.map_err(|fault| if is_gone() { ReplayError::Interrupted } else { fault.into() })?;
+        let record = record.map_err(|fault| match fault {
+            Fault::Panic { .. } if machine.repeats_outputs() => ReplayError::Interrupted,
+            _ if is_gone() => ReplayError::Interrupted,
+            fault => fault.into(),
+        })?;
         let FenceState { term, time, .. } = interpreter.numbering;
         let events = events.take().filter(|_| !planted::is(Bug::ReplayDropsEvents)).unwrap_or_default();
         Ok(look(RawOutput {

@@ -6,11 +6,15 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::interpreter::Interpreter;
+use super::state::verdicts_in;
 use super::{JobSize, Position, Replica, lock};
 use crate::error::Stopped;
+use crate::format::skip::{Verdicts, seal};
 use crate::ports::room::Purpose;
 use crate::ports::runtime::{self, Worker};
-use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, write_sessions};
+use crate::ports::snapshot_store::{
+    SnapshotFile, SnapshotMeta, read_sessions, read_sessions_without_keys, write_sessions,
+};
 use crate::service::on_disk::live::{LiveStore, View};
 use crate::service::on_disk::pace::Yielding;
 
@@ -37,7 +41,11 @@ impl Replica {
                 return Ok(());
             };
             let context = applying.context();
+            let mut verdicts = verdicts_of(&*image)?;
             store.heal(&*image, context.index(), context.version())?;
+            // The replica repeats the records that the image has beyond it, and so also their skips.
+            verdicts.retain(|record, _| record.index > context.index());
+            applying.gate.change_ledger(|ledger| ledger.verdicts.extend(verdicts))?;
             machine.roll_back(context.index());
             let Position { numbering, version_entry, .. } = *lock(&applying.position);
             applying.update_next_wake(&Interpreter::after(numbering, version_entry), machine.as_ref());
@@ -58,11 +66,33 @@ impl Replica {
         file: Arc<dyn SnapshotFile>,
     ) -> io::Result<Arc<dyn SnapshotFile>> {
         let Some(store) = self.store().cloned() else { return Ok(file) };
-        self.write_image(file.meta().clone(), move |out| {
-            io::copy(&mut file.open()?.take(file.meta().sessions_bytes), out)?;
-            store.view()?.write_image_for(Purpose::Upkeep, file.meta().numbering.last_index, out)
+        let (view, verdicts) = self.view_with_verdicts(store).await?;
+        let source = file.clone();
+        let sessions = runtime::blocking(move || sessions_with(&*source, &verdicts)).await?;
+        let meta = match &sessions {
+            Some(changed) => SnapshotMeta { sessions_bytes: changed.len() as u64, ..file.meta().clone() },
+            None => file.meta().clone(),
+        };
+        self.write_image(meta, move |out| {
+            match sessions {
+                Some(changed) => out.write_all(&changed)?,
+                None => _ = io::copy(&mut file.open()?.take(file.meta().sessions_bytes), out)?,
+            }
+            view.write_image_for(Purpose::Upkeep, file.meta().numbering.last_index, out)
         })
         .await
+    }
+
+    /// A view of the store, and the skips that it reflects.
+    async fn view_with_verdicts(&self, store: Arc<LiveStore>) -> io::Result<(View, Verdicts)> {
+        loop {
+            let verdicts = self.gate().verdicts();
+            let store = store.clone();
+            let view = runtime::blocking(move || store.view()).await?;
+            if self.gate().skip_count() == verdicts.len() {
+                return Ok((view, verdicts));
+            }
+        }
     }
 
     /// An image whose store ends exactly at its checkpoint. A backup needs that, because it has no log.
@@ -122,6 +152,22 @@ impl Replica {
         });
         copied.await.map_err(io::Error::other)?
     }
+}
+
+fn verdicts_of(file: &dyn SnapshotFile) -> io::Result<Verdicts> {
+    verdicts_in(&read_sessions_without_keys(file.meta(), &mut *file.open()?)?.skips)
+}
+
+/// Encodes the sessions of a checkpoint with these verdicts. `None` if it has them already, which is the usual case.
+fn sessions_with(checkpoint: &dyn SnapshotFile, verdicts: &Verdicts) -> io::Result<Option<Vec<u8>>> {
+    if verdicts.is_empty() || verdicts_of(checkpoint)? == *verdicts {
+        return Ok(None);
+    }
+    let mut sessions = read_sessions(checkpoint.meta(), &mut *checkpoint.open()?)?;
+    sessions.skips = seal(verdicts);
+    let mut encoded = Vec::new();
+    write_sessions(checkpoint.meta(), &sessions, &mut encoded)?;
+    Ok(Some(encoded))
 }
 
 fn in_memory() -> io::Error {

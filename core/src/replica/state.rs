@@ -213,6 +213,6 @@ impl AppliedState {
     }
 }
 
-fn verdicts_in(sealed: &[u8]) -> io::Result<Verdicts> {
+pub(super) fn verdicts_in(sealed: &[u8]) -> io::Result<Verdicts> {
     if sealed.is_empty() { Ok(Verdicts::new()) } else { unseal(sealed) }
 }

@@ -151,6 +151,11 @@ pub(crate) trait Machine: Send {
         false
     }
 
+    /// Whether this machine only repeats the outputs in a store. It runs no code of the service then.
+    fn repeats_outputs(&self) -> bool {
+        false
+    }
+
     /// The store of a state on disk.
     fn store(&self) -> Option<&Arc<LiveStore>> {
         None

@@ -23,6 +23,7 @@ use crate::format::identity::NodeId;
 use crate::ports::runtime;
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotReceiver, SnapshotStore};
 use crate::ports::transport::{Endpoint, Replies, Route, SnapshotPiece};
+use crate::service::on_disk::reach_of;
 
 /// Timeout for an answer of a lender that has work to do first.
 pub(crate) const PIECE_TIMEOUT: Duration = Duration::from_secs(90);
@@ -84,10 +85,12 @@ impl Loan<'_> {
         // The audit and the operator may have spoken during the transfer.
         let verdicts = replica.check_readable(file.clone()).await?;
         let index = file.meta().numbering.last_index;
+        let read = file.clone();
+        let reach = runtime::blocking(move || reach_of(&*read)).await?;
         self.check_standing(lender)?;
         let mut doubted = replica.gate().untold().into_iter().filter(|(suspect, ..)| *suspect == route.to);
         if let Some((_, record, _)) =
-            doubted.find(|(_, record, _)| record.index <= index && !verdicts.contains_key(record))
+            doubted.find(|(_, record, _)| record.index <= reach && !verdicts.contains_key(record))
         {
             return Err(io::Error::other(format!("it may have applied the skipped record {}", record.index)));
         }

@@ -253,6 +253,10 @@ impl Machine for DiskMachine {
         self.live.service.describer
     }
 
+    fn repeats_outputs(&self) -> bool {
+        self.is_replay
+    }
+
     fn store(&self) -> Option<&Arc<LiveStore>> {
         (!self.is_replay).then_some(&self.live)
     }

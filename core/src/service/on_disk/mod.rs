@@ -72,6 +72,7 @@ use super::state_machine::Snapshot;
 use super::{Erased, Model, Service};
 use crate::format::codec::{Data, Encoding};
 #[doc(hidden)]
+pub(crate) use notes::reach_of;
 pub use notes::{Contents, contents_of, write_first_checkpoint};
 pub use store::{CallEnd, Error, Result, Store};
 #[doc(hidden)]

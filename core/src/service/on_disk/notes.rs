@@ -153,6 +153,13 @@ pub fn contents_of(file: &dyn SnapshotFile) -> io::Result<Contents> {
     })
 }
 
+/// The last record whose effect is in a file's state. The store of an image can be ahead of its snapshot.
+pub(crate) fn reach_of(file: &dyn SnapshotFile) -> io::Result<u64> {
+    let checkpoint = Checkpoint::read(&mut open_state(file, &mut io::sink())?)?;
+    let stored = checkpoint.filter(|it| it.has_image).map_or(0, |image| image.head.last.index);
+    Ok(stored.max(file.meta().numbering.last_index))
+}
+
 /// Writes the content of a snapshot that stands before the first record, for a store of this format.
 pub fn write_first_checkpoint(format: String, out: &mut dyn Write) -> io::Result<()> {
     Checkpoint { format, index: 0, head: Head::default(), has_image: false }.write(out)
