@@ -224,7 +224,10 @@ impl Replay {
         // A store drops the outputs of purged records. If it fails, it heals or its node stops. The service is not to blame.
         let is_gone = || source.past.bases().first().is_none_or(|base| base.index >= interpreter.index);
         let record = record.map_err(|fault| match fault {
-            Fault::Panic { .. } if machine.repeats_outputs() => ReplayError::Interrupted,
+            Fault::Panic { .. } if machine.repeats_outputs() => {
+                crate::sometimes!("a store fails to give a replay its outputs");
+                ReplayError::Interrupted
+            }
             _ if is_gone() => ReplayError::Interrupted,
             fault => fault.into(),
         })?;

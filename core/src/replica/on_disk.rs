@@ -17,6 +17,7 @@ use crate::ports::snapshot_store::{
 };
 use crate::service::on_disk::live::{LiveStore, View};
 use crate::service::on_disk::pace::Yielding;
+use crate::service::on_disk::streamed::Original;
 
 impl Replica {
     /// `None` if the state is in memory.
@@ -65,29 +66,44 @@ impl Replica {
         self: &Arc<Self>,
         file: Arc<dyn SnapshotFile>,
     ) -> io::Result<Arc<dyn SnapshotFile>> {
-        let Some(store) = self.store().cloned() else { return Ok(file) };
-        let (view, verdicts) = self.view_with_verdicts(store).await?;
-        let source = file.clone();
-        let sessions = runtime::blocking(move || sessions_with(&*source, &verdicts)).await?;
-        let meta = match &sessions {
-            Some(changed) => SnapshotMeta { sessions_bytes: changed.len() as u64, ..file.meta().clone() },
-            None => file.meta().clone(),
-        };
+        if self.store().is_none() {
+            return Ok(file);
+        }
+        let Original { meta, mut sessions, view } = self.original_of(file).await?;
+        let index = meta.numbering.last_index;
         self.write_image(meta, move |out| {
-            match sessions {
-                Some(changed) => out.write_all(&changed)?,
-                None => _ = io::copy(&mut file.open()?.take(file.meta().sessions_bytes), out)?,
+            io::copy(&mut sessions, out)?;
+            view.write_image_for(Purpose::Upkeep, index, out)
+        })
+        .await
+    }
+
+    /// What another replica gets for one of this replica's checkpoints. The store has gone on since the checkpoint, so
+    /// its image carries the later skips, too.
+    pub(crate) async fn original_of(&self, checkpoint: Arc<dyn SnapshotFile>) -> io::Result<Original> {
+        let (view, verdicts) = self.view_with_verdicts().await?;
+        runtime::blocking(move || {
+            let mut meta = checkpoint.meta().clone();
+            let mut content = checkpoint.open()?;
+            if verdicts.is_empty() || verdicts_of(&*checkpoint)? == verdicts {
+                let sessions = Box::new(content.take(meta.sessions_bytes));
+                return Ok(Original { meta, sessions, view });
             }
-            view.write_image_for(Purpose::Upkeep, file.meta().numbering.last_index, out)
+            crate::sometimes!("an image carries a later skip than its checkpoint");
+            let mut sessions = read_sessions(&meta, &mut *content)?;
+            sessions.skips = seal(&verdicts);
+            let mut encoded = Vec::new();
+            meta.sessions_bytes = write_sessions(&meta, &sessions, &mut encoded)?;
+            Ok(Original { meta, sessions: Box::new(io::Cursor::new(encoded)), view })
         })
         .await
     }
 
     /// A view of the store, and the skips that it reflects.
-    async fn view_with_verdicts(&self, store: Arc<LiveStore>) -> io::Result<(View, Verdicts)> {
+    async fn view_with_verdicts(&self) -> io::Result<(View, Verdicts)> {
         loop {
             let verdicts = self.gate().verdicts();
-            let store = store.clone();
+            let store = self.store().ok_or_else(in_memory)?.clone();
             let view = runtime::blocking(move || store.view()).await?;
             if self.gate().skip_count() == verdicts.len() {
                 return Ok((view, verdicts));
@@ -156,18 +172,6 @@ impl Replica {
 
 fn verdicts_of(file: &dyn SnapshotFile) -> io::Result<Verdicts> {
     verdicts_in(&read_sessions_without_keys(file.meta(), &mut *file.open()?)?.skips)
-}
-
-/// Encodes the sessions of a checkpoint with these verdicts. `None` if it has them already, which is the usual case.
-fn sessions_with(checkpoint: &dyn SnapshotFile, verdicts: &Verdicts) -> io::Result<Option<Vec<u8>>> {
-    if verdicts.is_empty() || verdicts_of(checkpoint)? == *verdicts {
-        return Ok(None);
-    }
-    let mut sessions = read_sessions(checkpoint.meta(), &mut *checkpoint.open()?)?;
-    sessions.skips = seal(verdicts);
-    let mut encoded = Vec::new();
-    write_sessions(checkpoint.meta(), &sessions, &mut encoded)?;
-    Ok(Some(encoded))
 }
 
 fn in_memory() -> io::Error {

@@ -260,7 +260,9 @@ impl Connection {
         turn: Turn,
     ) -> Result<Vote, RPCError<Types>> {
         let id = SnapshotId { last: checkpoint.id().last, length: STREAMED, checksum: 0 };
-        let export = store.export_stream(checkpoint).await.map_err(|error| NetworkError::new(&error))?;
+        let original = self.machine.replica.original_of(checkpoint).await;
+        let original = original.map_err(|error| NetworkError::new(&error))?;
+        let export = store.export_stream(original).await.map_err(|error| NetworkError::new(&error))?;
         self.transfer(SnapshotOffer { vote, id }, Source::Export(export), turn).await
     }
 

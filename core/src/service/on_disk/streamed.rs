@@ -20,7 +20,7 @@ use bytes::{Buf, Bytes};
 use tokio::sync::{mpsc, oneshot};
 
 use super::blocks::Decoder;
-use super::live::{LiveStore, Setting, without_panic};
+use super::live::{LiveStore, Setting, View, without_panic};
 use super::notes::{Checkpoint, Head, damaged};
 use super::opened::Opened;
 use super::pace::Slice;
@@ -33,6 +33,14 @@ use crate::ports::store_folders::Doubt;
 use crate::ports::transport::SnapshotProgress;
 
 const META_BYTES_MAX: u32 = 1 << 20;
+
+/// The parts of an image, whether it is streamed or written to a file.
+pub(crate) struct Original {
+    pub(crate) meta: SnapshotMeta,
+    /// The encoded sessions.
+    pub(crate) sessions: Box<dyn Read + Send>,
+    pub(crate) view: View,
+}
 
 /// A running export. Dropping this value ends it.
 pub(crate) struct Outgoing {
@@ -129,10 +137,8 @@ impl LiveStore {
     }
 
     /// Begins to export the image for one of this replica's checkpoints.
-    pub(crate) async fn export_stream(
-        self: &Arc<Self>,
-        checkpoint: Arc<dyn SnapshotFile>,
-    ) -> io::Result<Outgoing> {
+    pub(crate) async fn export_stream(self: &Arc<Self>, original: Original) -> io::Result<Outgoing> {
+        let Original { meta, mut sessions, view } = original;
         let live = self.clone();
         let expected_bytes = runtime::blocking(move || live.copy_bytes()).await;
         let (queue, blocks) = pipe::queue();
@@ -142,10 +148,9 @@ impl LiveStore {
             let first = live.head();
             let is_written = || live.head() != first;
             let mut out = pipe::Writer::new(queue, &live.setting().load, &is_written);
-            let meta = checkpoint.meta();
-            write_preamble(expected_bytes, meta, &mut out)?;
-            io::copy(&mut checkpoint.open()?.take(meta.sessions_bytes), &mut out)?;
-            live.view()?.write_unchecked_image(meta.numbering.last_index, &mut out)?;
+            write_preamble(expected_bytes, &meta, &mut out)?;
+            io::copy(&mut sessions, &mut out)?;
+            view.write_unchecked_image(meta.numbering.last_index, &mut out)?;
             out.finish()
         };
         let worker = Worker::try_start("lovebird-snapshot")?;

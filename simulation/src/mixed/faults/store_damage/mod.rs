@@ -152,6 +152,9 @@ fn is_sound(disk: &MemoryDisk, folder: &Path) -> bool {
 /// Lets the node meet the fault of this moment. A node that writes nothing meanwhile stays up.
 async fn bring_down(scene: &Scene, machine: &Arc<NodeState>, moment: Moment, database: &Path, rng: &mut Rng) {
     let nth = rng.between(1, 9);
+    if !machine.is_up() && moment != Moment::AfterPowerCut {
+        return;
+    }
     match moment {
         Moment::AfterPowerCut => scene.cluster.lose_power(&[machine.id], unsynced(rng)),
         Moment::AfterCutCheckpoint => {
