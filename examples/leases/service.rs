@@ -1,6 +1,8 @@
 //! The service: leases that expire, and a lottery. If the service used the node's own clock or random numbers, the replicas would differ.
 //! So the service uses the log time and the random numbers of [`Context`]. Every replica and every replay gets the same values, because the
 //! values come from the log. A timer ends each lease.
+//!
+//! Log time goes on during an outage, when no holder can renew its lease. So the service grants a grace after one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -47,12 +49,34 @@ pub struct Leases {
     /// The end and the name of each lease, the earliest end first.
     ends: BTreeSet<(SystemTime, String)>,
     entered: BTreeSet<String>,
+    /// The term of the last record.
+    term: u64,
 }
 
 /// The longest lease. Without a limit, adding the duration to the time could panic, and a panic in `apply` stops every node.
 const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
+/// After an outage, each holder has at least this long to renew its lease.
+pub const GRACE: Duration = Duration::from_secs(10);
+
+/// A timer that is later than this has met an outage.
+const DELAY_MAX: Duration = Duration::from_secs(1);
+
 impl Leases {
+    /// A new term shows an election. A late timer shows an outage after which the same node leads.
+    fn grant_grace_after_outage(&mut self, context: &Context) {
+        let has_new_leader = std::mem::replace(&mut self.term, context.term()) != context.term();
+        let is_late = self.next_wake().is_some_and(|due| context.time() > due + DELAY_MAX);
+        if has_new_leader || is_late {
+            let until = context.time() + GRACE;
+            for (name, lease) in self.leases.iter_mut().filter(|(_, lease)| lease.until < until) {
+                self.ends.remove(&(lease.until, name.clone()));
+                self.ends.insert((until, name.clone()));
+                lease.until = until;
+            }
+        }
+    }
+
     fn end(&mut self, lease: String) {
         if let Some(held) = self.leases.remove(&lease) {
             self.ends.remove(&(held.until, lease));
@@ -68,6 +92,7 @@ impl StateMachine for Leases {
     type Snapshot = Leases;
 
     fn apply(&mut self, context: &Context, command: Command) -> Reply {
+        self.grant_grace_after_outage(context);
         match command {
             Command::Acquire { lease, holder, duration } => {
                 if let Some(held) = self.leases.get(&lease).filter(|held| held.holder != holder) {
@@ -105,6 +130,7 @@ impl StateMachine for Leases {
     }
 
     fn wake(&mut self, context: &Context) {
+        self.grant_grace_after_outage(context);
         while let Some((_, lease)) = self.ends.first().filter(|(until, _)| *until <= context.time()) {
             self.end(lease.clone());
         }

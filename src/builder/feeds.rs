@@ -66,14 +66,15 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
-    /// Runs the future that `work` returns while this node leads, and drops it when the node learns that its term has ended. The
-    /// [`Leader`] lets it read the state, and propose commands that cannot take effect in a later term.
+    /// Runs the future that `work` returns while this node leads. Drops it when the node learns that its term has ended, or that no
+    /// majority answers it. The [`Leader`] lets it read the state, and propose commands that cannot take effect in a later term.
     ///
-    /// The task begins once this node has applied all records of earlier terms. A future that has ended runs again only in the next
-    /// term. After a panic, it runs again a second later, once its commands are decided.
+    /// The task begins once this node has applied all records of earlier terms. If the majority returns within the term, or a second
+    /// after a panic, the task begins again once its commands are decided. A future that has ended runs again only in the next term,
+    /// or after such an outage.
     ///
-    /// A leader that is paused or cut off may still run its task while the next
-    /// one does. Only its commands are fenced, so give [`Leader::term`] to any other system that it calls.
+    /// A leader that is paused, or that was cut off a moment ago, may still run its task while the next one does. Only its commands
+    /// are fenced, so give [`Leader::term`] to any other system that it calls.
     pub fn on_leader<F: Future<Output = ()> + Send + 'static>(
         self,
         work: impl Fn(Leader<S>) -> F + Send + Sync + 'static,

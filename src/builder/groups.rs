@@ -69,6 +69,8 @@ impl<S: Service> NodeBuilder<S> {
         count: u32,
         make: impl Fn(&Group) -> G + Send + Sync + 'static,
     ) -> Self {
+        let name = name.into();
+        self.settings.program.layouts.extend(Values::<G>::layouts(Some(&name)));
         self.settings.unfit = self.settings.unfit.or_else(|| Values::<G>::check_types().err());
         self.settings.groups.definitions.push(GroupDefinition::new(name, count, make));
         self

@@ -48,6 +48,7 @@ pub(crate) use settings::report_unfit;
 /// let addresses = ["10.0.0.1:7001", "10.0.0.2:7001", "10.0.0.3:7001"];
 /// let node = NodeBuilder::new(make)
 ///     .recommended()
+///     .refuse_changed_types()
 ///     .cluster("orders")
 ///     .id(id)
 ///     .member(1, addresses[0])
@@ -90,7 +91,8 @@ impl<S: Service> NodeBuilder<S> {
     pub fn new(make: impl Fn() -> S + Send + Sync + 'static) -> Self {
         let scaling = Scaling { delays_snapshots: true, waits_for_members: true, streams_freely: true };
         let config = Config { scaling, ..Config::default() };
-        let settings = Settings::new(config, Program::of(make), Values::<S>::check_types().err());
+        let program = Program { layouts: Values::<S>::layouts(None), ..Program::of(make) };
+        let settings = Settings::new(config, program, Values::<S>::check_types().err());
         NodeBuilder { settings, service: PhantomData }
     }
 
@@ -110,6 +112,18 @@ impl<S: Service> NodeBuilder<S> {
     pub fn recommended(mut self) -> Self {
         self.settings.config.failed_records.get_or_insert_with(crate::FailedRecords::skip);
         self.repair_automatically().fast_failover()
+    }
+
+    /// Refuses to start if variants or fields in the service's commands, replies or snapshots have changed places since the node last
+    /// ran. Without this call, the node only warns. bincode stores positions and not names, so such a build would give stored data
+    /// another meaning, whatever its version. The error names the parts.
+    ///
+    /// Renaming, appending and rolling back pass. A node with a new data directory has nothing to compare with. The check covers all
+    /// groups, but no [`Snapshot`](crate::Snapshot) format of your own, no self-describing [`Encoding`](crate::Encoding), and no program
+    /// with `panic = "abort"`.
+    pub fn refuse_changed_types(mut self) -> Self {
+        self.settings.config.refuses_changed_types = true;
+        self
     }
 
     /// Sets the cluster's name. It must be the same on all nodes. The node refuses clients and nodes that use another name.

@@ -30,6 +30,16 @@ pub(super) struct Access {
     pub(super) rules: Option<Authorizer>,
 }
 
+impl Access {
+    pub(super) fn security(&self) -> Security {
+        match self.tls.clone() {
+            None => Security::Plaintext,
+            Some(tls) if self.is_insecure => Security::Mixed(tls),
+            Some(tls) => Security::Tls(tls),
+        }
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct RealPlatform {
     pub(super) config: Config,
@@ -49,7 +59,7 @@ impl Platform for RealPlatform {
     }
 
     fn transport(&self) -> Arc<dyn Transport> {
-        Arc::new(GrpcTransport::with_security(self.security()))
+        Arc::new(GrpcTransport::with_security(self.access.security()))
     }
 
     fn listen(&self) -> BoxFuture<'_, Result<Listener, StartError>> {
@@ -80,14 +90,6 @@ impl Platform for RealPlatform {
 }
 
 impl RealPlatform {
-    fn security(&self) -> Security {
-        match self.access.tls.clone() {
-            None => Security::Plaintext,
-            Some(tls) if self.access.is_insecure => Security::Mixed(tls),
-            Some(tls) => Security::Tls(tls),
-        }
-    }
-
     fn endpoint(&self, node: &AnyNode) -> Arc<dyn Endpoint> {
         self.access.rules.clone().map_or_else(|| node.endpoint(), |rules| node.endpoint_with(rules))
     }
@@ -147,7 +149,7 @@ impl RealPlatform {
         };
         let platform = self.clone();
         Ok(Box::new(move |node| {
-            reservation.serve(platform.endpoint(node), platform.security());
+            reservation.serve(platform.endpoint(node), platform.access.security());
             let watched = node.clone();
             node.attach(runtime::spawn(async move {
                 watched.stopped().await;
@@ -159,7 +161,7 @@ impl RealPlatform {
 
     /// Answers calls until the node stops. If the socket breaks, this stops the node.
     async fn serve(self, socket: TcpListener, node: AnyNode) {
-        let security = self.security();
+        let security = self.access.security();
         let endpoint = self.endpoint(&node);
         let connections_max = self.config.options.limits.connections;
         let stopped = async {

@@ -54,6 +54,16 @@ impl Settings {
         !matches!(self.port, Port::Own | Port::Given(_))
     }
 
+    #[cfg(feature = "axum")]
+    pub(crate) fn shared_port(&self) -> Option<lovebird_transport::SharedPort> {
+        if let Port::Shared(port) = &self.port { Some(port.clone()) } else { None }
+    }
+
+    #[cfg(feature = "axum")]
+    pub(crate) fn security(&self) -> lovebird_transport::Security {
+        self.access.security()
+    }
+
     /// Starts the node in a task of its own. If the caller drops the future, that task shuts the node down.
     /// The node waits for its cluster only while `wanted` lives.
     pub(crate) fn start(self, wanted: Weak<()>) -> BoxFuture<'static, Result<AnyNode, StartError>> {
@@ -75,7 +85,9 @@ impl Settings {
             let result = started.await;
             // Sending fails only if the task has ended.
             let _ = confirm.send(());
-            result.unwrap_or_else(|_| Err(StartError::Internal("the start panicked".to_owned())))
+            result.unwrap_or_else(|_| {
+                Err(StartError::Internal("the start panicked, or its runtime has ended".to_owned()))
+            })
         })
     }
 

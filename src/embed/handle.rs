@@ -31,6 +31,10 @@ pub struct NodeHandle<S> {
 pub(super) struct Start {
     pub(super) outcome: Shared<BoxFuture<'static, Result<AnyNode, NotStarted>>>,
     pub(super) shares_port: bool,
+    #[cfg(feature = "axum")]
+    pub(super) port: Option<lovebird_transport::SharedPort>,
+    #[cfg(feature = "axum")]
+    pub(super) security: lovebird_transport::Security,
     /// The node waits for its cluster while this lives.
     wanted: Mutex<Option<Arc<()>>>,
     /// Whether the node joins automatically, and has not [arrived](arrival) yet.
@@ -40,8 +44,7 @@ pub(super) struct Start {
 impl<S: Service> NodeBuilder<S> {
     /// Like [`NodeBuilder::start`], but returns at once. So your own server can run during the start, which may take long.
     ///
-    /// # Panics
-    /// Outside of a tokio runtime.
+    /// The node runs in the caller's tokio runtime. Without one, it runs on a single thread of the library.
     pub fn spawn(self) -> NodeHandle<S> {
         NodeHandle { start: Start::spawn(self.settings), grace: LAST_REQUESTS, service: PhantomData }
     }
@@ -71,7 +74,7 @@ impl<S: Service> NodeHandle<S> {
     }
 
     /// Like [`Node::shutdown`]. A node that waits for its cluster gives up after its present attempt. Any other start runs to its
-    /// end first.
+    /// end first. Once the future has been polled, the shutdown goes on even if you drop it.
     pub async fn shutdown(&self) {
         self.start.shutdown().await;
     }
@@ -82,6 +85,10 @@ impl Start {
         let wanted = Arc::new(());
         let start = Arc::new(Start {
             shares_port: settings.shares_port(),
+            #[cfg(feature = "axum")]
+            port: settings.shared_port(),
+            #[cfg(feature = "axum")]
+            security: settings.security(),
             is_joining: settings.joins_automatically().into(),
             outcome: settings
                 .start(Arc::downgrade(&wanted))
@@ -96,6 +103,10 @@ impl Start {
 
     async fn drive(self: Arc<Self>) {
         let Ok(node) = self.outcome.clone().await else { return };
+        // The caller of a shutdown during the start may no longer wait.
+        if self.is_given_up() {
+            return node.shutdown().await;
+        }
         node.clone().attach(runtime::spawn(async move {
             if self.is_joining.load(Ordering::Relaxed) && !arrival::votes(&node.status()) {
                 arrival::wait(node).await;
@@ -148,6 +159,9 @@ impl<S> fmt::Debug for NodeHandle<S> {
 pub struct NotStarted(Option<Arc<StartError>>);
 
 impl NotStarted {
+    #[cfg(any(feature = "shared-port", feature = "serve"))]
+    pub(super) const FOR_CALLERS: &str = "the node has not started: try again, or use another node";
+
     /// The reason why the start has failed. `None` if it goes on.
     pub fn failure(&self) -> Option<&StartError> {
         self.0.as_deref()
@@ -169,6 +183,6 @@ impl std::error::Error for NotStarted {}
 #[cfg(feature = "shared-port")]
 impl From<NotStarted> for tonic::Status {
     fn from(_: NotStarted) -> Self {
-        tonic::Status::unavailable("the node has not started: try again, or use another node")
+        tonic::Status::unavailable(NotStarted::FOR_CALLERS)
     }
 }

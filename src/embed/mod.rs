@@ -4,24 +4,26 @@
 //! |---|---|---|
 //! | serve while the node starts | [`NodeBuilder::spawn`](crate::NodeBuilder::spawn), [`NodeHandle`] | |
 //! | stop the node and the server in good order | [`NodeHandle::run`] | |
-//! | put the node on the port of a tonic or axum server | `SharedPort` | `shared-port` |
+//! | serve an axum router and the node on one port, with TLS | `NodeHandle::serve` | `axum` |
+//! | turn an error into an HTTP response | `Failure` | `axum` |
+//! | let callers follow the log over HTTP | `Watch` | `axum` |
+//! | put the node on the port of a tonic server, or of any other | `SharedPort` | `shared-port` |
 //! | turn an error into a gRPC status | `status` | `shared-port` |
 //! | stop at Ctrl-C or SIGTERM | `stop_signal` | `shared-port` or `probes` |
 //! | answer `/health`, `/ready`, `/status` and `/metrics` | `Probes`, `Metrics` | `probes` |
 //!
+//! The feature `axum` includes the other two. [The guide](crate::guide::embedding) has whole programs.
+//!
 //! ```no_run
-//! # #[cfg(all(feature = "shared-port", feature = "probes"))]
-//! # async fn example(builder: lovebird::NodeBuilder<lovebird::NoService>, own_routes: axum::Router) -> Result<(), Box<dyn std::error::Error>> {
-//! # let ctrl_c = async {};
-//! use lovebird::embed::{Metrics, Probes, SharedPort};
+//! # #[cfg(feature = "axum")]
+//! # async fn example(builder: lovebird::NodeBuilder<lovebird::NoService>, tls: lovebird::Tls, own_routes: axum::Router) -> Result<(), Box<dyn std::error::Error>> {
+//! use lovebird::embed::{Metrics, Probes, SharedPort, stop_signal};
 //!
 //! let socket = tokio::net::TcpListener::bind("127.0.0.1:7001").await?;
 //! let metrics = Metrics::install();
-//! let port = SharedPort::new();
-//! // This server has no TLS, so anybody who reaches it can read and destroy the data.
-//! let node = builder.shared_port(&port).insecure().spawn();
-//! let routes = own_routes.merge(port.router()).merge(Probes::new(&node).routes()).merge(metrics.route());
-//! node.run(ctrl_c, |closing| axum::serve(socket, routes).with_graceful_shutdown(closing)).await?;
+//! let node = builder.tls(tls).shared_port(&SharedPort::new()).spawn();
+//! let routes = own_routes.merge(Probes::new(&node).routes()).merge(metrics.route());
+//! node.serve(socket, routes, stop_signal()?).await?;
 //! # Ok(())
 //! # }
 //! ```
@@ -37,7 +39,17 @@ mod metrics;
 mod signal;
 #[cfg(feature = "shared-port")]
 mod status;
+#[cfg(any(feature = "axum", feature = "serve"))]
+pub(crate) mod failure;
+#[cfg(any(feature = "axum", feature = "serve"))]
+pub(crate) mod events;
+#[cfg(feature = "axum")]
+mod watch;
+#[cfg(feature = "axum")]
+mod web;
 
+#[cfg(any(feature = "axum", feature = "serve"))]
+pub use failure::Failure;
 pub use handle::{NodeHandle, NotStarted};
 #[cfg(feature = "shared-port")]
 pub use lovebird_transport::{ConnectionInfo, SharedPort};
@@ -50,3 +62,5 @@ pub use run::RunError;
 pub use signal::stop_signal;
 #[cfg(feature = "shared-port")]
 pub use status::status;
+#[cfg(feature = "axum")]
+pub use watch::Watch;

@@ -2,10 +2,11 @@
 
 use std::error::Error;
 use std::fmt;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Shared};
+use futures_util::future::{BoxFuture, Shared, select};
 use lovebird_core::error::Stopped;
 use lovebird_core::ports::runtime::timeout;
 use tokio::sync::oneshot;
@@ -19,6 +20,9 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(20);
 
 /// Default time in which the server's open requests can finish.
 pub(super) const LAST_REQUESTS: Duration = Duration::from_secs(1);
+
+/// On a shared port, nothing shows that the server's own requests have finished. So a longer grace would delay each stop.
+const SHARED_GRACE_MAX: Duration = Duration::from_secs(10);
 
 type Serving<'a> = Shared<BoxFuture<'a, Result<(), RunError>>>;
 
@@ -46,12 +50,13 @@ impl<S> NodeHandle<S> {
     /// Runs your server until `stop` resolves, or until the node or the server ends. Then stops both. `server` gets the signal for
     /// tonic's `serve_with_shutdown` or axum's `with_graceful_shutdown`.
     ///
-    /// - If the node has a port of its own, your server gets the signal first, and its requests get the [grace](Self::with_grace)
-    ///   to finish. Then the node [shuts down](crate::Node::shutdown).
-    /// - On a shared port, the node shuts down first. It needs the port to hand over its leadership, and your server would wait
-    ///   for ever for the streams of its peers.
+    /// 1. On a shared port, the node hands over its leadership, because it needs the port for that.
+    /// 2. Your server gets the signal. Its open requests get the [grace](Self::with_grace) to finish, and the node still serves them.
+    ///    On a shared port, the streams of the other nodes keep your server open. So this step takes the whole grace, up to 10 s.
+    /// 3. The node [shuts down](crate::Node::shutdown), after each command that it has accepted has got its outcome.
+    /// 4. Your server gets the grace once more, to send these outcomes.
     ///
-    /// At the end, this waits for your server for at most the grace. So no caller can hold up the stop.
+    /// So no caller can hold up the stop. With the default grace, it takes at most 30 s.
     ///
     /// # Errors
     /// If the node or the server has failed.
@@ -64,22 +69,44 @@ impl<S> NodeHandle<S> {
         F: IntoFuture<Output = Result<T, E>, IntoFuture: Send>,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
+        self.run_until(stop, std::future::pending().boxed(), server).await
+    }
+
+    /// Like [`NodeHandle::run`]. `finished` resolves when the server has no open requests but the node's own calls.
+    pub(super) async fn run_until<F, T, E>(
+        &self,
+        stop: impl Future + Send,
+        finished: BoxFuture<'static, ()>,
+        server: impl FnOnce(BoxFuture<'static, ()>) -> F,
+    ) -> Result<(), RunError>
+    where
+        F: IntoFuture<Output = Result<T, E>, IntoFuture: Send>,
+        E: Into<Box<dyn Error + Send + Sync>>,
+    {
         let (close, closing) = oneshot::channel();
         let serving = server(closing.map(drop).boxed())
             .into_future()
             .map(|ended| ended.map(drop).map_err(|error| RunError::Server(error.into().into())))
-            .boxed();
-        run(&self.start, self.grace, stop.map(drop).boxed(), serving.shared(), close).await
+            .boxed()
+            .shared();
+        run(&self.start, self.grace, stop.map(drop).boxed(), Host { serving, close, finished }).await
     }
 }
 
-/// Dropping `close` gives the server its signal. The future is boxed, so that the user's crate need not compile it.
+/// The program's server.
+struct Host<'a> {
+    serving: Serving<'a>,
+    /// Dropping it gives the server its signal.
+    close: oneshot::Sender<()>,
+    finished: BoxFuture<'static, ()>,
+}
+
+/// The future is boxed, so that the user's crate need not compile it.
 fn run<'a>(
     start: &'a Start,
     grace: Duration,
     stop: BoxFuture<'a, ()>,
-    serving: Serving<'a>,
-    close: oneshot::Sender<()>,
+    Host { serving, close, finished }: Host<'a>,
 ) -> BoxFuture<'a, Result<(), RunError>> {
     Box::pin(async move {
         let cause = tokio::select! {
@@ -89,24 +116,37 @@ fn run<'a>(
             ended = serving.clone() => ended,
         };
 
-        // Open requests finish while they still have a node, but only briefly: streams never finish by themselves.
-        let close = start.shares_port.then_some(close);
-        if close.is_none() {
-            let _ = timeout(grace, serving.clone()).await;
+        // A successor must reach this node, so on a shared port the handover comes before the server's signal.
+        if let Some(node) = start.node().ok().filter(|_| start.shares_port) {
+            beside(&serving, node.hand_over_all()).await;
         }
+        drop(close);
 
-        // The node hands over its leadership and shuts down, which ends the streams. The server must be polled meanwhile.
-        let shutdown = tokio::select! {
-            biased;
-            ended = timeout(SHUTDOWN_MAX, start.shutdown()) => ended.map_err(|_| RunError::TimedOut),
-            never = serving.clone().then(|_| std::future::pending()) => never,
+        // Open requests finish while they still have a node, but only briefly: streams never finish by themselves.
+        let limit = async {
+            match start.shares_port {
+                true => _ = timeout(SHARED_GRACE_MAX, end_of_node(start)).await,
+                false => std::future::pending().await,
+            }
         };
+        let _ = timeout(grace, select(select(serving.clone(), finished), pin!(limit))).await;
+
+        // The node answers the commands that it has accepted, and ends the streams.
+        let shutdown = beside(&serving, timeout(SHUTDOWN_MAX, start.shutdown())).await;
 
         // A client that does not read its reply is left behind.
-        drop(close);
         let served = timeout(grace, serving).await.unwrap_or(Ok(()));
-        cause.and(shutdown).and(served)
+        cause.and(shutdown.map_err(|_| RunError::TimedOut)).and(served)
     })
+}
+
+/// Waits for `work`, and polls the server meanwhile.
+async fn beside<T>(serving: &Serving<'_>, work: impl Future<Output = T>) -> T {
+    tokio::select! {
+        biased;
+        done = work => done,
+        never = serving.clone().then(|_| std::future::pending()) => never,
+    }
 }
 
 async fn end_of_node(start: &Start) -> Result<(), RunError> {

@@ -20,6 +20,8 @@ use super::AutoJoin;
 pub struct Config {
     /// The cluster's name.
     pub cluster: String,
+    /// Whether a type whose parts have changed places prevents the start.
+    pub refuses_changed_types: bool,
     /// The node's id.
     pub id: NodeId,
     /// The address on which the node listens.

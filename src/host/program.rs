@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use lovebird_core::format::codec::layout::Layouts;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::service::{Erased, Model, Service};
 use lovebird_feeds::runner::Plan;
@@ -27,6 +28,8 @@ pub struct Program {
     pub spare: Vec<GroupDefinition>,
     /// The feeds and the jobs.
     pub feeds: Plan,
+    /// The names and positions in the types that the services store. Tests and simulated runs have none: their types never change.
+    pub layouts: Layouts,
 }
 
 /// A group of the library that a node can hold, even if it does not ask for it.
@@ -54,6 +57,7 @@ impl Program {
             optional: None,
             spare: Vec::new(),
             feeds: Plan::default(),
+            layouts: Layouts::new(),
         }
     }
 

@@ -71,6 +71,7 @@ impl Host {
             self.enter_as_configured(&*transport, repair).await?
         };
         let Entrance { storage, if_empty, contacts, names, was_emptied } = entrance;
+        let new_types = self.check_types().await?;
         let mut program = self.program.clone();
         program.adopt(names, was_emptied);
         let stores = self.platform.group_stores(&storage);
@@ -95,6 +96,9 @@ impl Host {
             mended: repair.mended.clone(),
         };
         let node = self.run_program(program, parts, stores, repairs).await?;
+        if let Some(known) = new_types {
+            self.remember_types(known).await;
+        }
         if repair.is_requested {
             node.access().note_repair_request();
         }

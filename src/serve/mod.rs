@@ -38,7 +38,6 @@ mod usage;
 mod access;
 mod origins;
 mod call;
-mod failure;
 mod app;
 mod json;
 mod routes;
@@ -60,6 +59,7 @@ use futures_util::future::LocalBoxFuture;
 use lovebird_core::service::encoding::Values;
 use lovebird_kafka::Port;
 
+pub use crate::embed::Failure;
 use crate::feeds::Feed;
 use crate::history::Debugger;
 use crate::jobs::JobVersion;
@@ -72,7 +72,6 @@ pub use call::Call;
 pub use command_line::CommandLine;
 use command_line::Mode;
 pub use console::Lines;
-pub use failure::Failure;
 use mounts::{Declared, Mount};
 #[cfg(feature = "schemas")]
 pub use openapi::Described;
@@ -241,6 +240,11 @@ impl<S: Service> Server<S> {
     /// See [`NodeBuilder::recommended`]. The flag `--recommended` does the same. `--failed-records` and `--no-repair` override it.
     pub fn recommended(self) -> Self {
         self.node(NodeBuilder::recommended_except_repair)
+    }
+
+    /// See [`NodeBuilder::refuse_changed_types`].
+    pub fn refuse_changed_types(self) -> Self {
+        self.node(NodeBuilder::refuse_changed_types)
     }
 
     /// Makes room for this rate of requests with a plain `Idempotency-Key`. [`NodeBuilder::idempotency_keys`] states the memory.

@@ -12,10 +12,10 @@ use axum::routing::{MethodRouter, post};
 
 use super::access::Access;
 use super::call::BodyLimit;
-use super::failure::Rejected;
 use super::listener::Visitor;
 use super::{App, Call, Failure, json};
 use crate::Service;
+use crate::embed::failure::Rejected;
 
 pub(super) fn all<S: Service>(own: Router<App<S>>, events: MethodRouter<App<S>>) -> Router<App<S>> {
     Router::new()

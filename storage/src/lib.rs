@@ -71,6 +71,8 @@ mod group_files;
 mod directory;
 #[doc(hidden)]
 pub use directory::joining;
+#[doc(hidden)]
+pub use directory::types;
 
 pub mod rescue;
 

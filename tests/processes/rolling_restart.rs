@@ -53,6 +53,24 @@ fn many_groups_lose_nothing_in_a_rolling_restart() {
     restart_in_turn(Layout::ManyGroups, None);
 }
 
+/// A connection may break before its node has accepted the request. Such a request has no effect.
+#[test]
+#[ignore = "slow"]
+fn each_accepted_request_gets_its_outcome_through_twenty_restarts() {
+    let mut cluster = Cluster::start(3, &["--election-ms", ELECTION_MS]);
+    let load = Load::with_timeout(&cluster, 16, LONG);
+    for id in cluster.ids().into_iter().cycle().take(20) {
+        load.run(50);
+        assert!(cluster.node(id).terminate().success());
+        cluster.node(id).start();
+        cluster.node(id).wait_for_readiness(200);
+    }
+    let histories = load.stop();
+    histories.check(&cluster);
+    assert_eq!(histories.failed(), 0, "no request may be answered with a failure");
+    assert_eq!(histories.unacknowledged(&cluster), 0, "no command may take effect without its reply");
+}
+
 fn restart_in_turn(layout: Layout, older: Option<PathBuf>) {
     let (snapshot, keep) = (layout.share_of(150), layout.share_of(40));
     let flags = layout.flags(&[

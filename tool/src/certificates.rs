@@ -7,6 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use lovebird::Tls;
 use lovebird::security::{Caller, CallerRole, certificate_uri};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -79,6 +80,21 @@ impl Authority {
     /// Fails if one of the files exists or cannot be written.
     pub fn issue(&self, cluster: &str, owner: &Caller, validity: Duration) -> io::Result<()> {
         self.issue_for_hosts(cluster, owner, validity, Vec::new())
+    }
+
+    /// The certificate of a node on this machine, for tests. Issues it at the first call. It is valid for 30 days, and for the host
+    /// names `localhost`, `127.0.0.1` and `::1`.
+    ///
+    /// # Errors
+    /// Fails if the files cannot be written or read.
+    pub fn local_node(&self, cluster: &str, id: u64) -> io::Result<Tls> {
+        let owner = Caller::new(CallerRole::Node, id);
+        let file = |extension: &str| self.directory.join(format!("{}.{extension}", stem(&owner)));
+        if !file("pem").exists() {
+            let hosts = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
+            self.issue_for_hosts(cluster, &owner, DAY * 30, hosts.into())?;
+        }
+        Tls::from_files(self.directory.join("ca.pem"), file("pem"), file("key")).map_err(io::Error::other)
     }
 
     fn issue_for_hosts(

@@ -15,6 +15,7 @@ use tonic::codegen::{Service, StdError};
 use tonic::transport::Uri;
 
 use crate::gathering::Gathering;
+use crate::stream_limit::{Observed, StreamLimit};
 
 /// The timeout doubles at most this often. With a longer one, TCP would pause for long before it notices that a node is back.
 const DOUBLINGS_MAX: u32 = 2;
@@ -38,11 +39,12 @@ pub(crate) fn configure(stream: &TcpStream) -> io::Result<()> {
 pub(crate) struct Dialer {
     usual: Duration,
     doublings: Arc<AtomicU32>,
+    pub(crate) streams_max: Arc<StreamLimit>,
 }
 
 impl Dialer {
     pub(crate) fn new(usual: Duration) -> Self {
-        Dialer { usual, doublings: Arc::default() }
+        Dialer { usual, doublings: Arc::default(), streams_max: Arc::default() }
     }
 
     pub(crate) fn timeout(&self) -> Duration {
@@ -67,7 +69,7 @@ impl Dialer {
 }
 
 impl Service<Uri> for Dialer {
-    type Response = TokioIo<Gathering<TcpStream>>;
+    type Response = TokioIo<Observed<Gathering<TcpStream>>>;
     type Error = StdError;
     type Future = BoxFuture<'static, Result<Self::Response, StdError>>;
 
@@ -77,6 +79,9 @@ impl Service<Uri> for Dialer {
 
     fn call(&mut self, address: Uri) -> Self::Future {
         let this = self.clone();
-        Box::pin(async move { this.dial(&address).await.map(Gathering::new).map(TokioIo::new) })
+        Box::pin(async move {
+            let socket = Gathering::new(this.dial(&address).await?);
+            Ok(TokioIo::new(this.streams_max.learn_from(socket)))
+        })
     }
 }

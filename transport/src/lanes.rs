@@ -8,6 +8,8 @@
 //! | the main one of a client | all calls | up to [`MAIN_BULK_STREAMS_MAX`] |
 //! | the main one of a node | consensus, and forwarded calls | none, so that consensus shares no window and no queue with them |
 //! | a further one, while it is needed | nothing else | up to [`BULK_STREAMS_MAX`] |
+//!
+//! No connection gets more calls than its server allows. So a host with a low limit gets several main connections.
 
 use std::sync::{Arc, Mutex, Weak};
 
@@ -42,7 +44,8 @@ pub(crate) struct Lanes<C>(Mutex<Open<C>>);
 
 #[derive(Debug)]
 struct Open<C> {
-    main: Option<Arc<C>>,
+    /// Each call has a clone of one of them.
+    main: Vec<Arc<C>>,
     /// Each bulk stream on the main connection has a clone.
     guests: Arc<()>,
     carries_consensus: bool,
@@ -58,23 +61,35 @@ pub(crate) struct Ticket<C> {
 
 impl<C> Default for Lanes<C> {
     fn default() -> Self {
-        let open = Open { main: None, guests: Arc::default(), carries_consensus: false, bulk: Vec::new() };
+        let open =
+            Open { main: Vec::new(), guests: Arc::default(), carries_consensus: false, bulk: Vec::new() };
         Lanes(Mutex::new(open))
     }
 }
 
 impl<C> Lanes<C> {
-    /// Finds the connection for a call, or creates it with `connect`.
-    pub(crate) fn choose(&self, method: &Method, connect: impl FnOnce(Windows) -> C) -> Ticket<C> {
+    /// Finds the connection for a call, or creates it with `connect`. The server allows `streams_max` calls on each.
+    pub(crate) fn choose(
+        &self,
+        method: &Method,
+        streams_max: usize,
+        connect: impl FnOnce(Windows) -> C,
+    ) -> Ticket<C> {
         let mut open = lock(&self.0);
         open.carries_consensus |= method.action == Action::Replicate;
         let is_bulk = method.is_bulk() && !planted::is(Bug::ShareOneWindow);
         if !is_bulk || (!open.carries_consensus && Arc::strong_count(&open.guests) <= MAIN_BULK_STREAMS_MAX) {
-            let connection = open.main.get_or_insert_with(|| Arc::new(connect(MAIN))).clone();
+            let with_room = open.main.iter().find(|main| Arc::strong_count(main) <= streams_max).cloned();
+            let connection = with_room.unwrap_or_else(|| {
+                let connection = Arc::new(connect(MAIN));
+                open.main.push(connection.clone());
+                connection
+            });
             return Ticket { connection, _guest: is_bulk.then(|| open.guests.clone()) };
         }
         open.bulk.retain(|lane| lane.strong_count() > 0);
-        let with_room = open.bulk.iter().filter(|lane| lane.strong_count() < BULK_STREAMS_MAX);
+        let with_room =
+            open.bulk.iter().filter(|lane| lane.strong_count() < BULK_STREAMS_MAX.min(streams_max));
         let connection = with_room.filter_map(Weak::upgrade).next().unwrap_or_else(|| {
             let connection = Arc::new(connect(BULK));
             open.bulk.push(Arc::downgrade(&connection));
@@ -89,7 +104,7 @@ mod tests {
     use super::*;
 
     fn call(lanes: &Lanes<Windows>, path: &str) -> Ticket<Windows> {
-        lanes.choose(&Method::at(path).unwrap(), |windows| windows)
+        lanes.choose(&Method::at(path).unwrap(), usize::MAX, |windows| windows)
     }
 
     #[test]
@@ -103,6 +118,19 @@ mod tests {
         }
         drop(tickets);
         assert_eq!(*call(&lanes, "Clients/Subscribe").connection, MAIN);
+    }
+
+    #[test]
+    fn no_connection_gets_more_calls_than_its_server_allows() {
+        for (path, expected) in
+            [("Peers/Append", &[200, 200, 50][..]), ("Clients/Subscribe", &[4, 200, 200, 46])]
+        {
+            let lanes = Lanes::default();
+            let call = |_| lanes.choose(&Method::at(path).unwrap(), 200, |windows| windows);
+            let tickets: Vec<_> = (0..450).map(call).collect();
+            let connections = tickets.chunk_by(|a, b| Arc::ptr_eq(&a.connection, &b.connection));
+            assert_eq!(connections.map(<[_]>::len).collect::<Vec<_>>(), expected, "{path}");
+        }
     }
 
     #[test]

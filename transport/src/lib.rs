@@ -80,6 +80,8 @@ mod connection;
 mod dial;
 #[cfg(not(madsim))]
 mod gathering;
+#[cfg(not(madsim))]
+mod stream_limit;
 mod calls;
 mod lanes;
 pub mod limits;
@@ -89,6 +91,9 @@ mod stream;
 mod sync;
 mod wire;
 
+#[cfg(all(feature = "shared-port", not(madsim)))]
+#[doc(hidden)]
+pub use grpc::shared_port::web_server::WebServer;
 #[cfg(all(feature = "shared-port", not(madsim)))]
 pub use grpc::shared_port::{ConnectionInfo, PortReservation, SharedPort};
 #[cfg(not(madsim))]

@@ -85,7 +85,7 @@ pub const BULK_STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// If a client reads nothing of its replies for this time, the node ends the call, and frees its memory. A subscription continues by itself.
 pub const UNREAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Maximum number of open calls and streams on one connection. Further calls wait.
+/// Maximum number of open calls and streams on one connection. Further calls take another connection.
 pub const STREAMS_MAX: u32 = 1 << 16;
 
 /// Maximum number of cancelled calls that the server has not processed yet. If there are more, the server closes the connection. The same

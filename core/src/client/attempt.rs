@@ -64,7 +64,10 @@ impl<S: Service> Attempt<S> {
     /// the outcome stays unknown, and every later call returns at once. This happens if the client or its node has stopped, or if the
     /// leader refuses the retry after a lost connection.
     pub async fn outcome(&mut self) -> Result<Committed<S::Reply>, ProposeError> {
-        let _calling = self.client.core.calling();
+        let _calling = match self.pending {
+            Some(_) => self.client.core.proposing(),
+            None => self.client.core.accept(false).await?,
+        };
         let deadline = Instant::now() + self.client.timeout;
         let (encoding, turn) = self.client.turn::<S>().await;
         if Values::<S>::SWITCHES && self.pending.is_none() {

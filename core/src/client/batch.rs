@@ -43,7 +43,7 @@ impl<S: Service> Client<S> {
     /// commands was sent. All other errors are in the returned list, each in the place of its command. They are the same errors that
     /// [`Client::propose`] returns.
     pub async fn propose_all(&self, proposals: &[S::Proposal]) -> Result<Outcomes<S>, ProposeError> {
-        let _calling = self.core.calling();
+        let _calling = self.core.accept(false).await?;
         let deadline = Instant::now() + self.timeout;
         if proposals.is_empty() {
             return Ok(Vec::new());

@@ -243,6 +243,10 @@ impl<S: Service> Client<S> {
         self.core.nodes().group
     }
 
+    pub(crate) fn has_ended(&self) -> bool {
+        self.core.nodes().ended().is_some()
+    }
+
     fn observe(&self, index: u64) {
         if let Some(seen) = &self.seen
             && !planted::is(Bug::ForgetSeen)
@@ -272,7 +276,7 @@ impl<S: Service> Client<S> {
     /// - [`ProposeError::ReplyGone`]: the command has taken effect, but its reply is no longer available.
     /// - [`ProposeError::Codec`]: the reply could not be delivered. The command has usually taken effect. If not, the error text says so.
     pub async fn propose(&self, proposal: S::Proposal) -> Result<Committed<S::Reply>, ProposeError> {
-        let _calling = self.core.calling();
+        let _calling = self.core.accept(false).await?;
         let deadline = Instant::now() + self.timeout;
         // Find the encoding that the group takes. `turn` keeps the order of the calls that wait for it.
         let (encoding, turn) = self.turn::<S>().await;

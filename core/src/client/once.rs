@@ -142,7 +142,8 @@ impl<S: Service> Client<S> {
         let floor =
             if is_timed { 0 } else { self.timeout.as_secs().saturating_add(1).min(EXPIRY_MS_MAX / 1000) };
         let seconds = seconds.max(floor as u32);
-        let (_calling, number) = (self.core.calling(), Once::number(&key.text, is_timed, seconds));
+        let _calling = self.core.accept(true).await?;
+        let number = Once::number(&key.text, is_timed, seconds);
         let number = key.scope.map_or(number, |scope| scope.once(number));
         let fallback = key.other_fingerprint.map(|fingerprint| Once::bound(number, &fingerprint));
         let number = key.fingerprint.map_or(number, |fingerprint| Once::bound(number, &fingerprint));

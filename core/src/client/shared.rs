@@ -12,11 +12,12 @@ use super::options::ClientOptions;
 use super::query::PendingQuery;
 use super::query::sender::QuerySender;
 use super::switch::Switch;
-use crate::error::Cause;
+use crate::error::{Cause, ProposeError};
 use crate::peers::pipeline::BusyGroups;
 use crate::ports::queue::{Queue, Queued};
 use crate::ports::runtime::{self, Task};
 use crate::ports::transport::ProposalKind;
+use crate::write::proposal::SHUTTING_DOWN;
 
 /// The part of a client that does not depend on the service's types.
 #[derive(Clone)]
@@ -37,16 +38,25 @@ pub(super) struct Shared {
     /// The session of each key name that this client has used.
     pub(super) names: Mutex<BTreeMap<String, u64>>,
     pub(super) switch: Switch,
-    /// Number of waiting callers.
-    calling: AtomicUsize,
+    /// Number of callers that wait for a command.
+    proposing: AtomicUsize,
+    /// Number of callers that wait for a query.
+    querying: AtomicUsize,
 }
 
 /// While a value of this type exists, the client counts one waiting caller.
-pub(super) struct CallGuard<'a>(&'a Shared);
+pub(super) struct CallGuard<'a>(&'a AtomicUsize);
+
+impl<'a> CallGuard<'a> {
+    fn counted_in(callers: &'a AtomicUsize) -> Self {
+        callers.fetch_add(1, Ordering::SeqCst);
+        CallGuard(callers)
+    }
+}
 
 impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
-        self.0.calling.fetch_sub(1, Ordering::SeqCst);
+        self.0.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -114,7 +124,6 @@ impl Core {
         };
         let (commands, plain_commands) = (Channel::open(&nodes, send), Channel::open(&nodes, send));
         let queries = Channel::open(&nodes, |waiting| QuerySender::new(waiting, nodes.clone()).run());
-        let (names, switch, calling) = (Mutex::default(), Switch::default(), AtomicUsize::new(0));
         Core {
             shared: Arc::new(Shared {
                 commands,
@@ -122,9 +131,10 @@ impl Core {
                 queries,
                 nodes,
                 options,
-                names,
-                switch,
-                calling,
+                names: Mutex::default(),
+                switch: Switch::default(),
+                proposing: AtomicUsize::new(0),
+                querying: AtomicUsize::new(0),
             }),
         }
     }
@@ -152,13 +162,43 @@ impl Core {
         &if numbering.is_repeatable(kind) { commands } else { plain_commands }.waiting
     }
 
-    pub(super) fn calling(&self) -> CallGuard<'_> {
-        self.shared.calling.fetch_add(1, Ordering::SeqCst);
-        CallGuard(&self.shared)
+    pub(super) fn querying(&self) -> CallGuard<'_> {
+        CallGuard::counted_in(&self.shared.querying)
     }
 
-    /// Whether a caller waits for the outcome of a command or a query.
-    pub(crate) fn is_awaited(&self) -> bool {
-        self.shared.calling.load(Ordering::SeqCst) > 0
+    /// Counts a caller that waits for a command which this client has accepted before.
+    pub(super) fn proposing(&self) -> CallGuard<'_> {
+        CallGuard::counted_in(&self.shared.proposing)
+    }
+
+    /// Accepts a new call that proposes, unless the client's node shuts down. The node then waits for this call, with all its steps and
+    /// retries.
+    pub(super) async fn accept(&self, has_key: bool) -> Result<CallGuard<'_>, ProposeError> {
+        // The count comes first. So either the node sees this caller, or the caller sees the node's flag.
+        let proposing = self.proposing();
+        let is_draining = self.nodes().home.get().is_some_and(|home| home.is_draining.load(Ordering::SeqCst));
+        // A client that has ended knows the better reason.
+        if !is_draining || self.nodes().ended().is_some() {
+            return Ok(proposing);
+        }
+        drop(proposing);
+        // A caller that retries in a loop must not block its thread.
+        runtime::yield_now().await;
+        let reason = SHUTTING_DOWN.to_owned();
+        Err(match has_key {
+            // An earlier attempt with this key may have taken effect.
+            true => ProposeError::Unknown { reason, cause: Cause::Closed, has_key },
+            false => ProposeError::NotCommitted { reason, cause: Cause::Closed },
+        })
+    }
+
+    /// Whether a caller waits for the outcome of a command.
+    pub(crate) fn has_commands(&self) -> bool {
+        self.shared.proposing.load(Ordering::SeqCst) > 0
+    }
+
+    /// Whether a caller waits for the answer to a query.
+    pub(crate) fn has_queries(&self) -> bool {
+        self.shared.querying.load(Ordering::SeqCst) > 0
     }
 }

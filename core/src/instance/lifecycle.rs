@@ -27,6 +27,9 @@ use crate::service::on_disk::live::LiveStore;
 /// Timeout of each step of the end that may have to wait for a busy state machine.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The open files of an instance, until somebody takes them to close them.
+type Storage = Arc<Mutex<Option<Box<dyn Send>>>>;
+
 /// The owner of an instance. Dropping it stops the instance as in a crash.
 pub(crate) struct Lifecycle {
     pub(crate) instance: Arc<Instance>,
@@ -35,6 +38,7 @@ pub(crate) struct Lifecycle {
     pub(crate) tasks: Arc<Tasks>,
     /// All callers wait for the same end. It makes progress only while at least one caller waits.
     end: Shared<BoxFuture<'static, ()>>,
+    storage: Storage,
     /// Dropping the sender stops consensus. Otherwise a dropped leader would send heartbeats for as long as one of its clients exists.
     alive: Mutex<Option<oneshot::Sender<()>>>,
 }
@@ -54,8 +58,9 @@ impl Lifecycle {
         let ((alive, dropped), consensus) = (oneshot::channel(), instance.consensus.clone());
         // Nothing is ever sent, so the receiver completes when the sender is dropped.
         runtime::spawn(dropped.then(async move |_| consensus.shutdown().await));
-        let end = end(instance.clone(), tasks.clone(), storage).boxed().shared();
-        Ok(Lifecycle { instance, servers, tasks, end, alive: Mutex::new(Some(alive)) })
+        let storage: Storage = Arc::new(Mutex::new(Some(Box::new(storage))));
+        let end = end(instance.clone(), tasks.clone(), storage.clone()).boxed().shared();
+        Ok(Lifecycle { instance, servers, tasks, end, storage, alive: Mutex::new(Some(alive)) })
     }
 
     /// Starts the task that waits until the instance stops or one of its parts fails. The task then calls `on_stop` with the reason.
@@ -109,6 +114,11 @@ impl Lifecycle {
         drop((lock(&self.alive).take(), self.tasks.abort()));
     }
 
+    /// Closes the files without waiting for the other parts. This may wait for the disk.
+    pub(crate) fn close_storage(&self) {
+        close_storage(&self.storage);
+    }
+
     /// Closes the instance, and waits until all its parts have ended.
     pub(crate) async fn end(&self) {
         self.close();
@@ -138,7 +148,7 @@ fn close(Instance { stop, queue, .. }: &Instance, reason: Stopped) -> Stopped {
     reason
 }
 
-async fn end(instance: Arc<Instance>, tasks: Arc<Tasks>, storage: impl Send + 'static) {
+async fn end(instance: Arc<Instance>, tasks: Arc<Tasks>, storage: Storage) {
     let consensus = runtime::timeout(STEP_TIMEOUT, instance.consensus.shutdown()).await;
     let tasks = runtime::timeout(STEP_TIMEOUT, tasks.end()).await;
     let replica = runtime::timeout(STEP_TIMEOUT, instance.replica.end()).await;
@@ -146,5 +156,10 @@ async fn end(instance: Arc<Instance>, tasks: Arc<Tasks>, storage: impl Send + 's
         tracing::warn!("the node shuts down while its state machine is still busy with a command or a query");
     }
     // Closing files may wait for the disk.
-    runtime::blocking(move || drop(storage)).await;
+    runtime::blocking(move || close_storage(&storage)).await;
+}
+
+/// Holds the lock meanwhile, so that no second caller returns before the files are closed.
+fn close_storage(storage: &Storage) {
+    *lock(storage) = None;
 }

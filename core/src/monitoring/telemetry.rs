@@ -345,7 +345,7 @@ pub(crate) struct InFlightCommands {
 impl InFlightCommands {
     pub(crate) fn new(telemetry: Arc<Telemetry>, request: &ProposeRequest, arrived: Option<Instant>) -> Self {
         let count = request.count.into();
-        telemetry.load.in_flight_commands.fetch_add(count, Ordering::Relaxed);
+        telemetry.load.in_flight_commands.fetch_add(count, Ordering::SeqCst);
         let _spans = super::spans::replicate(telemetry.node, &request.batch);
         InFlightCommands { telemetry, count, arrived, _spans }
     }

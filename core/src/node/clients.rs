@@ -1,5 +1,6 @@
 //! The clients that a node gives to its own program. They reach this node without the network, and end with it.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use tokio::sync::oneshot;
@@ -18,9 +19,10 @@ pub(super) fn local_client(handler: Handler, options: ClientOptions) -> Core {
     let options = ClientOptions { group: handler.instance.group, ..options };
     let (patience, troubles) =
         (handler.instance.peers.patience().clone(), handler.instance.look_up_troubles());
+    let is_draining = handler.is_draining.clone();
     let endpoint: Arc<dyn Endpoint> = Arc::new(handler);
     let core = Core::new(vec![(String::new(), endpoint)], options);
-    core.set_home(Home { patience, troubles: Arc::new(move |_| troubles()) });
+    core.set_home(Home { patience, troubles: Arc::new(move |_| troubles()), is_draining });
     core
 }
 
@@ -33,7 +35,8 @@ pub(super) struct OwnClients {
     /// Set once the further groups are open.
     groups: Arc<OnceLock<Weak<Groups>>>,
     /// The node's runtime.
-    spawner: Spawner,
+    pub(super) spawner: Spawner,
+    is_draining: Arc<AtomicBool>,
 }
 
 impl OwnClients {
@@ -43,8 +46,17 @@ impl OwnClients {
         options: ClientOptions,
         groups: Arc<OnceLock<Weak<Groups>>>,
     ) -> Self {
+        let is_draining = first.is_draining.clone();
         let first = local_client(first, options);
-        OwnClients { first, names: Mutex::default(), transport, options, groups, spawner: Spawner::current() }
+        OwnClients {
+            first,
+            names: Mutex::default(),
+            transport,
+            options,
+            groups,
+            spawner: Spawner::current(),
+            is_draining,
+        }
     }
 
     /// A transport that reaches this node, which has `address` and the endpoint `own`, without the network.
@@ -95,7 +107,11 @@ impl OwnClients {
             let servers = groups.get().and_then(|groups| groups.upgrade()?.replicas.servers_of(group).ok());
             servers.map(|servers| servers.instance.troubles()).unwrap_or_default()
         };
-        connected.set_home(Home { patience: first.peers.patience().clone(), troubles: Arc::new(troubles) });
+        connected.set_home(Home {
+            patience: first.peers.patience().clone(),
+            troubles: Arc::new(troubles),
+            is_draining: self.is_draining.clone(),
+        });
         let mut clients = lock(&self.names);
         match first.stop.get() {
             Some(reason) => Err(stopped(reason)),
@@ -103,9 +119,9 @@ impl OwnClients {
         }
     }
 
-    /// Whether a caller waits for an outcome.
-    pub(super) fn is_awaited(&self) -> bool {
-        self.first.is_awaited() || lock(&self.names).values().any(|clients| clients.is_awaited())
+    /// Whether this holds for the client of any group.
+    pub(super) fn any(&self, holds: fn(&Core) -> bool) -> bool {
+        holds(&self.first) || lock(&self.names).values().any(|clients| clients.any(holds))
     }
 
     /// Ends all requests with an error, because the node has stopped for this reason.

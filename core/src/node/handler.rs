@@ -1,5 +1,6 @@
 //! Answers all messages from peers and clients.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
@@ -55,6 +56,10 @@ pub(super) struct Handler {
     pub(super) url: Arc<std::sync::OnceLock<String>>,
     /// Set if the caller is a [leader's task](super::Leader).
     pub(super) only_in_term: Option<Weak<u64>>,
+    /// Set when the node shuts down, and takes no new commands.
+    pub(super) is_draining: Arc<AtomicBool>,
+    /// Whether the caller has come through a connection.
+    pub(super) is_remote: bool,
 }
 
 impl Handler {
@@ -76,6 +81,8 @@ impl Handler {
             gateway: Arc::default(),
             url: Arc::default(),
             only_in_term: None,
+            is_draining: Arc::default(),
+            is_remote: false,
         }
     }
 
@@ -178,7 +185,7 @@ impl Handler {
             CallerRole::Operator => self.operator_budget.account(),
             _ => self.budget.account(),
         };
-        let mut handler = Handler { account: account.clone(), ..self.clone() };
+        let mut handler = Handler { account: account.clone(), is_remote: true, ..self.clone() };
         if caller.node().is_some() {
             account.trust();
         }
@@ -337,6 +344,7 @@ impl Handler {
             .map(|rules| TenantStream::new(rules, &self.permissions.caller, open.group));
         let server = ProposeServer {
             only_in_term: self.only_in_term.clone(),
+            is_draining: self.is_remote.then(|| self.is_draining.clone()),
             tenant: tenant.map(Mutex::new).map(Arc::new),
             queue,
             consensus,

@@ -6,7 +6,7 @@
 
 use std::any::Any;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -18,11 +18,15 @@ use super::handler::Handler;
 use crate::client::{Client, Committed, Core, Positioned};
 use crate::error::{Cause, ProposeError, QueryError};
 use crate::format::identity::GroupId;
-use crate::ports::runtime;
+use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{Read, Role};
+use crate::replica::guard::RATE_PERIOD;
 use crate::service::context::Context;
 use crate::service::{HasState, NoService, Service};
 use crate::write::proposal::TERM_ENDED;
+
+/// The interval at which a command that pauses looks whether its term has ended.
+const END_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Lets a leader's task read the state and propose *fenced* commands. `NodeBuilder::on_leader` passes it to the task. Cheap to clone.
 ///
@@ -35,11 +39,28 @@ pub struct Leader<S> {
     shard: u32,
     state: LocalState<S>,
     client: Client<S>,
+    skips: Arc<Skips>,
+}
+
+/// The times at which the last two commands of a task were skipped, the earlier one first.
+#[derive(Default)]
+struct Skips(Mutex<[Option<Instant>; 2]>);
+
+impl Skips {
+    fn note(&self) {
+        let mut times = lock(&self.0);
+        *times = [times[1], Some(Instant::now())];
+    }
+
+    /// The time until the task may risk another skip.
+    fn pause(&self) -> Duration {
+        lock(&self.0)[0].map_or(Duration::ZERO, |earlier| Instant::now().until(earlier + RATE_PERIOD))
+    }
 }
 
 impl<S> Clone for Leader<S> {
     fn clone(&self) -> Self {
-        Leader { state: self.state.clone(), client: self.client.clone(), ..*self }
+        Leader { state: self.state.clone(), client: self.client.clone(), skips: self.skips.clone(), ..*self }
     }
 }
 
@@ -74,22 +95,42 @@ impl<S: Service> Leader<S> {
     where
         S: HasState,
     {
-        self.state.read(read, look).await
+        self.state.read(self.with_own_commands(read), look).await
     }
 
     /// Proposes a fenced command. Once it is sent, the call waits until its outcome is known or the term ends, without a timeout. So a task
     /// never plans again while its last plan may still take effect. Dropping the future gives that up: it does not cancel the command.
+    ///
+    /// If the group has [skipped](Cause::Skipped) two commands of this task within a minute, the next one waits for the rest of that
+    /// minute. So a task that repeats a command which fails leaves the group's other skips to other clients.
     ///
     /// # Errors
     /// The errors of [`Client::propose`]. After the end of the term, their cause is [`Cause::Closed`]. A command that was in flight then
     /// is [`ProposeError::Unknown`]: the next leader may have it in its log.
     pub async fn propose(&self, proposal: S::Proposal) -> Result<Committed<S::Reply>, ProposeError> {
         let mut attempt = self.client.attempt(proposal)?;
+        self.wait_after_skips().await;
         loop {
             match attempt.outcome().await {
                 Err(ProposeError::Unknown { cause: Cause::Temporary, .. }) => {}
+                skipped @ Err(ProposeError::NotCommitted { cause: Cause::Skipped, .. }) => {
+                    self.skips.note();
+                    return skipped;
+                }
                 known => return known,
             }
+        }
+    }
+
+    async fn wait_after_skips(&self) {
+        if !self.skips.pause().is_zero() {
+            crate::throttled!(
+                warn,
+                "a leader's task pauses, because two of its commands were skipped within a minute"
+            );
+        }
+        while !self.skips.pause().is_zero() && !self.client.has_ended() {
+            runtime::sleep(self.skips.pause().min(END_INTERVAL)).await;
         }
     }
 
@@ -105,7 +146,16 @@ impl<S: Service> Leader<S> {
         read: Read,
         look: impl FnOnce(&dyn Any, &Context) -> T + Send + 'static,
     ) -> Result<Positioned<T>, QueryError> {
-        self.state.read_any(read, look).await
+        self.state.read_any(self.with_own_commands(read), look).await
+    }
+
+    /// While a slow command holds up its commit, a store on disk answers a stale read from before the last replies.
+    fn with_own_commands(&self, read: Read) -> Read {
+        match read {
+            Read::Stale => Read::AtLeast(self.state.reached()),
+            Read::AtLeast(index) => Read::AtLeast(index.max(self.state.reached())),
+            read => read,
+        }
     }
 }
 
@@ -117,13 +167,20 @@ pub struct Turn {
     /// Each undecided proposal holds a reference.
     term: Arc<u64>,
     core: Core,
+    skips: Arc<Skips>,
 }
 
 impl Turn {
     /// The handle for the task.
     pub fn leader<S: Service>(&self) -> Leader<S> {
         let state = LocalState::of(self.node.clone(), self.group);
-        Leader { term: *self.term, shard: self.shard, state, client: Client::of(self.core.clone()) }
+        Leader {
+            term: *self.term,
+            shard: self.shard,
+            state,
+            client: Client::of(self.core.clone()),
+            skips: self.skips.clone(),
+        }
     }
 
     /// Closes the task's client, and waits until none of its commands can enter the log any more. Looks at this interval.
@@ -162,6 +219,11 @@ impl NodeAccess {
             .then_some(leadership.term)
     }
 
+    /// Whether this node leads a group, but knows that no majority answers it.
+    pub fn lacks_quorum(&self, group: GroupId) -> bool {
+        self.instance(group).is_some_and(|instance| instance.consensus.lacks_quorum())
+    }
+
     /// Waits until the replica has applied all that earlier tasks can have proposed. `None` if that takes too long, or if the term has ended.
     pub fn begin_turn(&self, group: GroupId, shard: u32, term: u64) -> BoxFuture<'_, Option<Turn>> {
         Box::pin(async move {
@@ -182,6 +244,7 @@ impl NodeAccess {
                 shard,
                 term,
                 core: local_client(handler, options),
+                skips: Arc::default(),
             })
         })
     }

@@ -1,4 +1,4 @@
-//! Opens a node, lets it join its cluster, and stops it. [`Node`](super::Node) documents these steps. Each group goes through its own
+//! Opens a node, lets it join its cluster, and ends its parts. [`life`](super::life) says when they end. Each group goes through its own
 //! [`Lifecycle`]. The node adds what exists only once: the metadata, the monitor, the audit, its own clients, and the lock on the directory.
 //!
 //! After the shutdown, the node cannot write any more, even if the program still holds a handle to it. Another node may then use the
@@ -9,7 +9,7 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use super::clock_jumps;
 use super::extras::Extras;
 use super::handler::Handler;
 use super::history::watch_subscribers;
+use super::life::Life;
 use super::mender::Mender;
 use super::monitor::Monitor;
 use super::pacer::Pacer;
@@ -48,12 +49,6 @@ use crate::repair::{Mend, Upkeep};
 use crate::replica::migration::Migrations;
 use crate::service::{Erased, Model};
 
-/// During its shutdown, a node waits at most this long for the results of its clients' last requests.
-const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Interval for checking whether the results of the last requests have arrived.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
-
 /// The part of a node that does not depend on the service's types.
 pub(super) struct UntypedNode {
     pub(super) first: Arc<Instance>,
@@ -64,6 +59,9 @@ pub(super) struct UntypedNode {
     pub(super) groups: Option<Arc<Groups>>,
     /// The first group. Its tasks include those of the whole node, and its end closes all files.
     pub(super) life: Lifecycle,
+    pub(super) phases: Life,
+    pub(super) election: Duration,
+    has_joined: AtomicBool,
 }
 
 impl UntypedNode {
@@ -107,7 +105,12 @@ impl UntypedNode {
     pub(super) fn join(&self) -> BoxFuture<'_, Result<(), StartError>> {
         Box::pin(async move {
             let Instance { formation, peers, consensus, stop, .. } = &*self.first;
-            self.life.take_part().await?;
+            if !self.has_joined.load(Ordering::SeqCst) {
+                self.life.take_part().await?;
+            }
+            if self.has_joined.swap(true, Ordering::SeqCst) {
+                return Ok(());
+            }
             // Only the first group forms the cluster, and replaces a lost disk. The directory does that for the further groups.
             self.life.tasks.add(runtime::spawn(formation.clone().run(
                 consensus.clone(),
@@ -140,36 +143,8 @@ impl UntypedNode {
         })
     }
 
-    pub(super) fn shutdown(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            if self.first.stop.get().is_none() {
-                // Hand over all leaderships while the first group still keeps this node in the cluster.
-                if let Some(groups) = &self.groups {
-                    groups.replicas.hand_over_all().await;
-                }
-                if self.first.leads() {
-                    match self.first.changer.hand_over.run_briefly().await {
-                        Ok(successor) => tracing::info!(leader = successor.node, "handed leadership over"),
-                        Err(refusal) => {
-                            tracing::info!(reason = refusal.reason, "could not hand leadership over")
-                        }
-                    }
-                }
-                self.handler.gateway.close().await;
-                // The new leaders answer the requests that are in flight.
-                let answered = async {
-                    while self.clients.is_awaited() {
-                        runtime::sleep(POLL_INTERVAL).await;
-                    }
-                };
-                // After the timeout `DRAIN_TIMEOUT`, requests without an answer end with an error.
-                let _ = runtime::timeout(DRAIN_TIMEOUT, answered).await;
-            }
-            self.abort().await;
-        })
-    }
-
-    pub(super) fn abort(&self) -> BoxFuture<'_, ()> {
+    /// Refuses all calls, ends the tasks, and closes the files.
+    pub(super) fn end(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let mender = self.mender().filter(|_| self.first.stop.get().is_none());
             self.close();
@@ -238,15 +213,20 @@ impl UntypedNode {
             groups.close();
         }
     }
+
+    /// Stops the node as in a crash, and waits for nothing.
+    pub(super) fn forget(&self) {
+        self.close();
+        if let Some(groups) = &self.groups {
+            groups.replicas.forget();
+        }
+    }
 }
 
 /// Runs when the last handle is dropped. After that, nobody can shut the node down any more. Dropping the fields closes the node's files.
 impl Drop for UntypedNode {
     fn drop(&mut self) {
-        self.close();
-        if let Some(groups) = &self.groups {
-            groups.replicas.forget();
-        }
+        self.forget();
     }
 }
 
@@ -343,7 +323,16 @@ async fn open(
         Arc::new(OwnClients::new(handler.clone(), transport.clone(), options.client, open_groups.clone()));
     let closing = clients.clone();
     life.watch(move |reason| closing.close(&reason));
-    let mut node = UntypedNode { first, handler, clients, groups: None, life };
+    let mut node = UntypedNode {
+        first,
+        handler,
+        clients,
+        groups: None,
+        life,
+        phases: Life::default(),
+        election: options.election,
+        has_joined: AtomicBool::new(false),
+    };
     // Open the directory. The other groups open after `join`, as the directory says.
     if let Some((hosting, stores)) = hosting.zip(stores) {
         let parts = SharedParts::new(node.first.clone(), options, log_bytes, stores, metadata.clone(), mend);
@@ -352,7 +341,7 @@ async fn open(
         match Groups::open(parts, hosting, spare, transport, are_ready, connect).await {
             Ok(groups) => node.groups = Some(groups),
             Err(error) => {
-                node.abort().await;
+                node.end().await;
                 return Err(error);
             }
         }

@@ -86,6 +86,11 @@ impl<S> LocalState<S> {
         LocalState { node, group, types: PhantomData }
     }
 
+    /// The last log index that this replica has applied.
+    pub(super) fn reached(&self) -> u64 {
+        self.node.instance(self.group).map_or(0, |instance| instance.replica.reached())
+    }
+
     /// Like [`Node::read`].
     ///
     /// # Errors

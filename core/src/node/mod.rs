@@ -5,6 +5,7 @@
 //! and a log on the local disk.) If any part breaks, the whole node stops, and [`Node::stopped`] returns the reason. The process continues.
 
 mod lifecycle;
+mod life;
 mod clients;
 mod monitor;
 mod pacer;
@@ -62,6 +63,7 @@ use access::{Extras, NodeAccess};
 pub use leader::Leader;
 #[doc(hidden)]
 pub use leader::Turn;
+use life::Phase;
 use lifecycle::UntypedNode;
 pub use local_state::LocalState;
 
@@ -93,7 +95,8 @@ pub struct Parts {
 
 /// A running node. Clones refer to the same node. Many tasks and threads may use the node at the same time.
 ///
-/// The node's tasks run in the runtime that started it. The service runs on [its own threads](crate::service::state_machine#threads).
+/// The node's tasks run in the runtime that started it, and the node ends with that runtime. The service runs on
+/// [its own threads](crate::service::state_machine#threads). Callers need no runtime of their own: any executor can await a call.
 ///
 /// ```no_run
 /// # use lovebird_core::{node::Node, service::Service};
@@ -167,8 +170,9 @@ impl<S: Service> Node<S> {
         hosting: Option<Hosting>,
         extras: Extras,
     ) -> Result<Self, StartError> {
-        let inner = UntypedNode::open(service, parts, options, hosting, extras).await?;
-        Ok(Node { inner: Arc::new(inner), types: PhantomData })
+        let inner = Arc::new(UntypedNode::open(service, parts, options, hosting, extras).await?);
+        inner.end_with_runtime();
+        Ok(Node { inner, types: PhantomData })
     }
 
     /// The same node, with clients for the service `T`.
@@ -394,25 +398,35 @@ impl<S: Service> Node<S> {
         self.inner.hand_over(to).await
     }
 
-    /// Stops the node and waits until it has stopped. If another voter is available, a leader first hands over leadership. When the node
-    /// stops, its clients ([`Node::client`]) may still wait for answers. The node waits briefly until the new leader has sent these
-    /// answers. Acknowledged commands are durable. Commands without an answer end with an error. The error says either "not committed" or
-    /// "outcome unknown". A Kafka port with connections gets a few seconds to send its clients to other nodes.
+    /// Stops the node in good order, and waits until it has stopped. That takes at most 20 s.
+    ///
+    /// 1. If another voter is available, the node hands over each leadership. A Kafka port with connections gets a few seconds to send
+    ///    its clients to other nodes.
+    /// 2. The node turns new commands away. Remote clients pass them on to another node. The node's own clients ([`Node::client`]) get
+    ///    "not committed". For a command with a key they get "outcome unknown", because an earlier attempt may have taken effect.
+    /// 3. Each command that the node has accepted gets its outcome. The node waits for that as long as it has a leader, but for at
+    ///    most 8 s. Queries get half a second.
     ///
     /// After this function has returned, the node cannot write any more. You may start another node on the same directory, even in the same
     /// process. All remaining handles return errors. Normally this function also drops the state machine. But if the state machine is busy
     /// with a command or a query, this function waits for at most three seconds, and as long again for further groups. The state machine
     /// is then dropped later, when it has finished.
     ///
-    /// Several tasks may call this. All of them wait for the same shutdown. If you drop this future, call the function again, because the
-    /// shutdown may be incomplete.
+    /// Several tasks may call this. All of them wait for the same shutdown. Once the future has been polled, the shutdown goes on even
+    /// if you drop it. So a task that ends with the node, such as a leader's task, can call this, too. The call does not return there.
     pub async fn shutdown(&self) {
-        self.inner.shutdown().await;
+        self.inner.stop_from(Phase::Leaving).await;
+    }
+
+    /// Hands over the leadership of all groups, before a shutdown that must first close the node's port.
+    #[doc(hidden)]
+    pub async fn hand_over_all(&self) {
+        self.inner.hand_over_all().await;
     }
 
     /// Stops the node without handing over leadership and without waiting for answers. The other nodes notice this in the same way as a
     /// crash. As with [`Node::shutdown`], the node cannot write any more after this function has returned.
     pub async fn abort(&self) {
-        self.inner.abort().await;
+        self.inner.stop_from(Phase::Ending).await;
     }
 }

@@ -205,6 +205,12 @@ impl Context {
         self
     }
 
+    /// Returns the same context under the leader of another term. For tests, such as that of
+    /// a grace after an election.
+    pub fn with_term(self, term: u64) -> Self {
+        Context { term, ..self }
+    }
+
     /// Returns the same context for a command that a link has brought, or for one that a client has sent. For tests.
     pub fn with_link(self, is_from_link: bool) -> Self {
         Context { is_from_link, ..self }

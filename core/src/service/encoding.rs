@@ -19,7 +19,8 @@ use super::outline::Outline;
 use super::panics::contain;
 use super::state_machine::Snapshot;
 use super::text::describe_decoded;
-use crate::format::codec::probe::unfit_part;
+use crate::format::codec::layout::Layouts;
+use crate::format::codec::probe::{layout, unfit_part};
 use crate::format::codec::{Bincode, Codec, CodecError, Data, Encoding, UnfitState, cbor, unfit};
 use crate::format::reply::Reply;
 use crate::planted::{self, Bug};
@@ -217,6 +218,23 @@ impl<S: Service> Values<S> {
     /// See [`Snapshot::fingerprint`]. Variants with names cannot be confused.
     pub(crate) fn fingerprint(version: u32, state: &S::Snapshot) -> io::Result<u64> {
         if Self::at(version) == Encoding::Bincode { state.fingerprint() } else { Ok(0) }
+    }
+
+    /// The layouts of the values that a node stores with bincode. `name` is that of the service's groups, or `None` for the first group.
+    pub fn layouts(name: Option<&str>) -> Layouts {
+        // The search gives made-up values to the user's code, which may panic.
+        if const { Self::DESCRIBES || cfg!(panic = "abort") } {
+            return Layouts::new();
+        }
+        let searches = [
+            ("commands", layout::<S::Command> as fn() -> _),
+            ("replies", layout::<S::Reply>),
+            ("snapshots", S::Snapshot::stored_layout),
+        ];
+        let owner = name.map(|name| format!(" of `{name}`")).unwrap_or_default();
+        let found =
+            searches.map(|(values, search)| Some((format!("the {values}{owner}"), contain(search).ok()?)));
+        found.into_iter().flatten().collect()
     }
 
     /// Fails if a part of the service's types cannot work with its encoding. Events and `skip_serializing_if` show only in a value.

@@ -407,6 +407,12 @@ pub trait Snapshot: Sized + Send + 'static {
         None
     }
 
+    /// The names and positions in the state. They are unknown for a format of your own.
+    #[doc(hidden)]
+    fn stored_layout() -> codec::layout::Layout {
+        codec::layout::Layout::default()
+    }
+
     /// Writes the state as text, for `history at`, `history diff` and `lovebird audit`. Put each item on a line of its own, so that
     /// differences are easy to see. By default, this shows the bytes that [`Snapshot::write`] writes.
     ///
@@ -446,6 +452,10 @@ impl<T: Data> Snapshot for T {
 
     fn unfit_part() -> Option<&'static str> {
         codec::probe::unfit_part::<T>()
+    }
+
+    fn stored_layout() -> codec::layout::Layout {
+        codec::probe::layout::<T>()
     }
 
     fn describe(&self, out: &mut dyn Write) -> io::Result<()> {

@@ -23,6 +23,8 @@ use crate::ports::transport::{Outcome, ProposalKind, ProposeReply};
 /// Size at which a batch is full, in bytes. A proposal that is larger than this size forms a batch of its own.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
+pub(crate) const SHUTTING_DOWN: &str = "the node is being shut down: use another node";
+
 pub(crate) const TERM_ENDED: &str = "the term of this leader's task has ended";
 
 /// Records that one sender sent together.

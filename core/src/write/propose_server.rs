@@ -1,6 +1,7 @@
 //! The node's side of a propose stream. The server receives commands, and returns the outcome of each command as soon as the outcome is
 //! known.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use futures_util::stream::{self, BoxStream};
@@ -17,7 +18,7 @@ use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::outcome::not_committed;
 use crate::ports::transport::{Outcome, ProposeOpen, ProposeReply, ProposeRequest, Replies, Role};
 use crate::raft::Consensus;
-use crate::write::proposal::{Proposal, Sender, TERM_ENDED, UnreadReplies, reply_bytes};
+use crate::write::proposal::{Proposal, SHUTTING_DOWN, Sender, TERM_ENDED, UnreadReplies, reply_bytes};
 use crate::write::request;
 use crate::write::tenant_stream::TenantStream;
 
@@ -36,6 +37,8 @@ pub(crate) struct ProposeServer {
     pub(crate) tenant: Option<Arc<Mutex<TenantStream>>>,
     /// Set if the caller is a leader's task.
     pub(crate) only_in_term: Option<Weak<u64>>,
+    /// Whether the node shuts down. `None` for its own clients, which turn new calls away themselves, and must still retry older ones.
+    pub(crate) is_draining: Option<Arc<AtomicBool>>,
 }
 
 impl ProposeServer {
@@ -140,6 +143,10 @@ impl ProposeServer {
         let now = Instant::now();
         let commands =
             InFlightCommands::new(self.telemetry.clone(), &request, (!open.forwarded).then_some(now));
+        // The count comes first. So either a node that shuts down waits for these commands, or they see its flag.
+        if self.is_draining.as_ref().is_some_and(|flag| flag.load(Ordering::SeqCst)) {
+            return Err(not_committed(SHUTTING_DOWN));
+        }
         let is_queued = self.queue.push(Proposal {
             kind: request.kind,
             batch: request.batch,

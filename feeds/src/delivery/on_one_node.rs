@@ -66,13 +66,27 @@ impl LeaderTask {
 
 async fn lead(node: NodeAccess, group: GroupId, shard: u32, term: u64, work: LeaderWork) {
     loop {
-        let Some(turn) = node.begin_turn(group, shard, term).await else {
+        let turn = if node.lacks_quorum(group) { None } else { node.begin_turn(group, shard, term).await };
+        let Some(turn) = turn else {
             runtime::sleep(POLL_INTERVAL).await;
             continue;
         };
-        if !panics("on_leader", &|| work(&turn)).await {
-            // The task may have passed its handle on to other tasks.
-            return std::future::pending().await;
+        let run = async {
+            if !panics("on_leader", &|| work(&turn)).await {
+                // The task may have passed its handle on to other tasks.
+                std::future::pending::<()>().await;
+            }
+        };
+        // Without a quorum, this node would not learn of its successor, whose task may run already.
+        let outage = async {
+            while !node.lacks_quorum(group) {
+                runtime::sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = outage => {}
+            () = run => {}
         }
         // The next run has the same term, so the fence does not protect it from the commands of this one.
         turn.settle(POLL_INTERVAL).await;

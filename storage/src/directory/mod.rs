@@ -13,6 +13,7 @@
 //! | `aside/` | what repairs have taken out of use; see `aside.rs`. Missing if there never was a repair |
 //! | `log/` | the log ([`crate::log`]) |
 //! | `snapshots/` | the snapshots ([`crate::snapshot`]) |
+//! | `snapshots/types` | the names and positions in the services' types; see `types.rs`. May be missing |
 //! | `stores/` | the states on disk; see `stores.rs`. Missing if all states are in memory |
 //! | `stores/tmp/` | temporary folders; see `volume.rs`. Each start removes them |
 //!
@@ -32,6 +33,7 @@ pub(crate) mod receipts;
 pub(crate) mod skips;
 pub(crate) mod subscribers;
 pub(crate) mod text_file;
+pub mod types;
 pub(crate) mod volume;
 
 use std::collections::BTreeSet;

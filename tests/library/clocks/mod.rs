@@ -6,5 +6,6 @@ mod service;
 mod failover;
 mod leader_lease;
 mod log_time;
+mod outages;
 mod slow_nodes;
 mod wrong_clock;

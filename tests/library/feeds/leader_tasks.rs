@@ -1,12 +1,17 @@
 //! The task of a leader, and its fenced commands.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lovebird::clients::{Cause, Leader};
 use lovebird::{ProposeError, Read};
 use lovebird_core::node::Turn;
-use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, Sum, steady, until};
+use lovebird_tests::in_memory::{
+    ALL, Cluster, Gate, HookedSum, ServiceCall, Sum, steady, stop_reason, until,
+};
+use lovebird_tests::services::fragile::{Fragile, POISON, Weak, assert_skipped, three};
 
 /// The handles that the tasks have got, each with its node.
 #[derive(Clone, Default)]
@@ -178,4 +183,94 @@ async fn a_task_that_has_panicked_plans_again_only_when_its_last_plan_is_decided
     assert_eq!(second.term(), first.term());
     assert!(first.propose(100).await.is_err());
     assert_eq!(second.propose(0).await.unwrap().reply, 11);
+}
+
+/// The nodes whose tasks run now, each with its term.
+#[derive(Clone, Default)]
+struct Running(Arc<Mutex<Vec<(u64, u64)>>>);
+
+struct Leaves(Running, u64);
+
+impl Drop for Leaves {
+    fn drop(&mut self) {
+        self.0.0.lock().unwrap().retain(|(id, _)| *id != self.1);
+    }
+}
+
+impl Running {
+    fn task(&self) -> impl Fn(u64, Leader<Sum>) -> BoxFuture<'static, ()> + use<> {
+        let running = self.clone();
+        move |id, leader| {
+            running.0.lock().unwrap().push((id, leader.term()));
+            let leaves = Leaves(running.clone(), id);
+            Box::pin(async move {
+                let _leaves = leaves;
+                std::future::pending().await
+            })
+        }
+    }
+
+    fn now(&self) -> Vec<(u64, u64)> {
+        self.0.lock().unwrap().clone()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_ends_without_a_quorum_and_begins_again_if_that_returns_in_its_term() {
+    for name in [lovebird::feeds::FIRST, "sums"] {
+        let running = Running::default();
+        let cluster = Cluster::new(3, Sum::for_node).with_groups("sums", 1, Sum::for_group);
+        let mut cluster = cluster.with_shard_leader_task(name, running.task()).started().await;
+        // A shard that sleeps keeps its task.
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        let [(id, term)] = running.now()[..] else { panic!("{name}: {:?}", running.now()) };
+
+        for other in cluster.others(id) {
+            cluster.kill(other).await;
+        }
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        assert_eq!(running.now(), [], "{name}");
+        for other in cluster.others(id) {
+            cluster.restart(other).await;
+        }
+        let (id, again) = until("a task begins again", || running.now().pop()).await;
+        assert!(again == term || name == "sums", "{term} has become {again}");
+
+        cluster.isolate(id);
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        assert!(running.now().iter().all(|(other, _)| *other != id), "{name}: {:?}", running.now());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_can_shut_its_own_node_down() {
+    let nodes = Arc::new(Mutex::new(BTreeMap::<u64, lovebird::Node<Sum>>::new()));
+    let known = nodes.clone();
+    let task = move |id, _| {
+        let known = known.clone();
+        async move { until("the test asks", || known.lock().unwrap().remove(&id)).await.shutdown().await }
+    };
+    let cluster =
+        Cluster::new(3, Sum::for_node).with_options(steady()).with_leader_task(task).started().await;
+    let id = cluster.leader().await;
+    nodes.lock().unwrap().insert(id, cluster.node(id).clone());
+    assert_eq!(stop_reason(cluster.node(id)).await, lovebird::Stopped::Shutdown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_repeats_a_failing_command_leaves_skips_for_the_other_clients() {
+    let task = async |_, leader: Leader<Fragile>| {
+        loop {
+            leader.propose(POISON).await.unwrap_err();
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    };
+    let cluster =
+        three(&Weak::new(&ALL), lovebird::FailedRecords::skip()).with_leader_task(task).started().await;
+    let client = cluster.client();
+    for second in 0..130 {
+        client.propose(1).await.unwrap_or_else(|error| panic!("after {second} s: {error}"));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert_skipped(&client.propose(POISON).await.unwrap_err());
 }

@@ -56,7 +56,8 @@ fn a_node_whose_runtime_has_ended_frees_its_directory() {
     drop(first);
     second.block_on(async {
         // A runtime drops its tasks one by one. The node may notice the loss of one before the client's task is dropped.
-        assert_fails(&client, &[RUNTIME_HAS_ENDED, "the node has stopped because it failed"]).await;
+        assert_fails(&client, &[RUNTIME_HAS_ENDED, "the node has stopped because it failed", "shut down"])
+            .await;
         node.shutdown().await;
         assert_eq!(setup.open_files(), [""; 0]);
         let next = setup.node(GatedSum::default()).start().await.unwrap();

@@ -1,5 +1,6 @@
 //! User code that panics, is slow, or returns a lot of data. This may affect the caller, but never the cluster.
 
+mod changed_types;
 mod large_replies;
 mod nested_state;
 mod panics;

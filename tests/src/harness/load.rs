@@ -171,6 +171,13 @@ impl Histories {
         self.0.iter().map(|history| history.unknown + history.not_committed).sum()
     }
 
+    /// Number of commands that have taken effect, although their clients got no reply.
+    pub fn unacknowledged(&self, cluster: &Cluster) -> i64 {
+        let variables: Vec<String> = self.0.iter().map(|history| history.variable.clone()).collect();
+        let applied: i64 = cluster.agree_in_groups(&variables).1.iter().sum();
+        applied - self.0.iter().map(|history| history.acknowledged.len() as i64).sum::<i64>()
+    }
+
     /// Waits until all nodes agree, and checks every answer against the log and the state.
     #[track_caller]
     pub fn check(&self, cluster: &Cluster) {

@@ -30,10 +30,10 @@ use crate::limits::{
 use crate::tls::{PeerCertificate, Security};
 
 /// Pause after a failed accept. The usual cause is a lack of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The first byte of a TLS handshake. HTTP/2 begins with another byte.
-const TLS_HANDSHAKE: u8 = 0x16;
+pub(super) const TLS_HANDSHAKE: u8 = 0x16;
 
 const TLS_REQUIRED: &str = "this node requires TLS: connect with a certificate of its cluster";
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, Stream, StreamExt};
 use lovebird_core::format::identity::NodeId;
+use lovebird_core::ports::runtime::within_a_runtime;
 use lovebird_core::ports::transport::calls::{Method, unknown_call};
 use lovebird_core::ports::transport::{Endpoint, Replies, Transport, TransportError, TransportResult};
 use tonic::client::Grpc;
@@ -39,7 +40,8 @@ const CANCELLED_CALLS: usize = 4096;
 
 /// Reaches nodes by gRPC at `host:port`.
 ///
-/// All calls to one address share a connection, except for many subscriptions, and the snapshots between nodes. The connection closes when
+/// All calls to one address share a connection, except for many subscriptions, the snapshots between nodes, and the calls
+/// beyond the server's limit on streams. The connection closes when
 /// the last proxy for this address is dropped. The first call opens the connection, which then uses the tokio runtime of this call.
 #[derive(Debug)]
 pub struct GrpcTransport {
@@ -144,8 +146,11 @@ impl Carrier for GrpcCarrier {
             Code::Unimplemented if method.path == "Clients/Call" => unknown_call(),
             _ => from_status(&address, &status),
         };
-        let ticket = self.channels.choose(&method, |windows| {
-            open_channel(&self.address, self.dialer.clone(), self.connector.clone(), windows)
+        let _turn = self.dialer.streams_max.turn().await;
+        let ticket = self.channels.choose(&method, self.dialer.streams_max.get(), |windows| {
+            within_a_runtime(|| {
+                open_channel(&self.address, self.dialer.clone(), self.connector.clone(), windows)
+            })
         });
         let channel = Result::clone(&ticket.connection)
             .map_err(|reason| TransportError::Unreachable { address: self.address.clone(), reason })?;

@@ -101,7 +101,7 @@ impl MemoryCarrier {
 
     fn credit(&self, method: Method) -> Credit {
         let divisor = self.inbound.network.0.conditions.as_ref().map_or(1, |it| it.window_divisor());
-        Credit::new(self.lanes.choose(&method, |windows| Window::new(windows, divisor)))
+        Credit::new(self.lanes.choose(&method, usize::MAX, |windows| Window::new(windows, divisor)))
     }
 
     /// Sends the first message of a call. It does not have to wait for earlier messages. If it is lost, this function never returns.

@@ -28,6 +28,7 @@ use super::{ALPN, PeerCertificate, Tls};
 use crate::connection::Connection;
 use crate::dial::Dialer;
 use crate::gathering::Gathering;
+use crate::stream_limit::Observed;
 
 /// The first bytes of each client of HTTP/2.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -117,7 +118,7 @@ fn explain(alert: AlertDescription) -> String {
 }
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<Gathering<Connection<()>>>;
+    type Response = TokioIo<Observed<Gathering<Connection<()>>>>;
     type Error = StdError;
     type Future = BoxFuture<'static, Result<Self::Response, StdError>>;
 
@@ -127,7 +128,10 @@ impl Service<Uri> for Connector {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let this = self.clone();
-        Box::pin(async move { this.connect(&uri).await.map(Gathering::new).map(TokioIo::new) })
+        Box::pin(async move {
+            let socket = Gathering::new(this.connect(&uri).await?);
+            Ok(TokioIo::new(this.dialer.streams_max.learn_from(socket)))
+        })
     }
 }
 

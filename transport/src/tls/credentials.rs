@@ -8,7 +8,7 @@ use std::time::Duration;
 use lovebird_core::ports::access::{Caller, CallerRole};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{ClientCertVerifierBuilder, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig};
 use webpki::{EndEntityCert, KeyUsage};
@@ -36,15 +36,32 @@ pub(super) struct Credentials {
     pub(super) provider: Arc<CryptoProvider>,
     pub(super) own: Arc<SingleCertAndKey>,
     pub(super) server: Arc<ServerConfig>,
+    /// Also takes callers without a certificate.
+    #[cfg(feature = "shared-port")]
+    pub(super) open_server: Arc<ServerConfig>,
+    /// See [`Files::digest`].
+    #[cfg(feature = "shared-port")]
+    pub(super) digest: u64,
     roots: Arc<RootCertStore>,
     identities: Identities,
 }
 
 impl Files {
+    /// Changes with the contents of the files.
+    #[cfg(feature = "shared-port")]
+    pub(super) fn digest(&self) -> u64 {
+        use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+        let contents = [&self.ca, &self.certificate, &self.key].map(|file| std::fs::read(file).ok());
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(contents)
+    }
+
     pub(super) fn read(&self) -> Result<Credentials, TlsError> {
         let invalid = |problem: String| {
             TlsError(format!("the certificate in {} {problem}", self.certificate.display()))
         };
+        #[cfg(feature = "shared-port")]
+        let digest = self.digest();
         let provider = crypto_provider();
         let mut roots = RootCertStore::empty();
         let authorities = read_certificates(&self.ca)?;
@@ -66,23 +83,29 @@ impl Files {
             error => unusable(&self.key, error),
         })?;
         let (own, roots) = (Arc::new(SingleCertAndKey::from(own)), Arc::new(roots));
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
-        let verifier =
-            verifier.clear_root_hint_subjects().build().map_err(|error| unusable(&self.ca, error))?;
-        let mut server = ServerConfig::builder_with_provider(provider.clone())
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(|error| TlsError(format!("the crypto provider lacks TLS 1.3: {error}")))?
-            .with_client_cert_verifier(verifier)
-            .with_cert_resolver(own.clone());
-        server.alpn_protocols = vec![ALPN.to_vec()];
-        server.send_tls13_tickets = 0;
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
+            .clear_root_hint_subjects();
+        let server = |verifier: ClientCertVerifierBuilder, protocols: &[&[u8]]| {
+            let mut server = ServerConfig::builder_with_provider(provider.clone())
+                .with_protocol_versions(&[&rustls::version::TLS13])
+                .map_err(|error| TlsError(format!("the crypto provider lacks TLS 1.3: {error}")))?
+                .with_client_cert_verifier(verifier.build().map_err(|error| unusable(&self.ca, error))?)
+                .with_cert_resolver(own.clone());
+            server.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
+            server.send_tls13_tickets = 0;
+            Ok::<_, TlsError>(Arc::new(server))
+        };
         let credentials = Credentials {
             owner,
             expiry_s,
             first_ca_expiry_s,
+            #[cfg(feature = "shared-port")]
+            digest,
+            #[cfg(feature = "shared-port")]
+            open_server: server(verifier.clone().allow_unauthenticated(), &[ALPN, b"http/1.1"])?,
+            server: server(verifier, &[ALPN])?,
             provider,
             own,
-            server: Arc::new(server),
             roots,
             identities: self.identities.clone(),
         };

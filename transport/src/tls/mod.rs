@@ -14,7 +14,7 @@ mod identities;
 mod credentials;
 mod connect;
 #[cfg(feature = "shared-port")]
-mod tonic_server;
+mod hosts;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -43,7 +43,7 @@ pub use owner::certificate_uri;
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The name of HTTP/2 in a handshake.
-const ALPN: &[u8] = b"h2";
+pub(crate) const ALPN: &[u8] = b"h2";
 
 /// The certificate and key of this process, and the CAs that it trusts. All clones share them.
 ///

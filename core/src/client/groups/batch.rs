@@ -51,7 +51,10 @@ impl<S: Service<Proposal: Keyed>> GroupClient<S> {
 }
 
 async fn propose_in_pieces<S: Service>(client: Client<S>, proposals: &[&S::Proposal]) -> Vec<Outcome<S>> {
-    let _calling = client.core.calling();
+    let _calling = match client.core.accept(false).await {
+        Ok(calling) => calling,
+        Err(error) => return proposals.iter().map(|_| Err(error.clone())).collect(),
+    };
     let mut outcomes = Vec::with_capacity(proposals.len());
     while outcomes.len() < proposals.len() {
         let (done, deadline) = (outcomes.len(), Instant::now() + client.timeout);

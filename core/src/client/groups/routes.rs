@@ -171,9 +171,9 @@ impl NameClients {
         self.cores.iter().filter_map(OnceLock::get).for_each(|core| core.close(reason));
     }
 
-    /// Whether a caller waits for the outcome of a command or a query.
-    pub(crate) fn is_awaited(&self) -> bool {
-        self.cores.iter().filter_map(OnceLock::get).any(Core::is_awaited)
+    /// Whether this holds for the client of any group.
+    pub(crate) fn any(&self, holds: fn(&Core) -> bool) -> bool {
+        self.cores.iter().filter_map(OnceLock::get).any(holds)
     }
 }
 

@@ -5,7 +5,7 @@ mod hedging;
 pub(super) mod open_timeout;
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use futures_util::future::BoxFuture;
@@ -28,6 +28,8 @@ pub(crate) struct Home {
     pub(crate) patience: Arc<Patience>,
     /// The troubles of the node's replica of a group.
     pub(crate) troubles: Arc<dyn Fn(GroupId) -> Troubles + Send + Sync>,
+    /// Set when the node shuts down, and takes no new commands.
+    pub(crate) is_draining: Arc<AtomicBool>,
 }
 
 /// The nodes that a client knows.

@@ -42,7 +42,7 @@ impl<S: Service> Client<S> {
     ///   machine.
     /// - [`QueryError::NotKept`]: the nodes no longer have the history for [`Read::AsOf`].
     pub async fn query(&self, query: S::Query, read: Read) -> Result<Answered<S::Answer>, QueryError> {
-        let _calling = self.core.calling();
+        let _calling = self.core.querying();
         let deadline = Instant::now() + self.timeout;
         let encoding = self.encoding_of::<S>().await;
         let query = Values::<S>::encode(Values::<S>::fitting(encoding, &query), &query).map_err(disagree)?;

@@ -25,7 +25,7 @@ impl<S: Service> Client<S> {
         query: S::Query,
         read: Read,
     ) -> Result<Positioned<S::Answer>, QueryError> {
-        let _calling = self.core.calling();
+        let _calling = self.core.querying();
         let encoding = self.encoding_of::<S>().await;
         let query =
             Values::<S>::encode(Values::<S>::fitting(encoding, &query), &query).map_err(super::disagree)?;

@@ -7,6 +7,8 @@ pub(crate) mod cbor;
 mod decoder;
 mod encoder;
 pub(crate) mod probe;
+#[doc(hidden)]
+pub mod layout;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 

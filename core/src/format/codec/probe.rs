@@ -1,10 +1,12 @@
-//! Searches a type for a part that bincode cannot read, without a value of that type.
+//! Explores a type without a value of it: for its [`Layout`], and for a part that bincode cannot read.
 //!
 //! Each walk lets the type decode itself along one path of fields and variants, and ends with an error that says what is there. A path
 //! that passes the key of a map or an element of a tuple needs a value for it. If no sample fits, the search misses what follows.
 
 use std::any::type_name;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::marker::PhantomData;
 
 use serde::de::{
@@ -13,6 +15,7 @@ use serde::de::{
 };
 
 use super::decoder::Input;
+use super::layout::{Layout, Part};
 
 type Name = &'static str;
 
@@ -21,6 +24,7 @@ const SAMPLES: [&[u8]; 5] =
     [&[0; 256], &[1; 256], &[16; 256], b"\x142000-01-01T00:00:00Z", b"\x0a2000-01-01"];
 
 const WALKS_MAX: usize = 100_000;
+const PARTS_MAX: usize = 1024;
 
 #[derive(Debug, thiserror::Error)]
 #[error("the walk has ended")]
@@ -41,29 +45,85 @@ impl serde::de::Error for Found {
 
 /// The name of a type within `T` that needs a self-describing encoding.
 pub(crate) fn unfit_part<T: DeserializeOwned>() -> Option<Name> {
+    explore::<T>().unfit
+}
+
+/// The names and positions in `T`, as far as a walk reaches them.
+pub(crate) fn layout<T: DeserializeOwned>() -> Layout {
+    Layout(explore::<T>().types.into_iter().map(join_aliases).collect())
+}
+
+/// serde lists the aliases of a part beside its name, as if they were parts.
+fn join_aliases(listed: Vec<Listed>) -> Vec<Part> {
+    let parts = listed.chunk_by(|a, b| a.name.is_some() && a.identity == b.identity);
+    let part = |same: &[Listed]| Part {
+        names: same.iter().filter_map(|listed| listed.name).map(str::to_owned).collect(),
+        inner: same[0].inner,
+    };
+    parts.map(part).collect()
+}
+
+#[derive(Default)]
+struct Survey {
+    /// The parts of each type that has some.
+    types: Vec<Vec<Listed>>,
+    unfit: Option<Name>,
+}
+
+struct Listed {
+    name: Option<Name>,
+    identity: u64,
+    inner: Option<u32>,
+}
+
+fn explore<T: DeserializeOwned>() -> Survey {
     search(|walk| walk.enter(PhantomData::<T>).err())
 }
 
-fn search(run: fn(Walk<'_>) -> Option<Found>) -> Option<Name> {
-    let (mut paths, mut seen, mut samples) = (vec![Vec::new()], BTreeSet::new(), BTreeMap::new());
+fn search(run: fn(Walk<'_>) -> Option<Found>) -> Survey {
+    let mut survey = Survey::default();
+    let mut places = BTreeMap::new();
+    let mut samples = BTreeMap::new();
+    let identity = Cell::new(0);
+    // Each path comes with the place of the type to which its last part belongs.
+    let mut paths: Vec<(Vec<usize>, usize)> = vec![(Vec::new(), 0)];
     for _ in 0..WALKS_MAX {
-        let path = paths.pop()?;
-        match run(Walk { path: &path, samples: &samples, name: "", part: 0, fields: &[] }) {
-            Some(Found::Unfit(name)) => return Some(name),
+        let Some((path, outer)) = paths.pop() else { break };
+        let mut inner = None;
+        match run(Walk {
+            path: &path,
+            samples: &samples,
+            identity: &identity,
+            name: "",
+            part: 0,
+            fields: &[],
+        }) {
+            Some(Found::Unfit(name)) => survey.unfit = survey.unfit.or(Some(name)),
             Some(Found::Parts(visitor, fields, count)) => {
                 // The variants of an enum have visitors with the same name.
-                if seen.insert((visitor, fields, path.last().copied())) {
-                    paths.extend((0..count.min(1024)).rev().map(|part| [&path[..], &[part]].concat()));
-                }
+                let place = places.entry((visitor, fields, path.last().copied())).or_insert_with(|| {
+                    let parts = 0..count.min(PARTS_MAX);
+                    let place = survey.types.len();
+                    paths.extend(parts.clone().rev().map(|part| ([&path[..], &[part]].concat(), place)));
+                    let listed = |part| Listed { name: fields.get(part).copied(), identity: 0, inner: None };
+                    survey.types.push(parts.map(listed).collect());
+                    place as u32
+                });
+                inner = Some(*place);
             }
             Some(Found::WrongSample(name)) => {
                 *samples.entry(name).or_insert(0) += 1;
-                paths.push(path);
+                paths.push((path, outer));
+                continue;
             }
             Some(Found::Nothing) | None => {}
         }
+        if let Some(&part) = path.last() {
+            let listed = &mut survey.types[outer][part];
+            *listed = Listed { identity: identity.get(), inner, ..*listed };
+        }
     }
-    None
+    survey
 }
 
 #[derive(Clone, Copy)]
@@ -72,6 +132,8 @@ struct Walk<'a> {
     path: &'a [usize],
     /// The sample to try for each type.
     samples: &'a BTreeMap<Name, usize>,
+    /// Gets the identity of the last named part on the path. A name and its aliases have the same one.
+    identity: &'a Cell<u64>,
     /// The type at this level, the chosen part, and the names of its parts.
     name: Name,
     part: usize,
@@ -90,7 +152,11 @@ impl Walk<'_> {
     }
 
     fn name_of_part<'de, T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Found> {
-        seed.deserialize(self.fields[std::mem::take(&mut self.part)].into_deserializer())
+        let name = seed.deserialize(self.fields[std::mem::take(&mut self.part)].into_deserializer())?;
+        // serde's derived code reads a name as a variant of a private enum.
+        self.identity
+            .set(BuildHasherDefault::<DefaultHasher>::default().hash_one(std::mem::discriminant(&name)));
+        Ok(name)
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) use time_limit::TimeLimit;
 pub use chosen::Raft;
 #[cfg(not(madsim))]
 #[doc(hidden)]
-pub use ordinary::{after_turn, is_virtual, wait_in_job};
+pub use ordinary::{after_turn, is_virtual, wait_in_job, within_a_runtime};
 #[cfg(madsim)]
 pub use simulated::{Clocks, Simulation};
 

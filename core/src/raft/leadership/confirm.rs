@@ -93,6 +93,16 @@ impl Consensus {
             && !self.has_majority(*self.raft().node_id(), self.patience.stretch(self.lease))
     }
 
+    /// Whether this node leads, but knows that no majority answers it.
+    pub(crate) fn lacks_quorum(&self) -> bool {
+        // A further group may sleep. Its followers then send only the pulses of their nodes.
+        if self.on_demand().is_some() {
+            return self.is_cut_off();
+        }
+        self.leadership().role == Role::Leader
+            && !self.has_majority(*self.raft().node_id(), self.patience.stretch(self.lease * 2))
+    }
+
     /// The lease on which this node relies as the leader of `term`. A leadership never outlasts a restart, so the answer
     /// holds for the whole term.
     pub(crate) fn read_lease_in(&self, term: u64) -> Option<Duration> {

@@ -27,4 +27,4 @@ pub(super) use guarded::{Guarded, Released};
 pub use settings::FailedRecords;
 pub(crate) use undo::Reload;
 pub(super) use undo::Undo;
-pub(crate) use witness::Objection;
+pub(crate) use witness::{Objection, RATE_PERIOD};

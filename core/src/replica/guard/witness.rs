@@ -16,7 +16,7 @@ use crate::ports::runtime::{Instant, lock};
 use crate::ports::transport::skips::{Demand, FailedRecord, Inquiry, Testimony};
 
 /// The period to which the limit on automatic skips applies.
-const RATE_PERIOD: Duration = Duration::from_secs(60);
+pub(crate) const RATE_PERIOD: Duration = Duration::from_secs(60);
 
 /// The reason why a replica cannot take a verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

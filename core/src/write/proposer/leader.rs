@@ -99,8 +99,10 @@ impl Leader<'_> {
             // Commands also wait for the version entry of a new log, and while a migration is tried on the state.
             let has_no_version = self.working()?.has_no_version();
             first_version = first_version.filter(|until| has_no_version && *until > Instant::now());
-            let takes_commands =
-                takes_entries && first_version.is_none() && !proposer.upgrade.holds_commands();
+            let takes_commands = takes_entries
+                && first_version.is_none()
+                && !proposer.upgrade.holds_commands()
+                && !self.waits_for_quorum()?;
 
             // The service's timers wait like commands. They cannot be refused, so they also wait for room on the disks.
             // Without a timer, the loop only watches for a new one.
@@ -121,7 +123,7 @@ impl Leader<'_> {
                 }
                 () = proposer.queue.wait(), if takes_commands => self.propose_commands().await?,
                 () = proposer.wait_for_wake(self.term, wake, self.pace), if takes_timers => {
-                    if self.next_wake().is_some() {
+                    if self.next_wake().is_some() && !self.waits_for_quorum()? {
                         self.wait_for_cut().await?;
                         self.wake_until(self.now()?).await?;
                     }
@@ -137,6 +139,13 @@ impl Leader<'_> {
 
     pub(super) fn working(&self) -> Result<&LeaderState, Ended> {
         self.working.as_ref().ok_or(Ended)
+    }
+
+    /// Whether a timer is due while no majority answers. Its wake would take effect only after the outage, but with the time
+    /// of now. So it waits, and the service can tell the outage by the delay.
+    fn waits_for_quorum(&self) -> Result<bool, Ended> {
+        let Some(wake) = self.proposer.replica.next_wake() else { return Ok(false) };
+        Ok(wake <= self.now()? && self.proposer.consensus.lacks_quorum())
     }
 
     /// The log time for the next entry.

@@ -134,6 +134,31 @@ async fn behind_a_stuck_command_only_a_stale_read_gets_the_last_commit() {
     assert_eq!(fresh.answer, [0, 1, 2]);
 }
 
+#[tokio::test]
+#[ignore = "slow"]
+async fn behind_a_stuck_command_a_leaders_task_still_reads_its_own_commands() {
+    let till = Till::default();
+    let cluster = one_till(&till).started().await;
+    let access = cluster.node(1).access();
+    let turn =
+        access.begin_turn(0, 0, until("the node leads", || access.term_as_leader(0)).await).await.unwrap();
+    let leader = turn.leader::<Service>();
+    sell(leader.client(), 0..3).await;
+    let closed = till.gate.close();
+    let read = async {
+        until("the command runs", || (till.gate.waiting() > 0).then_some(())).await;
+        leader.read(Read::Stale, |_, context| context.index()).await.unwrap().answer
+    };
+    let open = async {
+        // By then, any other stale read has got the last commit.
+        sleep(Duration::from_secs(3)).await;
+        drop(closed);
+    };
+    let (stuck, seen, ()) = tokio::join!(leader.propose(Command::WaitAtGate), read, open);
+    stuck.unwrap();
+    assert!(seen >= 3, "the task has read the state at log index {seen}");
+}
+
 #[test]
 fn the_end_of_the_runtime_closes_a_store_with_an_open_transaction() {
     let (folder, address) = (tempfile::tempdir().unwrap(), free_address());

@@ -1,5 +1,6 @@
 //! The arithmetic example with TLS, set up with the commands of `docs/security.md`.
 
+mod guests;
 mod roles;
 mod rotation;
 mod shared_port;

@@ -52,7 +52,7 @@ impl Program {
         self
     }
 
-    /// The grace is longer than this timeout, so the server must end by itself.
+    /// The grace is longer than this timeout, so the server must end by itself once the node has stopped.
     async fn stop(self) {
         drop(self.stop);
         timeout(LONG, self.run).await.expect("the server hangs").unwrap().unwrap();

@@ -2,11 +2,13 @@
 //!
 //! The host owns the sockets, and hands over single requests. `connection_info` says on which connection a request has come.
 //! `callers` checks that connection's certificate, and gives it an account of memory. The request then takes the same way as on a
-//! node's own port. Where that port would close a connection, `breakable` breaks the connection's calls.
+//! node's own port. Where that port would close a connection, `breakable` breaks the connection's calls. `web_server` is a host of
+//! our own, for a program that has only a router.
 
 mod connection_info;
 mod callers;
 mod breakable;
+pub(crate) mod web_server;
 
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -45,6 +47,8 @@ const SERVICES: [&str; 3] = ["Peers", "Clients", "Operators"];
 /// further CAs, and accept callers without a certificate: the node verifies each certificate against its own CAs, and
 /// never trusts a header. When a certificate expires, or a [reload](crate::Tls::reload) removes its CA, its open calls end.
 /// That reload does not change what your server shows or accepts in a handshake.
+///
+/// If your server allows few streams on a connection, as `axum::serve` does, the node's callers open further connections.
 ///
 /// The node's roles, tenants and limits on memory apply as on its own port. Limits on connections are up to your server.
 #[derive(Clone, Default)]

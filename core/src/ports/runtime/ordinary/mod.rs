@@ -4,6 +4,7 @@
 
 mod pool;
 mod raft;
+mod spare;
 #[cfg(target_os = "linux")]
 pub(super) mod suspend;
 mod turns;
@@ -17,10 +18,9 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-pub(super) use tokio::time::timeout;
-
 pub use pool::WorkerPool;
 pub use raft::Raft;
+pub use spare::within_a_runtime;
 pub use turns::after_turn;
 pub use virtual_time::{is_virtual, wait_in_job};
 
@@ -81,7 +81,7 @@ pub(super) fn spawn<F>(future: F) -> Task
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    Task(raft::spawn(future))
+    Task(within_a_runtime(|| raft::spawn(future)))
 }
 
 /// Remembers a runtime, so that code on any thread can start tasks there.
@@ -91,7 +91,7 @@ pub(crate) struct Spawner(tokio::runtime::Handle);
 impl Spawner {
     /// The runtime of the calling task.
     pub(crate) fn current() -> Self {
-        Spawner(tokio::runtime::Handle::current())
+        Spawner(within_a_runtime(tokio::runtime::Handle::current))
     }
 
     /// Calls `start`. Its new tasks run in this runtime.
@@ -102,7 +102,11 @@ impl Spawner {
 }
 
 pub(super) async fn sleep(duration: Duration) {
-    tokio::time::sleep(duration).await;
+    within_a_runtime(|| tokio::time::sleep(duration)).await;
+}
+
+pub(super) fn timeout<F: Future>(duration: Duration, future: F) -> tokio::time::Timeout<F> {
+    within_a_runtime(|| tokio::time::timeout(duration, future))
 }
 
 pub(super) async fn yield_now() {
@@ -141,7 +145,7 @@ where
     T: Send + 'static,
     F: FnOnce() -> T + Send + 'static,
 {
-    match tokio::task::spawn_blocking(job).await {
+    match within_a_runtime(|| tokio::task::spawn_blocking(job)).await {
         Ok(value) => value,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),

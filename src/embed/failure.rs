@@ -5,13 +5,16 @@ use std::fmt::Display;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use lovebird_core::format::position::InvalidPosition;
 use lovebird_core::ports::access::Rejection;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::NotStarted;
 use crate::{GroupsError, ProposeError, QueryError, SubscribeError};
 
-/// A status, and a JSON object whose field `error` is a sentence. In a handler, `?` turns Lovebird's errors into this.
+/// A status, and a JSON object whose field `error` is a sentence. In a handler, `?` turns Lovebird's errors into this. Its
+/// statuses are those of [the built-in server](crate::guide::server). This needs the feature `axum` or `serve`.
 #[derive(Clone, Debug, Serialize)]
 #[serde(transparent)]
 pub struct Failure {
@@ -24,9 +27,10 @@ pub struct Failure {
 
 /// Marks a response as a refusal of its caller, which the node counts and logs.
 #[derive(Clone, Debug)]
-pub(super) struct Rejected {
-    pub(super) reason: Rejection,
-    pub(super) text: String,
+#[cfg_attr(not(feature = "serve"), allow(dead_code, reason = "only the built-in server refuses callers"))]
+pub(crate) struct Rejected {
+    pub(crate) reason: Rejection,
+    pub(crate) text: String,
 }
 
 impl Failure {
@@ -58,26 +62,29 @@ impl Failure {
         self.status
     }
 
+    fn of(status: u16, error: &impl Display) -> Self {
+        Failure::new(StatusCode::from_u16(status).expect("Lovebird's errors have valid statuses"), error)
+    }
+}
+
+#[cfg(feature = "serve")]
+impl Failure {
     /// A failure that the node counts and logs as a refusal of the caller.
-    pub(super) fn refusal(status: StatusCode, reason: Rejection, error: impl Display) -> Self {
+    pub(crate) fn refusal(status: StatusCode, reason: Rejection, error: impl Display) -> Self {
         Failure::new(status, &error).counted_as(reason, error)
     }
 
     /// Lets the node count this failure as a refusal. The log gets `text`, so it must not quote the request's data.
-    pub(super) fn counted_as(self, reason: Rejection, text: impl Display) -> Self {
+    pub(crate) fn counted_as(self, reason: Rejection, text: impl Display) -> Self {
         Failure { rejection: Some(Box::new(Rejected { reason, text: text.to_string() })), ..self }
     }
 
     /// This attempt had no effect, but an earlier one with the same key may have had one.
-    pub(super) fn under_key(mut self) -> Self {
+    pub(crate) fn under_key(mut self) -> Self {
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
             self.status = StatusCode::GATEWAY_TIMEOUT;
         }
         self.with("outcome", "unknown")
-    }
-
-    fn of(status: u16, error: &impl Display) -> Self {
-        Failure::new(StatusCode::from_u16(status).expect("Lovebird's errors have valid statuses"), error)
     }
 }
 
@@ -130,5 +137,18 @@ impl From<SubscribeError> for Failure {
 impl From<GroupsError> for Failure {
     fn from(error: GroupsError) -> Self {
         Failure::new(StatusCode::SERVICE_UNAVAILABLE, error).with("outcome", "not-committed")
+    }
+}
+
+/// Leaves out the reason of a failure, because that may name files.
+impl From<NotStarted> for Failure {
+    fn from(_: NotStarted) -> Self {
+        Failure::new(StatusCode::SERVICE_UNAVAILABLE, NotStarted::FOR_CALLERS)
+    }
+}
+
+impl From<InvalidPosition> for Failure {
+    fn from(error: InvalidPosition) -> Self {
+        Failure::invalid(error)
     }
 }

@@ -1,0 +1,392 @@
+//! The names and positions in a type. bincode stores only the positions. So if two names change places, old data gets another meaning.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::format::skip::{seal, unseal};
+
+/// A rollback passes to any of this many earlier layouts.
+const EARLIER_MAX: usize = 256;
+
+/// A type and all types within it. The first one is the type itself. Empty for a type without parts, and for an unknown one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Layout(pub(super) Vec<Vec<Part>>);
+
+/// A variant, a field, or a part without a name, such as the element of a list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Part {
+    /// Its name and its aliases.
+    pub(super) names: Vec<String>,
+    /// The place of its type in the layout.
+    pub(super) inner: Option<u32>,
+}
+
+impl Layout {
+    /// The parts of a type. A list, an `Option` or a newtype stands for what it holds.
+    fn parts(&self, mut place: Option<u32>) -> &[Part] {
+        // A type may hold only itself.
+        for _ in 0..self.0.len() {
+            match place.and_then(|place| self.0.get(place as usize)).map(Vec::as_slice) {
+                Some([only]) if only.names.is_empty() => place = only.inner,
+                parts => return parts.unwrap_or_default(),
+            }
+        }
+        &[]
+    }
+
+    /// Describes each name that has another position than in `stored`. New names and missing ones do not count.
+    fn moved_since(&self, stored: &Layout) -> Vec<String> {
+        let mut moved = Vec::new();
+        let mut seen = BTreeSet::new();
+        let mut open = vec![(Some(0), Some(0), String::new())];
+        while let Some((old, new, path)) = open.pop() {
+            if !seen.insert((old, new)) {
+                continue;
+            }
+            let old_parts = stored.parts(old);
+            for (position, part) in self.parts(new).iter().enumerate() {
+                let has_a_name = |old: &Part| old.names.iter().any(|name| part.names.contains(name));
+                let path = part.names.first().map_or(path.clone(), |name| format!("{path}.{name}"));
+                let same_place = old_parts.get(position);
+                match old_parts.iter().position(has_a_name) {
+                    Some(before) if !same_place.is_some_and(has_a_name) => {
+                        moved.push(format!(
+                            "`{}` has moved from position {} to {}",
+                            &path[1..],
+                            before + 1,
+                            position + 1
+                        ));
+                    }
+                    _ => open.extend(same_place.map(|old| (old.inner, part.inner, path))),
+                }
+            }
+        }
+        moved
+    }
+
+    fn digest(&self) -> [u8; 32] {
+        Sha256::digest(seal(self)).into()
+    }
+}
+
+/// The layouts of a program's stored values. Each key says which, as in "the commands of `orders`".
+pub type Layouts = BTreeMap<String, Layout>;
+
+/// What a node remembers of the programs that have written its data.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownLayouts(BTreeMap<String, Known>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Known {
+    latest: Layout,
+    /// The digests of all layouts that were accepted. After several renames, a rollback can look like a move.
+    accepted: Vec<[u8; 32]>,
+}
+
+impl KnownLayouts {
+    /// Accepts each layout that gives stored values their old meaning. Describes the others, and keeps their predecessors.
+    pub fn accept(&mut self, layouts: &Layouts) -> Vec<String> {
+        let mut findings = Vec::new();
+        for (values, layout) in layouts {
+            let known = self.0.entry(values.clone()).or_default();
+            let digest = layout.digest();
+            if !known.accepted.contains(&digest) {
+                let moved = layout.moved_since(&known.latest);
+                if !moved.is_empty() {
+                    findings.push(format!("in {values}, {}", moved.join(", and ")));
+                    continue;
+                }
+                known.accepted.insert(0, digest);
+                known.accepted.truncate(EARLIER_MAX);
+            }
+            known.latest = layout.clone();
+        }
+        findings
+    }
+
+    /// The bytes for a file, with a checksum.
+    pub fn encode(&self) -> Vec<u8> {
+        seal(self)
+    }
+
+    /// # Errors
+    /// If the bytes are not those of [`KnownLayouts::encode`].
+    pub fn decode(bytes: &[u8]) -> io::Result<Self> {
+        unseal(bytes)
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+#[allow(dead_code, reason = "the types are only described")]
+mod tests {
+    use super::*;
+    use crate::format::codec::probe::layout;
+
+    /// Declares a type, and returns its layout.
+    macro_rules! of {
+        ($($item:item)*) => {{
+            $(#[derive(Deserialize)] $item)*
+            layout::<T>()
+        }};
+    }
+
+    /// The findings at the start of each build.
+    fn starts<const N: usize>(builds: [Layout; N]) -> [String; N] {
+        let mut known = KnownLayouts::default();
+        builds.map(|layout| {
+            known = KnownLayouts::decode(&known.encode()).unwrap();
+            known.accept(&[("T".to_owned(), layout)].into()).concat()
+        })
+    }
+
+    #[test]
+    fn each_change_that_gives_stored_data_another_meaning_is_named() {
+        let swapped = "in T, `Sub` has moved from position 2 to 1, and `Add` has moved from position 1 to 2";
+        let cases = [
+            (
+                of!(
+                    enum T {
+                        Add(u8),
+                        Sub(u8),
+                    }
+                ),
+                of!(
+                    enum T {
+                        Sub(u8),
+                        Add(u8),
+                    }
+                ),
+                swapped,
+            ),
+            (
+                of!(
+                    enum T {
+                        A,
+                        B,
+                    }
+                ),
+                of!(
+                    enum T {
+                        A,
+                        New,
+                        B,
+                    }
+                ),
+                "`B` has moved from position 2 to 3",
+            ),
+            (
+                of!(
+                    enum T {
+                        A,
+                        B,
+                        C,
+                    }
+                ),
+                of!(
+                    enum T {
+                        A,
+                        C,
+                    }
+                ),
+                "`C` has moved from position 3 to 2",
+            ),
+            (
+                of!(
+                    enum T {
+                        A,
+                        B,
+                    }
+                ),
+                of!(
+                    enum T {
+                        #[serde(skip)]
+                        A,
+                        B,
+                    }
+                ),
+                "`B` has moved from position 2 to 1",
+            ),
+            (
+                of!(
+                    struct T {
+                        from: u8,
+                        to: u8,
+                    }
+                ),
+                of!(
+                    struct T {
+                        to: u8,
+                        from: u8,
+                    }
+                ),
+                "`to` has moved",
+            ),
+            (
+                of!(
+                    enum T {
+                        A,
+                        Pay { x: u8, y: u8 },
+                    }
+                ),
+                of!(
+                    enum T {
+                        A,
+                        Send { y: u8, x: u8 },
+                    }
+                ),
+                "`Send.y` has moved",
+            ),
+            (
+                of!(
+                    struct T {
+                        all: BTreeMap<String, Vec<(u8, Option<U>)>>,
+                    }
+                    enum U {
+                        A,
+                        B,
+                    }
+                ),
+                of!(
+                    struct T {
+                        all: BTreeMap<String, Vec<(u8, Option<U>)>>,
+                    }
+                    enum U {
+                        B,
+                        A,
+                    }
+                ),
+                "`all.B` has moved",
+            ),
+            (
+                of!(
+                    struct T(U);
+                    enum U {
+                        A,
+                        B,
+                    }
+                ),
+                of!(
+                    enum T {
+                        B,
+                        A,
+                    }
+                ),
+                "`B` has moved",
+            ),
+            (
+                of!(
+                    enum T {
+                        Leaf,
+                        Pair(Box<T>, U),
+                    }
+                    enum U {
+                        A,
+                        B,
+                    }
+                ),
+                of!(
+                    enum T {
+                        Leaf,
+                        Pair(Box<T>, U),
+                    }
+                    enum U {
+                        B,
+                        A,
+                    }
+                ),
+                "`Pair.B`",
+            ),
+            // The new field makes the walk meet `U` at another place first.
+            (
+                of!(
+                    enum T {
+                        A { x: u8 },
+                        B(U),
+                    }
+                    enum U {
+                        X,
+                        Y,
+                    }
+                ),
+                of!(
+                    enum T {
+                        A { x: u8, new: U },
+                        B(U),
+                    }
+                    enum U {
+                        Y,
+                        X,
+                    }
+                ),
+                "`B.Y` has moved",
+            ),
+        ];
+        for (old, new, expected) in cases {
+            let [first, changed, again, rolled_back] = starts([old.clone(), new.clone(), new, old]);
+            assert!(changed.contains(expected), "{changed:?} lacks {expected:?}");
+            assert_eq!([first, again, rolled_back], [String::new(), changed, String::new()]);
+        }
+    }
+
+    #[test]
+    fn renaming_appending_and_rolling_back_pass() {
+        let builds = [
+            of!(
+                enum T {
+                    A(u8),
+                    B { x: u8, y: u8 },
+                }
+            ),
+            of!(
+                enum T {
+                    A(u8),
+                    B { x: u8, y: u8 },
+                    C(Box<T>),
+                }
+            ),
+            of!(
+                enum T {
+                    Renamed(u8),
+                    B { x: u8, z: u8 },
+                    C(Box<T>),
+                }
+            ),
+            of!(
+                enum T {
+                    #[serde(alias = "Renamed", alias = "Aaa")]
+                    Again(u8),
+                    B {
+                        #[serde(alias = "x")]
+                        w: u8,
+                        z: u8,
+                    },
+                    C(Box<T>),
+                }
+            ),
+            // The name `A` is free again.
+            of!(
+                enum T {
+                    Again(u8),
+                    A { w: u8, z: u8 },
+                    C(Box<T>),
+                }
+            ),
+            of!(
+                enum T {
+                    A(u8),
+                    B { x: u8, y: u8 },
+                }
+            ),
+            of!(
+                struct T(Option<Box<T>>);
+            ),
+            of!(
+                struct T;
+            ),
+        ];
+        assert_eq!(starts(builds), [""; 8]);
+    }
+}

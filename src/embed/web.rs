@@ -1,0 +1,35 @@
+//! Serves the program's axum router together with its node.
+
+use futures_util::FutureExt;
+use lovebird_transport::WebServer;
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+
+use super::{NodeHandle, RunError};
+
+impl<S> NodeHandle<S> {
+    /// Serves `routes` on `listener` until `stop` resolves, and then stops as [`NodeHandle::run`] does. A node with a
+    /// [`SharedPort`](super::SharedPort) gets its calls from the same socket. They pass none of the layers of `routes`. This needs the
+    /// feature `axum`.
+    ///
+    /// The server speaks HTTP/1.1 and HTTP/2. With [`NodeBuilder::tls`](crate::NodeBuilder::tls), it requires TLS 1.3, and shows the
+    /// node's certificate. Your callers need no certificate, so protecting your routes is up to you. The server reloads the three files
+    /// within a few seconds after they have changed. Handlers can extract `ConnectInfo<SocketAddr>`.
+    ///
+    /// Connections may take half of the files that the process can open. Beyond that, only nodes with a certificate get one.
+    ///
+    /// # Errors
+    /// If the node or the server has failed.
+    pub async fn serve(
+        &self,
+        listener: TcpListener,
+        routes: axum::Router,
+        stop: impl Future + Send,
+    ) -> Result<(), RunError> {
+        let port = self.start.port.clone().unwrap_or_default();
+        let server = WebServer { listener, routes, port, security: self.start.security.clone() };
+        let (program_requests, mut open) = mpsc::channel(1);
+        let finished = async move { _ = open.recv().await };
+        self.run_until(stop, finished.boxed(), |closing| server.run(closing, program_requests)).await
+    }
+}

@@ -1,0 +1,67 @@
+//! The leases of the example survive an outage.
+
+use std::time::{Duration, SystemTime};
+
+use lovebird::{Context, StateMachine};
+use lovebird_tests::in_memory::{ALL, Cluster, quick};
+use tokio::time::sleep;
+
+use super::service::{Command, GRACE, Leases, Reply};
+
+const LEASE: Duration = Duration::from_secs(5);
+
+fn acquire(holder: &str) -> Command {
+    Command::Acquire { lease: "printer".to_owned(), holder: holder.to_owned(), duration: LEASE }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Outage {
+    AllNodesAreDown,
+    /// The leader stays, and leads again in the same term.
+    TheFollowersAreDown,
+    NoNodeReachesAnother,
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_each_kind_of_outage_a_holder_has_time_to_renew_its_lease() {
+    for outage in [Outage::AllNodesAreDown, Outage::TheFollowersAreDown, Outage::NoNodeReachesAnother] {
+        let mut cluster = Cluster::start_with(3, quick(), |_| Leases::default()).await;
+        let client = cluster.client().with_timeout(GRACE / 2);
+        assert!(matches!(client.propose(acquire("alice")).await.unwrap().reply, Reply::Granted { .. }));
+
+        let down = match outage {
+            Outage::AllNodesAreDown => ALL.to_vec(),
+            Outage::TheFollowersAreDown => cluster.others(cluster.leader().await),
+            Outage::NoNodeReachesAnother => Vec::new(),
+        };
+        for id in ALL {
+            match down.contains(&id) {
+                true => cluster.kill(id).await,
+                false => cluster.others(id).into_iter().for_each(|other| cluster.cut(id, other)),
+            }
+        }
+        sleep(LEASE * 6).await;
+        cluster.heal_all();
+        for id in down {
+            cluster.restart(id).await;
+        }
+
+        let reply = client.propose(acquire("bob")).await.unwrap().reply;
+        assert!(matches!(reply, Reply::Held { .. }), "{outage:?}: {reply:?}");
+        // A holder that does not come back loses its lease.
+        sleep(GRACE + Duration::from_millis(100)).await;
+        let reply = client.propose(acquire("bob")).await.unwrap().reply;
+        assert!(matches!(reply, Reply::Granted { .. }), "{outage:?}: {reply:?}");
+    }
+}
+
+#[test]
+fn a_unit_test_can_give_a_service_a_new_leader() {
+    let at = |index, time| Context::for_test(index, SystemTime::UNIX_EPOCH + time);
+    for (term, is_held) in [(1, false), (2, true)] {
+        let mut leases = Leases::default();
+        leases.apply(&at(1, Duration::ZERO), acquire("alice"));
+        leases.wake(&at(2, LEASE).with_term(term));
+        assert_eq!(leases.query(&at(2, LEASE), "printer".to_owned()).is_some(), is_held);
+    }
+}

@@ -1,0 +1,231 @@
+//! A host for programs that have only an axum router: HTTP/1.1 and HTTP/2 on one socket, with the node's TLS and the settings that
+//! its traffic needs.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::extract::ConnectInfo;
+use axum::http::{Request, StatusCode};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, OptionFuture, Shared};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use lovebird_core::ports::runtime;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tonic::codegen::Service;
+
+use super::{ConnectionInfo, SharedPort};
+use crate::connection::Socket;
+use crate::gathering::Gathering;
+use crate::grpc::accept::{ACCEPT_PAUSE, TLS_HANDSHAKE, files_max};
+use crate::grpc::codec::PACKAGE;
+use crate::limits::{
+    CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT,
+    LISTEN_BACKLOG, NEW_CONNECTIONS_MAX, RESETS_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX,
+};
+use crate::sync::lock;
+use crate::tls::{ALPN, Security};
+
+/// A connection that has brought no request for this long since it opened is closed.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Serves a router, and the node of a [`SharedPort`].
+#[derive(Debug)]
+pub struct WebServer {
+    /// The listening socket.
+    pub listener: TcpListener,
+    /// The program's routes.
+    pub routes: axum::Router,
+    /// Has no node if that has a port of its own.
+    pub port: SharedPort,
+    /// The node's TLS.
+    pub security: Security,
+}
+
+/// What all connections of a server share.
+struct Site {
+    routes: axum::Router,
+    node: axum::Router,
+    security: Security,
+    http: Builder<TokioExecutor>,
+    /// One for each connection, except those of nodes. The log and the snapshots need files, too.
+    places: Arc<Semaphore>,
+    closing: Shared<BoxFuture<'static, ()>>,
+}
+
+/// A connection after its handshake.
+struct Visitor {
+    socket: Box<dyn Socket>,
+    info: ConnectionInfo,
+    is_node: bool,
+    /// Whether it lacks the TLS that the port requires.
+    is_stranger: bool,
+}
+
+impl WebServer {
+    /// Serves until `closing` resolves. Then accepts no connections and no requests, and ends with the last open one. Dropping the
+    /// future closes all connections.
+    ///
+    /// `program_requests` is dropped once only the node's own calls can still be open.
+    pub fn run(
+        self,
+        closing: BoxFuture<'static, ()>,
+        program_requests: mpsc::Sender<()>,
+    ) -> BoxFuture<'static, io::Result<()>> {
+        let WebServer { listener, routes, port, security } = self;
+        let places = Arc::new(Semaphore::new((files_max() / 2).min(Semaphore::MAX_PERMITS)));
+        let closing = closing.shared();
+        let site = Arc::new(Site { routes, node: port.router(), security, http: http(), places, closing });
+        Box::pin(async move {
+            socket2::SockRef::from(&listener).listen(LISTEN_BACKLOG)?;
+            let mut connections = JoinSet::new();
+            tokio::select! {
+                biased;
+                () = site.closing.clone() => {}
+                Some(()) = OptionFuture::from(site.security.tls().map(|tls| tls.follow_files())) => {}
+                () = site.accept(listener, &mut connections, program_requests) => {}
+            }
+            while connections.join_next().await.is_some() {}
+            Ok(())
+        })
+    }
+}
+
+fn http() -> Builder<TokioExecutor> {
+    let mut http = Builder::new(TokioExecutor::new());
+    http.http1().timer(TokioTimer::new()).header_read_timeout(FIRST_REQUEST_TIMEOUT);
+    http.http2()
+        .timer(TokioTimer::new())
+        .enable_connect_protocol()
+        .max_frame_size(FRAME_BYTES_MAX)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_concurrent_streams(STREAMS_MAX)
+        .keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+        .max_pending_accept_reset_streams(RESETS_MAX)
+        .max_local_error_reset_streams(RESETS_MAX);
+    http
+}
+
+impl Site {
+    async fn accept(
+        self: &Arc<Self>,
+        listener: TcpListener,
+        connections: &mut JoinSet<()>,
+        program_requests: mpsc::Sender<()>,
+    ) {
+        // While too many connections are in their handshake, further ones wait in the system's queue.
+        let handshakes = Arc::new(Semaphore::new(NEW_CONNECTIONS_MAX.min(files_max() / 8)));
+        while let Ok(handshake) = handshakes.clone().acquire_owned().await {
+            while connections.try_join_next().is_some() {}
+            match listener.accept().await {
+                Ok((stream, address)) => {
+                    connections.spawn(self.clone().serve(
+                        stream,
+                        address,
+                        handshake,
+                        program_requests.clone(),
+                    ));
+                }
+                Err(error) => {
+                    lovebird_core::throttled!(warn, %error, "cannot accept a connection; trying again");
+                    runtime::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn identify(&self, stream: TcpStream, address: SocketAddr) -> io::Result<Visitor> {
+        crate::dial::configure(&stream)?;
+        let mut first = [0];
+        let tls = match self.security.tls() {
+            Some(tls) if stream.peek(&mut first).await? > 0 && first == [TLS_HANDSHAKE] => tls,
+            _ => {
+                return Ok(Visitor {
+                    socket: Box::new(stream),
+                    info: ConnectionInfo::new(address, None::<&[u8]>),
+                    is_node: false,
+                    is_stranger: matches!(self.security, Security::Tls(_)),
+                });
+            }
+        };
+        let (stream, certificate) = tls.accept_anybody(stream).await?;
+        let session = stream.get_ref().1;
+        let info = ConnectionInfo::new(address, session.peer_certificates().unwrap_or_default());
+        let socket: Box<dyn Socket> = match session.alpn_protocol() {
+            Some(ALPN) => Box::new(Gathering::new(stream)),
+            _ => Box::new(stream),
+        };
+        let is_node = certificate.caller().is_ok_and(|caller| caller.node().is_some());
+        Ok(Visitor { socket, info, is_node, is_stranger: false })
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        stream: TcpStream,
+        address: SocketAddr,
+        handshake: OwnedSemaphorePermit,
+        program_requests: mpsc::Sender<()>,
+    ) {
+        let Visitor { socket, info, is_node, is_stranger } =
+            match runtime::timeout(HANDSHAKE_TIMEOUT, self.identify(stream, address)).await {
+                Ok(Ok(visitor)) => visitor,
+                Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+                    lovebird_core::throttled!(warn, "the TLS handshake with {address} failed: {error}");
+                    return;
+                }
+                // A probe of the port closes its connection, or stays silent.
+                _ => return,
+            };
+        drop(handshake);
+        let place = self.places.clone().try_acquire_owned();
+        if place.is_err() && !is_node {
+            lovebird_core::throttled!(
+                warn,
+                "the server has too many connections: raise the limit on open files"
+            );
+            return;
+        }
+
+        // The node's calls pass none of the program's layers. A connection that brings one brings nothing else.
+        let refusal =
+            || axum::Router::new().fallback((StatusCode::BAD_REQUEST, "this port requires TLS: use https\n"));
+        let routes = if is_stranger { refusal() } else { self.routes.clone() };
+        let program_requests = Mutex::new(Some(program_requests));
+        let has_requested = AtomicBool::new(false);
+        let service = service_fn(|mut request: Request<Incoming>| {
+            has_requested.store(true, Ordering::Relaxed);
+            request.extensions_mut().insert(ConnectInfo(address));
+            if !request.uri().path().starts_with(PACKAGE) {
+                return routes.clone().call(request);
+            }
+            *lock(&program_requests) = None;
+            request.extensions_mut().insert(info.clone());
+            self.node.clone().call(request)
+        });
+        let mut connection = pin!(self.http.serve_connection_with_upgrades(TokioIo::new(socket), service));
+
+        // A stranger stays only to get the reason for its refusal.
+        let is_unwanted = async {
+            runtime::sleep(if is_stranger { HANDSHAKE_TIMEOUT } else { FIRST_REQUEST_TIMEOUT }).await;
+            is_stranger || !has_requested.load(Ordering::Relaxed)
+        };
+        tokio::select! {
+            biased;
+            _ = connection.as_mut() => return,
+            true = is_unwanted => return,
+            () = self.closing.clone() => connection.as_mut().graceful_shutdown(),
+        }
+        // An error means that the caller has closed the connection.
+        let _ = connection.await;
+    }
+}
