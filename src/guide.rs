@@ -24,6 +24,7 @@ macro_rules! page {
             "[simulator]: crate::guide::simulator\n",
             "[concepts]: crate::guide::concepts\n",
             "[embedding]: crate::guide::embedding\n",
+            "[axum]: crate::guide::axum\n",
             "[choosing]: crate::guide::choosing\n",
             "[reads]: crate::guide::reads\n",
             "[retries]: crate::guide::retries\n",
@@ -96,6 +97,8 @@ pub mod simulator {}
 pub mod concepts {}
 #[doc = page!("embedding.md")]
 pub mod embedding {}
+#[doc = page!("axum.md")]
+pub mod axum {}
 #[doc = page!("choosing.md")]
 pub mod choosing {}
 #[doc = page!("reads.md")]

@@ -12,7 +12,8 @@
 //! | stop at Ctrl-C or SIGTERM | `stop_signal` | `shared-port` or `probes` |
 //! | answer `/health`, `/ready`, `/status` and `/metrics` | `Probes`, `Metrics` | `probes` |
 //!
-//! The feature `axum` includes the other two. [The guide](crate::guide::embedding) has whole programs.
+//! The feature `axum` includes the other two. The guide has whole programs for [tonic](crate::guide::embedding) and for
+//! [axum](crate::guide::axum).
 //!
 //! ```no_run
 //! # #[cfg(feature = "axum")]
