@@ -147,7 +147,7 @@ async fn behind_a_stuck_command_a_leaders_task_still_reads_its_own_commands() {
     let closed = till.gate.close();
     let read = async {
         until("the command runs", || (till.gate.waiting() > 0).then_some(())).await;
-        leader.read(Read::Stale, |_, context| context.index()).await.unwrap().answer
+        leader.read_any(Read::Stale, |_, context| context.index()).await.unwrap().answer
     };
     let open = async {
         // By then, any other stale read has got the last commit.
