@@ -27,7 +27,7 @@ impl<S> NodeHandle<S> {
         stop: impl Future + Send,
     ) -> Result<(), RunError> {
         let port = self.start.port.clone().unwrap_or_default();
-        let server = WebServer { listener, routes, port, security: self.start.security.clone() };
+        let server = WebServer::new(listener, routes, port, self.start.security.clone());
         let (program_requests, mut open) = mpsc::channel(1);
         let finished = async move { _ = open.recv().await };
         self.run_until(stop, finished.boxed(), |closing| server.run(closing, program_requests)).await

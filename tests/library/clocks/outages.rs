@@ -17,28 +17,27 @@ fn acquire(holder: &str) -> Command {
 #[derive(Clone, Copy, Debug)]
 enum Outage {
     AllNodesAreDown,
-    /// The leader stays, and leads again in the same term.
     TheFollowersAreDown,
-    NoNodeReachesAnother,
+    /// The leader stays, and leads again in the same term.
+    NoAnswerReachesTheLeader,
 }
 
 #[tokio::test(start_paused = true)]
 async fn after_each_kind_of_outage_a_holder_has_time_to_renew_its_lease() {
-    for outage in [Outage::AllNodesAreDown, Outage::TheFollowersAreDown, Outage::NoNodeReachesAnother] {
+    for outage in [Outage::AllNodesAreDown, Outage::TheFollowersAreDown, Outage::NoAnswerReachesTheLeader] {
         let mut cluster = Cluster::start_with(3, quick(), |_| Leases::default()).await;
         let client = cluster.client().with_timeout(GRACE / 2);
         assert!(matches!(client.propose(acquire("alice")).await.unwrap().reply, Reply::Granted { .. }));
 
+        let leader = cluster.leader().await;
         let down = match outage {
             Outage::AllNodesAreDown => ALL.to_vec(),
-            Outage::TheFollowersAreDown => cluster.others(cluster.leader().await),
-            Outage::NoNodeReachesAnother => Vec::new(),
+            Outage::TheFollowersAreDown => cluster.others(leader),
+            Outage::NoAnswerReachesTheLeader => Vec::new(),
         };
-        for id in ALL {
-            match down.contains(&id) {
-                true => cluster.kill(id).await,
-                false => cluster.others(id).into_iter().for_each(|other| cluster.cut(id, other)),
-            }
+        cluster.others(leader).into_iter().for_each(|other| cluster.cut(other, leader));
+        for id in &down {
+            cluster.kill(*id).await;
         }
         sleep(LEASE * 6).await;
         cluster.heal_all();

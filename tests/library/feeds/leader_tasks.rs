@@ -220,19 +220,16 @@ async fn a_task_ends_without_a_quorum_and_begins_again_if_that_returns_in_its_te
     for name in [lovebird::feeds::FIRST, "sums"] {
         let running = Running::default();
         let cluster = Cluster::new(3, Sum::for_node).with_groups("sums", 1, Sum::for_group);
-        let mut cluster = cluster.with_shard_leader_task(name, running.task()).started().await;
+        let cluster = cluster.with_shard_leader_task(name, running.task()).started().await;
         // A shard that sleeps keeps its task.
         tokio::time::sleep(Duration::from_secs(20)).await;
         let [(id, term)] = running.now()[..] else { panic!("{name}: {:?}", running.now()) };
 
-        for other in cluster.others(id) {
-            cluster.kill(other).await;
-        }
+        // The followers still hear their leader, so they elect no other.
+        cluster.others(id).into_iter().for_each(|other| cluster.cut(other, id));
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(running.now(), [], "{name}");
-        for other in cluster.others(id) {
-            cluster.restart(other).await;
-        }
+        cluster.heal_all();
         let (id, again) = until("a task begins again", || running.now().pop()).await;
         assert!(again == term || name == "sums", "{term} has become {again}");
 

@@ -42,7 +42,7 @@ fn calls(client: &Client<HookedSum>, number: u64) -> Vec<(&'static str, bool, Ca
 enum Caller {
     OfTheNode,
     OfAShard,
-    /// It knows only the node that stops, so no other one can tell it an outcome.
+    /// It prefers the node that stops. Only that node can tell it the outcome of a command without a session.
     Remote,
 }
 
@@ -65,14 +65,11 @@ async fn each_accepted_command_gets_its_outcome_and_each_new_one_is_turned_away(
             let client = match caller {
                 Caller::OfTheNode => node.client(),
                 Caller::OfAShard => node.groups("sums").await.unwrap().group(0),
-                Caller::Remote => cluster.client_at("remote", &[id]),
+                Caller::Remote => cluster.client_at("remote", &[id, cluster.others(id)[1]]),
             };
             let client = client.with_timeout(Duration::from_secs(20));
             let (names, slow): (Vec<_>, Vec<_>) =
                 calls(&client, SLOW).into_iter().map(|it| (it.0, it.2)).unzip();
-            // A remote client takes one step for each round trip, and the node knows only of that step. So its sessions are open.
-            join_all(calls(&client, 0).into_iter().map(|it| it.2)).await.into_iter().for_each(Result::unwrap);
-            client.propose_as(&Key { name: format!("name {SLOW}"), number: 2 }, 0).await.unwrap();
 
             let closed = gate.close();
             let stop = async {
@@ -95,16 +92,9 @@ async fn each_accepted_command_gets_its_outcome_and_each_new_one_is_turned_away(
             };
             let (outcomes, (), ()) = tokio::join!(join_all(slow), stop, meanwhile);
 
-            let mut committed = 0;
+            let committed = outcomes.len() as u64;
             for (name, outcome) in names.into_iter().zip(outcomes) {
-                committed += u64::from(outcome.is_ok());
-                // The commands behind the first of a remote client may not have reached the node.
-                let was_turned_away =
-                    caller == Caller::Remote && name != "propose" && name != "without_session";
-                assert!(
-                    outcome.is_ok() || was_turned_away,
-                    "{caller:?}, {stops_the_leader}, {name}: {outcome:?}"
-                );
+                assert_eq!(outcome, Ok(()), "{caller:?}, {stops_the_leader}, {name}");
             }
             assert_eq!(observer.query((), Read::Linearizable).await.unwrap().answer, committed * SLOW);
         }

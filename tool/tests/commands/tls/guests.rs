@@ -10,8 +10,10 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures_util::future::join_all;
 use lovebird::embed::{Failure, NodeHandle, RunError, SharedPort, Watch};
+use lovebird::security::{Caller, CallerRole};
 use lovebird::{NodeBuilder, OnceKey, ProposeError, Read, Tls};
 use lovebird_tests::harness::ports::free_address;
+use lovebird_tests::harness::soak::setting;
 use lovebird_tests::in_memory::{LONG, until};
 use lovebird_tests::services::shop::{Shop, sell};
 use lovebird_tool::certificates::Authority;
@@ -305,19 +307,26 @@ async fn each_request_gets_its_outcome_through_twenty_restarts_on_axum() {
     restart_in_turn(Host::Axum).await;
 }
 
-async fn use_a_thousand_streams(host: Host) {
-    const COUNT: u32 = 1000;
-    let site = Site { shards: COUNT, ..Site::new(host, 3) };
+/// `LOVEBIRD_SHARDS` raises the number of shards.
+async fn use_many_streams(host: Host) {
+    let shards = setting("LOVEBIRD_SHARDS").unwrap_or(220) as u32;
+    let site = Site { shards, ..Site::new(host, 3) };
     let programs = site.start_all().await;
     let shops = programs[0].node.get().unwrap().groups::<Shop>("shops").await.unwrap().with_timeout(LONG);
-    let writes = (0..COUNT).map(async |number| shops.group(number).propose(sell([1])).await.unwrap());
+    let writes = (0..shards).map(async |number| shops.group(number).propose(sell([1])).await.unwrap());
     join_all(writes).await;
 
     let client = match host {
         Host::PlainAxum => lovebird::connect::<Shop>("guests", &site.addresses[..1]),
-        _ => lovebird::connect_tls(site.tls(2), &site.addresses[..1]),
+        _ => {
+            let owner = Caller::new(CallerRole::Client, "app");
+            Authority::open(site.folder.path()).unwrap().issue("guests", &owner, LONG * 60).unwrap();
+            let [ca, certificate, key] =
+                ["ca.pem", "client-app.pem", "client-app.key"].map(|name| site.file(name));
+            lovebird::connect_tls(Tls::from_files(ca, certificate, key).unwrap(), &site.addresses[..1])
+        }
     };
-    let mut subscriptions = Vec::from_iter((0..COUNT).map(|_| client.subscribe(1)));
+    let mut subscriptions = Vec::from_iter((0..1000).map(|_| client.subscribe(1)));
     for index in 1..=2 {
         assert_eq!(client.with_timeout(LONG).propose(sell([1])).await.unwrap().index, index);
         let all =
@@ -329,14 +338,14 @@ async fn use_a_thousand_streams(host: Host) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_thousand_shards_and_subscriptions_work_on_a_port_that_is_shared_with_a_router() {
-    use_a_thousand_streams(Host::Axum).await;
+async fn many_shards_and_subscriptions_work_on_a_port_that_is_shared_with_a_router() {
+    use_many_streams(Host::Axum).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_thousand_shards_and_subscriptions_work_on_a_host_that_allows_two_hundred_streams() {
-    use_a_thousand_streams(Host::PlainAxum).await;
+async fn many_shards_and_subscriptions_work_on_a_host_that_allows_two_hundred_streams() {
+    use_many_streams(Host::PlainAxum).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

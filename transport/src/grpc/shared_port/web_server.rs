@@ -40,14 +40,10 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Serves a router, and the node of a [`SharedPort`].
 #[derive(Debug)]
 pub struct WebServer {
-    /// The listening socket.
-    pub listener: TcpListener,
-    /// The program's routes.
-    pub routes: axum::Router,
-    /// Has no node if that has a port of its own.
-    pub port: SharedPort,
-    /// The node's TLS.
-    pub security: Security,
+    listener: TcpListener,
+    routes: axum::Router,
+    port: SharedPort,
+    security: Security,
 }
 
 /// What all connections of a server share.
@@ -71,6 +67,11 @@ struct Visitor {
 }
 
 impl WebServer {
+    /// `port` has no node if that has a port of its own. `security` is the node's.
+    pub fn new(listener: TcpListener, routes: axum::Router, port: SharedPort, security: Security) -> Self {
+        WebServer { listener, routes, port, security }
+    }
+
     /// Serves until `closing` resolves. Then accepts no connections and no requests, and ends with the last open one. Dropping the
     /// future closes all connections.
     ///
