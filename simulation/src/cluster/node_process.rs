@@ -37,6 +37,7 @@ async fn run_node(env: &Arc<Environment>, state: &Arc<NodeState>) -> Option<Repl
     let id = state.id;
     let run = state.runs.fetch_add(1, Ordering::Relaxed) + 1;
     env.checker.on_lifecycle(id, run, Transition::Start, String::new);
+    state.note_room_at_start();
     match start(env, state, run).await {
         Ok(replica) => {
             env.checker.on_lifecycle(id, run, Transition::Ready, String::new);

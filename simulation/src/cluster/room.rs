@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use lovebird_core::format::identity::GroupId;
-use lovebird_storage::synced::redb;
+use lovebird_storage::synced::{redb, sqlite};
 use lovebird_storage::{Disk, MemoryDisk};
 
 use super::copies::is_snapshot;
@@ -155,6 +155,15 @@ impl NodeState {
         // redb writes more between two syncs than a simulated floor has, and this disk has no holes for its growth.
         let is_squeezed = bytes < u64::MAX && self.has_store_file(redb::DATABASE);
         if self.is_redb_squeezed.swap(is_squeezed, Ordering::Relaxed) && !is_squeezed {
+            self.has_disk_fault.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// A start applies again what its store had not synced. If another program has taken a part of the floor, the rest may be
+    /// too small for the pages of a real database.
+    pub(super) fn note_room_at_start(&self) {
+        let is_short = self.disk.free_bytes(&self.path).is_some_and(|free| free < FLOOR_BYTES);
+        if is_short && self.has_store_file(sqlite::DATABASE) {
             self.has_disk_fault.store(true, Ordering::Relaxed);
         }
     }

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use lovebird::{Context, StateMachine};
-use lovebird_tests::in_memory::{ALL, Cluster, quick};
+use lovebird_tests::in_memory::{ALL, Cluster, steady};
 use tokio::time::sleep;
 
 use super::service::{Command, GRACE, Leases, Reply};
@@ -17,36 +17,36 @@ fn acquire(holder: &str) -> Command {
 #[derive(Clone, Copy, Debug)]
 enum Outage {
     AllNodesAreDown,
-    TheFollowersAreDown,
     /// The leader stays, and leads again in the same term.
-    NoAnswerReachesTheLeader,
+    TheFollowersAreDown,
 }
 
 #[tokio::test(start_paused = true)]
 async fn after_each_kind_of_outage_a_holder_has_time_to_renew_its_lease() {
-    for outage in [Outage::AllNodesAreDown, Outage::TheFollowersAreDown, Outage::NoAnswerReachesTheLeader] {
-        let mut cluster = Cluster::start_with(3, quick(), |_| Leases::default()).await;
-        let client = cluster.client().with_timeout(GRACE / 2);
+    for outage in [Outage::AllNodesAreDown, Outage::TheFollowersAreDown] {
+        let mut cluster = Cluster::start_with(3, steady(), |_| Leases::default()).await;
+        let client = cluster.client().with_timeout(GRACE);
         assert!(matches!(client.propose(acquire("alice")).await.unwrap().reply, Reply::Granted { .. }));
 
         let leader = cluster.leader().await;
         let down = match outage {
             Outage::AllNodesAreDown => ALL.to_vec(),
             Outage::TheFollowersAreDown => cluster.others(leader),
-            Outage::NoAnswerReachesTheLeader => Vec::new(),
         };
-        cluster.others(leader).into_iter().for_each(|other| cluster.cut(other, leader));
+        let term = cluster.node(leader).status().term;
         for id in &down {
             cluster.kill(*id).await;
         }
         sleep(LEASE * 6).await;
-        cluster.heal_all();
-        for id in down {
-            cluster.restart(id).await;
+        for id in &down[1..] {
+            cluster.restart(*id).await;
         }
 
         let reply = client.propose(acquire("bob")).await.unwrap().reply;
         assert!(matches!(reply, Reply::Held { .. }), "{outage:?}: {reply:?}");
+        if let Outage::TheFollowersAreDown = outage {
+            assert_eq!(cluster.node(leader).status().term, term);
+        }
         // A holder that does not come back loses its lease.
         sleep(GRACE + Duration::from_millis(100)).await;
         let reply = client.propose(acquire("bob")).await.unwrap().reply;

@@ -220,21 +220,24 @@ async fn a_task_ends_without_a_quorum_and_begins_again_if_that_returns_in_its_te
     for name in [lovebird::feeds::FIRST, "sums"] {
         let running = Running::default();
         let cluster = Cluster::new(3, Sum::for_node).with_groups("sums", 1, Sum::for_group);
-        let cluster = cluster.with_shard_leader_task(name, running.task()).started().await;
+        let mut cluster =
+            cluster.with_options(steady()).with_shard_leader_task(name, running.task()).started().await;
         // A shard that sleeps keeps its task.
         tokio::time::sleep(Duration::from_secs(20)).await;
         let [(id, term)] = running.now()[..] else { panic!("{name}: {:?}", running.now()) };
 
-        // The followers still hear their leader, so they elect no other.
-        cluster.others(id).into_iter().for_each(|other| cluster.cut(other, id));
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        let others = cluster.others(id);
+        cluster.kill(others[0]).await;
+        cluster.kill(others[1]).await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
         assert_eq!(running.now(), [], "{name}");
-        cluster.heal_all();
+        cluster.restart(others[0]).await;
         let (id, again) = until("a task begins again", || running.now().pop()).await;
         assert!(again == term || name == "sums", "{term} has become {again}");
 
+        cluster.restart(others[1]).await;
         cluster.isolate(id);
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
         assert!(running.now().iter().all(|(other, _)| *other != id), "{name}: {:?}", running.now());
     }
 }

@@ -71,6 +71,9 @@ async fn each_accepted_command_gets_its_outcome_and_each_new_one_is_turned_away(
             let (names, slow): (Vec<_>, Vec<_>) =
                 calls(&client, SLOW).into_iter().map(|it| (it.0, it.2)).unzip();
 
+            // The first key of a group needs all members.
+            client.propose_once(&OnceKey::plain("first"), 0).await.unwrap();
+
             let closed = gate.close();
             let stop = async {
                 sleep(Duration::from_millis(200)).await;

@@ -136,6 +136,8 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         check_recovery(scene).await?;
         runtime::sleep(repairs::WATCH_INTERVAL * 2).await;
         if current(machine, group) != folder {
+            // The watch must have read the node's report of its repair.
+            runtime::sleep(repairs::WATCH_INTERVAL * 2).await;
             machine.forget_damage();
         }
     }
