@@ -119,8 +119,7 @@ impl<S: Service> NodeBuilder<S> {
     /// another meaning, whatever its version. The error names the parts.
     ///
     /// Renaming, appending and rolling back pass. A node with a new data directory has nothing to compare with. The check covers all
-    /// groups, but no [`Snapshot`](crate::Snapshot) format of your own, no self-describing [`Encoding`](crate::Encoding), and no program
-    /// with `panic = "abort"`.
+    /// groups. [The guide](crate::guide::upgrades) says which changes it cannot see.
     pub fn refuse_changed_types(mut self) -> Self {
         self.settings.config.refuses_changed_types = true;
         self

@@ -41,7 +41,8 @@ pub enum RunError {
 }
 
 impl<S> NodeHandle<S> {
-    /// Sets how long [`NodeHandle::run`] waits for your server's open requests. The default is a second.
+    /// Sets how long [`NodeHandle::run`] waits for your server's open requests. The default is a second. On a shared port, the node
+    /// waits at most 10 s of it, unless the server is that of `NodeHandle::serve`.
     pub fn with_grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
@@ -53,6 +54,7 @@ impl<S> NodeHandle<S> {
     /// 1. On a shared port, the node hands over its leadership, because it needs the port for that.
     /// 2. Your server gets the signal. Its open requests get the [grace](Self::with_grace) to finish, and the node still serves them.
     ///    On a shared port, the streams of the other nodes keep your server open. So this step takes the whole grace, up to 10 s.
+    ///    The other nodes can open no new streams meanwhile, so a shard that wakes up then must do without this node.
     /// 3. The node [shuts down](crate::Node::shutdown), after each command that it has accepted has got its outcome.
     /// 4. Your server gets the grace once more, to send these outcomes.
     ///
@@ -69,14 +71,15 @@ impl<S> NodeHandle<S> {
         F: IntoFuture<Output = Result<T, E>, IntoFuture: Send>,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        self.run_until(stop, std::future::pending().boxed(), server).await
+        self.run_until(stop, None, server).await
     }
 
-    /// Like [`NodeHandle::run`]. `finished` resolves when the server has no open requests but the node's own calls.
+    /// Like [`NodeHandle::run`]. `finished` resolves when the server has no open requests but the node's own calls, if
+    /// the server can tell.
     pub(super) async fn run_until<F, T, E>(
         &self,
         stop: impl Future + Send,
-        finished: BoxFuture<'static, ()>,
+        finished: Option<BoxFuture<'static, ()>>,
         server: impl FnOnce(BoxFuture<'static, ()>) -> F,
     ) -> Result<(), RunError>
     where
@@ -98,7 +101,7 @@ struct Host<'a> {
     serving: Serving<'a>,
     /// Dropping it gives the server its signal.
     close: oneshot::Sender<()>,
-    finished: BoxFuture<'static, ()>,
+    finished: Option<BoxFuture<'static, ()>>,
 }
 
 /// The future is boxed, so that the user's crate need not compile it.
@@ -118,18 +121,19 @@ fn run<'a>(
 
         // A successor must reach this node, so on a shared port the handover comes before the server's signal.
         if let Some(node) = start.node().ok().filter(|_| start.shares_port) {
-            beside(&serving, node.hand_over_all()).await;
+            beside(&serving, node.become_follower()).await;
         }
         drop(close);
 
         // Open requests finish while they still have a node, but only briefly: streams never finish by themselves.
-        let limit = async {
-            match start.shares_port {
-                true => _ = timeout(SHARED_GRACE_MAX, end_of_node(start)).await,
-                false => std::future::pending().await,
+        let finished = async {
+            match finished {
+                Some(finished) => finished.await,
+                None if start.shares_port => _ = timeout(SHARED_GRACE_MAX, end_of_node(start)).await,
+                None => std::future::pending().await,
             }
         };
-        let _ = timeout(grace, select(select(serving.clone(), finished), pin!(limit))).await;
+        let _ = timeout(grace, select(serving.clone(), pin!(finished))).await;
 
         // The node answers the commands that it has accepted, and ends the streams.
         let shutdown = beside(&serving, timeout(SHUTDOWN_MAX, start.shutdown())).await;
@@ -149,7 +153,7 @@ async fn beside<T>(serving: &Serving<'_>, work: impl Future<Output = T>) -> T {
     }
 }
 
-async fn end_of_node(start: &Start) -> Result<(), RunError> {
+pub(super) async fn end_of_node(start: &Start) -> Result<(), RunError> {
     match start.outcome.clone().await {
         Err(_) if start.is_given_up() => Ok(()),
         Err(error) => Err(RunError::Start(error)),

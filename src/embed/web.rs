@@ -5,6 +5,7 @@ use lovebird_transport::WebServer;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
+use super::run::end_of_node;
 use super::{NodeHandle, RunError};
 
 impl<S> NodeHandle<S> {
@@ -15,6 +16,8 @@ impl<S> NodeHandle<S> {
     /// The server speaks HTTP/1.1 and HTTP/2. With [`NodeBuilder::tls`](crate::NodeBuilder::tls), it requires TLS 1.3, and shows the
     /// node's certificate. Your callers need no certificate, so protecting your routes is up to you. The server reloads the three files
     /// within a few seconds after they have changed. Handlers can extract `ConnectInfo<SocketAddr>`.
+    ///
+    /// During a stop, the other nodes still reach this one. A new request of your own callers gets the status 503.
     ///
     /// Connections may take half of the files that the process can open. Beyond that, only nodes with a certificate get one.
     ///
@@ -30,6 +33,13 @@ impl<S> NodeHandle<S> {
         let server = WebServer::new(listener, routes, port, self.start.security.clone());
         let (program_requests, mut open) = mpsc::channel(1);
         let finished = async move { _ = open.recv().await };
-        self.run_until(stop, finished.boxed(), |closing| server.run(closing, program_requests)).await
+        let start = self.start.clone();
+        let node_has_left = async move {
+            if start.shares_port {
+                let _ = end_of_node(&start).await;
+            }
+        };
+        let run = |closing| server.run(closing, node_has_left.boxed(), program_requests);
+        self.run_until(stop, Some(finished.boxed()), run).await
     }
 }

@@ -26,20 +26,33 @@ impl Host {
         if !findings.is_empty() {
             let text = format!(
                 "this build gives stored data another meaning, because bincode stores positions and not names: {}. Restore the old \
-                 order, and add new variants at the end. If no stored value has these parts, delete {}",
+                 order, and add new variants at the end. If you know that all stored values keep their meaning, delete {}",
                 findings.join("; "),
                 file.display()
             );
             if self.config.refuses_changed_types {
                 return Err(StartError::Config(text));
             }
+            let text = format!(
+                "{text}. The node starts all the same. What it stores from now on has the new order, so a return to the old one would change that, too"
+            );
             // A program without logs must hear of this, too.
             match tracing::enabled!(tracing::Level::WARN) {
                 true => tracing::warn!("{text}"),
                 false => eprintln!("lovebird: {text}"),
             }
         }
-        Ok((known != stored).then_some(known))
+        if known == stored {
+            return Ok(None);
+        }
+        for (values, layout) in self.program.layouts.iter().filter(|_| self.config.refuses_changed_types) {
+            for name in layout.obstacles() {
+                tracing::warn!(
+                    "in {values}, the check of types cannot see what follows a `{name}` in a tuple, or as the key of a map"
+                );
+            }
+        }
+        Ok(Some(known))
     }
 
     /// Call this only when the build has opened the data. A full disk must not prevent a start.

@@ -82,6 +82,7 @@ pub(crate) struct Instance {
     /// `None` if the node has storage of the program's own, which it cannot repair.
     pub(crate) upkeep: Option<Arc<Upkeep>>,
     pub(crate) room: Room,
+    pub(crate) task_skips: Arc<skips::TaskSkips>,
     reads: Arc<ReadRounds>,
 }
 

@@ -448,6 +448,7 @@ impl Foundation {
             queue: Arc::new(Queue::default()),
             leader_contact: Arc::new(LeaderContact::default()),
             reads: Arc::new(ReadRounds::default()),
+            task_skips: Arc::default(),
         });
 
         // Start the writes, the upkeep of the files, and then the reads.

@@ -6,7 +6,7 @@
 
 use std::any::Any;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -18,9 +18,9 @@ use super::handler::Handler;
 use crate::client::{Client, Committed, Core, Positioned};
 use crate::error::{Cause, ProposeError, QueryError};
 use crate::format::identity::GroupId;
-use crate::ports::runtime::{self, Instant, lock};
+use crate::instance::skips::TaskSkips;
+use crate::ports::runtime;
 use crate::ports::transport::{Read, Role};
-use crate::replica::guard::RATE_PERIOD;
 use crate::service::context::Context;
 use crate::service::{HasState, NoService, Service};
 use crate::write::proposal::TERM_ENDED;
@@ -39,23 +39,7 @@ pub struct Leader<S> {
     shard: u32,
     state: LocalState<S>,
     client: Client<S>,
-    skips: Arc<Skips>,
-}
-
-/// The times at which the last two commands of a task were skipped, the earlier one first.
-#[derive(Default)]
-struct Skips(Mutex<[Option<Instant>; 2]>);
-
-impl Skips {
-    fn note(&self) {
-        let mut times = lock(&self.0);
-        *times = [times[1], Some(Instant::now())];
-    }
-
-    /// The time until the task may risk another skip.
-    fn pause(&self) -> Duration {
-        lock(&self.0)[0].map_or(Duration::ZERO, |earlier| Instant::now().until(earlier + RATE_PERIOD))
-    }
+    skips: Arc<TaskSkips>,
 }
 
 impl<S> Clone for Leader<S> {
@@ -101,8 +85,9 @@ impl<S: Service> Leader<S> {
     /// Proposes a fenced command. Once it is sent, the call waits until its outcome is known or the term ends, without a timeout. So a task
     /// never plans again while its last plan may still take effect. Dropping the future gives that up: it does not cancel the command.
     ///
-    /// If the group has [skipped](Cause::Skipped) two commands of this task within a minute, the next one waits for the rest of that
-    /// minute. So a task that repeats a command which fails leaves the group's other skips to other clients.
+    /// If the group has [skipped](Cause::Skipped) two commands from this method within a minute, the next one waits for the rest of that
+    /// minute. So a task that repeats a command which fails leaves the group's other skips to other clients, even if it panics
+    /// and starts again.
     ///
     /// # Errors
     /// The errors of [`Client::propose`]. After the end of the term, their cause is [`Cause::Closed`]. A command that was in flight then
@@ -167,7 +152,7 @@ pub struct Turn {
     /// Each undecided proposal holds a reference.
     term: Arc<u64>,
     core: Core,
-    skips: Arc<Skips>,
+    skips: Arc<TaskSkips>,
 }
 
 impl Turn {
@@ -244,7 +229,7 @@ impl NodeAccess {
                 shard,
                 term,
                 core: local_client(handler, options),
-                skips: Arc::default(),
+                skips: instance.task_skips.clone(),
             })
         })
     }

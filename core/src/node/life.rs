@@ -101,8 +101,21 @@ impl UntypedNode {
         }
     }
 
+    /// See [`Node::become_follower`](super::Node::become_follower).
+    pub(super) fn become_follower(&self) -> BoxFuture<'_, ()> {
+        let following = async {
+            let mut led = self.instances();
+            led.retain(|instance| instance.leads());
+            self.hand_over_all().await;
+            led.retain(|instance| !instance.leads());
+            // A read needs the first entry of the new term, which comes through the new leader's stream.
+            runtime::join_all(led.iter().map(|instance| instance.catch_up(self.election * 2))).await;
+        };
+        Box::pin(async move { _ = runtime::timeout(HAND_OVER_MAX, following).await })
+    }
+
     /// Hands over the leadership of all groups. The node serves as before.
-    pub(super) fn hand_over_all(&self) -> BoxFuture<'_, ()> {
+    fn hand_over_all(&self) -> BoxFuture<'_, ()> {
         let handing_over = async move {
             // The first group comes last, because it keeps this node in the cluster.
             if let Some(groups) = &self.groups {

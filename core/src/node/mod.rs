@@ -418,10 +418,11 @@ impl<S: Service> Node<S> {
         self.inner.stop_from(Phase::Leaving).await;
     }
 
-    /// Hands over the leadership of all groups, before a shutdown that must first close the node's port.
+    /// Hands over the leadership of all groups, and waits until their new leaders replicate to this node. So the node still
+    /// serves when its port takes no new calls.
     #[doc(hidden)]
-    pub async fn hand_over_all(&self) {
-        self.inner.hand_over_all().await;
+    pub async fn become_follower(&self) {
+        self.inner.become_follower().await;
     }
 
     /// Stops the node without handing over leadership and without waiting for answers. The other nodes notice this in the same way as a

@@ -223,7 +223,7 @@ impl<S: Service> Values<S> {
     /// The layouts of the values that a node stores with bincode. `name` is that of the service's groups, or `None` for the first group.
     pub fn layouts(name: Option<&str>) -> Layouts {
         // The search gives made-up values to the user's code, which may panic.
-        if const { Self::DESCRIBES || cfg!(panic = "abort") } {
+        if const { (Self::DESCRIBES && !Self::SWITCHES) || cfg!(panic = "abort") } {
             return Layouts::new();
         }
         let searches = [
@@ -232,8 +232,11 @@ impl<S: Service> Values<S> {
             ("snapshots", S::Snapshot::stored_layout),
         ];
         let owner = name.map(|name| format!(" of `{name}`")).unwrap_or_default();
-        let found =
-            searches.map(|(values, search)| Some((format!("the {values}{owner}"), contain(search).ok()?)));
+        let found = searches.map(|(values, search)| {
+            let mut layout = contain(search).ok()?;
+            layout.is_last = Self::SWITCHES;
+            Some((format!("the {values}{owner}"), layout))
+        });
         found.into_iter().flatten().collect()
     }
 

@@ -263,6 +263,10 @@ async fn a_task_that_repeats_a_failing_command_leaves_skips_for_the_other_client
         loop {
             leader.propose(POISON).await.unwrap_err();
             tokio::time::sleep(Duration::from_secs(1)).await;
+            if leader.propose(POISON).await.is_err() {
+                std::panic::resume_unwind(Box::new("unwrapped"));
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
         }
     };
     let cluster =

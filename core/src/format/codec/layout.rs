@@ -13,7 +13,15 @@ const EARLIER_MAX: usize = 256;
 
 /// A type and all types within it. The first one is the type itself. Empty for a type without parts, and for an unknown one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Layout(pub(super) Vec<Vec<Part>>);
+pub struct Layout {
+    pub(super) types: Vec<Vec<Part>>,
+    /// The types that accept no made-up value. In a tuple or a map, they hide what follows them.
+    #[serde(skip)]
+    pub(super) obstacles: BTreeSet<&'static str>,
+    /// Whether the build switches to the self-describing encoding. It still reads bincode, but later builds may move their parts.
+    #[serde(skip)]
+    pub(crate) is_last: bool,
+}
 
 /// A variant, a field, or a part without a name, such as the element of a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,19 +30,44 @@ pub(super) struct Part {
     pub(super) names: Vec<String>,
     /// The place of its type in the layout.
     pub(super) inner: Option<u32>,
+    /// The kind of its value, if that has no parts.
+    pub(super) leaf: String,
 }
 
 impl Layout {
     /// The parts of a type. A list, an `Option` or a newtype stands for what it holds.
     fn parts(&self, mut place: Option<u32>) -> &[Part] {
         // A type may hold only itself.
-        for _ in 0..self.0.len() {
-            match place.and_then(|place| self.0.get(place as usize)).map(Vec::as_slice) {
+        for _ in 0..self.types.len() {
+            match place.and_then(|place| self.types.get(place as usize)).map(Vec::as_slice) {
                 Some([only]) if only.names.is_empty() => place = only.inner,
                 parts => return parts.unwrap_or_default(),
             }
         }
         &[]
+    }
+
+    /// Whether a part of this layout holds the same kinds of values as one of `other`, whatever their names.
+    fn has_shape(&self, part: &Part, other: &Layout, others_part: &Part) -> bool {
+        let mut seen = BTreeSet::new();
+        let mut open = vec![(part, others_part)];
+        while let Some((own, others)) = open.pop() {
+            let [own_parts, others_parts] = [(self, own), (other, others)].map(|(layout, part)| {
+                part.inner.and_then(|place| layout.types.get(place as usize)).map_or(&[][..], Vec::as_slice)
+            });
+            if own.leaf != others.leaf || own_parts.len() != others_parts.len() {
+                return false;
+            }
+            if seen.insert((own.inner, others.inner)) {
+                open.extend(own_parts.iter().zip(others_parts));
+            }
+        }
+        true
+    }
+
+    /// The types behind which this layout is unknown.
+    pub fn obstacles(&self) -> impl Iterator<Item = &'static str> {
+        self.obstacles.iter().copied()
     }
 
     /// Describes each name that has another position than in `stored`. New names and missing ones do not count.
@@ -47,12 +80,25 @@ impl Layout {
                 continue;
             }
             let old_parts = stored.parts(old);
-            for (position, part) in self.parts(new).iter().enumerate() {
+            let new_parts = self.parts(new);
+            let keeps_shape = |at: usize| {
+                old_parts
+                    .get(at)
+                    .zip(new_parts.get(at))
+                    .is_none_or(|(old, new)| self.has_shape(new, stored, old))
+            };
+            for (position, part) in new_parts.iter().enumerate() {
+                // `Put` becomes `PutV1`, and a new `Put` with more fields is appended: only the name has moved, and no data.
+                let has_taken_name = |before: usize| {
+                    keeps_shape(before)
+                        && keeps_shape(position)
+                        && !self.has_shape(part, stored, &old_parts[before])
+                };
                 let has_a_name = |old: &Part| old.names.iter().any(|name| part.names.contains(name));
                 let path = part.names.first().map_or(path.clone(), |name| format!("{path}.{name}"));
                 let same_place = old_parts.get(position);
                 match old_parts.iter().position(has_a_name) {
-                    Some(before) if !same_place.is_some_and(has_a_name) => {
+                    Some(before) if !same_place.is_some_and(has_a_name) && !has_taken_name(before) => {
                         moved.push(format!(
                             "`{}` has moved from position {} to {}",
                             &path[1..],
@@ -102,7 +148,10 @@ impl KnownLayouts {
                 known.accepted.insert(0, digest);
                 known.accepted.truncate(EARLIER_MAX);
             }
-            known.latest = layout.clone();
+            known.latest = Layout { types: layout.types.clone(), ..Layout::default() };
+            if layout.is_last {
+                self.0.remove(values);
+            }
         }
         findings
     }
@@ -131,6 +180,77 @@ mod tests {
             $(#[derive(Deserialize)] $item)*
             layout::<T>()
         }};
+    }
+
+    #[derive(Deserialize)]
+    #[serde(try_from = "String")]
+    struct Mail;
+
+    impl TryFrom<String> for Mail {
+        type Error = &'static str;
+
+        fn try_from(text: String) -> Result<Mail, &'static str> {
+            text.contains('@').then_some(Mail).ok_or("no address")
+        }
+    }
+
+    #[derive(Deserialize)]
+    #[serde(from = "String")]
+    struct Picky;
+
+    impl From<String> for Picky {
+        fn from(_: String) -> Picky {
+            std::panic::resume_unwind(Box::new("no such value"))
+        }
+    }
+
+    #[test]
+    fn a_type_that_hides_others_is_named() {
+        assert_eq!(Vec::from_iter(layout::<(Picky, u8)>().obstacles()), [std::any::type_name::<Picky>()]);
+        assert_eq!(layout::<(Mail, u8, Picky)>().obstacles().count(), 0);
+    }
+
+    #[test]
+    fn a_new_variant_can_take_the_name_of_the_one_that_it_replaces() {
+        let old = of!(
+            enum T {
+                Delete,
+                Put { key: String },
+            }
+        );
+        let new = of!(
+            enum T {
+                Delete,
+                PutV1 { key: String },
+                Put { key: String, seconds: u32 },
+            }
+        );
+        assert_eq!(starts([old.clone(), new.clone()]), [""; 2]);
+        assert_eq!(starts([new, old]), [""; 2]);
+    }
+
+    #[test]
+    fn only_the_first_self_describing_build_is_checked() {
+        let old = of!(
+            enum T {
+                A,
+                B,
+            }
+        );
+        let [same, swapped] = [
+            old.clone(),
+            of!(
+                enum T {
+                    B,
+                    A,
+                }
+            ),
+        ]
+        .map(|layout| Layout { is_last: true, ..layout });
+        assert_eq!(
+            starts([old, swapped.clone(), same, swapped]).map(|found| found.is_empty()),
+            [true, false, true, true]
+        );
     }
 
     /// The findings at the start of each build.
@@ -298,6 +418,89 @@ mod tests {
                     }
                 ),
                 "`Pair.B`",
+            ),
+            (
+                of!(
+                    enum T {
+                        A(u8),
+                        B(String),
+                    }
+                ),
+                of!(
+                    enum T {
+                        B(String),
+                        A(u8),
+                    }
+                ),
+                "`B` has moved",
+            ),
+            (
+                of!(
+                    enum T {
+                        Get,
+                        Put(u8),
+                    }
+                ),
+                of!(
+                    enum T {
+                        Get,
+                        PutIfAbsent(u8),
+                        Put(u8),
+                    }
+                ),
+                "`Put` has moved",
+            ),
+            (
+                of!(
+                    enum T {
+                        Get,
+                        Put(u8),
+                    }
+                ),
+                of!(
+                    enum T {
+                        Get,
+                        Delete,
+                        Put(u8, u8),
+                    }
+                ),
+                "`Put` has moved",
+            ),
+            (
+                of!(
+                    enum T {
+                        Set(Mail, U),
+                    }
+                    enum U {
+                        A,
+                        B,
+                    }
+                ),
+                of!(
+                    enum T {
+                        Set(Mail, U),
+                    }
+                    enum U {
+                        B,
+                        A,
+                    }
+                ),
+                "`Set.B` has moved",
+            ),
+            (
+                of!(
+                    enum T {
+                        A(Picky, u8),
+                        B,
+                    }
+                ),
+                of!(
+                    enum T {
+                        B,
+                        A(Picky, u8),
+                    }
+                ),
+                "`B` has moved",
             ),
             // The new field makes the walk meet `U` at another place first.
             (

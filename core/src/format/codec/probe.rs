@@ -5,9 +5,10 @@
 
 use std::any::type_name;
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::marker::PhantomData;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess, SeqAccess,
@@ -19,9 +20,18 @@ use super::layout::{Layout, Part};
 
 type Name = &'static str;
 
-/// Bytes that bincode reads as the usual keys: anything empty, numbers that are not zero, a UUID, a time and a date.
-const SAMPLES: [&[u8]; 5] =
-    [&[0; 256], &[1; 256], &[16; 256], b"\x142000-01-01T00:00:00Z", b"\x0a2000-01-01"];
+/// Bytes that bincode reads as the usual keys: anything empty, numbers that are not zero, a UUID, a time, a date, a word, an address
+/// for mail and a URL.
+const SAMPLES: [&[u8]; 8] = [
+    &[0; 256],
+    &[1; 256],
+    &[16; 256],
+    b"\x142000-01-01T00:00:00Z",
+    b"\x0a2000-01-01",
+    b"\x04word",
+    b"\x0da@example.com",
+    b"\x14https://example.com/",
+];
 
 const WALKS_MAX: usize = 100_000;
 const PARTS_MAX: usize = 1024;
@@ -34,6 +44,10 @@ enum Found {
     Parts(Name, &'static [Name], usize),
     /// The sample does not fit this type.
     WrongSample(Name),
+    /// No sample fits this type, so the walk cannot pass it.
+    NoSample(Name),
+    /// A value without parts, and how it is read.
+    Leaf(Name),
     Unfit(Name),
 }
 
@@ -50,7 +64,8 @@ pub(crate) fn unfit_part<T: DeserializeOwned>() -> Option<Name> {
 
 /// The names and positions in `T`, as far as a walk reaches them.
 pub(crate) fn layout<T: DeserializeOwned>() -> Layout {
-    Layout(explore::<T>().types.into_iter().map(join_aliases).collect())
+    let Survey { types, obstacles, .. } = explore::<T>();
+    Layout { types: types.into_iter().map(join_aliases).collect(), obstacles, is_last: false }
 }
 
 /// serde lists the aliases of a part beside its name, as if they were parts.
@@ -59,6 +74,7 @@ fn join_aliases(listed: Vec<Listed>) -> Vec<Part> {
     let part = |same: &[Listed]| Part {
         names: same.iter().filter_map(|listed| listed.name).map(str::to_owned).collect(),
         inner: same[0].inner,
+        leaf: same[0].leaf.to_owned(),
     };
     parts.map(part).collect()
 }
@@ -68,12 +84,14 @@ struct Survey {
     /// The parts of each type that has some.
     types: Vec<Vec<Listed>>,
     unfit: Option<Name>,
+    obstacles: BTreeSet<Name>,
 }
 
 struct Listed {
     name: Option<Name>,
     identity: u64,
     inner: Option<u32>,
+    leaf: Name,
 }
 
 fn explore<T: DeserializeOwned>() -> Survey {
@@ -90,6 +108,7 @@ fn search(run: fn(Walk<'_>) -> Option<Found>) -> Survey {
     for _ in 0..WALKS_MAX {
         let Some((path, outer)) = paths.pop() else { break };
         let mut inner = None;
+        let mut leaf = "";
         match run(Walk {
             path: &path,
             samples: &samples,
@@ -105,7 +124,8 @@ fn search(run: fn(Walk<'_>) -> Option<Found>) -> Survey {
                     let parts = 0..count.min(PARTS_MAX);
                     let place = survey.types.len();
                     paths.extend(parts.clone().rev().map(|part| ([&path[..], &[part]].concat(), place)));
-                    let listed = |part| Listed { name: fields.get(part).copied(), identity: 0, inner: None };
+                    let listed =
+                        |part| Listed { name: fields.get(part).copied(), identity: 0, inner: None, leaf: "" };
                     survey.types.push(parts.map(listed).collect());
                     place as u32
                 });
@@ -116,11 +136,16 @@ fn search(run: fn(Walk<'_>) -> Option<Found>) -> Survey {
                 paths.push((path, outer));
                 continue;
             }
+            Some(Found::NoSample(name)) => {
+                samples.insert(name, SAMPLES.len());
+                survey.obstacles.insert(name);
+            }
+            Some(Found::Leaf(kind)) => leaf = kind,
             Some(Found::Nothing) | None => {}
         }
         if let Some(&part) = path.last() {
             let listed = &mut survey.types[outer][part];
-            *listed = Listed { identity: identity.get(), inner, ..*listed };
+            *listed = Listed { identity: identity.get(), inner, leaf, ..*listed };
         }
     }
     survey
@@ -163,7 +188,7 @@ impl Walk<'_> {
 macro_rules! ends {
     ($found:expr => $($method:ident)*) => {$(
         fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Found> {
-            Err($found(self.name))
+            Err($found(self.name, stringify!($method)))
         }
     )*};
 }
@@ -179,8 +204,8 @@ macro_rules! parts {
 impl<'de> Deserializer<'de> for Walk<'_> {
     type Error = Found;
 
-    ends!(Found::Unfit => deserialize_any deserialize_identifier);
-    ends!(|_| Found::Nothing => deserialize_bool deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_u8
+    ends!(|name, _| Found::Unfit(name) => deserialize_any deserialize_identifier);
+    ends!(|_, method| Found::Leaf(method) => deserialize_bool deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_u8
         deserialize_u16 deserialize_u32 deserialize_u64 deserialize_f32 deserialize_f64 deserialize_char deserialize_str
         deserialize_string deserialize_bytes deserialize_byte_buf deserialize_unit deserialize_ignored_any);
 
@@ -231,8 +256,11 @@ impl<'de> MapAccess<'de> for Walk<'_> {
         };
         self.part = left;
         let name = type_name::<T::Value>();
-        let sample = SAMPLES.get(self.samples.get(name).copied().unwrap_or(0)).ok_or(Found::Nothing)?;
-        seed.deserialize(Input::new(sample, 1 << 20).decoder(16)).map_err(|_| Found::WrongSample(name))
+        let sample =
+            SAMPLES.get(self.samples.get(name).copied().unwrap_or(0)).ok_or(Found::NoSample(name))?;
+        let decoded =
+            catch_unwind(AssertUnwindSafe(|| seed.deserialize(Input::new(sample, 1 << 20).decoder(16))));
+        decoded.map_err(|_| Found::NoSample(name))?.map_err(|_| Found::WrongSample(name))
     }
 }
 

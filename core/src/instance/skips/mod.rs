@@ -31,12 +31,14 @@
 //! | `parked` | tries them again and again, and says in the status what is missing |
 //! | `jump` | takes over a later state |
 //! | `newcomer` | asks for the verdicts from before the replica's time |
+//! | `task` | limits the share of a leader's task |
 
 mod case;
 mod agreement;
 mod parked;
 mod jump;
 mod newcomer;
+mod task;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 
@@ -50,6 +52,7 @@ use crate::monitoring::metrics;
 use crate::ports::runtime::{self, Instant, join_all};
 use crate::raft::snapshots::Provenance;
 use crate::replica::guard::Obstacle;
+pub(crate) use task::TaskSkips;
 
 /// Timeout for a member's answer.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);

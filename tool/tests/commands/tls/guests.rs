@@ -43,6 +43,7 @@ enum Host {
 struct Site {
     host: Host,
     shards: u32,
+    grace: Duration,
     folder: TempDir,
     addresses: Vec<String>,
     tally: Arc<Tally>,
@@ -54,6 +55,7 @@ struct Tally {
     begun: AtomicU64,
     committed: AtomicU64,
     errors: Mutex<Vec<ProposeError>>,
+    layers: AtomicU64,
 }
 
 struct Program {
@@ -100,10 +102,29 @@ async fn sell_slowly(State((node, tally)): State<Shared>) -> axum::response::Res
     Status::already_exists("committed").into_http()
 }
 
+/// Writes and reads once its node has handed over, and its server has got the signal.
+async fn outlast_the_signal(State((node, tally)): State<Shared>) -> axum::response::Response<String> {
+    tally.begun.fetch_add(1, Ordering::SeqCst);
+    let node = node.get().unwrap();
+    until("the node has handed over", || (node.status().role == lovebird::Role::Follower).then_some(()))
+        .await;
+    sleep(Duration::from_millis(500)).await;
+    let _ = node.client().propose(sell([1])).await;
+    let sold = node.client().query((), Read::Linearizable).await.map(|sold| sold.answer);
+    Status::already_exists(format!("{sold:?}")).into_http()
+}
+
 impl Site {
     fn new(host: Host, size: usize) -> Site {
         let addresses = (0..size).map(|_| free_address()).collect();
-        Site { host, shards: 0, folder: tempfile::tempdir().unwrap(), addresses, tally: Arc::default() }
+        Site {
+            host,
+            shards: 0,
+            grace: Duration::from_secs(1),
+            folder: tempfile::tempdir().unwrap(),
+            addresses,
+            tally: Arc::default(),
+        }
     }
 
     fn file(&self, name: &str) -> std::path::PathBuf {
@@ -139,9 +160,11 @@ impl Site {
             )
             .route("/caller", get(async |ConnectInfo(caller): ConnectInfo<SocketAddr>| caller.to_string()))
             .route("/test.Shop/Sell", post(sell_slowly))
-            .with_state((node.clone(), self.tally.clone()));
+            .route("/test.Shop/OutlastTheSignal", post(outlast_the_signal))
+            .with_state((node.clone(), self.tally.clone()))
+            .merge(Router::new().route("/layers", get(async || ())).layer(CountsItsUses(self.tally.clone())));
         let (stop, stopping) = oneshot::channel();
-        let running = node.clone();
+        let running = node.clone().with_grace(self.grace);
         let run = match self.host {
             Host::Axum => tokio::spawn(async move { running.serve(socket, routes, stopping).await }),
             Host::PlainAxum => {
@@ -200,6 +223,18 @@ impl Site {
         let ca = Certificate::from_pem(std::fs::read(self.file("ca.pem")).unwrap());
         let endpoint = Channel::from_shared(format!("https://{address}")).unwrap();
         endpoint.tls_config(ClientTlsConfig::new().ca_certificate(ca)).unwrap().connect_lazy()
+    }
+}
+
+#[derive(Clone)]
+struct CountsItsUses(Arc<Tally>);
+
+impl<S> tower_layer::Layer<S> for CountsItsUses {
+    type Service = S;
+
+    fn layer(&self, inner: S) -> S {
+        self.0.layers.fetch_add(1, Ordering::SeqCst);
+        inner
     }
 }
 
@@ -307,6 +342,32 @@ async fn each_request_gets_its_outcome_through_twenty_restarts_on_axum() {
     restart_in_turn(Host::Axum).await;
 }
 
+/// The successor needs the node that stops for its majority, and the node needs its successor's entries for a read.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_leader_that_stops_still_serves_its_open_requests_while_another_node_is_down() {
+    for host in [Host::Tonic, Host::Axum] {
+        let site = Site { grace: Duration::from_secs(3), ..Site::new(host, 3) };
+        let mut programs = site.start_all().await;
+        programs.pop().unwrap().stop().await;
+        let node = programs[0].node.get().unwrap();
+        node.operator().with_timeout(LONG).hand_over(Some(1)).await.unwrap();
+        let mut client = tonic::client::Grpc::new(site.channel(&site.addresses[0]));
+        client.ready().await.unwrap();
+        let codec = tonic_prost::ProstCodec::<(), ()>::default();
+        let open =
+            client.unary(tonic::Request::new(()), "/test.Shop/OutlastTheSignal".parse().unwrap(), codec);
+        let stop = async {
+            until("the request is open", || (site.tally.begun.load(Ordering::SeqCst) > 0).then_some(()))
+                .await;
+            programs.remove(0).stop().await;
+        };
+        let (reply, ()) = tokio::join!(open, stop);
+        assert_eq!(reply.unwrap_err().message(), "Ok([1])", "{host:?}");
+        programs.remove(0).stop().await;
+    }
+}
+
 /// `LOVEBIRD_SHARDS` raises the number of shards.
 async fn use_many_streams(host: Host) {
     let shards = setting("LOVEBIRD_SHARDS").unwrap_or(220) as u32;
@@ -355,6 +416,10 @@ async fn a_router_gets_tls_and_a_renewed_certificate_without_a_restart() {
     let program = site.start_all().await.remove(0);
     assert!(site.ask(1, "POST /sell/7").await.ends_with("\r\n\r\n1"));
     assert!(site.ask(1, "GET /caller").await.contains("\r\n\r\n127.0.0.1:"));
+    // A layer that was built for each request could limit nothing.
+    let layers = site.tally.layers.load(Ordering::SeqCst);
+    assert!(site.ask(1, "GET /layers").await.contains("200 OK"));
+    assert_eq!(site.tally.layers.load(Ordering::SeqCst), layers);
 
     // A caller without a certificate gets nothing from the node, and one without TLS gets nothing at all.
     let mut client = tonic::client::Grpc::new(site.channel(&site.addresses[0]));
@@ -366,7 +431,7 @@ async fn a_router_gets_tls_and_a_renewed_certificate_without_a_restart() {
     let mut plain = TcpStream::connect(&site.addresses[0]).await.unwrap();
     plain.write_all(b"POST /sell/8 HTTP/1.0\r\ncontent-length: 0\r\n\r\n").await.unwrap();
     let refusal = rest_of(plain).await;
-    assert!(refusal.contains("400 Bad Request") && refusal.ends_with("use https\n"), "{refusal}");
+    assert!(refusal.contains("400 Bad Request") && refusal.ends_with("use https\"}"), "{refusal}");
 
     let shown = async || site.connect(1).await.get_ref().1.peer_certificates().unwrap()[0].clone();
     let old = shown().await;

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::extract::ConnectInfo;
+use axum::http::header::{CONNECTION, CONTENT_TYPE};
 use axum::http::{Request, StatusCode};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture, Shared};
@@ -54,7 +55,12 @@ struct Site {
     http: Builder<TokioExecutor>,
     /// One for each connection, except those of nodes. The log and the snapshots need files, too.
     places: Arc<Semaphore>,
+    /// Each connection of the program has a clone. `None` once the server closes.
+    program_requests: Mutex<Option<mpsc::Sender<()>>>,
+    /// The end of the program's connections.
     closing: Shared<BoxFuture<'static, ()>>,
+    /// The end of the node's connections.
+    ending: Shared<BoxFuture<'static, ()>>,
 }
 
 /// A connection after its handshake.
@@ -72,32 +78,54 @@ impl WebServer {
         WebServer { listener, routes, port, security }
     }
 
-    /// Serves until `closing` resolves. Then accepts no connections and no requests, and ends with the last open one. Dropping the
-    /// future closes all connections.
+    /// Serves until `closing` resolves. From then on, the program's open requests finish, and new ones are turned away. The node's
+    /// calls go on until `node_has_left` resolves, too. The server then ends with its last open request. Dropping the future closes
+    /// all connections.
     ///
     /// `program_requests` is dropped once only the node's own calls can still be open.
     pub fn run(
         self,
         closing: BoxFuture<'static, ()>,
+        node_has_left: BoxFuture<'static, ()>,
         program_requests: mpsc::Sender<()>,
     ) -> BoxFuture<'static, io::Result<()>> {
         let WebServer { listener, routes, port, security } = self;
-        let places = Arc::new(Semaphore::new((files_max() / 2).min(Semaphore::MAX_PERMITS)));
         let closing = closing.shared();
-        let site = Arc::new(Site { routes, node: port.router(), security, http: http(), places, closing });
+        let site = Arc::new(Site {
+            // Without this call, axum would build the layers anew for each request, and a limit among them would count nothing.
+            routes: routes.with_state(()),
+            node: port.router().with_state(()),
+            security,
+            http: http(),
+            places: Arc::new(Semaphore::new((files_max() / 2).min(Semaphore::MAX_PERMITS))),
+            program_requests: Mutex::new(Some(program_requests)),
+            ending: closing.clone().then(|()| node_has_left).boxed().shared(),
+            closing,
+        });
         Box::pin(async move {
             socket2::SockRef::from(&listener).listen(LISTEN_BACKLOG)?;
             let mut connections = JoinSet::new();
+            let close = async {
+                site.closing.clone().await;
+                *lock(&site.program_requests) = None;
+                site.ending.clone().await;
+            };
             tokio::select! {
                 biased;
-                () = site.closing.clone() => {}
+                () = close => {}
                 Some(()) = OptionFuture::from(site.security.tls().map(|tls| tls.follow_files())) => {}
-                () = site.accept(listener, &mut connections, program_requests) => {}
+                () = site.accept(listener, &mut connections) => {}
             }
             while connections.join_next().await.is_some() {}
             Ok(())
         })
     }
+}
+
+/// Answers each request with this status, and with a body like that of the program's other errors.
+fn refusal(status: StatusCode, error: &str) -> axum::Router {
+    let body = format!(r#"{{"error":"{error}"}}"#);
+    axum::Router::new().fallback((status, [(CONTENT_TYPE, "application/json"), (CONNECTION, "close")], body))
 }
 
 fn http() -> Builder<TokioExecutor> {
@@ -118,24 +146,14 @@ fn http() -> Builder<TokioExecutor> {
 }
 
 impl Site {
-    async fn accept(
-        self: &Arc<Self>,
-        listener: TcpListener,
-        connections: &mut JoinSet<()>,
-        program_requests: mpsc::Sender<()>,
-    ) {
+    async fn accept(self: &Arc<Self>, listener: TcpListener, connections: &mut JoinSet<()>) {
         // While too many connections are in their handshake, further ones wait in the system's queue.
         let handshakes = Arc::new(Semaphore::new(NEW_CONNECTIONS_MAX.min(files_max() / 8)));
         while let Ok(handshake) = handshakes.clone().acquire_owned().await {
             while connections.try_join_next().is_some() {}
             match listener.accept().await {
                 Ok((stream, address)) => {
-                    connections.spawn(self.clone().serve(
-                        stream,
-                        address,
-                        handshake,
-                        program_requests.clone(),
-                    ));
+                    connections.spawn(self.clone().serve(stream, address, handshake));
                 }
                 Err(error) => {
                     lovebird_core::throttled!(warn, %error, "cannot accept a connection; trying again");
@@ -170,23 +188,21 @@ impl Site {
         Ok(Visitor { socket, info, is_node, is_stranger: false })
     }
 
-    async fn serve(
-        self: Arc<Self>,
-        stream: TcpStream,
-        address: SocketAddr,
-        handshake: OwnedSemaphorePermit,
-        program_requests: mpsc::Sender<()>,
-    ) {
-        let Visitor { socket, info, is_node, is_stranger } =
-            match runtime::timeout(HANDSHAKE_TIMEOUT, self.identify(stream, address)).await {
-                Ok(Ok(visitor)) => visitor,
-                Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                    lovebird_core::throttled!(warn, "the TLS handshake with {address} failed: {error}");
-                    return;
-                }
-                // A probe of the port closes its connection, or stays silent.
-                _ => return,
-            };
+    async fn serve(self: Arc<Self>, stream: TcpStream, address: SocketAddr, handshake: OwnedSemaphorePermit) {
+        let identified = tokio::select! {
+            biased;
+            () = self.ending.clone() => return,
+            identified = runtime::timeout(HANDSHAKE_TIMEOUT, self.identify(stream, address)) => identified,
+        };
+        let Visitor { socket, info, is_node, is_stranger } = match identified {
+            Ok(Ok(visitor)) => visitor,
+            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+                lovebird_core::throttled!(warn, "the TLS handshake with {address} failed: {error}");
+                return;
+            }
+            // A probe of the port closes its connection, or stays silent.
+            _ => return,
+        };
         drop(handshake);
         let place = self.places.clone().try_acquire_owned();
         if place.is_err() && !is_node {
@@ -197,11 +213,15 @@ impl Site {
             return;
         }
 
+        let program_requests = lock(&self.program_requests).clone();
+        let routes = match program_requests {
+            _ if is_stranger => refusal(StatusCode::BAD_REQUEST, "this port requires TLS: use https"),
+            None => refusal(StatusCode::SERVICE_UNAVAILABLE, "this node is being shut down: use another one"),
+            Some(_) => self.routes.clone(),
+        };
+
         // The node's calls pass none of the program's layers. A connection that brings one brings nothing else.
-        let refusal =
-            || axum::Router::new().fallback((StatusCode::BAD_REQUEST, "this port requires TLS: use https\n"));
-        let routes = if is_stranger { refusal() } else { self.routes.clone() };
-        let program_requests = Mutex::new(Some(program_requests));
+        let program_requests = Mutex::new(program_requests);
         let has_requested = AtomicBool::new(false);
         let service = service_fn(|mut request: Request<Incoming>| {
             has_requested.store(true, Ordering::Relaxed);
@@ -220,11 +240,17 @@ impl Site {
             runtime::sleep(if is_stranger { HANDSHAKE_TIMEOUT } else { FIRST_REQUEST_TIMEOUT }).await;
             is_stranger || !has_requested.load(Ordering::Relaxed)
         };
+        let must_close = async {
+            self.closing.clone().await;
+            if lock(&program_requests).is_none() {
+                self.ending.clone().await;
+            }
+        };
         tokio::select! {
             biased;
             _ = connection.as_mut() => return,
             true = is_unwanted => return,
-            () = self.closing.clone() => connection.as_mut().graceful_shutdown(),
+            () = must_close => connection.as_mut().graceful_shutdown(),
         }
         // An error means that the caller has closed the connection.
         let _ = connection.await;
