@@ -159,10 +159,10 @@ impl NodeState {
         }
     }
 
-    /// A start applies again what its store had not synced. If another program has taken a part of the floor, the rest may be
-    /// too small for the pages of a real database.
+    /// A start applies again what its store had not synced. On a disk that is too full for commands, SQLite commits each
+    /// entry by itself. Its pages have their real size, so a simulated floor holds only a few such commits.
     pub(super) fn note_room_at_start(&self) {
-        let is_short = self.disk.free_bytes(&self.path).is_some_and(|free| free < FLOOR_BYTES);
+        let is_short = self.disk.free_bytes(&self.path).is_some_and(|free| free < 3 * FLOOR_BYTES);
         if is_short && self.has_store_file(sqlite::DATABASE) {
             self.has_disk_fault.store(true, Ordering::Relaxed);
         }

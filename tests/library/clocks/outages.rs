@@ -37,6 +37,12 @@ async fn after_each_kind_of_outage_a_holder_has_time_to_renew_its_lease() {
         for id in &down {
             cluster.kill(*id).await;
         }
+        if let Outage::TheFollowersAreDown = outage {
+            // With the longer log, this node stays the leader.
+            let own =
+                cluster.node(leader).client().without_session().with_timeout(Duration::from_millis(100));
+            own.propose(Command::Draw).await.unwrap_err();
+        }
         sleep(LEASE * 6).await;
         for id in &down[1..] {
             cluster.restart(*id).await;

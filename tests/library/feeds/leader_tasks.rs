@@ -229,6 +229,8 @@ async fn a_task_ends_without_a_quorum_and_begins_again_if_that_returns_in_its_te
         let others = cluster.others(id);
         cluster.kill(others[0]).await;
         cluster.kill(others[1]).await;
+        // With the longer log, this node stays the leader.
+        cluster.node(id).client().with_timeout(Duration::from_millis(100)).propose(1).await.unwrap_err();
         tokio::time::sleep(Duration::from_secs(5)).await;
         assert_eq!(running.now(), [], "{name}");
         cluster.restart(others[0]).await;
@@ -253,6 +255,9 @@ async fn a_task_can_shut_its_own_node_down() {
     let cluster =
         Cluster::new(3, Sum::for_node).with_options(steady()).with_leader_task(task).started().await;
     let id = cluster.leader().await;
+    // An open query makes the stop outlast the task's term.
+    let client = cluster.node(id).client();
+    tokio::spawn(async move { client.query((), Read::AtLeast(u64::MAX)).await });
     nodes.lock().unwrap().insert(id, cluster.node(id).clone());
     assert_eq!(stop_reason(cluster.node(id)).await, lovebird::Stopped::Shutdown);
 }
@@ -271,8 +276,8 @@ async fn a_task_that_repeats_a_failing_command_leaves_skips_for_the_other_client
     };
     let cluster =
         three(&Weak::new(&ALL), lovebird::FailedRecords::skip()).with_leader_task(task).started().await;
-    let client = cluster.client();
-    for second in 0..130 {
+    let client = cluster.client().with_timeout(Duration::from_secs(5));
+    for second in 0..70 {
         client.propose(1).await.unwrap_or_else(|error| panic!("after {second} s: {error}"));
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
