@@ -22,6 +22,13 @@ impl AppliedState {
     /// Asks the service for its next wake, and publishes the answer. Called after each entry, and after a restore.
     pub(super) fn update_next_wake(&self, interpreter: &Interpreter, machine: &dyn Machine) {
         let time = or_halt(interpreter.next_wake(machine));
+        // A broken store may have lost the record that handled a timer. A wake for that timer would stop all other replicas.
+        let is_unknown = machine.store().is_some_and(|store| store.awaits_healer());
+        crate::sometimes!(
+            is_unknown && time.is_some(),
+            "a replica with a broken store does not know its timers"
+        );
+        let time = time.filter(|_| !is_unknown);
         if std::mem::replace(&mut *lock(&self.next_wake.time), time) != time {
             self.next_wake.changed.notify_one();
         }

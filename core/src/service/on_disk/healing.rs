@@ -68,6 +68,12 @@ impl LiveStore {
         self.damage().is_some_and(|damage| damage.extent == Extent::Writes)
     }
 
+    /// Like [`LiveStore::is_broken`], but takes no lock while the store is sound.
+    #[inline]
+    pub(crate) fn awaits_healer(&self) -> bool {
+        self.is_paused() && self.is_broken()
+    }
+
     /// The damage of the current store. Never waits.
     pub(crate) fn damage(&self) -> Option<Damage> {
         let opened = self.opened().ok()?;

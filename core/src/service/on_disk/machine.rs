@@ -144,7 +144,7 @@ impl DiskMachine {
     fn between_records(&mut self, work: impl FnOnce(&mut Self) -> Result<(), Failure>) {
         self.is_guarded = false;
         let done = self.or_stop(|this| {
-            if !(this.live.is_paused() && this.live.is_broken()) {
+            if !this.live.awaits_healer() {
                 match work(this) {
                     Err(Failure::Store(error)) if this.live.leaves_to_healer(&error) => {}
                     result => return result,
@@ -275,11 +275,12 @@ impl Machine for DiskMachine {
         self.record(context, Call::Wake, &mut BytesMut::new()).expect("a wake has no command");
     }
 
-    /// The timers of an earlier state are unknown. But the store has followed each of their wakes.
+    /// The timers of an earlier state are unknown. But the store has followed each of their wakes. A broken store may
+    /// have lost applied records, so it cannot object to a wake either.
     fn next_wake(&self, _: u32) -> Option<u64> {
         match &self.pending {
             Some(pending) => pending.head.next_wake,
-            None if self.repeats() => Some(0),
+            None if self.repeats() || self.live.awaits_healer() => Some(0),
             None => self.live.head().next_wake,
         }
     }

@@ -17,6 +17,7 @@ use crate::world::Crash;
 const AUTOMATIC_PATIENCE: Duration = Duration::from_secs(5);
 
 const RESCUE: &str = "`lovebird rescue`";
+const NOT_NEEDED: &str = "no longer needs its data";
 const REPAIR: &str = "`lovebird repair --data";
 const DELETE: &str = "To start anyway, delete this file";
 const RESTART: [&str; 3] = ["start the node again", "Start one of these nodes", "upgrade this node"];
@@ -88,6 +89,9 @@ impl Operator<'_> {
         let Scene { cluster, checker, .. } = self.scene;
         let machine = cluster.machine(node);
         cluster.kill(node, Crash::Process);
+        if message.contains(NOT_NEEDED) {
+            return Ok(());
+        }
         if message.contains(RESCUE) {
             *self.rescue_advice.entry(node).or_default() += u32::from(self.scene.is_attended());
         } else if message.contains(REPAIR) {
