@@ -86,9 +86,9 @@ const LOOKS: [(&str, Call); 8] = calls! { it:
 };
 
 const STOPS: [(&str, Call); 4] = calls! { it:
-    "shutdown" => done(it.node.shutdown().await),
-    "abort" => done(it.node.abort().await),
-    "shutdown of the handle" => done(it.handle.shutdown().await),
+    "shutdown" => it.node.shutdown().map(done).await,
+    "abort" => it.node.abort().map(done).await,
+    "shutdown of the handle" => it.handle.shutdown().map(done).await,
     "stopped" => done(futures_util::join!(it.node.stopped(), it.node.shutdown())),
 };
 
@@ -102,7 +102,8 @@ impl Wake for Unpark {
 
 /// Runs a future on this thread, without tokio. Drops it when it is still pending at its last poll.
 fn poll_at_most<T>(polls: usize, name: &str, future: impl Future<Output = T>) -> Option<T> {
-    let (mut future, began) = (pin!(future), Instant::now());
+    let mut future = pin!(future);
+    let began = Instant::now();
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     for poll in 1..=polls {
         if let Poll::Ready(value) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -130,7 +131,8 @@ struct Bench {
 
 impl Bench {
     fn new() -> Bench {
-        let (setup, runtime) = (NodeSetup::new(), Runtime::new().unwrap());
+        let setup = NodeSetup::new();
+        let runtime = Runtime::new().unwrap();
         let (jobs, queue) = tokio::sync::mpsc::unbounded_channel::<BoxFuture<'static, ()>>();
         let queue = Arc::new(tokio::sync::Mutex::new(queue));
         let builder =
