@@ -373,7 +373,8 @@ async fn use_many_streams(host: Host) {
     let shards = setting("LOVEBIRD_SHARDS").unwrap_or(220) as u32;
     let site = Site { shards, ..Site::new(host, 3) };
     let programs = site.start_all().await;
-    let shops = programs[0].node.get().unwrap().groups::<Shop>("shops").await.unwrap().with_timeout(LONG);
+    // One process opens three replicas of each shard.
+    let shops = programs[0].node.get().unwrap().groups::<Shop>("shops").await.unwrap().with_timeout(LONG * 5);
     let writes = (0..shards).map(async |number| shops.group(number).propose(sell([1])).await.unwrap());
     join_all(writes).await;
 
