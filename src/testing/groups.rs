@@ -6,6 +6,7 @@ use lovebird_core::service::Service;
 use lovebird_core::service::encoding::Values;
 
 use super::Cluster;
+use super::nodes::NodesChange;
 use super::untyped::StateReader;
 use crate::topics::{Retention, Topic};
 use crate::{Data, Group, GroupClient};
@@ -53,9 +54,34 @@ impl<S: Service> Cluster<S> {
         count: u32,
         make: impl Fn(&Group) -> G + Send + Sync + 'static,
     ) -> Self {
-        Values::<G>::check_types().unwrap_or_else(|reason| crate::builder::report_unfit(&reason));
-        self.untyped.add_groups(GroupDefinition::new(name, count, make), StateReader::of::<G>());
+        assert!(
+            self.nodes.is_empty(),
+            "the nodes run already: call `with_groups` before `started`, or use `add_groups`"
+        );
+        self.define_groups(name.into(), count, make);
         self
+    }
+
+    /// Like [`Cluster::with_groups`], for a cluster that runs. Restarts the nodes one after the other with the new program, and waits
+    /// until they have created the groups. All nodes must be running.
+    pub async fn add_groups<G: Service>(
+        &mut self,
+        name: impl Into<String>,
+        count: u32,
+        make: impl Fn(&Group) -> G + Send + Sync + 'static,
+    ) {
+        self.define_groups(name.into(), count, make);
+        NodesChange(self).untyped().deploy().await;
+    }
+
+    fn define_groups<G: Service>(
+        &mut self,
+        name: String,
+        count: u32,
+        make: impl Fn(&Group) -> G + Send + Sync + 'static,
+    ) {
+        Values::<G>::check_types().unwrap_or_else(|reason| crate::builder::report_unfit(&reason));
+        self.untyped.define_groups(GroupDefinition::new(name, count, make), StateReader::of::<G>());
     }
 
     /// Adds a topic, as [`NodeBuilder::topic`](crate::NodeBuilder::topic) does.

@@ -42,6 +42,7 @@
 //! | let an hour pass | [`Cluster::advance_time`] |
 //! | compare the replicas | [`Cluster::assert_equal_states`] |
 //! | test a service that is split into groups | [`Cluster::with_groups`] |
+//! | deploy a build with other groups or jobs | [`Cluster::add_groups`], [`Cluster::add_job`], [`Cluster::remove_job`] |
 //!
 //! Every method panics if its work takes longer than a minute, or if a node cannot start.
 //!

@@ -14,11 +14,18 @@ use crate::topics::Retention;
 use crate::{ClientOptions, GroupClient, NoService, ReplicaStatus, Role};
 
 impl UntypedCluster {
-    pub(crate) fn add_groups(&mut self, added: GroupDefinition, reader: StateReader) {
-        assert!(self.nodes.is_empty(), "the nodes run already: call `with_groups` before `started`");
+    pub(crate) fn define_groups(&mut self, added: GroupDefinition, reader: StateReader) {
         self.names.push((added.name.clone(), reader));
         let earlier = std::mem::replace(&mut self.define, Box::new(|_| Vec::new()));
         self.define = Box::new(move |id| [earlier(id), vec![added.clone()]].concat());
+    }
+
+    pub(super) fn undefine_groups(&mut self, name: String) {
+        self.names.retain(|(defined, _)| *defined != name);
+        let earlier = std::mem::replace(&mut self.define, Box::new(|_| Vec::new()));
+        self.define = Box::new(move |id| {
+            earlier(id).into_iter().filter(|definition| definition.name != name).collect()
+        });
     }
 
     pub(crate) fn set_retention(&mut self, name: String, retention: Retention) {

@@ -51,6 +51,19 @@ impl UntypedCluster {
         })
     }
 
+    /// Gives the nodes the present program, as a rolling upgrade does, and waits until the cluster has its groups.
+    pub(crate) fn deploy(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            assert!(!self.nodes.is_empty(), "no node runs: call `started` first");
+            for id in self.nodes.keys().copied().collect::<Vec<_>>() {
+                self.shut_down(id).await;
+                self.restart(id).await;
+                self.leader().await;
+            }
+            self.wait_for_groups().await;
+        })
+    }
+
     pub(crate) fn start_nodes(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             // A new network holds no former cluster, so the founder need not listen for one.

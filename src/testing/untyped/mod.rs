@@ -8,6 +8,7 @@ mod lifecycle;
 mod waiting;
 mod groups;
 mod feeds;
+mod jobs;
 mod states;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +56,8 @@ pub struct UntypedCluster {
     pub joins_automatically: bool,
     pub feeds: Vec<DeclareFeeds>,
     pub(super) sources: Vec<SourceFeed>,
+    /// For each version of a job, the name of its groups and its entry in `feeds`.
+    jobs: Vec<(String, DeclareFeeds)>,
     pub(super) make: MakeForNode,
     /// The number of replicas for all names, if the test has chosen one.
     pub(super) replicas: Option<u32>,
@@ -98,6 +101,7 @@ impl UntypedCluster {
             joins_automatically: false,
             feeds: Vec::new(),
             sources: Vec::new(),
+            jobs: Vec::new(),
             make,
             replicas: None,
             zone_of: None,
