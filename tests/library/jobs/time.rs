@@ -2,11 +2,12 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use lovebird::feeds::FeedOperator;
+use lovebird::feeds::{FeedOperator, commands};
 use lovebird::jobs::{JobOperator, Windows};
-use lovebird::{Context, ReplicaActivity};
-use lovebird_tests::in_memory::until;
-use tokio::time::sleep;
+use lovebird::topics::{Retention, Topic};
+use lovebird::{Context, NoService, ReplicaActivity};
+use lovebird_tests::in_memory::{Cluster, until};
+use tokio::time::{Instant, sleep};
 
 use lovebird_tests::services::counts::*;
 
@@ -78,6 +79,45 @@ async fn a_silent_input_closes_nothing_even_if_it_was_idle_before() {
     assert_eq!(trouble.unwrap(), "the feed counts.v1.from-clicks is paused");
     FeedOperator::new(&operator).resume("counts.v1.from-clicks").await.unwrap();
     assert_eq!(until("the minute closes", || outside.closed().pop()).await, (0, 2));
+}
+
+/// Adds a job to a topic whose shards have each ended a minute after the one before. Returns the time until it has closed these minutes.
+async fn time_to_close_a_backfill(nodes: u64, shards: u32) -> Duration {
+    let cluster = Cluster::new(nodes, |_| NoService::default());
+    let mut cluster = cluster.with_topic::<Click>("clicks", shards, Retention::forever()).started().await;
+    let clicks = cluster.groups::<Topic<Click>>("clicks").await;
+    for shard in 0..shards {
+        clicks
+            .group(shard)
+            .propose(click(&format!("page {shard}"), u64::from(shard) * 60 + 30))
+            .await
+            .unwrap();
+    }
+    clicks.group(shards - 1).propose(click("home", u64::from(shards) * 60 + 30)).await.unwrap();
+
+    let outside = Outside::default();
+    let version = without_inputs(1, 2)
+        .idle_after(5 * SECOND)
+        .stream(commands::<Topic<Click>>("clicks"), |click| at(click.second), |click| [Input::Click(click)])
+        .output("out", |name, events| events.exactly_once(name, outside.clone()));
+    cluster.add_job(version).await;
+    until("the job has read its input", || (outside.seen().len() > shards as usize).then_some(())).await;
+    let began = Instant::now();
+    while outside.closed().len() < shards as usize && began.elapsed() < 100 * SECOND {
+        sleep(SECOND / 10).await;
+    }
+    let time = began.elapsed();
+    assert_eq!(outside.closed(), Vec::from_iter((0..u64::from(shards)).map(|minute| (minute, 1))));
+    time
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn after_a_backfill_any_number_of_idle_shards_delay_the_windows_by_twice_idle_after() {
+    for (nodes, shards) in [(1, 2), (1, 4), (1, 8), (1, 16), (3, 8), (1, 32)] {
+        let time = time_to_close_a_backfill(nodes, shards).await;
+        assert!(time < 11 * SECOND, "{time:?} with {shards} shards on {nodes} nodes");
+    }
 }
 
 #[tokio::test(start_paused = true)]

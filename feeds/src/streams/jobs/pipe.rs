@@ -6,7 +6,7 @@
 //!
 //! The pump notes what the event time is by the lane that is least behind. It waits for `idle_after`, and lets a majority of its source
 //! confirm the end of the log. If no item has come up to there, it reports the noted time as its watermark. So a pump that is cut off,
-//! paused or failing reports nothing. Only a group whose next timer waits for the report gets it, so a quiet job sleeps.
+//! paused or failing reports nothing. Only a group with a timer that is due by that time gets the report, so a quiet job sleeps.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -151,8 +151,11 @@ impl Target {
             .is_none_or(|at| passed(at) < passed(end) || (passed(at) == passed(end) && at != end))
     }
 
+    /// Whether the group needs a report of this watermark. It names only its earliest timer, and a lane that has passed that timer may
+    /// still hold back a later one. So all lanes report at once, and not each when the others have brought the group up to it.
     fn waits_for(&self, watermark: u64) -> bool {
-        self.receipt.next_timer.is_some_and(|due| self.receipt.lane.watermark() < due && due <= watermark)
+        self.receipt.lane.watermark() < watermark
+            && self.receipt.next_timer.is_some_and(|due| due <= watermark)
     }
 
     /// Sends the inputs that the group lacks, unless it would refuse them: even a refused delivery stays in its log.
