@@ -13,6 +13,7 @@ fn each_mistake_is_named() {
     let cases = [
         (without_inputs(2, 1), "at least one group and one input"),
         (without_output(2, 0), "at least one group and one input"),
+        (without_output(2, 1).replaces("counts"), "replaces its own job"),
         (without_output(1, 1), "two versions have this number"),
         (without_output(2, 1).stream_by_log_time(clicks(), |_, _| None), "reads a source twice"),
         (

@@ -6,5 +6,6 @@ mod joins;
 mod metrics;
 mod models;
 mod reprocessing;
+mod replacement;
 mod deletion;
 mod time;

@@ -175,9 +175,14 @@ impl Outside {
 }
 
 pub fn without_inputs(version: u32, groups: u32) -> JobVersion<Counts> {
+    named("counts", version, groups)
+}
+
+/// A version without inputs and outputs.
+pub fn named(job: &str, version: u32, groups: u32) -> JobVersion<Counts> {
     let minutes = Windows::tumbling(Duration::from_secs(60));
     let counts = Counts { version, owners: Join::default(), minutes, totals: BTreeMap::new() };
-    JobVersion::new("counts", version, groups, move || counts.clone())
+    JobVersion::new(job, version, groups, move || counts.clone())
         .lateness(Duration::from_secs(10))
         .idle_after(Duration::MAX)
 }

@@ -29,6 +29,7 @@ pub mod account;
 pub mod counts;
 pub mod fragile;
 pub mod odd_state;
+pub mod replacement;
 pub mod scripted;
 pub mod shop;
 pub(crate) mod sizes;

@@ -10,7 +10,8 @@ pub(crate) enum JobsCommand {
         #[command(flatten)]
         which: JobVersion,
         /// Start even if the sources have already deleted some records that the live version has read. The
-        /// new version reads only the remaining records.
+        /// new version reads only the remaining records. This also starts a new job that waits because its
+        /// input has partly expired.
         #[arg(long)]
         from_kept: bool,
     },
@@ -27,11 +28,13 @@ pub(crate) enum JobsCommand {
     /// Makes a version of a stream job live, so that it answers queries and emits the output. The previous
     /// version keeps reading its input, so you can switch back to it.
     Switch(JobVersion),
-    /// Permanently deletes a version of a stream job, including its shards, feeds and files.
+    /// Permanently deletes a version of a stream job, including its shards, feeds and files. The live version
+    /// is deleted only if another job replaces its job. The command then waits until that job has caught up,
+    /// and until the old job's output is delivered.
     Delete {
         #[command(flatten)]
         which: JobVersion,
-        /// Allow deleting the live version. You lose its undelivered output, and all further output until you
+        /// Delete the live version in any case. You lose its undelivered output, and all further output until you
         /// switch to another version.
         #[arg(long)]
         force: bool,

@@ -1,25 +1,16 @@
 //! Begins and deletes the versions of jobs, and tells their groups what the catalog has decided.
 
-use std::time::Duration;
-
 use futures_util::future::join4;
-use lovebird_core::client::subscription::reader::Reader;
-use lovebird_core::error::SubscribeError;
-use lovebird_core::format::position::Position;
-use lovebird_core::ports::runtime::{self, join_all, try_join_all};
+use lovebird_core::ports::runtime::{self, join_all};
 use lovebird_core::ports::transport::Read;
 
-use super::VersionId;
 use super::catalog::{Catalog, Change, JOBS_NAME, Refusal};
-use super::host::{Host, label, lanes_of};
-use super::progress::{Lane, LaneId, Lanes, Order};
+use super::host::Host;
+use super::progress::{Lanes, Order};
 use super::version::Declared;
-use crate::delivery::registry::{self, Definition};
+use super::{VersionId, start, switch};
+use crate::delivery::registry;
 use crate::delivery::runner::POLL_INTERVAL;
-use crate::delivery::scan::Scan;
-
-/// The time that a source has for its first record.
-const FIRST_RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Keeps this node's copy of the catalog up to date. While the node leads the catalog, it also looks after each version.
 pub(crate) async fn run(host: &Host) {
@@ -29,28 +20,36 @@ pub(crate) async fn run(host: &Host) {
             runtime::sleep(POLL_INTERVAL).await;
         }
     };
-    let look_after = host.declared.iter().map(|declared| async move {
-        loop {
-            let replica =
-                host.place.ids(JOBS_NAME).and_then(|mut ids| host.place.node()?.replica(ids.next()?));
-            if replica.is_some_and(|replica| replica.leads) && exists(host, &declared.id) {
-                let catalog = host.known_catalog();
-                let done = match catalog.jobs.contains_key(&declared.id.job) {
-                    true => tell(host, &catalog, &declared.id).await,
-                    false => begin_first(host, declared).await,
-                };
-                if let Err(Refusal::NotYet(reason) | Refusal::Final(reason)) = done {
-                    lovebird_core::throttled!(info, "the job {} waits: {reason}", declared.id);
-                }
-            }
-            runtime::sleep(POLL_INTERVAL).await;
-        }
-    });
-    join4(follow, join_all(look_after), super::flaws::publish(host), super::figures::publish(host)).await;
+    let versions = join_all(host.declared.iter().map(|declared| look_after(host, declared)));
+    join4(follow, versions, super::flaws::publish(host), super::figures::publish(host)).await;
 }
 
-fn exists(host: &Host, id: &VersionId) -> bool {
-    host.place.ids(&id.to_string()).is_some_and(|ids| !ids.is_empty())
+async fn look_after(host: &Host, declared: &Declared) {
+    let id = &declared.id;
+    // Deleted records do not come back, and each attempt to begin would wake the sources.
+    let mut waits_for_operator = false;
+    loop {
+        let replica = host.place.ids(JOBS_NAME).and_then(|mut ids| host.place.node()?.replica(ids.next()?));
+        if replica.is_some_and(|replica| replica.leads) && host.has_groups(id) {
+            let catalog = host.known_catalog();
+            let done = match catalog.jobs.contains_key(&id.job) {
+                true => tell(host, &catalog, id).await,
+                false if waits_for_operator => Ok(()),
+                false => begin_first(host, declared, false).await,
+            };
+            match done {
+                Ok(()) => {}
+                Err(Refusal::NotYet(reason)) => {
+                    lovebird_core::throttled!(info, "the job {id} waits: {reason}")
+                }
+                Err(Refusal::Final(reason)) => {
+                    tracing::warn!("the job {id} waits for an operator: {reason}");
+                    waits_for_operator = true;
+                }
+            }
+        }
+        runtime::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Brings the catalog's decision to the groups of a version, if that is due.
@@ -68,26 +67,27 @@ pub(super) async fn tell(host: &Host, catalog: &Catalog, id: &VersionId) -> Resu
     host.change(id, Change::Told { turn }).await.map(drop)
 }
 
-/// Begins the lowest version of a new job with what its sources still have.
-async fn begin_first(host: &Host, declared: &Declared) -> Result<(), Refusal> {
-    let siblings = host.declared.iter().map(|other| &other.id);
-    let mut candidates = Vec::new();
-    for id in siblings.filter(|id| id.job == declared.id.job && !host.place.is_deleted(&id.to_string())) {
-        // If the catalog was created anew, the groups still know which version is live.
-        let was_live = exists(host, id)
-            && host.progress(id, Read::Linearizable).await?.iter().any(|group| group.is_live);
-        candidates.push((!was_live, id));
+/// Begins the lowest version of a new job with what its sources still have. Does nothing for another version.
+async fn begin_first(host: &Host, declared: &Declared, allows_less: bool) -> Result<(), Refusal> {
+    if !start::is_first(host, &declared.id).await? {
+        return Ok(());
     }
-    if candidates.into_iter().min().is_some_and(|(_, first)| *first == declared.id) {
-        let (lanes, backlog_bytes) = beginnings(host, declared).await?;
-        host.change(&declared.id, Change::Begin { lanes, backlog_bytes, only_as_first: true }).await?;
-        tell(host, &*host.catalog(Read::Linearizable).await?, &declared.id).await?;
+    let (lanes, backlog_bytes) = start::beginnings(host, declared).await?;
+    if !allows_less && let Some(reason) = start::refused_late_start(host, declared, &lanes).await? {
+        return Err(Refusal::Final(reason));
     }
-    Ok(())
+    host.change(&declared.id, Change::Begin { lanes, backlog_bytes, only_as_first: true }).await?;
+    tell(host, &*host.catalog(Read::Linearizable).await?, &declared.id).await
 }
 
 pub(super) async fn reprocess(host: &Host, id: &VersionId, allows_less: bool) -> Result<(), Refusal> {
-    let (declared, catalog) = (host.declared(id)?, host.catalog(Read::Linearizable).await?);
+    let declared = host.declared(id)?;
+    let mut catalog = host.catalog(Read::Linearizable).await?;
+    // A first version that refuses a late start begins only here.
+    if !catalog.jobs.contains_key(&id.job) && host.has_groups(id) {
+        begin_first(host, declared, allows_less).await?;
+        catalog = host.catalog(Read::Linearizable).await?;
+    }
     let entry = catalog
         .jobs
         .get(&id.job)
@@ -95,26 +95,21 @@ pub(super) async fn reprocess(host: &Host, id: &VersionId, allows_less: bool) ->
     match catalog.version(id) {
         Some(version) if version.is_deleted => return Err(deleted(id)),
         Some(_) => {}
-        None if !exists(host, id) => {
+        None if !host.has_groups(id) => {
             return Err(format!(
                 "the groups of {id} exist only when the programs of all nodes have that version"
             )
             .into());
         }
         None => {
-            let (lanes, backlog_bytes) = beginnings(host, declared).await?;
-            let live = entry.live.and_then(|live| entry.versions.get(&live));
-            let needed = |id| live.and_then(|live| live.lanes.get(id)).map_or(0, Lane::passed);
-            if let Some((lane, kept)) =
-                lanes.iter().find(|(id, lane)| lane.passed() > needed(*id) && !allows_less)
-            {
-                return Err(Refusal::Final(format!(
-                    "the log no longer reaches back far enough: {} begins with record {}, but the job needs it from record {}. Nothing has begun. \
-                     `--from-kept` begins with what is left",
-                    label(lane),
-                    kept.passed() + 1,
-                    needed(lane) + 1
-                )));
+            let (lanes, backlog_bytes) = start::beginnings(host, declared).await?;
+            if !allows_less {
+                let live = entry.live.and_then(|live| entry.versions.get(&live));
+                let needed = live.map(|live| live.lanes.clone()).unwrap_or_default();
+                let refused = start::refused_late_start(host, declared, &lanes).await?;
+                if let Some(reason) = refused.or_else(|| start::shortfall(id, &lanes, &needed)) {
+                    return Err(Refusal::Final(reason));
+                }
             }
             host.change(id, Change::Begin { lanes, backlog_bytes, only_as_first: false }).await?;
         }
@@ -126,55 +121,21 @@ pub(super) fn deleted(id: &VersionId) -> Refusal {
     Refusal::Final(format!("version {} of {} was deleted: give the code a new number", id.number, id.job))
 }
 
-/// The oldest place in each source, and the size of the longest log after it.
-async fn beginnings(host: &Host, declared: &Declared) -> Result<(Lanes, u64), String> {
-    let (mut lanes, mut bytes_max) = (Lanes::new(), 0);
-    for (source, is_table) in &declared.sources {
-        let ids = lanes_of(&host.place, source).await?;
-        let found = try_join_all(ids.iter().map(|id| beginning(host, source, *is_table, id))).await?;
-        for (id, (position, bytes)) in ids.into_iter().zip(found) {
-            lanes.insert(id, Lane::new(*is_table, position));
-            bytes_max = bytes_max.max(bytes);
-        }
-    }
-    Ok((lanes, bytes_max))
-}
-
-async fn beginning(
-    host: &Host,
-    source: &Definition,
-    is_table: bool,
-    lane: &LaneId,
-) -> Result<(Position, u64), String> {
-    let client = host.place.groups(&source.source).await?.client(lane.1)?;
-    let log = client.backlog(0, true).await?;
-    if is_table || log.end.index() == 0 {
-        return Ok((Scan::begin(log.end), 0));
-    }
-    // Only a reader knows how far back any replica reaches. Events count only if the log has their records: one node may still remember others.
-    let mut before = purged_before(client.reader(), lane).await?.unwrap_or(0);
-    if source.reads_events && before < log.end.index() {
-        before = purged_before(client.reader_from(before + 1).with_outputs(), lane).await?.unwrap_or(before);
-    }
-    let time_ns = client.backlog(before, false).await?.time_ns.filter(|_| before > 0);
-    Ok((Position::new(log.end.log(), before, time_ns.unwrap_or(0)), log.bytes))
-}
-
-/// The last purged record, if the reader's first one is purged.
-async fn purged_before(mut reader: Reader, lane: &LaneId) -> Result<Option<u64>, String> {
-    match runtime::timeout(FIRST_RECORD_TIMEOUT, reader.next()).await {
-        Ok(Ok(_)) => Ok(None),
-        Ok(Err(SubscribeError::Purged { first, .. })) => Ok(Some(first.saturating_sub(1))),
-        Ok(Err(error)) => Err(format!("{} cannot be read: {error}", label(lane))),
-        Err(_) => Err(format!("{} has not sent its first record in time", label(lane))),
-    }
-}
-
 /// Ends a version and its feeds. The operator then deletes its groups.
-pub(super) async fn retire(host: &Host, id: &VersionId, even_if_live: bool) -> Result<(), Refusal> {
-    if host.catalog(Read::Linearizable).await?.version(id).is_none() {
-        host.declared(id)?;
-    }
+pub(super) async fn retire(host: &Host, id: &VersionId, is_forced: bool) -> Result<(), Refusal> {
+    let catalog = host.catalog(Read::Linearizable).await?;
+    let even_if_live = match catalog.version(id) {
+        // The catalog takes the first version of a new job for live, because such a version is usually about to begin.
+        None => {
+            let declared = host.declared(id)?;
+            is_forced || start::reason_to_wait(host, &catalog, declared).await?.is_some()
+        }
+        Some(_) if !is_forced && catalog.live(&id.job) == Some(id.number) => {
+            switch::hand_over(host, id, successor(host, &catalog, id)?).await?;
+            true
+        }
+        Some(_) => is_forced,
+    };
     host.change(id, Change::Delete { even_if_live }).await?;
     let name = id.to_string();
     for (feed, entry) in host.registry().await?.feeds {
@@ -188,4 +149,25 @@ pub(super) async fn retire(host: &Host, id: &VersionId, even_if_live: bool) -> R
         }
     }
     Ok(())
+}
+
+/// The live version of the job that replaces the job of `old`.
+fn successor<'a>(host: &'a Host, catalog: &Catalog, old: &VersionId) -> Result<&'a VersionId, Refusal> {
+    let VersionId { job, number } = old;
+    let successors: Vec<&VersionId> = host
+        .declared
+        .iter()
+        .filter(|other| other.replaced_jobs.contains(job))
+        .map(|other| &other.id)
+        .collect();
+    if let Some(live) = successors.iter().find(|new| catalog.live(&new.job) == Some(new.number)) {
+        return Ok(live);
+    }
+    let advice = match successors.first() {
+        Some(new) => format!("{new}, which replaces it, is not live yet; see `lovebird jobs`"),
+        None => "first switch to another version, or add a job that calls `JobVersion::replaces`".to_owned(),
+    };
+    Err(Refusal::Final(format!(
+        "version {number} of {job} is live: {advice}. `--force` deletes it anyway, with its undelivered output"
+    )))
 }

@@ -76,6 +76,11 @@ impl Host {
         })
     }
 
+    /// Whether the cluster has created the groups of a version.
+    pub(super) fn has_groups(&self, id: &VersionId) -> bool {
+        self.place.ids(&id.to_string()).is_some_and(|ids| !ids.is_empty())
+    }
+
     /// This node's copy of the catalog, which may be out of date.
     pub(super) fn known_catalog(&self) -> Arc<Catalog> {
         lock(&self.catalog).clone()

@@ -24,7 +24,7 @@
 //! | `machine`, `on_disk`, `calls` | the state machine around the user's, in memory and in a store; what both do with a record |
 //! | `input`, `pipe`, `pace` | a lane's side: routing and event time; deliveries and reports of idleness; pauses |
 //! | `catalog` | the state machine that knows the live version of each job |
-//! | `host`, `control`, `switch`, `status` | a node's side: calls to many groups; beginning and deleting; switching and comparing; progress |
+//! | `host`, `start`, `control`, `switch`, `status` | a node's side: calls to many groups; where a version may begin; beginning and deleting; switching and comparing; progress |
 //! | `plugin` | how the jobs join the runner of the feeds |
 //! | `flaws`, `figures`, `metrics` | the input that a version has missed or repeated; the metrics of event time |
 //! | `reshape` | the lanes of sources that get more groups |
@@ -38,6 +38,7 @@ mod late;
 mod on_disk;
 mod sessions;
 mod stream_join;
+mod start;
 mod control;
 mod metrics;
 pub(crate) mod plugin;

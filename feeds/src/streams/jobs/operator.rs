@@ -49,12 +49,14 @@ impl<'a> JobOperator<'a> {
 
     /// Begins to feed a version from the beginning of its sources, beside the live one. Does not wait for it to catch up.
     ///
-    /// It is refused if a stream no longer has all records that the live version has read.
+    /// It is refused if a stream no longer has all records that the live version has read. A version that
+    /// [refuses a late start](super::JobVersion::refuse_late_start) needs all records.
     pub async fn reprocess(self, job: &str, version: u32) -> Result<(), OperatorError> {
         self.insist(job, version, Request::Reprocess { allows_less: false }).await
     }
 
-    /// Like [`JobOperator::reprocess`], with whatever the streams still have.
+    /// Like [`JobOperator::reprocess`], with whatever the streams still have. This also begins the first version of a job that has
+    /// [refused a late start](super::JobVersion::refuse_late_start). That version goes live at once.
     pub async fn reprocess_kept(self, job: &str, version: u32) -> Result<(), OperatorError> {
         self.insist(job, version, Request::Reprocess { allows_less: true }).await
     }
@@ -74,7 +76,10 @@ impl<'a> JobOperator<'a> {
         self.insist(job, version, Request::Switch { caller: runtime::random_u64() }).await
     }
 
-    /// Deletes a version for good, with its groups, its feeds and its files. It is refused for the live version.
+    /// Deletes a version for good, with its groups, its feeds and its files.
+    ///
+    /// It is refused for the live version, unless another live job [replaces](super::JobVersion::replaces) this one. The call then first
+    /// waits until that job has caught up, and until the output that this version has emitted so far is delivered.
     ///
     /// If the groups cannot be deleted yet, as during a hold, the version ends all the same. The error says so.
     pub async fn delete(self, job: &str, version: u32) -> Result<(), OperatorError> {

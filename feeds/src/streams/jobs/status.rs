@@ -12,7 +12,7 @@ use super::catalog::{Catalog, Version};
 use super::flaws::Flaws;
 use super::host::{Host, ends_of, label};
 use super::version::Declared;
-use super::{VersionId, time_of};
+use super::{VersionId, start, time_of};
 use crate::Mode;
 use crate::delivery::registry::Registry;
 
@@ -108,6 +108,9 @@ async fn status(host: &Host, catalog: &Catalog, registry: &Registry, declared: &
         let silent =
             |_| Err("one of its groups or sources does not answer; see `lovebird groups`".to_owned());
         status.trouble = measured.unwrap_or_else(silent).err().or(status.trouble);
+    } else if stage == Stage::Waiting {
+        let reason = runtime::timeout(ASK_TIMEOUT, start::reason_to_wait(host, catalog, declared)).await;
+        status.trouble = reason.ok().and_then(Result::ok).flatten();
     }
     status.trouble = match (status.trouble, flaws.warning()) {
         (Some(stopped), Some(wrong)) => Some(format!("{stopped}. Also, {wrong}")),

@@ -101,6 +101,14 @@ pub(super) async fn compare(
     })
 }
 
+/// Waits until the live version of one job can end in favour of another job: `new` has read its sources, and the output of `old` is
+/// delivered. Nothing is stopped, because the two jobs have outputs of their own, and so need no common cut.
+pub(super) async fn hand_over(host: &Host, old: &VersionId, new: &VersionId) -> Result<(), Refusal> {
+    let new = Pair::of(host, new).await?;
+    new.reach(&new.ends().await?).await?;
+    Pair::of(host, old).await?.drain().await
+}
+
 /// The feeds that read a version's output.
 fn outputs<'a>(registry: &'a Registry, id: &VersionId) -> Vec<(&'a String, &'a Entry)> {
     registry

@@ -52,7 +52,8 @@ pub struct JobVersion<S> {
     inputs: Vec<(MakeFeed, bool)>,
     outputs: Vec<Feed>,
     hold_bytes: u64,
-    allows_late_start: bool,
+    late_start: LateStart,
+    replaced_jobs: Vec<String>,
 }
 
 type MakeService = Arc<dyn Fn(LateCounter) -> Erased + Send + Sync>;
@@ -65,6 +66,14 @@ pub(super) struct Settings {
     pub(super) lateness: Duration,
     pub(super) idle_after: Duration,
     pub(super) tables: Vec<Definition>,
+}
+
+/// What a version does if its streams have deleted records before it begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LateStart {
+    Warn,
+    Allow,
+    Refuse,
 }
 
 /// Reads a query from a text. The future asks one group, and returns its answer as a text.
@@ -80,7 +89,8 @@ pub(crate) struct Declared {
     pub(super) ask: Ask,
     pub(super) rewrite_image: Option<RewriteImage>,
     pub(super) late: Vec<LateCounter>,
-    pub(super) allows_late_start: bool,
+    pub(super) late_start: LateStart,
+    pub(super) replaced_jobs: Vec<String>,
     /// Why it cannot run.
     fault: Option<&'static str>,
 }
@@ -131,7 +141,8 @@ impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
             inputs: Vec::new(),
             outputs: Vec::new(),
             hold_bytes: HOLD_BYTES,
-            allows_late_start: false,
+            late_start: LateStart::Warn,
+            replaced_jobs: Vec::new(),
         }
     }
 
@@ -192,7 +203,28 @@ impl<S: StateMachine<Command: Keyed>> JobVersion<S> {
     /// If you recreate the group `lovebird.jobs`, a version forgets where it began. Without this call, it then counts all deleted
     /// records as missed.
     pub fn allow_late_start(self) -> Self {
-        JobVersion { allows_late_start: true, ..self }
+        JobVersion { late_start: LateStart::Allow, ..self }
+    }
+
+    /// Keeps this version from beginning if one of its streams has already deleted records. It then waits, and its
+    /// [status](super::VersionStatus::trouble) names the stream. To begin it with the remaining records, call
+    /// [`JobOperator::reprocess_kept`](super::JobOperator::reprocess_kept).
+    ///
+    /// Without this call, the first version of a job goes live on what is left, with a warning. The call does not affect a version that
+    /// has begun. Of this call and [`JobVersion::allow_late_start`], the later one counts.
+    pub fn refuse_late_start(self) -> Self {
+        JobVersion { late_start: LateStart::Refuse, ..self }
+    }
+
+    /// Says that this job takes the place of another one, usually to fill a new table with corrected results. Unlike a new version, a
+    /// new job emits its output for all past input. Both jobs run until an operator deletes the other one.
+    ///
+    /// While this version is live, [`JobOperator::delete`](super::JobOperator::delete) also takes the live version of `job`. This version
+    /// [refuses a late start](JobVersion::refuse_late_start), unless you [allow it](JobVersion::allow_late_start).
+    #[doc(alias("backfill", "supersedes"))]
+    pub fn replaces(mut self, job: impl Into<String>) -> Self {
+        self.replaced_jobs.push(job.into());
+        if self.late_start == LateStart::Warn { self.refuse_late_start() } else { self }
     }
 
     /// Appends the events to a topic, each once. Give all versions the same topic: its readers then notice no switch.
@@ -293,7 +325,8 @@ impl<S: StateMachine> JobVersion<S> {
                 ask: ask::<S>,
                 rewrite_image: self.rewrite_image,
                 late: self.late.clone(),
-                allows_late_start: self.allows_late_start,
+                late_start: self.late_start,
+                replaced_jobs: self.replaced_jobs.clone(),
                 fault,
             },
             feeds,
@@ -314,6 +347,9 @@ impl Declared {
             }
             () if all.iter().any(is_read) => {
                 Some("it reads a single version of a job: read the topic of that job's `output_to`")
+            }
+            () if self.replaced_jobs.contains(&self.id.job) => {
+                Some("it replaces its own job: `replaces` takes the name of another job")
             }
             () => self.fault,
         };
@@ -357,6 +393,7 @@ impl<S> Clone for JobVersion<S> {
             late: self.late.clone(),
             inputs: inputs.clone(),
             outputs: outputs.clone(),
+            replaced_jobs: self.replaced_jobs.clone(),
             ..*self
         }
     }

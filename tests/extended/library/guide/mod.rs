@@ -9,6 +9,7 @@ mod own_sink;
 mod one_node;
 mod table;
 mod reprocessing;
+mod second_job;
 #[rustfmt::skip]
 mod postgres;
 mod job_on_disk;

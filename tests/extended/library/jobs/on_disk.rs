@@ -14,6 +14,7 @@ use lovebird_tests::in_memory::{restart_all, until};
 
 use crate::reshapes::site as reshapes;
 use lovebird_tests::services::counts::*;
+use lovebird_tests::services::replacement::replace_a_job;
 
 pub struct SqlCounts(u32);
 
@@ -176,4 +177,13 @@ pub async fn follows_its_table_into_more_groups(program: fn(&Outside, u32) -> No
     let expected = (0..8).map(|number| (number, Some(number))).chain([(100, Some(0))]);
     assert_eq!(outside.seen(), Vec::from_iter(expected));
     site.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn a_second_job_on_disk_corrects_the_past_and_the_old_one_is_deleted() {
+    replace_a_job(3, |job, groups| {
+        JobVersion::on_disk(job, 1, groups, || SqlCounts(1)).idle_after(Duration::MAX)
+    })
+    .await;
 }
