@@ -87,7 +87,7 @@ pub(super) fn check(document: &Value, path: &Path, mode: &Mode) -> Result<(), Fa
 
     let state = match read(path)? {
         None => "does not exist",
-        Some(old) if without_deployment(&old) == without_deployment(&new) => return Ok(()),
+        Some(old) if essence(&old) == essence(&new) => return Ok(()),
         Some(old) => {
             refuse_breaks(compare::breaks(&old, &new), path, mode)?;
             // If an addition stayed out of the file, nothing would notice its later removal.
@@ -175,8 +175,12 @@ fn normalize(value: &mut Value) {
     }
 }
 
-/// A new release number or address does not outdate the file.
-fn without_deployment(document: &Value) -> Vec<(&String, &Value)> {
-    let members = document.as_object().into_iter().flatten();
-    members.filter(|(key, _)| !matches!(key.as_str(), "info" | "servers")).collect()
+/// A new release number or address does not outdate the file. Nor does the spelling of an earlier Lovebird.
+fn essence(document: &Value) -> Value {
+    let mut essence = document.clone();
+    if let Value::Object(members) = &mut essence {
+        members.retain(|key, _| !matches!(key.as_str(), "info" | "servers"));
+    }
+    super::spelling::respell(&mut essence);
+    essence
 }

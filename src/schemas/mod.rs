@@ -33,6 +33,8 @@ mod document;
 mod file;
 #[cfg(not(madsim))]
 mod compare;
+#[cfg(not(madsim))]
+pub(crate) mod spelling;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 

@@ -13,6 +13,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
+use super::changes::Shown;
 use super::{App, Call, Failure};
 use crate::embed::events::{Item, Log, Records, finish, no_quorum, respond, starts};
 use crate::{Data, Health, Output, Service};
@@ -44,7 +45,7 @@ struct Message<C, R, E> {
     time_ms: u128,
     command: Option<C>,
     reply: Option<R>,
-    events: Vec<E>,
+    events: Vec<Shown<E>>,
 }
 
 pub(super) async fn stream<S: Service, E: Data>(
@@ -76,6 +77,7 @@ async fn open<S: Service, E: Data>(
             Log { client: app.client_of(call, group).await?, group, place, reports_outages: group.is_some() };
         let show = move |Output { index, time, command, reply, events, .. }: Output<S, E>| {
             let time_ms = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+            let events = events.into_iter().map(Shown).collect();
             Some(Message { index, group, time_ms, command, reply, events })
         };
         log.open(start, show).await

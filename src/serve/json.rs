@@ -1,10 +1,11 @@
 //! Reads the JSON of a request, and says where it is wrong.
 
+use axum::http::StatusCode;
 use lovebird_core::ports::access::Rejection;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use super::Failure;
+use super::{Failure, rounding};
 
 /// The search for a wrong field reads the body once for each field, and at most this many bytes in all.
 const SEARCH_BYTES_MAX: usize = 1 << 20;
@@ -16,9 +17,19 @@ pub(super) fn without_mark(body: &[u8]) -> &[u8] {
 /// An empty body counts as `null`, which is the JSON of `()`.
 pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
     let body = without_mark(body);
-    serde_json::from_slice(if body.trim_ascii().is_empty() { b"null" } else { body })
-        .map_err(|error| explain(body, &error, |body| serde_json::from_slice::<T>(body).err()))
+    rounding::from_slice(if body.trim_ascii().is_empty() { b"null" } else { body })
+        .map_err(|error| explain(body, &error, |body| rounding::from_slice::<T>(body).err()))
         .map_err(|failure| failure.counted_as(Rejection::Malformed, "the body of a request is invalid"))
+}
+
+/// Reads the value of a row. An empty body is a mistake here, such as an unset variable in a script, and must not overwrite the row.
+/// Only a type without content, such as `()`, needs none.
+pub(super) fn read_value<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
+    if size_of::<T>() > 0 && without_mark(body).trim_ascii().is_empty() {
+        let text = "the body is empty: send the row's value as JSON, or use DELETE";
+        return Err(Failure::refusal(StatusCode::BAD_REQUEST, Rejection::Malformed, text));
+    }
+    read(body)
 }
 
 type Check = fn(&[u8]) -> Option<serde_json::Error>;

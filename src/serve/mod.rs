@@ -40,9 +40,11 @@ mod origins;
 mod call;
 mod app;
 mod json;
+mod rounding;
 mod routes;
 mod mounts;
 mod events;
+mod changes;
 #[cfg(feature = "schemas")]
 mod openapi;
 mod logging;

@@ -94,6 +94,7 @@ impl Range {
         }
         match variant.kind {
             "integer" | "number" => format_of(variant)
+                .map(|format| if is_respelled(variant) { "uint64" } else { format })
                 .and_then(Self::of_format)
                 .unwrap_or(Self::at_least(f64::NEG_INFINITY))
                 .narrowed(variant, "minimum", "maximum"),
@@ -167,6 +168,12 @@ impl Comparison<'_> {
 
 fn format_of<'a>(variant: &Variant<'a>) -> Option<&'a str> {
     variant.schema.get("format").find_map(Value::as_str)
+}
+
+/// A server's document gives a `u64` the format `int64`, for the sake of generators. Only its maximum tells it apart.
+fn is_respelled(variant: &Variant<'_>) -> bool {
+    let is_beyond = |maximum: &Value| maximum.is_u64() && !maximum.is_i64();
+    format_of(variant) == Some("int64") && variant.schema.get("maximum").any(is_beyond)
 }
 
 fn has_format(sent: &Variant<'_>, format: &Value) -> bool {

@@ -11,7 +11,7 @@ use axum::routing::get;
 use serde::{Deserialize, Serialize};
 
 use super::{Mount, PAGE_ROWS_MAX};
-use crate::serve::{App, Call, Failure, routes};
+use crate::serve::{App, Call, Failure, json, rounding, routes};
 use crate::tables::{Change, Query, Row, Step, Table, TableClient, TableKey};
 use crate::{Data, Read};
 
@@ -39,7 +39,7 @@ pub(super) fn routes<K: TableKey, V: Data>(mount: &Mount) -> Router<TableApp<K, 
 /// A key that is a text stands in the URL as it is, and any other key as JSON.
 fn parse<K: TableKey>(text: &str) -> Result<K, Failure> {
     serde_json::from_value(text.into())
-        .or_else(|_| serde_json::from_str(text))
+        .or_else(|_| rounding::from_slice(text.as_bytes()))
         .map_err(|error| Failure::invalid(format!("invalid key in the URL: {error}")))
 }
 
@@ -65,7 +65,7 @@ async fn write<K: TableKey, V: Data>(
     path: KeyInPath,
     call: Call,
 ) -> Result<Response, Failure> {
-    let step = Step::of_change(key_in(path)?, Some(call.json()?));
+    let step = Step::of_change(key_in(path)?, Some(json::read_value(call.body())?));
     routes::propose(&app, &call, step).await
 }
 

@@ -6,6 +6,8 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use super::shared::reference;
+use crate::schemas::spelling::respell;
+use crate::serve::changes::is_change;
 
 const REFERENCE_PREFIX: &str = "#/components/schemas/";
 
@@ -16,6 +18,8 @@ const REFERENCE_PREFIX: &str = "#/components/schemas/";
 pub(super) struct Components {
     inputs: Direction,
     outputs: Direction,
+    /// The references to the changes of tables that a stream sends.
+    changes: Vec<String>,
 }
 
 impl Default for Components {
@@ -25,6 +29,7 @@ impl Default for Components {
         Components {
             inputs: Direction { generator: settings.clone().for_deserialize().into(), suffix: "" },
             outputs: Direction { generator: settings.for_serialize().into(), suffix: "-Output" },
+            changes: Vec::new(),
         }
     }
 }
@@ -42,6 +47,13 @@ impl Components {
         self.outputs.adapt(schema)
     }
 
+    /// The schema of an event in a stream.
+    pub(super) fn event<E: JsonSchema>(&mut self) -> Value {
+        let schema = self.output::<E>();
+        self.changes.extend(schema["$ref"].as_str().filter(|_| is_change::<E>()).map(str::to_owned));
+        schema
+    }
+
     /// Adds the schemas to which those results refer, and sorts the document.
     pub(super) fn finish(self, document: &mut Value) {
         let schemas = &mut document["components"]["schemas"];
@@ -55,6 +67,12 @@ impl Components {
                 schemas[name] = schema;
             }
         }
+        for name in self.changes.iter().filter_map(|it| it.strip_prefix(REFERENCE_PREFIX)) {
+            let description = "Present, and true, only if the row exists although `value` is null. \
+                               Otherwise, null means that the row was deleted.";
+            schemas[name]["properties"]["exists"] = json!({ "type": "boolean", "description": description });
+        }
+        respell(document);
         document.sort_all_objects();
     }
 }

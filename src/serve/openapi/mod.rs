@@ -82,7 +82,7 @@ impl<S: Service> Server<S> {
     /// Like [`Server::events`], with the type in the [document](Server::openapi).
     pub fn described_events<E: Data + JsonSchema>(self) -> Self {
         let mut server = self.events::<E>();
-        server.description.event = Some(Components::output::<E>);
+        server.description.event = Some(Components::event::<E>);
         server
     }
 

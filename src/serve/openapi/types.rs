@@ -5,6 +5,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
 use super::components::Components;
+use crate::serve::json::{read, read_value};
 use crate::tables::{Change, Row, Table, TableKey};
 use crate::{Data, Service};
 
@@ -65,7 +66,7 @@ impl Types {
             proposal_body: body::<S::Proposal>,
             command: Components::output::<S::Command>,
             reply: Components::output::<S::Reply>,
-            event: Components::output::<E>,
+            event: Components::event::<E>,
             ..Types::of_queries::<S::Query, S::Answer>()
         }
     }
@@ -73,7 +74,7 @@ impl Types {
     pub(super) fn of_table<K: TableKey + JsonSchema, V: Data + JsonSchema>() -> Types {
         Types {
             key_in_url: key_in_url::<K>,
-            value_body: body::<V>,
+            value_body: value_body::<V>,
             row: Components::output::<Row<K, V>>,
             ..Types::of::<Table<K, V>, Change<K, V>>()
         }
@@ -81,8 +82,11 @@ impl Types {
 }
 
 fn body<T: Data + JsonSchema>(components: &mut Components) -> Value {
-    let is_required = crate::serve::json::read::<T>(b"").is_err();
-    json!({ "required": is_required, "content": content(components.input::<T>()) })
+    json!({ "required": read::<T>(b"").is_err(), "content": content(components.input::<T>()) })
+}
+
+fn value_body<V: Data + JsonSchema>(components: &mut Components) -> Value {
+    json!({ "required": read_value::<V>(b"").is_err(), "content": content(components.input::<V>()) })
 }
 
 /// A client writes a text, a number or a boolean as the server reads it. OpenAPI's forms of the others are not JSON.

@@ -8,6 +8,7 @@ mod primary;
 mod service;
 
 mod exactly_once;
+mod json;
 #[cfg(target_os = "linux")]
 mod on_disk;
 mod openapi;

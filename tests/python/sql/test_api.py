@@ -74,6 +74,18 @@ class Api(unittest.TestCase):
         for path in ("/db/query", "/db/query?q=SELECT+1&level=best", "/db/backup?fmt=sql"):
             self.assertEqual(self.cluster.request(1, path).status, 400, path)
 
+    def test_a_huge_integer_is_refused_unless_its_float_has_its_digits(self) -> None:
+        for number in (25 * 10**18 + 1, 2**64 + 1, -(2**63) - 1, 10**30 + 1):
+            for path in ("/db/execute", "/db/query"):
+                for statement in (["SELECT ?", number], ["SELECT :a", {"a": number}]):
+                    reply = self.cluster.request(1, path, [statement])
+                    self.assertEqual(reply.status, 400, statement)
+                    self.assertIn(f"{number} would be rounded", reply.json()["error"])
+        # JavaScript writes the float 2.5e19 as an integer.
+        for value in (25 * 10**18, 2**64, 2.5e19, str(2**64 + 1)):
+            [result] = self.cluster.results(1, "/db/query", [["SELECT ?", value]])
+            self.assertEqual(result["values"], [[value]])
+
     def test_a_key_takes_effect_once_although_all_nodes_are_killed(self) -> None:
         cluster, insert = self.cluster, ["INSERT INTO once VALUES (random()) RETURNING a"]
         cluster.results(1, "/db/execute", ["CREATE TABLE once (a NOT NULL)"])

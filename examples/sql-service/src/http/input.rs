@@ -37,8 +37,8 @@ impl Options {
     }
 }
 
-pub(super) fn statements(headers: &HeaderMap, body: &[u8]) -> Result<Vec<Statement>, Failure> {
-    let text = str::from_utf8(body).ok().filter(|text| !text.contains('\0'));
+pub(super) fn statements(headers: &HeaderMap, call: &Call) -> Result<Vec<Statement>, Failure> {
+    let text = str::from_utf8(call.body()).ok().filter(|text| !text.contains('\0'));
     let text = text
         .ok_or_else(|| Failure::invalid("the body is not text in UTF-8: convert it"))?
         .trim_start_matches('\u{feff}');
@@ -49,9 +49,13 @@ pub(super) fn statements(headers: &HeaderMap, body: &[u8]) -> Result<Vec<Stateme
     if is_plain && text.trim_start().starts_with(|first| first != '[') {
         return Ok(vec![Statement::new(text, [])]);
     }
-    let list: Vec<Json> = serde_json::from_str(text).map_err(|error| {
-        Failure::invalid(format!("{error}: send a JSON array of statements, or SQL as text/plain"))
-    })?;
+    if !text.trim_start().starts_with('[') {
+        return Err(Failure::invalid(
+            "the body is no array: send a JSON array of statements, or SQL as text/plain",
+        ));
+    }
+    // This also refuses an integer that would be rounded to a float.
+    let list: Vec<Json> = call.json()?;
     if list.is_empty() {
         return Err(Failure::invalid("the array is empty: give at least one statement"));
     }

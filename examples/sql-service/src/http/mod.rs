@@ -66,7 +66,7 @@ async fn execute(
     call: Call,
 ) -> Result<Response, Failure> {
     let start = Instant::now();
-    let statements = input::statements(&headers, call.body())?;
+    let statements = input::statements(&headers, &call)?;
     let is_explain =
         |it: &Statement| split_words(&it.sql).next().is_some_and(|word| word.eq_ignore_ascii_case("EXPLAIN"));
     if statements.iter().all(is_explain) {
@@ -85,7 +85,7 @@ async fn query(
     call: Call,
 ) -> Result<Response, Failure> {
     let statements = match options.get("q") {
-        _ if method == Method::POST => input::statements(&headers, call.body())?,
+        _ if method == Method::POST => input::statements(&headers, &call)?,
         Some(sql) => vec![Statement::new(sql, [])],
         None => return Err(Failure::invalid("the query is missing: give its SQL as the parameter q")),
     };

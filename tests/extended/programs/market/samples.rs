@@ -19,6 +19,17 @@ pub(crate) struct Sample {
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<Box<Sample>>,
     shape: Option<Shape>,
+    size: Option<Size>,
+    wei: Option<u128>,
+}
+
+/// Each variant with a comment has a schema of its own.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+enum Size {
+    /// Fits into a hand.
+    Small,
+    /// Needs a box.
+    Large,
 }
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
