@@ -75,6 +75,8 @@ tests() {
 is_installed() {
     case $1 in
         python3-pip) python3 -m pip --version ;;
+        default-jdk-headless) command -v javac ;;
+        lib*-java) dpkg --status "$1" | grep --quiet 'ok installed' ;;
         iproute2) command -v tc ;;
         g++) command -v c++ ;;
         gcc-mingw-w64-*) command -v x86_64-w64-mingw32-gcc ;;

@@ -1,1 +1,4 @@
-"""Tests `/openapi.json` with a public validator, a generator of clients, and a fuzzer."""
+"""Tests `/openapi.json` with a public validator, two generators of clients, and a fuzzer.
+
+Needs a JDK, npm, and Debian's libgeronimo-annotation-1.3-spec-java.
+"""
