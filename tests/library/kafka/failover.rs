@@ -8,7 +8,7 @@ use lovebird_kafka::Offsets;
 use lovebird_tests::in_memory::ALL;
 use lovebird_tests::kafka::Consumer;
 use lovebird_tests::kafka::member::{
-    ILLEGAL_GENERATION, NOT_COORDINATOR, commit, coordinator, heartbeat, join,
+    ILLEGAL_GENERATION, NOT_COORDINATOR, commit, coordinator, heartbeat, join, leave,
 };
 use lovebird_tests::network::{Fault, faulty_network};
 use tokio::io::AsyncWriteExt;
@@ -73,6 +73,32 @@ async fn a_member_continues_at_the_next_coordinator_and_the_deposed_one_accepts_
     sleep(Duration::from_secs(3)).await;
     assert_ne!(commit(&mut old, &member, 1, 0).await, 0);
     assert_eq!(new.committed("g").await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_that_empties_continues_with_its_next_generation() {
+    let cluster = with_offsets().in_place().await;
+    let mut ports = connect_all(&cluster);
+    let deposed = cluster.group_leader(Offsets::NAME, 0).await;
+    let mut old = ports.remove(&deposed).unwrap();
+    // The first member leaves no offset behind.
+    let first = join(&mut old, "", 1).await;
+    leave(&mut old, &first).await;
+    let second = join(&mut old, "", 2).await;
+    assert_eq!(commit(&mut old, &second, 2, 0).await, 0);
+    leave(&mut old, &second).await;
+    // A tool resets the offsets of the empty group.
+    assert_eq!(commit(&mut old, "", -1, 1).await, 0);
+
+    cluster.isolate(deposed);
+    for port in ports.values_mut() {
+        // The look-up waits for the election.
+        assert_eq!(port.committed("g").await, 1);
+    }
+    let successor = coordinator(ports.values_mut().next().unwrap()).await;
+    let new = ports.get_mut(&successor).unwrap();
+    join(new, "", 3).await;
+    assert_ne!(commit(new, &second, 2, 0).await, 0);
 }
 
 #[tokio::test(start_paused = true)]

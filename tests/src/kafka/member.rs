@@ -6,6 +6,7 @@ const OFFSET_COMMIT: u8 = 8;
 const FIND_COORDINATOR: u8 = 10;
 const JOIN_GROUP: u8 = 11;
 const HEARTBEAT: u8 = 12;
+const LEAVE_GROUP: u8 = 13;
 const SYNC_GROUP: u8 = 14;
 
 pub const NOT_COORDINATOR: u8 = 16;
@@ -38,6 +39,10 @@ pub async fn join(port: &mut Consumer, member: &str, generation: i32) -> String 
 
 pub async fn heartbeat(port: &mut Consumer, member: &str, generation: i32) -> u8 {
     ask(port, HEARTBEAT, 0, &[int(generation), text(member)]).await[1]
+}
+
+pub async fn leave(port: &mut Consumer, member: &str) {
+    assert_eq!(ask(port, LEAVE_GROUP, 0, &[text(member)]).await, [0; 2]);
 }
 
 pub async fn commit(port: &mut Consumer, member: &str, generation: i32, offset: i64) -> u8 {

@@ -28,6 +28,9 @@ const BYTES_MAX: usize = 64 << 20;
 /// A waiting request looks at its group at least this often, which also keeps its member alive.
 const POLL_INTERVAL: Duration = Duration::from_millis(SESSION_MIN.as_millis() as u64 / 8);
 
+/// So many groups without members or offsets keep their generation. Beyond that, all of them are forgotten.
+const UNUSED_MAX: usize = 1000;
+
 const LOADS_AT_ONCE: usize = 64;
 
 pub(crate) struct Coordinator {
@@ -45,6 +48,14 @@ struct Entry {
     /// The encoded roster that was last queued or loaded, and the group's revision at that time.
     roster: Arc<str>,
     revision: u64,
+    /// Whether the group has stored an offset. The room for offsets limits the number of such groups.
+    has_offsets: bool,
+}
+
+impl Entry {
+    fn is_unused(&self) -> bool {
+        self.group.members.is_empty() && !self.has_offsets
+    }
 }
 
 impl Coordinator {
@@ -72,8 +83,9 @@ impl Coordinator {
         let text = roster::text_in(stored);
         if let Some(roster) = Roster::load(stored, log) {
             let group = Group::from_roster(roster, Instant::now());
-            self.groups()
-                .insert(id.to_owned(), Entry { revision: group.revision, group, roster: text.into() });
+            let has_offsets = roster::has_offsets(stored);
+            let entry = Entry { revision: group.revision, group, roster: text.into(), has_offsets };
+            self.groups().insert(id.to_owned(), entry);
         } else if !text.is_empty() || !roster::has_offsets(stored) {
             // Frees the room of an outdated roster.
             drop(self.write(id, &Entry::default(), ByPartition::new()));
@@ -100,10 +112,14 @@ impl Coordinator {
         let admitted = self.with_entry(from.group, |entry, now| {
             entry.group.admit_commit(from, now).map(|()| self.write(from.group, entry, offsets))
         });
-        match admitted {
-            Ok(done) => outcome(done).await,
-            Err(code) => self.confirm().await.and(Err(code)),
+        let had_room = match admitted {
+            Ok(done) => outcome(done).await?,
+            Err(code) => return self.confirm().await.and(Err(code)),
+        };
+        if let Some(entry) = self.groups().get_mut(from.group) {
+            entry.has_offsets |= had_room;
         }
+        Ok(had_room)
     }
 
     /// Repeats `step` until it is ready, or until this coordinator has ended. Confirms the result.
@@ -130,13 +146,21 @@ impl Coordinator {
     /// The id and the protocol type of each group that has members.
     pub(super) fn active(&self) -> BTreeMap<String, String> {
         self.sweep();
-        self.groups().iter().map(|(id, entry)| (id.clone(), entry.group.protocol_type.clone())).collect()
+        let groups = self.groups();
+        let active = groups.iter().filter(|(_, entry)| !entry.group.members.is_empty());
+        active.map(|(id, entry)| (id.clone(), entry.group.protocol_type.clone())).collect()
     }
 
-    /// Deletes the offsets of a group, unless it has members.
+    /// Deletes the offsets and the generation of a group, unless it has members.
     pub(crate) async fn delete(&self, id: &str) -> Result<(), Code> {
         let deletion = Change { id: id.to_owned(), deletes: true, ..Change::default() };
-        match self.with(id, |group, _| group.members.is_empty().then(|| self.enqueue(Some(deletion)))) {
+        let queued = self.with_entry(id, |entry, _| {
+            entry.group.members.is_empty().then(|| {
+                *entry = Entry::default();
+                self.enqueue(Some(deletion))
+            })
+        });
+        match queued {
             Some(done) => outcome(done).await.map(drop),
             None => self.confirm().await.and(Err(Code::NonEmptyGroup)),
         }
@@ -158,11 +182,15 @@ impl Coordinator {
     /// Removes the members whose time is up, also from groups that get no requests any more.
     pub(super) fn sweep(&self) {
         let now = Instant::now();
-        self.groups().retain(|id, entry| {
+        let mut groups = self.groups();
+        for (id, entry) in groups.iter_mut() {
             entry.group.tick(now);
             self.save(id, entry);
-            !entry.group.members.is_empty()
-        });
+        }
+        // Some clients make up a new group id for each run.
+        if groups.values().filter(|entry| entry.is_unused()).count() > UNUSED_MAX {
+            groups.retain(|_, entry| !entry.is_unused());
+        }
     }
 
     fn with_entry<T>(&self, id: &str, step: impl FnOnce(&mut Entry, Instant) -> T) -> T {
@@ -173,7 +201,7 @@ impl Coordinator {
         self.save(id, entry);
         let result = step(entry, now);
         self.save(id, entry);
-        if entry.group.members.is_empty() {
+        if entry.group.members.is_empty() && entry.group.generation == 0 {
             groups.remove(id);
         }
         result

@@ -145,9 +145,9 @@ impl Member {
 }
 
 impl Group {
-    /// `None` if no member has a generation.
+    /// `None` before the first generation. A group that has emptied keeps the number of its last one.
     pub(super) fn to_roster(&self) -> Option<Roster> {
-        (self.generation > 0 && !self.members.is_empty()).then(|| Roster {
+        (self.generation > 0).then(|| Roster {
             phase: match self.phase {
                 Phase::Joining { .. } => StoredPhase::Joining,
                 Phase::Syncing { .. } => StoredPhase::Syncing,
@@ -322,6 +322,10 @@ impl Group {
 
     /// Asks all members to join again, and begins the next generation if they have.
     fn rebalance(&mut self, now: Instant) {
+        if self.members.is_empty() {
+            *self = Group { generation: self.generation, revision: self.revision + 1, ..Group::default() };
+            return;
+        }
         let patience = self.rebalance_timeout();
         if !matches!(self.phase, Phase::Joining { .. }) {
             self.enter(Phase::Joining { deadline: now + patience });

@@ -68,7 +68,11 @@ impl Roster {
         if stored.get(&key(CHECKSUM_PARTITION))?.offset != checksum(stored, log) {
             return None;
         }
-        let bytes: Vec<u8> = text_in(stored).chars().map(|c| u8::try_from(c).ok()).collect::<Option<_>>()?;
+        Roster::decode(text_in(stored))
+    }
+
+    fn decode(text: &str) -> Option<Roster> {
+        let bytes: Vec<u8> = text.chars().map(|c| u8::try_from(c).ok()).collect::<Option<_>>()?;
         codec::read_from(&mut &bytes[..]).ok()
     }
 }
@@ -76,6 +80,10 @@ impl Roster {
 /// The encoded roster among a group's entries. It is empty if there is none.
 pub(super) fn text_in(stored: &ByPartition) -> &str {
     stored.get(&key(ROSTER_PARTITION)).map_or("", |entry| &entry.metadata)
+}
+
+pub(super) fn has_members(text: &str) -> bool {
+    Roster::decode(text).is_some_and(|roster| !roster.members.is_empty())
 }
 
 pub(super) fn has_offsets(stored: &ByPartition) -> bool {

@@ -182,7 +182,8 @@ impl Writer {
     async fn propose(&self, change: &Change, mut stored: ByPartition, log: u64) -> Result<bool, Failure> {
         let Change { id, deletes, offsets, roster } = change;
         // A group that ends without a commit leaves nothing behind.
-        let is_unused = roster.is_empty() && offsets.is_empty() && !roster::has_offsets(&stored);
+        let is_unused = offsets.is_empty() && !roster::has_offsets(&stored) && !roster::has_members(roster);
+        let roster: &str = if is_unused { "" } else { roster };
         if *deletes || is_unused {
             self.fence.propose(Command::Delete(id.clone())).await?;
             stored.clear();
@@ -196,7 +197,7 @@ impl Writer {
             return Ok(true);
         }
         // The offsets are refused, but an outdated roster must not stay. An empty one always has room.
-        if **roster != *roster::text_in(&stored) {
+        if roster != roster::text_in(&stored) {
             self.commit(id, roster::entries(&stored, &ByPartition::new(), "", log)).await?;
         }
         Ok(false)
