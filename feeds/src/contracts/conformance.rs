@@ -47,6 +47,7 @@ impl<S: Subject> Expected<'_, S> {
         Batch {
             source: self.source.clone(),
             group_count: u32::MAX,
+            cluster: "conformance".into(),
             after: self.cursor,
             cursor: Cursor { epoch: u64::MAX, position },
             is_beginning: self.cursor.is_none(),
@@ -54,6 +55,7 @@ impl<S: Subject> Expected<'_, S> {
             items: (self.count..self.count + items)
                 .map(|number| (id(number + 1), self.subject.item(number)))
                 .collect(),
+            has_advanced: Default::default(),
         }
     }
 

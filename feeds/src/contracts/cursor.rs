@@ -60,6 +60,18 @@ impl Cursor {
     pub fn position(self) -> Position {
         self.position
     }
+
+    /// Whether an operator has reset the feed before this cursor.
+    #[doc(hidden)]
+    pub fn is_after_reset(self) -> bool {
+        self.epoch > 0
+    }
+
+    /// Whether no reset lies between two cursors.
+    #[doc(hidden)]
+    pub fn is_of_same_reset(self, other: Cursor) -> bool {
+        self.epoch == other.epoch
+    }
 }
 
 impl fmt::Display for Cursor {

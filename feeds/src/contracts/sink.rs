@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lovebird_core::planted::{self, Bug};
@@ -22,6 +23,10 @@ pub trait Sink<T>: Send + Sync + 'static {
     /// cursor at this interval, and delivers again what is missing. Otherwise it notices the loss at its next batch.
     const CHECK_INTERVAL: Option<Duration> = None;
 
+    /// Whether the sink reads [`Batch::cluster`].
+    #[doc(hidden)]
+    const NEEDS_CLUSTER_NAME: bool = false;
+
     /// The cursor that the last delivery has stored for this source, if any.
     fn cursor(&self, source: &SourceId) -> impl Future<Output = Result<Option<Cursor>, SinkError>> + Send;
 
@@ -31,10 +36,18 @@ pub trait Sink<T>: Send + Sync + 'static {
     /// 2. Applies the items, in their order.
     /// 3. Stores [`Batch::cursor`].
     fn deliver(&self, batch: Batch<T>) -> impl Future<Output = Result<(), SinkError>> + Send;
+
+    /// Lets an idle feed's sink check more than its cursor, at each [`Sink::CHECK_INTERVAL`]. The batch has no items, and
+    /// leaves the cursor where it is. The sink may deliver it, or drop it.
+    #[doc(hidden)]
+    fn verify(&self, _batch: Batch<T>) -> impl Future<Output = Result<(), SinkError>> + Send {
+        std::future::ready(Ok(()))
+    }
 }
 
 impl<T, K: Sink<T>> Sink<T> for Arc<K> {
     const CHECK_INTERVAL: Option<Duration> = K::CHECK_INTERVAL;
+    const NEEDS_CLUSTER_NAME: bool = K::NEEDS_CLUSTER_NAME;
 
     fn cursor(&self, source: &SourceId) -> impl Future<Output = Result<Option<Cursor>, SinkError>> + Send {
         K::cursor(self, source)
@@ -42,6 +55,10 @@ impl<T, K: Sink<T>> Sink<T> for Arc<K> {
 
     fn deliver(&self, batch: Batch<T>) -> impl Future<Output = Result<(), SinkError>> + Send {
         K::deliver(self, batch)
+    }
+
+    fn verify(&self, batch: Batch<T>) -> impl Future<Output = Result<(), SinkError>> + Send {
+        K::verify(self, batch)
     }
 }
 
@@ -54,6 +71,9 @@ pub struct Batch<T> {
     /// The number of groups that the source has now. A sink may have items of further ones, if a reshape was undone.
     #[doc(hidden)]
     pub group_count: u32,
+    /// The name of the source's cluster, if the sink has set [`Sink::NEEDS_CLUSTER_NAME`].
+    #[doc(hidden)]
+    pub cluster: Arc<str>,
     /// The cursor that the sink must have now.
     pub after: Option<Cursor>,
     /// The cursor to store.
@@ -66,9 +86,18 @@ pub struct Batch<T> {
     pub follows_gap: bool,
     /// The commands or events, in the order of the log. A state, or the batch of a view, may have none.
     pub items: Vec<(ItemId, T)>,
+    /// Whether the sink has made progress since the feed last looked.
+    pub(crate) has_advanced: Arc<AtomicBool>,
 }
 
 impl<T> Batch<T> {
+    /// Returns a function for the sink to call whenever a part of the batch has arrived. The feed's timeout then starts again.
+    #[doc(hidden)]
+    pub fn progress(&self) -> Box<dyn Fn() + Send + Sync> {
+        let has_advanced = self.has_advanced.clone();
+        Box::new(move || has_advanced.store(true, Ordering::Relaxed))
+    }
+
     /// For a sink that cannot delete what it has.
     ///
     /// # Errors

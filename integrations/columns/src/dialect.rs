@@ -2,6 +2,7 @@
 
 use crate::Column;
 use crate::kind::Kind;
+use crate::limit::Limit;
 use crate::names::{quoted, with_hash};
 
 /// A database.
@@ -13,7 +14,7 @@ pub enum Dialect {
     Sqlite,
 }
 
-/// As `format_type` prints them. Types with a length or a precision are missing, because they cut or round values.
+/// As `format_type` prints them. Some of them can also have a [`Limit`].
 const POSTGRES: &[(Kind, &str)] = &[
     (Kind::Bool, "boolean"),
     (Kind::I16, "smallint"),
@@ -38,12 +39,9 @@ const POSTGRES: &[(Kind, &str)] = &[
 const SQLITE: &[(Kind, &str)] = &[
     (Kind::Bool, "BOOLEAN"),
     (Kind::I64, "INTEGER"),
-    (Kind::I64, "INT"),
-    (Kind::I64, "BIGINT"),
     (Kind::Any, ""),
     (Kind::WideInteger, ""),
     (Kind::F64, "REAL"),
-    (Kind::F64, "DOUBLE"),
     (Kind::F32, "REAL"),
     (Kind::Text, "TEXT"),
     (Kind::Bytes, "BLOB"),
@@ -63,41 +61,81 @@ impl Dialect {
         self.types().find(|(known, _)| *known == kind).map_or("TEXT", |(_, name)| name)
     }
 
-    pub(crate) fn kind(self, type_name: &str) -> Option<Kind> {
-        self.types().find(|(_, name)| name.eq_ignore_ascii_case(type_name)).map(|(kind, _)| kind)
+    /// The type for a new column. A `STRICT` table of SQLite knows only a few names, and its `REAL` refuses the text `NaN`.
+    pub(crate) fn new_type(self, kind: Kind, is_strict: bool) -> &'static str {
+        match kind {
+            Kind::Bool | Kind::WideInteger | Kind::F32 | Kind::F64 | Kind::Json | Kind::Any if is_strict => {
+                "ANY"
+            }
+            _ => self.type_name(kind),
+        }
     }
 
-    /// Lets a column hold its present values, and those of the kind `new`.
-    pub(crate) fn widen(self, table: &str, column: &Column, new: Kind) -> String {
+    /// The name of a column's type without its limit, and that limit. SQLite enforces none.
+    pub(crate) fn split_type(self, column: &Column) -> (String, Option<Limit>) {
+        match Limit::split(&column.type_name).filter(|_| self == Dialect::Postgres) {
+            Some((name, limit)) => (name, Some(limit)),
+            None => (column.type_name.clone(), None),
+        }
+    }
+
+    /// `None` for a type that holds no value for certain.
+    pub(crate) fn kind(self, column: &Column) -> Option<Kind> {
+        let (type_name, _) = self.split_type(column);
+        let listed = self.types().find(|(_, name)| name.eq_ignore_ascii_case(&type_name));
+        listed.map(|(kind, _)| kind).or_else(|| (self == Dialect::Sqlite).then(|| affinity(column)))
+    }
+
+    /// Lets a column hold its present values, and those of the kind `new`. Returns `None` if no type of the same family
+    /// does, unless a number or a boolean has become a string or JSON.
+    pub(crate) fn widen(self, table: &str, column: &Column, new: Kind) -> Option<String> {
         use Kind::*;
         if self == Dialect::Sqlite {
-            return replace_column(table, &column.name, "");
+            return Some(replace_column(table, &column.name, self.new_type(Any, column.is_strict)));
         }
         let name = quoted(&column.name);
-        if new == Json && matches!(self.kind(&column.type_name), Some(Bool | I16 | I32 | I64 | Decimal)) {
-            return format!("ALTER TABLE {table} ALTER {name} TYPE jsonb USING to_jsonb({name})");
-        }
-        let wider = match (self.kind(&column.type_name), new) {
-            (Some(I16 | I32), I64) => I64,
-            (Some(I16 | I32 | I64), WideInteger | F64 | Decimal) => Decimal,
-            (Some(F32), F64) => F64,
-            (None, _) if column.type_name.starts_with("numeric(") && column.type_name.ends_with(')') => {
-                Decimal
-            }
-            _ => Text,
+        let wider = match (self.kind(column)?, new) {
+            (Bool | I16 | I32 | I64 | Decimal, Json) => format!("jsonb USING to_jsonb({name})"),
+            (I16 | I32, I64) => "bigint".to_owned(),
+            (I16 | I32 | I64, WideInteger | F64 | Decimal) => "numeric".to_owned(),
+            (F32, F64) => "double precision".to_owned(),
+            // A direct cast would keep only 6 or 15 digits.
+            (F32 | F64, I64 | WideInteger | Decimal) => format!("numeric USING {name}::text::numeric"),
+            (Bool | I16 | I32 | I64 | F32 | F64 | Decimal, Text | Json) => "text".to_owned(),
+            _ => return None,
         };
-        format!("ALTER TABLE {table} ALTER {name} TYPE {}", self.type_name(wider))
+        Some(format!("ALTER TABLE {table} ALTER {name} TYPE {wider}"))
+    }
+
+    /// Keeps the type of a column of PostgreSQL, but not its length or precision.
+    pub(crate) fn remove_limit(self, table: &str, column: &Column) -> String {
+        format!("ALTER TABLE {table} ALTER {} TYPE {}", quoted(&column.name), self.split_type(column).0)
     }
 
     pub(crate) fn allow_null(self, table: &str, column: &Column) -> String {
         match self {
             Dialect::Postgres => format!("ALTER TABLE {table} ALTER {} DROP NOT NULL", quoted(&column.name)),
-            Dialect::Sqlite => replace_column(
-                table,
-                &column.name,
-                self.type_name(self.kind(&column.type_name).unwrap_or(Kind::Any)),
-            ),
+            Dialect::Sqlite => replace_column(table, &column.name, &column.type_name),
         }
+    }
+}
+
+/// SQLite accepts any name for a type. Parts of that name decide how the column converts its values.
+fn affinity(column: &Column) -> Kind {
+    let name = column.type_name.to_ascii_uppercase();
+    let has = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
+    if column.is_strict && name == "ANY" {
+        Kind::Any
+    } else if has(&["INT"]) {
+        Kind::I64
+    } else if has(&["CHAR", "CLOB", "TEXT"]) {
+        Kind::Text
+    } else if has(&["BLOB"]) {
+        Kind::Bytes
+    } else if has(&["REAL", "FLOA", "DOUB"]) {
+        Kind::F64
+    } else {
+        Kind::NumberOrText
     }
 }
 

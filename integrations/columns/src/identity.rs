@@ -4,12 +4,12 @@
 //! its column `_feed`. Unlike an OID, that survives a dump, an upgrade and a new name. Each source notes the identity
 //! in a row of `lovebird_cursors`, in the transaction of its batch. **Databases store both.**
 //!
-//! A table without an identity is an operator's work, such as a copy. Every source accepts it.
+//! A table without an identity is an operator's work, such as a copy. Only its [`Proof`] can tell whether it is complete.
 
 use lovebird_core::ports::runtime::random_u64;
 
 use crate::names::FEED;
-use crate::{Column, Misfit, Table};
+use crate::{Column, Misfit, Proof, Table};
 
 /// No feed has such a name. Rows that no feed has written show it.
 const PREFIX: &str = "none~";
@@ -28,6 +28,7 @@ pub struct Identity<'a> {
     /// Begins the keys of the notes of all sources of the feed.
     feed_key: String,
     key: String,
+    waiver: String,
 }
 
 impl<'a> Identity<'a> {
@@ -41,7 +42,14 @@ impl<'a> Identity<'a> {
         let default = existing.iter().find(|column| column.name == FEED).and_then(|it| it.default.as_deref());
         let present = default.and_then(|sql| sql.split('\'').nth(1)).filter(|text| text.starts_with(PREFIX));
         let feed_key = format!("table of {feed}/");
-        Identity { table, present: present.unwrap_or_default(), key: format!("{feed_key}{shard}"), feed_key }
+        let key = format!("{feed_key}{shard}");
+        Identity {
+            table,
+            present: present.unwrap_or_default(),
+            feed_key,
+            key,
+            waiver: Proof::waiver(feed, shard),
+        }
     }
 
     /// The parameters of [`Identity::NOTED`].
@@ -69,7 +77,7 @@ impl<'a> Identity<'a> {
         Err(Misfit::TableReplaced {
             table: self.table.name().to_owned(),
             from: self.table.refill_from(),
-            remedy: note,
+            remedy: format!("{note}; {}", self.waiver),
         })
     }
 }

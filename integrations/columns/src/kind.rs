@@ -25,6 +25,8 @@ pub(crate) enum Kind {
     Json,
     /// SQLite's column without a type, which converts nothing.
     Any,
+    /// SQLite's column of a type such as `DECIMAL` or `DATETIME`, which turns a text that looks like a number into one.
+    NumberOrText,
 }
 
 /// The value of one column in one row.
@@ -95,6 +97,12 @@ impl Kind {
     pub(crate) fn fit(self, value: Value) -> Fit {
         let cell = match (self, &value) {
             (Kind::Any, _) => return Kind::of(&value).fit(value),
+            (Kind::NumberOrText, _) => {
+                return match Kind::Any.fit(value.clone()) {
+                    Fit::Exact(Cell::Text(text)) if looks_like_number(&text) => Fit::Refused(value),
+                    fit => fit,
+                };
+            }
             (Kind::Text, _) => return Fit::Exact(Cell::Text(value.into_text())),
             (Kind::Json, _) => Some(Cell::Text(value.json())),
             (Kind::Bool, Value::Bool(value)) => Some(Cell::Integer(i64::from(*value))),
@@ -128,6 +136,12 @@ impl Kind {
 
 fn integer<T: TryFrom<i128> + Into<i64>>(number: i128) -> Option<Cell> {
     T::try_from(number).ok().map(|number| Cell::Integer(number.into()))
+}
+
+/// Says yes to a little more than SQLite does.
+fn looks_like_number(text: &str) -> bool {
+    let before_nul = text.split('\0').next().unwrap_or_default();
+    before_nul.trim().parse::<f64>().is_ok() && before_nul.contains(|c: char| c.is_ascii_digit())
 }
 
 fn byte(value: &Value) -> Option<u8> {

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 
 use crate::kind::Kind;
-use crate::names::{self, EXTRA, KEY, VALUE, VARIANT};
+use crate::names::{self, EXACT, EXTRA, KEY, VALUE, VARIANT};
 use crate::schema::{Schema, document_of};
 use crate::value::Value;
 
-/// Values with the names of their columns.
+/// Values with the names of their columns. Those for `_exact` are maps, whose entries it collects.
 pub(crate) type Parts = Vec<(String, Value)>;
 
 /// The columns that this build's types ask for.
@@ -199,10 +199,13 @@ impl Fields {
         let mut extra = Vec::new();
         for (field, value) in entries {
             let value = if self.variants.contains(&field) { value.some() } else { value };
-            // An unknown field that is null may be a newer build's unit variant.
-            let may_be_variant = !self.variants.is_empty() && value == Value::Null;
-            if (self.is_open || may_be_variant) && !self.known.contains(&field) {
+            // An unknown field that is null may be a newer build's unit variant, even if this build has no flattened enum.
+            let is_unknown = !self.known.contains(&field);
+            let may_be_variant = is_unknown && value == Value::Null;
+            if (is_unknown && self.is_open) || (may_be_variant && !self.variants.is_empty()) {
                 extra.push((field, value));
+            } else if may_be_variant {
+                parts.push((EXACT.to_owned(), Value::Map(vec![(names::of_field(field), value)])));
             } else if self.markers.contains(&field) && value == Value::Null.some() {
                 parts.push((names::of_field(field), Value::Bool(true)));
             } else {

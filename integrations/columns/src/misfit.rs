@@ -23,6 +23,12 @@ pub enum Misfit {
     )]
     TableReplaced { table: String, from: &'static str, remedy: String },
     #[error(
+        "the table {table} was restored or copied, and does not show the last write of this group, so it may lack rows. \
+         Put a complete copy in its place, or reset the feed with --group {shard} --from {from} (for a view, stop its \
+         node and delete its file). To go on with the rows that it has, run `{remedy}`"
+    )]
+    TableBehind { table: String, shard: u32, from: &'static str, remedy: String },
+    #[error(
         "a load of records and the mirror of a table cannot share the table {table}: give this load its own"
     )]
     Shared { table: String },
@@ -33,6 +39,11 @@ pub enum Misfit {
     UnknownField { field: String, remedy: String },
     #[error("the field {field:?} does not fit into its column of the type {type_name}: run `{remedy}`")]
     Type { field: String, type_name: String, remedy: String },
+    #[error(
+        "the field {field:?} does not fit into its column of the type {type_name}, and no other type holds the values of \
+         both. To keep that column under another name, and give the field a new one, run `{remedy}`"
+    )]
+    OtherType { field: String, type_name: String, remedy: String },
     #[error("the record has no value for the field {field:?}, whose column requires one: run `{remedy}`")]
     Required { field: String, remedy: String },
     #[error(

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-use lovebird_feeds::{ItemId, SourceId};
+use lovebird_feeds::{Batch, ItemId};
 
 use crate::kind::{Fit, Kind};
 use crate::layout::Parts;
+use crate::limit::Limit;
 use crate::names::{EXACT, FEED, INDEX, ITEM, ROW, SHARD, TIME};
+use crate::proof::Last;
 use crate::value::Value;
-use crate::{Cell, Column, Dialect, Item, Misfit, Record, Table};
+use crate::{Cell, Column, Dialect, Item, Misfit, Proof, Record, Table};
 
 /// The effect of a batch. No key occurs twice in it.
 #[derive(Debug)]
@@ -20,29 +22,48 @@ pub struct Rows<'a> {
     pub columns: Vec<(&'a Column, Vec<Cell>)>,
     /// Identifies the rows to delete.
     pub deleted: Vec<Vec<u8>>,
+    /// The last of the rows to write.
+    pub(crate) last: Option<Last>,
 }
 
 impl Table {
+    /// `items` are those of the batch, and `proof` is what holds before it.
+    ///
     /// # Errors
     /// If the columns cannot hold all of an item.
     pub fn rows<'a>(
         &'a self,
         existing: &'a [Column],
-        source: &SourceId,
+        batch: &Batch<Item>,
+        proof: &Proof,
         items: Vec<(ItemId, Item)>,
     ) -> Result<Rows<'a>, Misfit> {
+        let state_time = proof.state_time(batch);
+        let time_of = |id: ItemId| if id.time() == SystemTime::UNIX_EPOCH { state_time } else { id.time() };
+        let records = last_of_each_key(items)?;
+        let written = records.iter().rfind(|(_, record)| record.value.is_some());
+        let last = written.map(|(id, record)| match &record.key {
+            Some(key) => Last::Key {
+                index: id.index(),
+                hex_row: key.row.iter().map(|byte| format!("{byte:02x}")).collect(),
+            },
+            None => {
+                let time = time_of(*id).duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+                Last::Record { index: id.index(), micros: time.as_micros() as u64 }
+            }
+        });
         let mut builder = Builder::new(self, existing);
-        for (id, record) in last_of_each_key(items)? {
-            builder.put(FEED, Value::Text(source.feed().to_owned()))?;
+        for (id, record) in records {
+            builder.put(FEED, Value::Text(batch.source.feed().to_owned()))?;
             builder.put(SHARD, Value::Integer(id.group().into()))?;
             builder.put(INDEX, Value::Integer(id.index().into()))?;
             if !self.is_mirror() {
                 builder.put(ITEM, Value::Integer(id.number().into()))?;
-                builder.put(TIME, Value::Text(rfc_3339(id.time())))?;
+                builder.put(TIME, Value::Text(rfc_3339(time_of(id))))?;
             }
             builder.end_row(record)?;
         }
-        builder.finish()
+        Ok(Rows { last, ..builder.finish()? })
     }
 }
 
@@ -60,7 +81,7 @@ pub(crate) fn last_of_each_key<I>(items: Vec<(I, Item)>) -> Result<Vec<(I, Recor
     Ok(records)
 }
 
-fn rfc_3339(time: SystemTime) -> String {
+pub(crate) fn rfc_3339(time: SystemTime) -> String {
     let time = time::OffsetDateTime::from(time);
     let (hour, minute, second, micros) = time.to_hms_micro();
     format!("{}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z", time.date())
@@ -84,16 +105,20 @@ struct Slot<'a> {
     column: &'a Column,
     /// `None` for a type that holds no value for certain.
     kind: Option<Kind>,
+    limit: Option<Limit>,
     /// Ends with the last row that has a value.
     cells: Vec<Cell>,
 }
 
 impl<'a> Builder<'a> {
     pub(crate) fn new(table: &'a Table, existing: &'a [Column]) -> Self {
-        let slot = |column: &'a Column| Slot {
-            column,
-            kind: table.dialect.kind(&column.type_name),
-            cells: Vec::new(),
+        let slot = |column: &'a Column| {
+            let kind = match (table.dialect.kind(column), table.layout.kind_of(&column.name)) {
+                // A `STRICT` table has no type for JSON.
+                (Some(Kind::Any), Some(Kind::Json)) if column.is_strict => Some(Kind::Json),
+                (kind, _) => kind,
+            };
+            Slot { column, kind, limit: table.dialect.split_type(column).1, cells: Vec::new() }
         };
         Builder {
             table,
@@ -115,9 +140,14 @@ impl<'a> Builder<'a> {
         if let Some(position) = self.found.get(name) {
             return Ok(*position);
         }
+        let is_strict = self.slots.iter().any(|slot| slot.column.is_strict);
         let position = self.position(name).ok_or_else(|| Misfit::UnknownField {
             field: name.to_owned(),
-            remedy: self.table.add_column(&self.table.stored_name(name, &self.names), Kind::of(value)),
+            remedy: self.table.add_column(
+                &self.table.stored_name(name, &self.names),
+                Kind::of(value),
+                is_strict,
+            ),
         })?;
         self.found.insert(name.to_owned(), position);
         Ok(position)
@@ -143,11 +173,18 @@ impl<'a> Builder<'a> {
     }
 
     fn convert(&mut self, name: &str, position: usize, value: Value) -> Result<Cell, Misfit> {
-        let Slot { column, kind, .. } = self.slots[position];
+        let Slot { column, kind, limit, .. } = self.slots[position];
         let fit = match kind {
+            Some(Kind::F64) if column.is_strict && value.is_nan() => Fit::Refused(value),
             Some(kind) => kind.fit(value),
             None => Fit::Refused(value),
         };
+        if let (Some(limit), Fit::Exact(cell) | Fit::Rounded { cell, .. }) = (limit, &fit)
+            && !limit.allows(cell)
+        {
+            let remedy = self.table.dialect.remove_limit(self.table.name(), column);
+            return Err(Misfit::Type { field: name.to_owned(), type_name: column.type_name.clone(), remedy });
+        }
         match fit {
             Fit::Exact(cell) => Ok(cell),
             Fit::Rounded { cell, exact } => {
@@ -159,13 +196,23 @@ impl<'a> Builder<'a> {
                 self.exact.push((name.to_owned(), Value::Text(text)));
                 Ok(Cell::Null)
             }
-            Fit::Refused(value) => {
-                let declared = self.table.layout.kind_of(name);
-                let new = declared
-                    .filter(|kind| matches!(kind, Kind::Decimal | Kind::Json))
-                    .unwrap_or(Kind::of(&value));
-                let remedy = self.table.dialect.widen(self.table.name(), column, new);
-                Err(Misfit::Type { field: name.to_owned(), type_name: column.type_name.clone(), remedy })
+            Fit::Refused(value) => Err(self.misfit(name, column, value)),
+        }
+    }
+
+    /// Advises a change that keeps the values of the column, and their type where it can.
+    fn misfit(&self, name: &str, column: &Column, value: Value) -> Misfit {
+        let field = name.to_owned();
+        let type_name = column.type_name.clone();
+        let of_value = Kind::of(&value);
+        let declared = self.table.layout.kind_of(name);
+        let declared = declared.filter(|kind| !matches!(kind.fit(value), Fit::Refused(_)));
+        let wider = declared.filter(|kind| matches!(kind, Kind::Decimal | Kind::Json)).unwrap_or(of_value);
+        match self.table.dialect.widen(self.table.name(), column, wider) {
+            Some(remedy) => Misfit::Type { field, type_name, remedy },
+            None => {
+                let remedy = self.table.set_aside(column, self.slots.len(), declared.unwrap_or(of_value));
+                Misfit::OtherType { field, type_name, remedy }
             }
         }
     }
@@ -187,7 +234,10 @@ impl<'a> Builder<'a> {
             if self.table.dialect == Dialect::Postgres {
                 value.escape_nul();
             }
-            self.put(&name, value)?;
+            match value {
+                Value::Map(entries) if name == EXACT => self.exact.extend(entries),
+                value => self.put(&name, value)?,
+            }
         }
         if !self.exact.is_empty() {
             let exact = std::mem::take(&mut self.exact);
@@ -213,6 +263,6 @@ impl<'a> Builder<'a> {
                 columns.push((column, cells));
             }
         }
-        Ok(Rows { count: self.count, columns, deleted: self.deleted })
+        Ok(Rows { count: self.count, columns, deleted: self.deleted, last: None })
     }
 }

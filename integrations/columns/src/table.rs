@@ -4,7 +4,7 @@ use lovebird_core::ports::runtime::random_u64;
 
 use crate::kind::Kind;
 use crate::names::{self, EXACT, FEED, INDEX, ITEM, ROW, SHARD, TIME, quoted};
-use crate::{Dialect, Layout, Misfit, Rows, identity};
+use crate::{Dialect, Layout, Misfit, Proof, Rows, identity};
 
 /// A column that the database has.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +19,8 @@ pub struct Column {
     pub default: Option<String>,
     /// Whether the database computes or numbers it.
     pub is_generated: bool,
+    /// Whether it is in a `STRICT` table of SQLite.
+    pub is_strict: bool,
 }
 
 /// The table of one load.
@@ -72,7 +74,7 @@ impl Table {
     /// # Errors
     /// If the feed does not start here, so that the table must have its earlier rows, but the table is not the same.
     /// Or if the table belongs to the other kind of load.
-    pub fn migration(&self, existing: &[Column], is_start: bool) -> Result<Vec<String>, Misfit> {
+    pub fn migration(&self, existing: &[Column], feed: &str, is_start: bool) -> Result<Vec<String>, Misfit> {
         let mut taken: Vec<String> = existing.iter().map(|column| column.name.clone()).collect();
         let foreign = if self.is_mirror() { ITEM } else { ROW };
         if [FEED, foreign].iter().all(|name| taken.iter().any(|it| it == name)) {
@@ -81,13 +83,15 @@ impl Table {
         // The remedy gives the table no identity, so that all sources accept it.
         let feed_default = if is_start { identity::new_default() } else { String::new() };
         let mut statements = Vec::from_iter(self.create_or_adopt(&taken, &feed_default));
-        if !is_start && let Some(remedy) = statements.pop() {
+        if !is_start && let Some(creation) = statements.pop() {
+            let remedy = format!("{creation}; {}", Proof::waiver_of_feed(feed));
             return Err(Misfit::TableGone { table: self.name.clone(), from: self.refill_from(), remedy });
         }
+        let is_strict = existing.iter().any(|column| column.is_strict);
         for (name, kind) in &self.layout.columns {
             let name = self.stored_name(name, &taken);
             if !taken.contains(&name) {
-                statements.push(self.add_column(&name, *kind));
+                statements.push(self.add_column(&name, *kind, is_strict));
                 taken.push(name);
             }
         }
@@ -105,9 +109,9 @@ impl Table {
                 .collect();
             return Some(format!("CREATE TABLE IF NOT EXISTS {table} ({columns}PRIMARY KEY ({key}))"));
         }
-        // The rows that are already there get nulls, which a unique index allows.
+        // The rows that are already there get nulls, which a unique index allows. A `STRICT` table knows these types, too.
         let additions: String =
-            missing.map(|(name, kind)| self.add_column(name, kind) + default(name) + "; ").collect();
+            missing.map(|(name, kind)| self.add_column(name, kind, false) + default(name) + "; ").collect();
         (!additions.is_empty()).then(|| additions + &self.index_named_after(&format!("{table} {key}")))
     }
 
@@ -134,9 +138,29 @@ impl Table {
         name.to_owned()
     }
 
-    pub(crate) fn add_column(&self, name: &str, kind: Kind) -> String {
+    pub(crate) fn add_column(&self, name: &str, kind: Kind, is_strict: bool) -> String {
         let add = if self.dialect == Dialect::Postgres { "ADD IF NOT EXISTS" } else { "ADD" };
-        format!("ALTER TABLE {} {add} {} {}", self.name, quoted(name), self.dialect.type_name(kind))
+        format!("ALTER TABLE {} {add} {} {}", self.name, quoted(name), self.dialect.new_type(kind, is_strict))
+    }
+
+    /// Keeps a column of PostgreSQL under a name that none of `width` columns has, and puts a new one in its place.
+    pub(crate) fn set_aside(&self, column: &Column, width: usize, new: Kind) -> String {
+        let spare = quoted(&names::with_hash(&column.name, &format!("aside {width}")));
+        let mut statements =
+            Vec::from_iter(column.is_required.then(|| self.dialect.allow_null(&self.name, column)));
+        statements.push(format!("ALTER TABLE {} RENAME {} TO {spare}", self.name, quoted(&column.name)));
+        statements.push(self.add_column(&column.name, new, false));
+        statements.join("; ")
+    }
+
+    /// The type to which a statement casts a column's literals. A cast to a type with a length would cut them.
+    pub fn type_without_limit(&self, column: &Column) -> String {
+        self.dialect.split_type(column).0
+    }
+
+    /// Begins the names of objects that a load keeps beside this table.
+    pub fn own_prefix(&self) -> String {
+        names::with_hash("lovebird", &self.name)
     }
 
     /// Writes rows. `values` is a `VALUES` or a `SELECT` with the columns of `rows`.
@@ -165,15 +189,19 @@ impl Table {
         )
     }
 
-    /// Deletes rows of the feed `$1`. `deleted` is an expression with [`Rows::deleted`].
-    pub fn delete(&self, deleted: &str) -> String {
-        format!("DELETE FROM {} WHERE {FEED} = $1 AND {ROW} = {deleted}", self.name)
+    /// Deletes the rows of [`Table::of_keys`] or [`Table::of_shard`].
+    pub fn delete(&self, condition: &str) -> String {
+        format!("DELETE FROM {} WHERE {condition}", self.name)
     }
 
-    /// Deletes the rows of the feed `$1` and the shard `$2`. The feed has `$3` shards. The rows of further ones go, too,
-    /// because those never begin again.
-    pub fn clear(&self) -> String {
-        let shards = format!("{SHARD} = CAST($2 AS bigint) OR {SHARD} >= CAST($3 AS bigint)");
-        format!("DELETE FROM {} WHERE {FEED} = $1 AND ({shards})", self.name)
+    /// The condition for some rows of the feed `$1`. `deleted` is an expression with [`Rows::deleted`].
+    pub fn of_keys(deleted: &str) -> String {
+        format!("{FEED} = $1 AND {ROW} = {deleted}")
+    }
+
+    /// The condition for the rows of the feed `$1` and the shard `$2`. The feed has `$3` shards. The rows of further ones
+    /// count, too, because those never begin again.
+    pub fn of_shard() -> String {
+        format!("{FEED} = $1 AND ({SHARD} = CAST($2 AS bigint) OR {SHARD} >= CAST($3 AS bigint))")
     }
 }

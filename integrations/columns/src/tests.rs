@@ -28,6 +28,7 @@ fn column(name: &str, type_name: &str) -> Column {
         is_required: false,
         default: None,
         is_generated: false,
+        is_strict: false,
     }
 }
 
@@ -186,7 +187,8 @@ fn only_the_last_change_of_a_key_counts() {
 #[test]
 fn an_unknown_field_needs_a_column_only_if_it_has_a_value() {
     let table = table_of::<Sale>();
-    assert_eq!(row_in(&table, &[], json!({"note": null})).unwrap(), json!({}));
+    let kept = row_in(&table, &columns(&table), json!({"note": null})).unwrap();
+    assert_eq!(kept, json!({"_exact": r#"{"note":null}"#}));
     assert!(
         matches!(row_in(&table, &[], json!({"note": "a"})), Err(Misfit::UnknownField { field, .. }) if field == "note")
     );
@@ -207,12 +209,10 @@ fn a_column_refuses_what_the_database_would_change_and_the_remedy_fits() {
         ("numeric", json!("007"), "text"),
         ("numeric(5,1)", json!("1.25"), "numeric"),
         ("real", json!(0.1), "double precision"),
-        ("double precision", json!(i64::MAX), "text"),
         ("boolean", json!("yes"), "text"),
-        ("bytea", json!([256]), "text"),
-        ("date", json!("2024-01-01T00:00:00Z"), "text"),
-        ("timestamp with time zone", json!("now"), "text"),
-        ("timestamp with time zone", json!("2024-01-01T00:00:00"), "text"),
+        ("character varying(2)", json!("ab "), "character varying"),
+        ("character(2)", json!("a"), "text"),
+        ("timestamp(3) with time zone", json!("2024-01-01T00:00:00.0001Z"), "timestamp with time zone"),
     ] {
         let attempt = |type_name| row_in(&table, &[column("cents", type_name)], json!({"cents": value}));
         let Err(Misfit::Type { remedy, .. }) = attempt(type_name) else {
@@ -298,14 +298,14 @@ fn the_change_of_a_table_is_read_as_it_was_written() {
 fn records_and_a_mirror_refuse_each_others_table() {
     for (table, foreign) in [(table_of::<Sale>(), "_row"), (table(Layout::of_table::<u8, Sale>()), "_item")] {
         let existing = [column("_feed", "text"), column(foreign, "text")];
-        assert!(matches!(table.migration(&existing, true), Err(Misfit::Shared { .. })));
+        assert!(matches!(table.migration(&existing, "sales", true), Err(Misfit::Shared { .. })));
     }
 }
 
 #[test]
 fn only_a_start_accepts_a_table_with_another_identity() {
     let table = table_of::<Sale>();
-    assert_ne!(table.migration(&[], true).unwrap(), table.migration(&[], true).unwrap());
+    assert_ne!(table.migration(&[], "sales", true).unwrap(), table.migration(&[], "sales", true).unwrap());
     let created = [Column { default: Some("'none~2'::text".to_owned()), ..column("_feed", "text") }];
     let identity = Identity::new(&table, &created, "sales", 1);
     assert_eq!(identity.parameters(), ["table of sales/1", "table of sales/", "none~2"]);
@@ -322,4 +322,13 @@ fn only_a_start_accepts_a_table_with_another_identity() {
 fn the_remedy_for_a_field_that_has_become_json_keeps_strings_apart() {
     let misfit = row_in(&table_of::<Json>(), &[column("_value", "boolean")], "true").unwrap_err();
     assert!(misfit.to_string().contains(r#"TYPE jsonb USING to_jsonb("_value")"#), "{misfit}");
+}
+
+#[test]
+fn the_notes_of_proofs_never_change() {
+    for last in ["nothing", "unknown", "record 7 1700000000000001", "key 7 00ff", "key 7 "] {
+        let text = format!("16384 00000000000000ab {last}");
+        assert_eq!(Proof::parse(&format!("{text} by 731")).unwrap().to_string(), text);
+    }
+    assert!(Proof::parse("16384 00000000000000ab key 7 00'").is_none());
 }

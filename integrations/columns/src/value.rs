@@ -36,6 +36,11 @@ impl Value {
         if matches!(self, Value::Null | Value::Some(_)) { Value::Some(Box::new(self)) } else { self }
     }
 
+    pub(crate) fn is_nan(&self) -> bool {
+        matches!(self, Value::F32(number) if number.is_nan())
+            || matches!(self, Value::F64(number) if number.is_nan())
+    }
+
     /// Whether it has a `Some` that SQL and JSON cannot tell from `None`.
     pub(crate) fn has_some(&self) -> bool {
         match self {

@@ -12,6 +12,7 @@ mod connection_string;
 mod failures;
 mod hosts;
 mod settings;
+mod cursors;
 mod sink;
 #[cfg(feature = "schemas")]
 mod load;

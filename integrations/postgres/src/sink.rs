@@ -6,15 +6,17 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use bytes::BytesMut;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, maybe_done};
-use lovebird_feeds::{Batch, Cursor, CursorMoved, ItemId, Sink, SinkError, SourceId};
+use lovebird_feeds::{Batch, Cursor, ItemId, Sink, SinkError, SourceId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Error};
+use tokio_postgres::types::ToSql;
+use tokio_postgres::{Client, Error, Statement};
 
 use crate::connect::Primary;
+use crate::cursors::{Cursors, Step};
 use crate::failures::{of_items, of_server};
 
 const CONNECTIONS_MAX: usize = 4;
@@ -27,14 +29,20 @@ const LOCK: &str = "SELECT pg_advisory_xact_lock(7813594056325952100)";
 const CREATE: &str =
     "CREATE TABLE IF NOT EXISTS lovebird_cursors (source text PRIMARY KEY, cursor text NOT NULL)";
 
-/// A frozen process must not keep the row of its cursor locked. A commit that is not durable would let the cluster purge records too early.
-/// A server does not notice a closed connection while it waits for a lock.
-const BEGIN: &str =
-    "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '3s'; SET LOCAL lock_timeout = '10s';
-    SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'";
+/// A frozen process must not keep the row of its cursor locked. So the server ends a transaction whose next message does not arrive
+/// in this time.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-const INSERT: &str = "INSERT INTO lovebird_cursors (source, cursor) VALUES ($1, $2) ON CONFLICT DO NOTHING";
-const UPDATE: &str = "UPDATE lovebird_cursors SET cursor = $2 WHERE source = $1 AND cursor = $3";
+/// The server counts as idle until it has a whole message. So a statement gets [`IDLE_TIMEOUT`] for each so many bytes of its values.
+pub(crate) const MESSAGE_BYTES: usize = 32 << 10;
+
+const SET_IDLE_TIMEOUT: &str = "SELECT set_config('idle_in_transaction_session_timeout', $1, true)";
+
+/// A server does not notice a closed connection while it waits for a lock. A commit that is not durable would let the cluster purge
+/// records too early. PostgreSQL 17's limit on a whole transaction would end a slow batch at each attempt.
+const SETTINGS: &str = "SET LOCAL lock_timeout = '10s';
+    SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off';
+    SELECT set_config('transaction_timeout', '0', true) WHERE current_setting('transaction_timeout', true) <> '0'";
 
 /// The values of a statement's parameters. [`params!`](crate::params) creates them.
 pub type Params = Vec<Box<dyn ToSql + Send + Sync>>;
@@ -77,6 +85,7 @@ pub struct Postgres<T> {
     schema: String,
     clear: Option<Box<Clear>>,
     apply: Box<Apply<T>>,
+    pub(crate) cursors: Cursors,
     idle: Mutex<Vec<Connection>>,
     turns: Arc<Semaphore>,
 }
@@ -129,6 +138,7 @@ impl<T> Postgres<T> {
             schema: String::new(),
             clear: None,
             apply: Box::new(apply),
+            cursors: Cursors::default(),
             idle: Mutex::default(),
             turns: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         }
@@ -146,6 +156,17 @@ impl<T> Postgres<T> {
     #[must_use]
     pub fn on_beginning(self, clear: impl Fn(&mut Writes, u32) + Send + Sync + 'static) -> Self {
         Postgres { clear: Some(Box::new(clear)), ..self }
+    }
+
+    /// Stores the cursors under this key, so that feeds with the same name in two clusters can write into one database.
+    /// A key has the form of a feed's name, such as `staging`.
+    ///
+    /// **Choose it before the feed first delivers, and never change it.** A feed that finds its cursor under another key, or
+    /// under none, stops. A build with a release before 0.2.4 would deliver everything again.
+    #[must_use]
+    pub fn cursor_key(mut self, key: impl Into<String>) -> Self {
+        self.cursors.key = Some(key.into());
+        self
     }
 
     /// Only a call that succeeds gives its connection back. Otherwise the connection is closed, which ends its transaction.
@@ -167,7 +188,7 @@ impl<T> Postgres<T> {
         Ok(())
     }
 
-    fn give_back(&self, mut connection: Connection) {
+    pub(crate) fn give_back(&self, mut connection: Connection) {
         let _turn = connection.turn.take();
         self.idle().push(connection);
     }
@@ -212,63 +233,84 @@ impl Connection {
     }
 
     /// Begins the transaction of a batch, and moves the cursor in it.
-    pub(crate) async fn begin(
-        &self,
-        source: &SourceId,
-        after: Option<Cursor>,
-        cursor: Cursor,
-    ) -> Result<(), SinkError> {
-        self.client.batch_execute(BEGIN).await.map_err(of_server)?;
-        let advance = if after.is_some() { UPDATE } else { INSERT };
-        let mut texts = vec![source.to_string(), cursor.to_string()];
-        texts.extend(after.map(|after| after.to_string()));
-        let params: Vec<_> = texts.iter().map(|text| (text as &(dyn ToSql + Sync), Type::TEXT)).collect();
-        if self.client.execute_typed(advance, &params).await.map_err(of_server)? != 1 {
-            return Err(CursorMoved::default().into());
-        }
-        Ok(())
+    pub(crate) async fn begin(&self, cursors: &Cursors, step: &Step) -> Result<(), SinkError> {
+        let idle = IDLE_TIMEOUT.as_millis();
+        let begin = format!("BEGIN; SET LOCAL idle_in_transaction_session_timeout = {idle}; {SETTINGS}");
+        self.client.batch_execute(&begin).await.map_err(of_server)?;
+        cursors.advance(&self.client, step).await
     }
 
+    /// Returns the number of rows that each statement has written or returned, and calls `progress` after each.
+    ///
     /// Behind a pool, the next transaction may meet another process of the server. So the prepared statements end here.
-    pub(crate) async fn write(&self, Writes(writes): Writes) -> Result<(), SinkError> {
+    pub(crate) async fn write(
+        &self,
+        Writes(writes): Writes,
+        progress: &(dyn Fn() + Send + Sync),
+    ) -> Result<Vec<u64>, SinkError> {
         let mut prepared = HashMap::new();
-        for (statement, _) in &writes {
+        let mut timeouts = Vec::with_capacity(writes.len());
+        for (statement, params) in &writes {
             if !prepared.contains_key(statement) {
                 prepared.insert(statement.clone(), self.client.prepare(statement).await?);
             }
+            timeouts.push(longer_timeout(&prepared[statement], params));
         }
+        let set_timeout = Cow::Borrowed(SET_IDLE_TIMEOUT);
+        if timeouts.iter().any(Option::is_some) {
+            prepared.insert(set_timeout.clone(), self.client.prepare(SET_IDLE_TIMEOUT).await?);
+        }
+
         let mut sent = Vec::with_capacity(writes.len());
-        for (statement, params) in writes {
-            // The first poll sends a prepared statement. So they leave in their order.
-            let mut execution = Box::pin(maybe_done(self.client.execute_raw(&prepared[&statement], params)));
+        // The first poll sends a prepared statement. So they leave in their order.
+        let send = |statement: &Cow<'static, str>, params: Params| {
+            let mut execution = Box::pin(maybe_done(self.client.execute_raw(&prepared[statement], params)));
             execution.as_mut().now_or_never();
-            sent.push(execution);
+            execution
+        };
+        let allow = |timeout: Duration| send(&set_timeout, params![timeout.as_millis().to_string()]);
+        for ((statement, params), timeout) in writes.into_iter().zip(timeouts) {
+            sent.extend(timeout.map(|timeout| (allow(timeout), false)));
+            sent.push((send(&statement, params), true));
+            sent.extend(timeout.map(|_| (allow(IDLE_TIMEOUT), false)));
         }
-        for mut execution in sent {
+
+        let mut counts = Vec::with_capacity(sent.len());
+        for (mut execution, is_of_batch) in sent {
             execution.as_mut().await;
-            execution.as_mut().take_output().transpose().map_err(of_items)?;
+            let count = execution.as_mut().take_output().transpose().map_err(of_items)?;
+            counts.extend(count.filter(|_| is_of_batch));
+            progress();
         }
-        Ok(())
+        Ok(counts)
     }
+}
+
+/// The time for the transfer of a statement, if it needs more than [`IDLE_TIMEOUT`].
+fn longer_timeout(statement: &Statement, params: &Params) -> Option<Duration> {
+    let mut encoded = BytesMut::new();
+    for (value, of_type) in params.iter().zip(statement.params()) {
+        // The execution reports a value that it cannot encode.
+        value.to_sql_checked(of_type, &mut encoded).ok()?;
+    }
+    let messages = u32::try_from(encoded.len() / MESSAGE_BYTES).ok()?;
+    (messages > 1).then(|| IDLE_TIMEOUT * messages)
 }
 
 impl<T: Send + 'static> Sink<T> for Postgres<T> {
     const CHECK_INTERVAL: Option<Duration> = Some(Duration::from_secs(5));
+    const NEEDS_CLUSTER_NAME: bool = true;
 
     async fn cursor(&self, source: &SourceId) -> Result<Option<Cursor>, SinkError> {
         let connection = self.take().await.map_err(of_server)?;
-        let select = "SELECT cursor FROM lovebird_cursors WHERE source = $1";
-        let row = connection
-            .client
-            .query_typed(select, &[(&source.to_string(), Type::TEXT)])
-            .await
-            .map_err(of_server)?
-            .pop();
+        let cursor = self.cursors.read(&connection.client, source).await?;
         self.give_back(connection);
-        row.map(|row| Ok(row.try_get::<_, &str>(0)?.parse()?)).transpose()
+        Ok(cursor)
     }
 
     async fn deliver(&self, batch: Batch<T>) -> Result<(), SinkError> {
+        let step = Step::of(&batch);
+        let progress = batch.progress();
         let mut writes = Writes::default();
         let may_write = if self.clear.is_some() { Ok(()) } else { batch.only_adds() };
         if let Some(clear) = self.clear.as_ref().filter(|_| batch.is_beginning) {
@@ -276,10 +318,18 @@ impl<T: Send + 'static> Sink<T> for Postgres<T> {
         }
         batch.items.into_iter().for_each(|(id, item)| (self.apply)(&mut writes, id, item));
         let connection = self.take().await.map_err(of_server)?;
-        connection.begin(&batch.source, batch.after, batch.cursor).await?;
+        connection.begin(&self.cursors, &step).await?;
         may_write?;
-        connection.write(writes).await?;
+        connection.write(writes, &*progress).await?;
         self.commit(connection).await
+    }
+
+    /// The empty batch notes the owner of a cursor that has none.
+    async fn verify(&self, batch: Batch<T>) -> Result<(), SinkError> {
+        let connection = self.take().await.map_err(of_server)?;
+        let has_owner = self.cursors.has_owner(&connection.client, &batch.source).await?;
+        self.give_back(connection);
+        if has_owner { Ok(()) } else { self.deliver(batch).await }
     }
 }
 

@@ -2,15 +2,23 @@
 
 use std::path::PathBuf;
 
-use lovebird_columns::{Cell, Column, Dialect, Identity, Item, JsonSchema, Layout, Table};
+use lovebird_columns::{Cell, Column, Dialect, Identity, Item, JsonSchema, Layout, Proof, Table};
 use lovebird_core::format::codec::Data;
+use lovebird_core::ports::runtime::random_u64;
 use lovebird_feeds::table::{Change, TableKey};
 use lovebird_feeds::{Batch, Cursor, Feed, Service, Sink, SinkError, SinkFailure, Source, SourceId, View};
 use rusqlite::types::Null;
-use rusqlite::{CachedStatement, Connection, ToSql, TransactionBehavior, params_from_iter};
+use rusqlite::{
+    CachedStatement, Connection, OptionalExtension, ToSql, TransactionBehavior, params_from_iter,
+};
 
 use crate::Sqlite;
 use crate::sink::commit;
+
+/// The indexes whose names begin with `$2`, and whether each was created after the table with the quoted name `$1`.
+const MARKS: &str = r#"SELECT name, rowid > (SELECT max(rowid) FROM sqlite_schema
+        WHERE type = 'table' AND '"' || replace(name, '"', '""') || '"' = $1 COLLATE NOCASE)
+    FROM sqlite_schema WHERE type = 'index' AND substr(name, 1, length($2)) = $2"#;
 
 /// Loads a topic, a table or a service's events into a table of SQLite, exactly once.
 ///
@@ -20,7 +28,7 @@ use crate::sink::commit;
 ///
 /// The items of a state are what the running build's function returns, so they have only the fields that it knows.
 /// Beside a flattened map, a field that this build does not know is an entry of that map, in `_extra`. Beside a
-/// flattened enum, an unknown unit variant goes into `_extra`, too.
+/// flattened enum, an unknown unit variant goes into `_extra`, too. Any other unknown field that is null goes into `_exact`.
 ///
 /// A file belongs to one machine. So use the views on the nodes of a cluster, and the feeds in a process that runs them alone.
 #[derive(Debug)]
@@ -92,8 +100,7 @@ impl Sink<Item> for LoadSink {
 
     async fn deliver(&self, batch: Batch<Item>) -> Result<(), SinkError> {
         self.sink.with(|connection| {
-            self.migrate(connection, batch.is_beginning || batch.follows_gap)
-                .map_err(SinkFailure::try_later)?;
+            self.migrate(connection, &batch).map_err(SinkFailure::try_later)?;
             commit(connection, batch, |transaction, batch| self.write(transaction, batch))
         })
     }
@@ -101,6 +108,8 @@ impl Sink<Item> for LoadSink {
 
 impl LoadSink {
     fn columns(&self, connection: &Connection) -> rusqlite::Result<Vec<Column>> {
+        let list = format!("PRAGMA table_list({})", self.table.name());
+        let is_strict = connection.query_row(&list, [], |row| row.get("strict")).optional()?.unwrap_or(false);
         let mut select = connection.prepare(&format!("PRAGMA table_info({})", self.table.name()))?;
         let columns = select.query_map([], |row| {
             Ok(Column {
@@ -110,15 +119,17 @@ impl LoadSink {
                 default: row.get("dflt_value")?,
                 // The pragma leaves out computed columns. A primary key that no field fills numbers the rows.
                 is_generated: row.get("pk")?,
+                is_strict,
             })
         })?;
         columns.collect()
     }
 
     /// Adds what the table lacks. This is a transaction of its own, so that the remedy for a misfit finds its column.
-    fn migrate(&self, connection: &mut Connection, is_start: bool) -> Result<(), SinkError> {
+    fn migrate(&self, connection: &mut Connection, batch: &Batch<Item>) -> Result<(), SinkError> {
+        let is_start = batch.is_beginning || batch.follows_gap;
         let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-        for statement in self.table.migration(&self.columns(&transaction)?, is_start)? {
+        for statement in self.table.migration(&self.columns(&transaction)?, batch.source.feed(), is_start)? {
             transaction.execute_batch(&statement)?;
         }
         Ok(transaction.commit()?)
@@ -140,6 +151,45 @@ impl LoadSink {
         Ok(())
     }
 
+    /// An id that changes if the table is made anew. SQLite has none, so the id is the name of an empty index that was created
+    /// after the table. `VACUUM` and a dump of the whole file keep that order, because they create all tables first.
+    fn table_id(&self, transaction: &Connection) -> rusqlite::Result<String> {
+        let prefix = format!("{}~", self.table.own_prefix());
+        let mut select = transaction.prepare_cached(MARKS)?;
+        let marks = select.query_map((self.table.name(), &prefix), |row| <(String, bool)>::try_from(row))?;
+        for (name, is_later) in marks.collect::<Result<Vec<_>, _>>()? {
+            if is_later {
+                return Ok(name);
+            }
+            transaction.execute_batch(&format!("DROP INDEX \"{}\"", name.replace('"', "\"\"")))?;
+        }
+        let name = format!("{prefix}{:016x}", random_u64());
+        transaction
+            .execute_batch(&format!("CREATE INDEX \"{name}\" ON lovebird_cursors (source) WHERE 0"))?;
+        Ok(name)
+    }
+
+    /// Returns what holds before the batch, unless the table was made anew and may lack rows.
+    fn check_proof(
+        &self,
+        transaction: &Connection,
+        table_id: &str,
+        batch: &Batch<Item>,
+    ) -> Result<Proof, SinkError> {
+        let feed = batch.source.feed();
+        let noted: Option<String> = transaction
+            .prepare_cached("SELECT cursor FROM lovebird_cursors WHERE source = ?1")?
+            .query_row([Proof::key(feed, batch.source.group())], |row| row.get(0))
+            .optional()?;
+        let proof = Proof::before(batch, noted.as_deref());
+        if let Some(select) = proof.query(&self.table, table_id, batch)
+            && !transaction.prepare(&select)?.exists([feed])?
+        {
+            return Err(Proof::failure(&self.table, feed, batch.source.group()).into());
+        }
+        Ok(proof)
+    }
+
     /// A copy of the table may lack the index, and SQLite has no error code for that. If the index does not help, it is
     /// rolled back with the batch.
     fn prepare_upsert<'a>(
@@ -158,16 +208,26 @@ impl LoadSink {
         }
     }
 
-    fn write(&self, transaction: &Connection, batch: Batch<Item>) -> Result<(), SinkError> {
+    fn write(&self, transaction: &Connection, mut batch: Batch<Item>) -> Result<(), SinkError> {
         let columns = self.columns(transaction)?;
         self.check_identity(transaction, &columns, &batch).map_err(SinkFailure::try_later)?;
+        let table_id = self.table_id(transaction).map_err(SinkFailure::try_later)?;
+        let proof = self.check_proof(transaction, &table_id, &batch).map_err(SinkFailure::try_later)?;
+        let items = std::mem::take(&mut batch.items);
         let feed = batch.source.feed();
         let is_rebuilt_view = batch.only_adds().is_err();
         if is_rebuilt_view || (batch.is_beginning && self.table.is_mirror()) {
-            transaction.execute(&self.table.clear(), (feed, batch.source.group(), batch.group_count))?;
+            let clear = self.table.delete(&Table::of_shard());
+            transaction.execute(&clear, (feed, batch.source.group(), batch.group_count))?;
         }
-        let rows = self.table.rows(&columns, &batch.source, batch.items)?;
-        let delete = self.table.delete("$2");
+        let rows = self.table.rows(&columns, &batch, &proof, items)?;
+        transaction
+            .prepare_cached("REPLACE INTO lovebird_cursors (source, cursor) VALUES (?1, ?2)")?
+            .execute([
+                Proof::key(feed, batch.source.group()),
+                proof.after(&table_id, &batch, &rows).to_string(),
+            ])?;
+        let delete = self.table.delete(&Table::of_keys("$2"));
         for row in &rows.deleted {
             transaction.prepare_cached(&delete)?.execute((feed, row))?;
         }

@@ -2,64 +2,19 @@
 
 import itertools
 import random
-import re
 import sqlite3
 import threading
-import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
-from harness.cluster import Cluster
 from harness.ports import HOST, port_of
-from harness.postgres import SERVER_USER, Postgres
-from harness.processes import Process, run
+from harness.postgres import SERVER_USER
+from harness.processes import Process
+
+from .loading import Loading
 
 
-class Loads(unittest.TestCase):
-    def setUp(self):
-        settings = ["log_statement=ddl", "timezone=UTC", "max_prepared_transactions=1"]
-        self.postgres = self.enterContext(Postgres(*settings))
-        self.sql = self.postgres.sql
-
-    def start(self, *flags, size=1, url=None):
-        cluster = Cluster("warehouse", f"--postgres={url or self.postgres.url}", *flags, size=size)
-        self.cluster = self.enterContext(cluster).start().ready()
-
-    def sell(self, cents, node=None, **more):
-        sale = {"customer": f"c{cents}", "cents": cents, **more}
-        self.cluster.call("/topics/sales", sale, node=node, headers={"Idempotency-Key": f"sale-{cents}"})
-
-    def put(self, key, **value):
-        self.cluster.call("/tables/rows/commands", {"put": {"key": key, "value": value}})
-
-    def delete(self, key):
-        self.cluster.call("/tables/rows/commands", {"delete": {"key": key}})
-
-    def rows(self, table):
-        return self.postgres.rows(table) if self.sql(f"SELECT to_regclass($${table}$$)") else []
-
-    def shows(self, table, key, value, expected):
-        """Waits until two columns have exactly the items of a dictionary."""
-
-        def is_equal():
-            rows = self.rows(table)
-            return len(rows) == len(expected) and {row[key]: row.get(value) for row in rows} == expected
-
-        self.cluster.until(f"{table} has {str(expected)[:200]}", is_equal)
-
-    def error(self, words):
-        """Waits until the error of any shard has these words."""
-
-        def error():
-            errors = (row["last_error"] or "" for row in self.cluster.tool("feeds")["feeds"])
-            return next((error for error in errors if words in error), None)
-
-        return self.cluster.until(f"a feed says {words}", error)
-
-    def advice(self, words):
-        """The statements in the error of any shard."""
-        return re.findall("`(.*?)`", self.error(words))[0]
-
+class Loads(Loading):
     def test_a_topic_gains_a_column_in_a_rolling_upgrade_under_kills(self):
         self.start(size=3)
         cluster = self.cluster
@@ -160,12 +115,6 @@ class Loads(unittest.TestCase):
         self.cluster.tool("feeds", "reset", "mirror", "--from=state")
         self.shows("mirror", "_key", "coupon", expected)
 
-    def fill_mirror(self, cents):
-        expected = dict.fromkeys("abcdefgh", cents)
-        for key in expected:
-            self.put(key, cents=cents)
-        return expected
-
     def test_no_shard_goes_on_in_a_table_that_another_has_created_again(self):
         self.start()
         self.shows("mirror", "_key", "cents", self.fill_mirror(1))
@@ -185,10 +134,7 @@ class Loads(unittest.TestCase):
         notes = "SELECT cursor FROM lovebird_cursors WHERE source LIKE 'table of mirror/%'"
         before = self.sql(notes)
         self.assertIn("none~", before)
-        dump = self.postgres.folder / "dump"
-        database = f"--dbname={self.postgres.url}"
-        run(self.postgres.programs / "pg_dump", database, "--format=custom", f"--file={dump}")
-        run(self.postgres.programs / "pg_restore", database, "--clean", "--single-transaction", dump)
+        self.restore(self.dump())
         self.shows("mirror", "_key", "cents", self.fill_mirror(2))
         self.assertEqual(self.sql(notes), before)
 
@@ -234,7 +180,7 @@ class Loads(unittest.TestCase):
         self.cluster.tool("feeds", "reset", "file", "--group=0", "--from=state")
         shows(first)
         expected = self.fill_mirror(3)
-        file.execute(self.advice("was created anew"))
+        file.executescript(self.advice("was created anew"))
         shows(expected)
 
     def test_a_new_column_waits_for_a_long_reader_and_says_so(self):
@@ -314,12 +260,32 @@ class Loads(unittest.TestCase):
 
         self.start()
         sell(1)
-        backups = self.cluster.folder / "backups"
-        backups.mkdir()
-        self.cluster.tool("export", f"--out={backups}")
+        backup = self.back_up()
         sell(2)
-        self.cluster.restore(next(path for path in backups.iterdir() if path.is_dir())).start().ready()
+        self.cluster.restore(backup).start().ready()
         self.advice("the feed is lost")
         self.cluster.tool("feeds", "reset", "sales", "--from=first")
         sell(3)
         self.assertEqual(self.sql("SELECT count(DISTINCT _index) FROM sales"), "2")
+
+    def test_a_state_after_a_restore_does_not_replace_the_rows_of_an_earlier_one(self):
+        def load_state(cents, expected):
+            self.put("a", customer="ann", cents=cents)
+            self.cluster.tool("feeds", "reset", "history", "--from=state")
+            states = "SELECT value->'cents' FROM history WHERE _time < '1970-01-02' ORDER BY 1"
+            self.cluster.until(f"the states are {expected}", lambda: self.sql(states).split() == expected)
+
+        self.start("--history")
+        self.cluster.until("the table exists", lambda: self.sql("SELECT to_regclass('history')"))
+        backup = self.back_up()
+        load_state(1, ["1"])
+        self.cluster.restore(backup).start().ready()
+        load_state(2, ["1", "2"])
+        states = "SELECT count(DISTINCT _index), min(_time) FROM history WHERE _time < '1970-01-02'"
+        self.assertEqual(self.sql(states), "1|1970-01-01 00:00:00+00")
+
+        # The same state still overwrites its own rows.
+        self.sql("UPDATE history SET key = 'stale' WHERE value->'cents' = '2' AND _time < '1970-01-02'")
+        self.cluster.tool("feeds", "reset", "history", "--from=state")
+        stale = "SELECT count(*) FROM history WHERE key = 'stale'"
+        self.cluster.until("the row is written again", lambda: self.sql(stale) == "0")

@@ -1,6 +1,7 @@
 //! Delivers into a [`Sink`], which stores the cursor.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -34,6 +35,10 @@ struct SinkPipe<T, K> {
     /// Whether a delivery has been seen to store its cursor, since the last time that the sink went back.
     is_proven: bool,
     next_check: Option<Instant>,
+    /// The cursor at which the sink has failed to verify its store. The pump does not resume there until it succeeds.
+    unverified: Option<Cursor>,
+    /// Empty unless the sink needs it.
+    cluster: Arc<str>,
 }
 
 impl<T, K> ExactlyOnce<T, K> {
@@ -59,6 +64,8 @@ impl<T: Send + 'static, K: Sink<T>> Outlet for ExactlyOnce<T, K> {
             is_inherited: false,
             is_proven: false,
             next_check: None,
+            unverified: None,
+            cluster: "".into(),
         })
     }
 }
@@ -90,6 +97,39 @@ impl<T: Send + 'static, K: Sink<T>> SinkPipe<T, K> {
         if self.stored == expected { Ok(()) } else { Err(Failure::Moved) }
     }
 
+    /// Lets the sink check that its store has what the cursor says.
+    async fn verify(&mut self) -> Result<(), Failure> {
+        let Some(cursor) = self.stored.filter(|cursor| cursor.epoch == self.lane.epoch) else {
+            return Ok(());
+        };
+        let outlet = self.outlet.clone();
+        let batch = self.empty_batch(cursor);
+        self.unverified = Some(cursor);
+        let verification = async move { Ok(outlet.sink.verify(batch).await?) };
+        self.lane.isolation.run(verification.boxed()).await.map_err(Failure::without_blame)?;
+        self.unverified = None;
+        Ok(())
+    }
+
+    async fn cluster_name(&mut self) -> Result<Arc<str>, String> {
+        let first = self.lane.place.groups(crate::FIRST).await?.client(0)?;
+        Ok(first.replica_status().await?.cluster.name.into())
+    }
+
+    fn empty_batch(&self, cursor: Cursor) -> Batch<T> {
+        Batch {
+            source: self.lane.source.clone(),
+            group_count: self.lane.group_count,
+            cluster: self.cluster.clone(),
+            after: self.stored,
+            cursor,
+            is_beginning: false,
+            follows_gap: false,
+            items: Vec::new(),
+            has_advanced: Arc::default(),
+        }
+    }
+
     fn position(&self) -> Option<Position> {
         self.stored.filter(|cursor| cursor.epoch == self.lane.epoch).map(Cursor::position)
     }
@@ -105,24 +145,33 @@ impl<T: Send + 'static, K: Sink<T>> Pipe for SinkPipe<T, K> {
                     .to_owned(),
             ));
         }
+        if K::NEEDS_CLUSTER_NAME && self.cluster.is_empty() {
+            self.cluster = self.cluster_name().await.map_err(Failure::Unreadable)?;
+        }
+        if self.unverified.is_some() && self.unverified == self.stored {
+            self.verify().await?;
+        }
         self.is_inherited = checkpoint.is_some_and(|checkpoint| checkpoint.mark == INHERITED_MARK);
         let passed = checkpoint.filter(|checkpoint| checkpoint.mark == self.mark());
         Ok(passed.map(|checkpoint| checkpoint.position).or(self.position()))
     }
 
     async fn deliver(&mut self, input: Input, end: Position) -> Result<Option<Rest>, Failure> {
-        let (outlet, source, after) = (self.outlet.clone(), self.lane.source.clone(), self.stored);
+        let outlet = self.outlet.clone();
         let cursor = Cursor { epoch: self.lane.epoch, position: end };
         let is_first_of_epoch = self.position().is_none() && !self.is_inherited;
-        let follows_gap = is_first_of_epoch && after.is_some() && self.lane.start == Start::Now;
+        let follows_gap = is_first_of_epoch && self.stored.is_some() && self.lane.start == Start::Now;
         let is_beginning = (is_first_of_epoch && !follows_gap) || !matches!(input, Input::Records(_));
-        let group_count = self.lane.group_count;
+        let mut batch = Batch { is_beginning, follows_gap, ..self.empty_batch(cursor) };
+        let has_advanced = batch.has_advanced.clone();
         let delivery = async move {
-            let items = outlet.decoder.items(&source, input)?;
-            let batch = Batch { source, group_count, after, cursor, is_beginning, follows_gap, items };
+            batch.items = outlet.decoder.items(&batch.source, input)?;
             Ok(outlet.sink.deliver(batch).await?)
         };
-        self.lane.isolation.run(delivery.boxed()).await?;
+        self.lane
+            .isolation
+            .run_while(delivery.boxed(), || has_advanced.swap(false, Ordering::Relaxed))
+            .await?;
         self.stored = Some(cursor);
         self.next_check = Some(Instant::now() + CHECK_DELAY);
         if self.outlet.is_external && !self.is_proven {
@@ -138,6 +187,9 @@ impl<T: Send + 'static, K: Sink<T>> Pipe for SinkPipe<T, K> {
         }
         if self.next_check.is_some_and(|at| Instant::now() >= at) {
             self.confirm().await?;
+            if K::CHECK_INTERVAL.is_some() {
+                self.verify().await?;
+            }
         }
         Ok(self.next_check.map(|at| Instant::now().until(at)))
     }

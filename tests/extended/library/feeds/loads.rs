@@ -119,6 +119,87 @@ async fn a_reset_of_one_of_two_feeds_fills_a_gap_and_repeats_no_row() {
     loaded().await;
 }
 
+#[tokio::test]
+async fn an_older_copy_of_the_table_stops_the_feed_but_pruning_does_not() {
+    let db = Database::new();
+    let cluster = shop_with(&[db.load().records("load", sales(FIRST))]).started().await;
+    let sell_and_see = async |number: u64, expected: Value| {
+        cluster.client().propose(sell([number])).await.unwrap();
+        db.shows("SELECT _value FROM t ORDER BY _index", expected).await;
+    };
+    sell_and_see(1, json!([1])).await;
+    db.run("DELETE FROM t; CREATE TABLE other (n); VACUUM");
+    sell_and_see(2, json!([2])).await;
+    db.run("BEGIN; ALTER TABLE t RENAME TO night; CREATE TABLE t AS SELECT * FROM night; COMMIT");
+    sell_and_see(3, json!([2, 3])).await;
+
+    db.run("BEGIN; DROP TABLE t; CREATE TABLE t AS SELECT * FROM night; COMMIT");
+    cluster.client().propose(sell([4])).await.unwrap();
+    db.follow_advice(&cluster.operator(), "was restored or copied").await;
+    sell_and_see(5, json!([2, 4, 5])).await;
+}
+
+#[tokio::test]
+async fn a_strict_table_takes_any_record_and_its_advice_works() {
+    let db = Database::new();
+    db.run("CREATE TABLE t (unsigned INTEGER, note TEXT) STRICT; INSERT INTO t VALUES (5, 'mine')");
+    let source = events::<Shop, _>(FIRST).starting_with_state(|_| [extremes::extremes()]);
+    let cluster = shop_with(&[db.load().records("load", source)]).started().await;
+    db.follow_advice(&cluster.operator(), "\"unsigned\" does not fit").await;
+    let nested = format!(r#"[{},"Infinity","\u0000"]"#, u128::MAX);
+    let expected = json!([5, null, null, null, u64::MAX.to_string(), 1, "NaN", nested]);
+    db.shows("SELECT unsigned, flag, nan, nested FROM t ORDER BY rowid", expected).await;
+}
+
+#[tokio::test]
+async fn a_column_of_any_declared_type_keeps_its_values() {
+    // The type, a value, and whether the column holds it as it is.
+    let cases = [
+        ("VARCHAR(2)", json!("007"), true),
+        ("SMALLINT", json!(i64::MAX), true),
+        ("FLOAT", json!(0.1), true),
+        ("DATETIME", json!("2024-01-01T00:00:00Z"), true),
+        ("DECIMAL(10,2)", json!(1.255), true),
+        ("DECIMAL(10,2)", json!("1.50"), false),
+        ("UUID", json!(" 1e5"), false),
+        ("ANY", json!("007"), false),
+    ];
+    let db = Database::new();
+    let columns: Vec<_> = cases.iter().enumerate().map(|(n, (name, ..))| format!("c{n} {name}")).collect();
+    db.run(&format!("CREATE TABLE t ({})", columns.join(", ")));
+    let feed = db.load().table("load", changes::<Table<u8, OldUser>>(FIRST));
+    let cluster = Cluster::new(1, |_| Table::<u8, Value>::default());
+    let cluster = cluster.with_feed(move |_| feed.clone()).started().await;
+    for (n, (_, value, fits)) in cases.iter().enumerate() {
+        TableClient::from(cluster.client()).put(&0, &json!({format!("c{n}"): value})).await.unwrap();
+        if !fits {
+            db.follow_advice(&cluster.operator(), &format!("\"c{n}\" does not fit")).await;
+        }
+        db.shows(&format!("SELECT c{n} FROM t"), json!([value])).await;
+    }
+}
+
+#[tokio::test]
+async fn an_old_build_keeps_the_unit_variant_of_a_first_flattened_enum() {
+    #[derive(Serialize)]
+    enum State {
+        Banned,
+    }
+    #[derive(Serialize)]
+    struct User {
+        age: u8,
+        #[serde(flatten)]
+        state: State,
+    }
+    let db = Database::new();
+    let old = db.load().table("load", changes::<Table<u8, OldUser>>(FIRST));
+    let cluster = Cluster::new(1, |_| Table::<u8, Value>::default());
+    let cluster = cluster.with_feed(move |_| old.clone()).started().await;
+    let user = json!(User { age: 1, state: State::Banned });
+    TableClient::from(cluster.client()).put(&0, &user).await.unwrap();
+    db.shows("SELECT age, _exact FROM t", json!([1, r#"{"Banned":null}"#])).await;
+}
+
 type Key = (String, i8);
 
 #[derive(Serialize, Deserialize, JsonSchema)]

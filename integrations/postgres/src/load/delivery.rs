@@ -1,0 +1,343 @@
+//! The sink of a load: it extends the table, checks that the table can be trusted, and writes a batch.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::try_join;
+use lovebird_columns::{Column, Identity, Item, Proof, Table};
+use lovebird_core::ports::runtime::Instant;
+use lovebird_feeds::{Batch, Cursor, Sink, SinkError, SinkFailure, SourceId};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{Client, Error};
+
+use super::hazards;
+use super::statements::Statements;
+use crate::Postgres;
+use crate::cursors::{Step, query};
+use crate::failures::of_server;
+use crate::sink::Connection;
+
+/// A feed cuts off its error after 1,000 characters.
+const ADVICE_BYTES_MAX: usize = 700;
+
+/// While an `ALTER TABLE` waits for its lock, all new queries of the table wait behind it.
+const BRIEF_LOCK: &str = "SET LOCAL lock_timeout = '500ms'";
+
+/// The pause after an attempt that has not got its lock.
+const LOCK_PAUSE: Duration = Duration::from_secs(3);
+
+/// A running load looks for hazards in the catalog at this interval.
+const HAZARDS_INTERVAL: Duration = Duration::from_secs(5);
+
+const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod), attnotnull,
+        (SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE atthasdef AND adrelid = attrelid AND adnum = attnum),
+        attgenerated <> '' OR attidentity <> '' OR (atthasdef AND pg_get_serial_sequence($1, attname) IS NOT NULL),
+        attrelid::text
+    FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
+
+/// The note of a [`Proof`] ends with the transaction that has written it. A restore writes the row again, in another one.
+const WRITE_PROOF: &str = "INSERT INTO lovebird_cursors (source, cursor)
+    VALUES ($1, $2 || ' by ' || txid_current() % 4294967296) ON CONFLICT (source) DO UPDATE SET cursor = excluded.cursor";
+const READ_PROOF: &str = "SELECT cursor, cursor NOT LIKE '% by ' || xmin::text, to_regclass($2)::oid::text
+    FROM lovebird_cursors WHERE source = $1";
+
+/// For each cursor that begins with `$1` and is not `$2`, the note whose key has the prefix `$3`, or null.
+const OTHER_PROOFS: &str = "SELECT note.cursor FROM lovebird_cursors other
+    LEFT JOIN lovebird_cursors note ON note.source = $3 || other.source
+    WHERE starts_with(other.source, $1) AND other.source <> $2";
+
+/// The cursors other than `$1` that end with the source `$2`, and whose notes name the identity `$3` or the OID `$4`.
+const NAMESAKES: &str = "SELECT other.source FROM lovebird_cursors other JOIN lovebird_cursors note
+        ON (note.source = 'table of ' || other.source AND note.cursor = $3 AND $3 <> '')
+        OR (note.source = 'last row of ' || other.source AND split_part(note.cursor, ' ', 1) = $4)
+    WHERE other.source <> $1 AND right(':' || other.source, length($2) + 1) = ':' || $2";
+
+pub(super) struct LoadSink {
+    sink: Postgres<()>,
+    table: Table,
+    warnings: Mutex<Warnings>,
+}
+
+#[derive(Default)]
+struct Warnings {
+    /// When the catalog last had nothing to refuse.
+    checked: Option<Instant>,
+    /// A process warns of each hazard once.
+    given: BTreeSet<String>,
+}
+
+/// The table as the catalog has it now. A missing one has no id and no columns.
+#[derive(PartialEq)]
+struct Target {
+    /// The OID. An upgrade, a rewrite and a new name keep it, but a dump does not.
+    id: String,
+    columns: Vec<Column>,
+}
+
+/// The stored note of a source's [`Proof`].
+#[derive(Default)]
+struct Noted {
+    text: Option<String>,
+    /// Whether `lovebird_cursors` was restored since. Its dump then has the same age as that of the table.
+    is_restored: bool,
+    /// That of the table now.
+    table_id: Option<String>,
+}
+
+impl Sink<Item> for LoadSink {
+    const CHECK_INTERVAL: Option<Duration> = Postgres::<()>::CHECK_INTERVAL;
+    const NEEDS_CLUSTER_NAME: bool = true;
+
+    async fn cursor(&self, source: &SourceId) -> Result<Option<Cursor>, SinkError> {
+        self.sink.cursor(source).await
+    }
+
+    async fn deliver(&self, mut batch: Batch<Item>) -> Result<(), SinkError> {
+        let connection = self.sink.take().await.map_err(of_server)?;
+        let client = &*connection.client;
+        let items = std::mem::take(&mut batch.items);
+        let feed = self.sink.cursors.feed(&batch.source);
+        let shard = batch.source.group();
+        let is_start = batch.is_beginning || batch.follows_gap;
+
+        // A large batch takes long to build, so that comes before its transaction. If another pump changes the note
+        // meanwhile, it also moves the cursor.
+        let (target, noted) = try_join(self.target(client), self.noted(client, &batch.source)).await?;
+        let proof = Proof::before(&batch, noted.text.as_deref());
+        let target = self.prepare(&connection, target, &batch, &proof).await?;
+        let rows = self.table.rows(&target.columns, &batch, &proof, items)?;
+        let new_proof = proof.after(&target.id, &batch, &rows).to_string();
+        let Statements { writes, counts } = Statements::new(&self.table, &target.columns, &batch, rows);
+
+        // The table must have the source's earlier rows.
+        let identity = Identity::new(&self.table, &target.columns, &feed, shard);
+        let step = Step::of(&batch);
+        let parameters = identity.parameters();
+        let begin = connection.begin(&self.sink.cursors, &step);
+        let ((), identities) = try_join(begin, query(client, Identity::NOTED, &parameters)).await?;
+        if batch.after.is_none() {
+            self.refuse_namesake(client, &batch.source, &identity, &target).await?;
+        }
+        let noted_identity: Option<&str> = identities.first().and_then(|row| row.get(0));
+        if let Some(note) = identity.check(noted_identity, is_start).map_err(of_server)? {
+            client.batch_execute(&note).await.map_err(of_server)?;
+        }
+        if let Some(select) = proof.query(&self.table, &target.id, &batch).filter(|_| !noted.is_restored)
+            && query(client, &select, &[batch.source.feed()]).await?.is_empty()
+        {
+            return Err(of_server(Proof::failure(&self.table, &feed, shard)));
+        }
+
+        let written =
+            connection.write(writes, &*batch.progress()).await.map_err(|error| self.explain(error))?;
+        if counts.iter().zip(written).any(|(expected, count)| expected.is_some_and(|it| it != count)) {
+            let hazard = hazards::of_ignored_rows(client, &self.table).await?;
+            self.refuse_or_warn(client, &batch.source, &proof, vec![hazard]).await?;
+        }
+
+        // Only the writes have locked out an `ALTER TABLE`. One before them may have made a column round its values.
+        let key = Proof::key(&feed, shard);
+        let note = [key.as_str(), &new_proof];
+        let (target_now, _) = try_join(self.target(client), query(client, WRITE_PROOF, &note)).await?;
+        if target_now != target {
+            return Err(of_server(format!("the table {} has changed during a batch", self.table.name())));
+        }
+        self.sink.commit(connection).await
+    }
+
+    /// If the notes are out of date, the empty batch makes the checks of any other, and renews them.
+    async fn verify(&self, batch: Batch<Item>) -> Result<(), SinkError> {
+        let connection = self.sink.take().await.map_err(of_server)?;
+        let client = &*connection.client;
+        let has_owner = self.sink.cursors.has_owner(client, &batch.source);
+        let (has_owner, noted) = try_join(has_owner, self.noted(client, &batch.source)).await?;
+        let proof = Proof::before(&batch, noted.text.as_deref());
+        if self.are_hazards_due() {
+            self.check_hazards(client, &batch.source, &proof).await?;
+        }
+        self.sink.give_back(connection);
+        if has_owner && !noted.is_restored && noted.table_id.is_some_and(|id| proof.is_of(&id)) {
+            return Ok(());
+        }
+        self.deliver(batch).await
+    }
+}
+
+impl LoadSink {
+    pub(super) fn new(mut sink: Postgres<()>, table: Table) -> LoadSink {
+        sink.cursors.table = Some(table.name().to_owned());
+        LoadSink { sink, table, warnings: Mutex::default() }
+    }
+
+    async fn target(&self, client: &Client) -> Result<Target, SinkError> {
+        let rows = query(client, COLUMNS, &[self.table.name()]).await?;
+        let columns = rows.iter().map(|row| Column {
+            name: row.get(0),
+            type_name: row.get(1),
+            is_required: row.get(2),
+            default: row.get(3),
+            is_generated: row.get(4),
+            is_strict: false,
+        });
+        Ok(Target { id: rows.first().map(|row| row.get(5)).unwrap_or_default(), columns: columns.collect() })
+    }
+
+    async fn noted(&self, client: &Client, source: &SourceId) -> Result<Noted, SinkError> {
+        let key = Proof::key(&self.sink.cursors.feed(source), source.group());
+        let row = query(client, READ_PROOF, &[&key, self.table.name()]).await?.pop();
+        let noted = row.map(|row| Noted { text: row.get(0), is_restored: row.get(1), table_id: row.get(2) });
+        Ok(noted.unwrap_or_default())
+    }
+
+    /// Makes the table ready for a batch. A new load changes nothing in a table that it refuses.
+    async fn prepare(
+        &self,
+        connection: &Connection,
+        target: Target,
+        batch: &Batch<Item>,
+        proof: &Proof,
+    ) -> Result<Target, SinkError> {
+        let client = &*connection.client;
+        if proof.is_empty() || self.are_hazards_due() {
+            self.check_hazards(client, &batch.source, proof).await?;
+        }
+        let feed = self.sink.cursors.feed(&batch.source);
+        let is_start = batch.is_beginning || batch.follows_gap;
+        let statements = self.table.migration(&target.columns, &feed, is_start).map_err(of_server)?;
+        if statements.is_empty() {
+            return Ok(target);
+        }
+        self.migrate(connection, &statements).await?;
+        // The schema decides whether a new table is temporary.
+        if target.columns.is_empty() {
+            self.check_hazards(client, &batch.source, proof).await?;
+        }
+        self.target(client).await
+    }
+
+    /// Adds what the table lacks. This is a transaction of its own, so that the exclusive lock is short, and so that the
+    /// remedy for a misfit finds its column.
+    async fn migrate(&self, connection: &Connection, statements: &[String]) -> Result<(), SinkError> {
+        match connection.change_schema(&format!("{BRIEF_LOCK}; {}", statements.join("; "))).await {
+            Ok(()) => Ok(()),
+            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Err(of_server(format!(
+                "the role may not create or alter its table. Let an owner run `{}`. The role needs SELECT, INSERT, \
+                 UPDATE and DELETE on that table",
+                first_statements(statements)
+            ))),
+            Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
+                let reason = format!(
+                    "the table {} needs a new column, but is in use by a long transaction or a vacuum. The feed goes \
+                     on when that has ended",
+                    self.table.name()
+                );
+                Err(SinkFailure::try_after(LOCK_PAUSE, reason).into())
+            }
+            Err(error) => Err(of_server(error)),
+        }
+    }
+
+    /// A row names its feed, but not the key of its cursor. So feeds that differ only in that key cannot share a table.
+    async fn refuse_namesake(
+        &self,
+        client: &Client,
+        source: &SourceId,
+        identity: &Identity<'_>,
+        target: &Target,
+    ) -> Result<(), SinkError> {
+        let row = self.sink.cursors.row(source);
+        let [.., present] = identity.parameters();
+        let namesakes = query(client, NAMESAKES, &[&row, &source.to_string(), present, &target.id]).await?;
+        let Some(other) = namesakes.first().map(|row| row.get::<_, &str>(0)) else { return Ok(()) };
+        Err(of_server(format!(
+            "the feed with the cursor {other} has the same name and the same table {}, and this load would overwrite its \
+             rows. Give this load another table. If that feed is gone, run `DELETE FROM lovebird_cursors WHERE source = '{}'`",
+            self.table.name(),
+            other.replace('\'', "''")
+        )))
+    }
+
+    fn warnings(&self) -> MutexGuard<'_, Warnings> {
+        self.warnings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn are_hazards_due(&self) -> bool {
+        self.warnings().checked.is_none_or(|checked| checked.until(Instant::now()) >= HAZARDS_INTERVAL)
+    }
+
+    async fn check_hazards(
+        &self,
+        client: &Client,
+        source: &SourceId,
+        proof: &Proof,
+    ) -> Result<(), SinkError> {
+        let hazards = hazards::in_catalog(client, &self.table).await?;
+        self.refuse_or_warn(client, source, proof, hazards).await?;
+        self.warnings().checked = Some(Instant::now());
+        Ok(())
+    }
+
+    /// A load is new until one of its shards has written a row. After that, its users rely on it to go on.
+    async fn refuse_or_warn(
+        &self,
+        client: &Client,
+        source: &SourceId,
+        proof: &Proof,
+        hazards: Vec<String>,
+    ) -> Result<(), SinkError> {
+        let Some(first) = hazards.first() else { return Ok(()) };
+        if proof.is_empty() && !self.has_other_shard_written(client, source).await? {
+            return Err(of_server(format!("the load does not begin, because it could lose rows: {first}")));
+        }
+        for hazard in hazards {
+            if self.warnings().given.insert(hazard.clone()) {
+                tracing::warn!("the load {} goes on, but can lose rows: {hazard}", source.feed());
+            }
+        }
+        Ok(())
+    }
+
+    /// A cursor without a note is from an earlier release.
+    async fn has_other_shard_written(&self, client: &Client, source: &SourceId) -> Result<bool, SinkError> {
+        let feed = format!("{}/", self.sink.cursors.feed(source));
+        let rows =
+            query(client, OTHER_PROOFS, &[&feed, &self.sink.cursors.row(source), Proof::PREFIX]).await?;
+        let mut proofs = rows.iter().map(|row| row.get::<_, Option<&str>>(0).and_then(Proof::parse));
+        Ok(proofs.any(|proof| proof.is_none_or(|proof| !proof.is_empty())))
+    }
+
+    /// Adds a remedy to an error of the writes.
+    fn explain(&self, error: SinkError) -> SinkError {
+        let cause = error.downcast_ref::<Error>().or_else(|| error.source()?.downcast_ref());
+        let Some(cause) = cause.and_then(Error::as_db_error) else { return error };
+        // A copy of the table has all columns, but may lack the index.
+        if *cause.code() == SqlState::INVALID_COLUMN_REFERENCE {
+            return of_server(format!(
+                "the table lacks its unique index: run `{}`",
+                self.table.create_index()
+            ));
+        }
+        if *cause.code() == SqlState::UNTRANSLATABLE_CHARACTER {
+            let reason = format!(
+                "the database's encoding lacks a character of the record, or U+FDD0, which stands for NUL: {}. Restore a \
+                 dump of the whole database into one that was created with ENCODING 'UTF8', and the load goes on there",
+                cause.message()
+            );
+            return SinkFailure::bad_record(reason).into();
+        }
+        error
+    }
+}
+
+/// As many whole statements as an error can show. Once they have run, the next error shows the next ones.
+fn first_statements(statements: &[String]) -> String {
+    let mut shown = statements[0].clone();
+    for statement in &statements[1..] {
+        if shown.len() + statement.len() > ADVICE_BYTES_MAX {
+            break;
+        }
+        shown = format!("{shown}; {statement}");
+    }
+    shown
+}
