@@ -90,11 +90,14 @@ class Certificates(Following):
         own = "cp server.crt root.crt"
         limited = "echo basicConstraints=CA:TRUE,pathlen:0 >limit; issue top top root -extfile limit"
         for words, recipe in [
-            ("UnknownIssuer", f"{ROOT}; issue middle middle root; {BELOW_MIDDLE}"),
+            ("Let an authority", f"{ROOT}; issue middle middle root; {BELOW_MIDDLE}"),
             ("expired", f"{SIGNED} -days -1"),
-            ("UnknownIssuer", f"{limited}; {chain.replace('root', 'top')}; cat top.crt >>server.crt"),
+            ("pathlen allows", f"{limited}; {chain.replace('root', 'top')}; cat top.crt >>server.crt"),
             ("expired", chain.replace("$authority", "$authority -days -1")),
-            ("Unhandled", f"{ROOT} -addext 'nameConstraints=permitted;DNS:db'; issue server db.test root"),
+            (
+                "nameConstraints",
+                f"{ROOT} -addext 'nameConstraints=permitted;DNS:db'; issue server db.test root",
+            ),
             ("not valid for name", f"self_signed server localhost -addext subjectAltName=DNS:db; {own}"),
             ("InvalidPurpose", f"self_signed server localhost -addext extendedKeyUsage=clientAuth; {own}"),
         ]:

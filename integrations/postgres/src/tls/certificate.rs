@@ -1,10 +1,14 @@
 //! Reads a certificate of any X.509 version, and checks signatures with its key.
 
+use std::sync::Arc;
+
 use rustls::pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer};
-use rustls::{CertificateError, Error};
+use rustls::{CertificateError, Error, OtherError};
 use x509_cert::TbsCertificate;
-use x509_cert::der::oid::AssociatedOid;
+use x509_cert::der::oid::{AssociatedOid, ObjectIdentifier};
 use x509_cert::der::{self, AnyRef, Decode, DecodeOwned, Encode, EncodeValue, Reader, SliceReader};
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::spki::AlgorithmIdentifierOwned;
 
 pub(super) type Algorithm = &'static dyn SignatureVerificationAlgorithm;
@@ -14,6 +18,23 @@ pub(super) struct Certificate<'a> {
     /// The fields as the issuer has signed them.
     signed: &'a [u8],
     signature: Vec<u8>,
+}
+
+/// The reasons for a refusal that rustls has no name for. The text of each is its remedy.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Fault {
+    #[error(
+        "Let an authority sign the certificate: one with CA:TRUE and keyCertSign, whose pathlen allows the chain"
+    )]
+    IssuerIsNoAuthority,
+    #[error("Give the certificate only names that the nameConstraints of its authorities permit")]
+    NameIsNotPermitted,
+}
+
+impl From<Fault> for Error {
+    fn from(fault: Fault) -> Error {
+        CertificateError::Other(OtherError(Arc::new(fault))).into()
+    }
 }
 
 fn malformed(_: der::Error) -> Error {
@@ -41,6 +62,25 @@ impl<'a> Certificate<'a> {
     /// Fails if the extension is malformed, or is there twice.
     pub(super) fn extension<T: DecodeOwned + AssociatedOid>(&self) -> Result<Option<T>, Error> {
         Ok(self.fields.get().map_err(malformed)?.map(|(_is_critical, extension)| extension))
+    }
+
+    pub(super) fn alternative_names(&self) -> Result<Vec<GeneralName>, Error> {
+        Ok(self.extension::<SubjectAltName>()?.map(|names| names.0).unwrap_or_default())
+    }
+
+    /// The parts of the subject's name that are of this kind.
+    pub(super) fn subject_parts(&self, kind: ObjectIdentifier) -> impl Iterator<Item = String> {
+        let parts = self.fields.subject.0.iter().flat_map(|part| part.0.iter());
+        let of_kind = parts.filter(move |part| part.oid == kind);
+        of_kind.map(|part| String::from_utf8_lossy(part.value.value()).into_owned())
+    }
+
+    pub(super) fn is_self_issued(&self) -> bool {
+        self.fields.subject == self.fields.issuer
+    }
+
+    pub(super) fn is_same(&self, other: &Certificate<'_>) -> bool {
+        self.signed == other.signed && self.signature == other.signature
     }
 
     pub(super) fn public_key(&self) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {

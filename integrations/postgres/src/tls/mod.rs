@@ -1,10 +1,12 @@
 //! TLS as libpq's `sslmode` defines it.
 //!
-//! rustls checks a certificate by the rules of the web. The recipes of PostgreSQL's manual break these, and libpq accepts
-//! their results. So under the user's own authorities, `private` decides about such a certificate.
+//! Under the user's own `sslrootcert`, a certificate means what it means to libpq: `chain`, `constraints` and `host` decide.
+//! Under the public authorities, rustls decides by the rules of the web.
 
 mod certificate;
-mod private;
+mod chain;
+mod constraints;
+mod host;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,11 +22,14 @@ use rustls::crypto::{
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{
+    AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore,
+    SignatureScheme,
+};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::settings::{Mode, TlsSettings};
-use certificate::Certificate;
+use certificate::{Certificate, Fault};
 
 pub(crate) fn connector(settings: &TlsSettings) -> Result<MakeRustlsConnect, SinkError> {
     let provider = crypto_provider();
@@ -59,9 +64,13 @@ fn identity(chain: &Path, key: &Path) -> Result<SingleCertAndKey, SinkError> {
 }
 
 /// What to do about a failed handshake.
-pub(crate) fn remedy(error: &Error) -> Option<&'static str> {
+pub(crate) fn remedy(error: &Error) -> Option<String> {
+    if *error == Error::AlertReceived(AlertDescription::HandshakeFailure) {
+        return Some("Check that the key of the server is RSA, P-256, P-384 or Ed25519".to_owned());
+    }
     let Error::InvalidCertificate(error) = error else { return None };
-    Some(match error {
+    let remedy = match error {
+        CertificateError::Other(other) if other.0.is::<Fault>() => return Some(other.0.to_string()),
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "Set sslrootcert to the file of the root authority, or of a self-signed certificate itself. The server's \
              file must include each intermediate authority"
@@ -72,36 +81,38 @@ pub(crate) fn remedy(error: &Error) -> Option<&'static str> {
         CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. } => {
             "Renew the certificate, or correct this machine's clock"
         }
+        CertificateError::InvalidPurpose => {
+            "Give the server a certificate whose keyUsage has digitalSignature, in a chain that allows serverAuth"
+        }
         _ => {
             "Give the server a certificate for serverAuth, with a subjectAltName and CA:FALSE, signed with SHA-256"
         }
-    })
+    };
+    Some(remedy.to_owned())
 }
 
 #[derive(Debug)]
-struct Roots {
-    store: RootCertStore,
-    /// The content of `sslrootcert`. It is empty for the public authorities.
-    private: Vec<CertificateDer<'static>>,
+enum Roots {
+    /// The content of `sslrootcert`.
+    Own(Vec<CertificateDer<'static>>),
+    Public(RootCertStore),
 }
 
 impl Roots {
     fn of(settings: &TlsSettings) -> Result<Option<Roots>, SinkError> {
         match (settings.private_roots(), settings.mode()) {
-            (Some(file), _) => {
-                let private = read_certificates(file)?;
-                let mut store = RootCertStore::empty();
-                private.iter().try_for_each(|certificate| store.add(certificate.clone()))?;
-                Ok(Some(Roots { store, private }))
-            }
+            (Some(file), _) => Ok(Some(Roots::Own(read_certificates(file)?))),
             (None, Mode::VerifyFull) => {
-                let store = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
-                Ok(Some(Roots { store, private: Vec::new() }))
+                Ok(Some(Roots::Public(RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() })))
             }
             (None, Mode::VerifyCa) => Err("sslmode=verify-ca needs sslrootcert=FILE".into()),
             (None, _) => Ok(None),
         }
     }
+}
+
+fn is_self_issued(certificate: &CertificateDer<'_>) -> bool {
+    Certificate::parse(certificate).is_ok_and(|certificate| certificate.is_self_issued())
 }
 
 /// rustls's own verifier always checks both the authority and the name.
@@ -122,24 +133,27 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
         let name = self.checks_name.then_some(name);
         let algorithms = self.algorithms.all;
-        match Certificate::parse(certificate) {
-            // With only public roots, this branch finds no issuer.
-            Ok(leaf) if private::is_unfit_for_the_web(&leaf, name) => {
-                private::verify_chain(&leaf, intermediates, &roots.private, now, algorithms)?;
-                name.map_or(Ok(()), |name| private::verify_name(&leaf, name))?;
+        match &self.roots {
+            None => {}
+            Some(Roots::Own(roots)) => {
+                let leaf = Certificate::parse(certificate)?;
+                chain::verify(&leaf, intermediates, roots, now, algorithms)?;
+                name.map_or(Ok(()), |name| host::verify(&leaf, name))?;
             }
-            _ => {
-                let leaf = ParsedCertificate::try_from(certificate)?;
-                verify_server_cert_signed_by_trust_anchor(
-                    &leaf,
-                    &roots.store,
-                    intermediates,
-                    now,
-                    algorithms,
-                )?;
+            Some(Roots::Public(roots)) => {
+                // A certificate of version 1, or a self-signed one, is the user's own. So the remedy is `sslrootcert`.
+                let leaf =
+                    ParsedCertificate::try_from(certificate).map_err(|_| CertificateError::UnknownIssuer)?;
+                verify_server_cert_signed_by_trust_anchor(&leaf, roots, intermediates, now, algorithms)
+                    .map_err(|error| {
+                        if is_self_issued(certificate) {
+                            CertificateError::UnknownIssuer.into()
+                        } else {
+                            error
+                        }
+                    })?;
                 name.map_or(Ok(()), |name| verify_server_name(&leaf, name))?;
             }
         }

@@ -1,0 +1,200 @@
+//! Verifies a chain of certificates under the user's own `sslrootcert`, by the rules of OpenSSL, which libpq uses.
+//!
+//! Unlike the web's rules, they allow X.509 version 1 and a server that calls itself an authority. They also check the
+//! root like any other authority. Whatever is not implemented here refuses the chain.
+
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::{CertificateError, Error};
+use x509_cert::Version;
+use x509_cert::der::Decode;
+use x509_cert::der::asn1::BitStringRef;
+use x509_cert::der::oid::ObjectIdentifier;
+use x509_cert::der::oid::db::rfc5280;
+use x509_cert::ext::Extension;
+use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::pkix::{
+    AuthorityKeyIdentifier, BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectKeyIdentifier,
+};
+
+use super::certificate::{Algorithm, Certificate, Fault};
+use super::constraints;
+
+/// The server chooses its intermediates, so their number bounds the work.
+const INTERMEDIATES_MAX: usize = 8;
+
+/// Netscape's predecessor of the extended key usage, and two of its bits.
+const NETSCAPE_TYPE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.113730.1.1");
+const NETSCAPE_SERVER: u8 = 0x40;
+const NETSCAPE_AUTHORITY: u8 = 0x04;
+
+/// These extensions may be critical. libpq checks no policies, and no revocations unless it has a list.
+const UNDERSTOOD: [ObjectIdentifier; 11] = [
+    rfc5280::ID_CE_BASIC_CONSTRAINTS,
+    rfc5280::ID_CE_KEY_USAGE,
+    rfc5280::ID_CE_EXT_KEY_USAGE,
+    rfc5280::ID_CE_SUBJECT_ALT_NAME,
+    rfc5280::ID_CE_NAME_CONSTRAINTS,
+    rfc5280::ID_CE_CERTIFICATE_POLICIES,
+    rfc5280::ID_CE_POLICY_CONSTRAINTS,
+    rfc5280::ID_CE_POLICY_MAPPINGS,
+    rfc5280::ID_CE_INHIBIT_ANY_POLICY,
+    rfc5280::ID_CE_CRL_DISTRIBUTION_POINTS,
+    NETSCAPE_TYPE,
+];
+
+/// These bind even if they are not critical: the addresses and the systems of RFC 3779, and the mark of a proxy.
+const UNSUPPORTED: [ObjectIdentifier; 3] = [
+    ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.1.7"),
+    ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.1.8"),
+    ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.1.14"),
+];
+
+pub(super) fn verify(
+    leaf: &Certificate<'_>,
+    intermediates: &[CertificateDer<'_>],
+    roots: &[CertificateDer<'_>],
+    now: UnixTime,
+    algorithms: &[Algorithm],
+) -> Result<(), Error> {
+    let roots = readable(roots);
+    let intermediates = readable(intermediates.get(..INTERMEDIATES_MAX).unwrap_or(intermediates));
+    let chain = build(leaf, &intermediates, &roots, now)?;
+
+    // Nothing that a certificate says counts before its signature. The root is trusted because it is in the file.
+    for pair in chain.windows(2) {
+        pair[0].verify_signed_by(pair[1], algorithms)?;
+    }
+    for (depth, certificate) in chain.iter().enumerate() {
+        verify_time(certificate, now)?;
+        verify_purpose(certificate, depth > 0)?;
+        if certificate.fields.extensions.iter().flatten().any(is_unhandled) {
+            return Err(CertificateError::UnhandledCriticalExtension.into());
+        }
+        if depth > 0 {
+            // An authority that only renews its own key adds no level, and is under no constraints.
+            let levels: Vec<_> = chain[1..depth].iter().copied().filter(|it| !it.is_self_issued()).collect();
+            verify_authority(certificate, levels.len(), depth + 1 == chain.len())?;
+            constraints::verify(certificate, leaf, &levels)?;
+        }
+    }
+    Ok(())
+}
+
+fn readable<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<Certificate<'a>> {
+    certificates.iter().filter_map(|bytes| Certificate::parse(bytes).ok()).collect()
+}
+
+/// Climbs from the leaf to a self-signed certificate among the roots. Like OpenSSL, it tries only one path.
+fn build<'a>(
+    leaf: &'a Certificate<'a>,
+    intermediates: &'a [Certificate<'a>],
+    roots: &'a [Certificate<'a>],
+    now: UnixTime,
+) -> Result<Vec<&'a Certificate<'a>>, Error> {
+    let mut chain = vec![leaf];
+    let mut subject = leaf;
+    let mut is_trusted = false;
+    while !names_as_issuer(subject, subject) {
+        let among = |candidates: &'a [Certificate<'a>]| {
+            let unused = candidates.iter().filter(|it| chain.iter().all(|used| !used.is_same(it)));
+            choose_issuer(subject, unused, now)
+        };
+        // Once the chain has reached the user's file, it stays there.
+        let trusted = among(roots);
+        let sent = among(intermediates).filter(|_| !is_trusted);
+        is_trusted = trusted.is_some();
+        subject = trusted.or(sent).ok_or(CertificateError::UnknownIssuer)?;
+        chain.push(subject);
+    }
+    if is_trusted || choose_issuer(subject, roots.iter(), now).is_some_and(|root| root.is_same(subject)) {
+        return Ok(chain);
+    }
+    Err(CertificateError::UnknownIssuer.into())
+}
+
+/// The first candidate that fits and is valid now, or else the first that fits.
+fn choose_issuer<'a>(
+    subject: &Certificate<'_>,
+    candidates: impl Iterator<Item = &'a Certificate<'a>>,
+    now: UnixTime,
+) -> Option<&'a Certificate<'a>> {
+    let fitting = candidates.filter(|issuer| names_as_issuer(subject, issuer));
+    fitting.min_by_key(|issuer| verify_time(issuer, now).is_err())
+}
+
+/// Whether all that `subject` says about its issuer fits. This checks no signature.
+fn names_as_issuer(subject: &Certificate<'_>, issuer: &Certificate<'_>) -> bool {
+    let (Ok(named), Ok(key_id)) =
+        (subject.extension::<AuthorityKeyIdentifier>(), issuer.extension::<SubjectKeyIdentifier>())
+    else {
+        return false;
+    };
+    let named = named.unwrap_or_default();
+    let is_other_name = |name: &GeneralName| matches!(name, GeneralName::DirectoryName(name) if *name != issuer.fields.issuer);
+    // The first four numbers of an algorithm tell its family: RSA, ECDSA, or an Edwards curve.
+    let signature = subject.fields.signature.oid;
+    let key = issuer.fields.subject_public_key_info.algorithm.oid;
+    subject.fields.issuer == issuer.fields.subject
+        && signature.arcs().take(4).eq(key.arcs().take(4))
+        && named.key_identifier.zip(key_id).is_none_or(|(named, own)| named == own.0)
+        && named.authority_cert_serial_number.is_none_or(|serial| serial == issuer.fields.serial_number)
+        && !named.authority_cert_issuer.iter().flatten().any(is_other_name)
+}
+
+fn verify_time(certificate: &Certificate<'_>, time: UnixTime) -> Result<(), Error> {
+    let validity = &certificate.fields.validity;
+    let not_before = UnixTime::since_unix_epoch(validity.not_before.to_unix_duration());
+    let not_after = UnixTime::since_unix_epoch(validity.not_after.to_unix_duration());
+    if time < not_before {
+        return Err(CertificateError::NotValidYetContext { time, not_before }.into());
+    }
+    if time >= not_after {
+        return Err(CertificateError::ExpiredContext { time, not_after }.into());
+    }
+    Ok(())
+}
+
+/// Each certificate of the chain must allow its part in proving a server.
+fn verify_purpose(certificate: &Certificate<'_>, is_issuer: bool) -> Result<(), Error> {
+    let purposes = certificate.extension::<ExtendedKeyUsage>()?;
+    let is_for_tls =
+        |usage: KeyUsage| usage.digital_signature() || usage.key_encipherment() || usage.key_agreement();
+    let may_serve = certificate.extension()?.is_none_or(is_for_tls)
+        && netscape_type(certificate).is_none_or(|bits| bits & NETSCAPE_SERVER != 0);
+    if purposes.is_none_or(|purposes| purposes.0.contains(&rfc5280::ID_KP_SERVER_AUTH))
+        && (is_issuer || may_serve)
+    {
+        return Ok(());
+    }
+    Err(CertificateError::InvalidPurpose.into())
+}
+
+/// `levels` authorities stand between this one and the leaf.
+fn verify_authority(issuer: &Certificate<'_>, levels: usize, is_root: bool) -> Result<(), Error> {
+    let usage = issuer.extension::<KeyUsage>()?;
+    let is_authority = match issuer.extension()? {
+        Some(BasicConstraints { ca, path_len_constraint }) => {
+            ca && path_len_constraint.is_none_or(|limit| levels <= limit.into())
+        }
+        // Only a root may say so in one of the older ways.
+        None => {
+            let has_netscape_mark = netscape_type(issuer).is_some_and(|bits| bits & NETSCAPE_AUTHORITY != 0);
+            is_root && (issuer.fields.version == Version::V1 || usage.is_some() || has_netscape_mark)
+        }
+    };
+    if is_authority && usage.is_none_or(|usage| usage.key_cert_sign()) {
+        return Ok(());
+    }
+    Err(Fault::IssuerIsNoAuthority.into())
+}
+
+/// A malformed extension allows nothing.
+fn netscape_type(certificate: &Certificate<'_>) -> Option<u8> {
+    let extension = certificate.fields.extensions.iter().flatten().find(|it| it.extn_id == NETSCAPE_TYPE)?;
+    let bits = BitStringRef::from_der(extension.extn_value.as_bytes()).ok();
+    Some(bits.and_then(|bits| bits.raw_bytes().first().copied()).unwrap_or(0))
+}
+
+fn is_unhandled(extension: &Extension) -> bool {
+    UNSUPPORTED.contains(&extension.extn_id) || extension.critical && !UNDERSTOOD.contains(&extension.extn_id)
+}
