@@ -24,5 +24,5 @@ pub use load::Load;
 pub use sink::{Params, Postgres, Writes};
 #[doc(hidden)]
 pub use source::decode;
-pub use source::{Mirror, TablePosition, TableRows, mirror, rows};
+pub use source::{Mirror, TablePosition, TableRows, mirror, rows, rows_with_memory};
 pub use tokio_postgres;

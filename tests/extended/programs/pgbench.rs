@@ -19,7 +19,7 @@ use lovebird::store::Result;
 use lovebird::tables::{Change, DiskTable, Table, TableKey, changes};
 use lovebird::topics::Retention;
 use lovebird::{Context, DiskStateMachine, Keyed, NoService};
-use lovebird_postgres::{mirror, rows};
+use lovebird_postgres::{Mirror, mirror, rows, rows_with_memory};
 use lovebird_redb::{RedbStore, Transaction, View};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -38,6 +38,9 @@ struct Flags {
     /// The tables of items whose sources need whole old rows.
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
+    /// The bytes of memory that one change of an item may take.
+    #[arg(long)]
+    row_memory: Option<usize>,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
@@ -137,8 +140,17 @@ fn add_other(server: Server<NoService>, url: &str, name: &str, key: &'static str
 fn add_items(server: Server<NoService>, flags: &Flags) -> Server<NoService> {
     let url = &flags.postgres;
     let split = |item: Item| (ItemKey { id: item.id.clone(), part: item.part }, item);
-    let mirrors = flags.mirrors.iter().map(|name| mirror::<Item>(name, url, name).into_table::<Items>(name));
-    let others = flags.rows.iter().map(|name| rows::<Item>(name, url, name).into_table::<Items>(name, split));
+    let mirrors = flags.mirrors.iter().map(|name| {
+        let source = mirror::<Item>(name, url, name);
+        flags.row_memory.into_iter().fold(source, Mirror::with_row_memory).into_table::<Items>(name)
+    });
+    let others = flags.rows.iter().map(|name| {
+        let source = match flags.row_memory {
+            Some(bytes) => rows_with_memory::<Item>(name, url, name, bytes),
+            None => rows::<Item>(name, url, name),
+        };
+        source.into_table::<Items>(name, split)
+    });
     mirrors.chain(others).fold(server, |server, source| {
         let name = source.name();
         server.other_groups(name, 2, |_| Items::default()).table_routes::<Items>(name).source(source)

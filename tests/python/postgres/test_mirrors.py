@@ -134,8 +134,8 @@ class Mirrors(Items):
 
     def test_a_copy_lets_a_statement_pass_that_waits_for_its_lock(self):
         # Each row fills a batch.
-        self.sql("""INSERT INTO items (id, padding) VALUES (10, repeat('x', 150000) || repeat('y', 150000));
-            INSERT INTO items (id, padding) SELECT generate_series(11, 20000), padding FROM items WHERE id = 10""")
+        self.sql("""INSERT INTO items (id, body) VALUES (10, repeat('x', 150000) || repeat('y', 150000));
+            INSERT INTO items (id, body) SELECT generate_series(11, 20000), body FROM items WHERE id = 10""")
         self.start()
         self.cluster.feed("items", lambda row: row["cursor"] > 10)
         self.sql("ALTER TABLE items DROP padding; DELETE FROM items WHERE id BETWEEN 20 AND 19990")

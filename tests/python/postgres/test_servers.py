@@ -1,5 +1,6 @@
 """What a source reports about its server."""
 
+from .cluster import ACCOUNTS
 from .following import Following
 
 
@@ -53,3 +54,36 @@ class Servers(Following):
         self.cluster.until("the source has connected again", lambda: self.sql(sender) not in ("", first))
         self.insert(4)
         self.assert_equal_soon()
+
+    def test_the_timeouts_of_a_database_end_neither_a_copy_nor_a_large_transaction(self):
+        if self.postgres.version < 17:
+            self.skipTest("needs PostgreSQL 17")
+        self.sql("""INSERT INTO pgbench_accounts SELECT generate_series(1000, 31000);
+            ALTER DATABASE postgres SET transaction_timeout = '500ms';
+            ALTER DATABASE postgres SET idle_session_timeout = '2s'""")
+        self.start()
+        self.cluster.until("the copy has ended", lambda: self.cluster.find("/tables/accounts/rows/31000"))
+        self.sql("""SET transaction_timeout = 0;
+            INSERT INTO pgbench_accounts SELECT n, 1, 0, repeat('x', 1000) FROM generate_series(40000, 80000) n""")
+
+        def has_arrived():
+            self.assertNotRegex(self.postgres.log.read_text(), "due to .* timeout")
+            return self.cluster.find("/tables/accounts/rows/80000")
+
+        self.cluster.until("the transaction has arrived", has_arrived)
+
+    def test_a_text_that_is_not_utf_8_is_named_unless_nobody_reads_it(self):
+        self.sql("CREATE DATABASE raw ENCODING SQL_ASCII TEMPLATE template0")
+        self.postgres.url = self.postgres.url.removesuffix("postgres") + "raw"
+        self.sql(f"""{ACCOUNTS}; ALTER TABLE pgbench_accounts ADD note text DEFAULT chr(255);
+            INSERT INTO pgbench_accounts VALUES (1, 1, 0, 'é'), (7, 1, 0, 'caf' || chr(233))""")
+        self.start()
+        self.failure(
+            "(7) of the table public.pgbench_accounts has a text that is not UTF-8 in the column filler"
+        )
+        self.sql("UPDATE pgbench_accounts SET filler = 'café' WHERE aid = 7")
+        self.assert_equal_soon()
+        self.insert(2)
+        self.assert_equal_soon()
+        self.sql("UPDATE pgbench_accounts SET filler = chr(233) WHERE aid = 2")
+        self.failure("(2) of the table public.pgbench_accounts has a text that is not UTF-8")

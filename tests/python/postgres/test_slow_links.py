@@ -2,13 +2,52 @@
 
 import os
 import signal
+import socket
+import threading
+import time
+from contextlib import suppress
+
+from harness.ports import HOST
 
 from .following import Following
 
 COPIES = "SELECT wait_event FROM pg_stat_activity WHERE query LIKE 'FETCH%'"
 
 
+def carry(source, target, bytes_a_second):
+    with source, suppress(OSError):
+        while data := source.recv(4096):
+            target.sendall(data)
+            time.sleep(len(data) / bytes_a_second)
+    with suppress(OSError):
+        target.shutdown(socket.SHUT_RDWR)
+
+
 class SlowLinks(Following):
+    def slow_url(self, bytes_a_second):
+        """The URL of a proxy on which each connection has this speed."""
+        listener = self.enterContext(socket.create_server((HOST, 0)))
+        self.addCleanup(listener.shutdown, socket.SHUT_RDWR)
+
+        def serve():
+            with suppress(OSError):
+                while True:
+                    near, _ = listener.accept()
+                    far = socket.create_connection((HOST, self.postgres.port))
+                    for ends in [(near, far), (far, near)]:
+                        threading.Thread(target=carry, args=(*ends, bytes_a_second), daemon=True).start()
+
+        threading.Thread(target=serve, daemon=True).start()
+        return self.postgres.url.replace(f":{self.postgres.port}/", f":{listener.getsockname()[1]}/")
+
+    def test_a_row_may_travel_for_over_a_minute_in_the_copy_and_in_the_stream(self):
+        self.fill(2, 3_000_000)
+        self.start(self.slow_url(40_000))
+        self.assert_equal_soon()
+        self.sql("INSERT INTO pgbench_accounts VALUES (3, 1, 0, repeat('y', 3000000))")
+        self.assert_equal_soon()
+        self.assertIsNone(self.cluster.feed("accounts")["last_error"])
+
     def fill(self, count, width):
         self.sql(f"""INSERT INTO pgbench_accounts
             SELECT n, 1, 0, repeat('x', {width}) FROM generate_series(2, {count}) n""")

@@ -45,6 +45,8 @@ pub(super) struct RowAddress {
 }
 
 pub(super) trait Incomplete: Send {
+    /// Sets what an error calls this update.
+    fn set_name(&mut self, name: Option<String>);
     fn position_before(&self) -> Result<Bytes, String>;
     fn complete(self: Box<Self>, stored: Option<Bytes>, groups: u32) -> Result<Vec<RowWrite>, SourceError>;
 }

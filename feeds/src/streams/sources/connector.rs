@@ -42,6 +42,12 @@ pub trait Connector: Send + 'static {
         async { Ok(()) }
     }
 
+    /// Names the item at this index of the last batch for operators, as in "the row 7 of the table orders". The cluster
+    /// puts the name into its error if the target cannot take the item.
+    fn name_item(&self, _index: usize) -> Option<String> {
+        None
+    }
+
     /// The item that tells the target of a reset, before all changes come again. By default, there is none. A table
     /// needs none, and ignores a truncate here.
     fn reset_item() -> Option<Self::Item> {

@@ -8,7 +8,7 @@ use lovebird_core::format::directory::group_of;
 use lovebird_core::service::text::describe;
 
 use super::completion::{Edit, Incomplete, RowAddress, RowWrite};
-use super::reader::{Output, encode_position};
+use super::reader::{Output, blame, encode_position};
 use super::target::encode_step;
 use super::{Lost, SourceError};
 use crate::services::table::key::encoded;
@@ -48,6 +48,8 @@ pub struct Patch<K, V, P> {
     key: K,
     before: P,
     complete: Box<dyn FnOnce(V) -> Result<V, SourceError> + Send>,
+    /// See [`Connector::name_item`](super::Connector::name_item).
+    name: Option<String>,
 }
 
 impl<K, V, P> KeyedChange<K, V, P> {
@@ -62,7 +64,7 @@ impl<K, V, P> KeyedChange<K, V, P> {
         before: P,
         complete: impl FnOnce(V) -> Result<V, SourceError> + Send + 'static,
     ) -> Self {
-        KeyedChange::Patch(Patch { old_key, key, before, complete: Box::new(complete) })
+        KeyedChange::Patch(Patch { old_key, key, before, complete: Box::new(complete), name: None })
     }
 }
 
@@ -87,12 +89,16 @@ impl<K: TableKey, V: Data, P: Data> KeyedChange<K, V, P> {
 }
 
 impl<K: TableKey, V: Data, P: Data> Incomplete for Patch<K, V, P> {
+    fn set_name(&mut self, name: Option<String>) {
+        self.name = name;
+    }
+
     fn position_before(&self) -> Result<Bytes, String> {
         encode_position(&self.before)
     }
 
     fn complete(self: Box<Self>, stored: Option<Bytes>, groups: u32) -> Result<Vec<RowWrite>, SourceError> {
-        let Patch { old_key, key, complete, .. } = *self;
+        let Patch { old_key, key, complete, name, .. } = *self;
         let need = || format!("an update needs the stored row {:.200}", describe(&old_key));
         let stored = stored
             .ok_or_else(|| Lost::new(format!("{}, which the table lacks", need())).with_fresh_copy())?;
@@ -108,7 +114,7 @@ impl<K: TableKey, V: Data, P: Data> Incomplete for Patch<K, V, P> {
         if encoded(&old_key) != encoded(&key) {
             writes.push(write::<K, V>(old_key, None, groups)?);
         }
-        writes.push(write(key, Some(value), groups)?);
+        writes.push(write(key, Some(value), groups).map_err(|error| blame(name.as_deref(), error))?);
         Ok(writes)
     }
 }

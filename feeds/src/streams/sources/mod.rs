@@ -4,7 +4,7 @@
 //!
 //! 1. It asks the [`Connector`] for the changes after the stored position, and turns them into commands.
 //! 2. It *stages* these commands in the group `lovebird.sources`, in one record with the new position.
-//! 3. It sends them to the target's groups, as a link does. Meanwhile, it begins the next step 1.
+//! 3. It sends them to the target's groups, as a link does. Meanwhile, it begins the next step 1, unless the batch is large.
 //!
 //! A node that takes over begins with step 3. So no change is read twice after it was staged, and neither the outside
 //! system nor the user's functions need to be deterministic.

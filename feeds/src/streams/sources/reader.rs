@@ -21,6 +21,16 @@ use crate::streams::time::nanos_of;
 
 const POSITION_BYTES_MAX: usize = 512 << 10;
 
+/// The commands of a batch must fit into one record, together with its position.
+pub(super) const BATCH_BYTES_MAX: usize = 15 << 20;
+
+/// Beyond this size, the memory of a command or a batch counts for more than its time.
+pub(super) const LARGE_BYTES: usize = 2 << 20;
+
+/// The remedy for an item that is too large.
+const KEEP_LESS: &str =
+    "Deploy a program that keeps less of it, or correct it in the outside system and reset the source";
+
 pub(super) type MakeReader = Arc<dyn Fn() -> Box<dyn AnyConnector> + Send + Sync>;
 type Map<T> = Arc<dyn Fn(T, &mut Output) -> Result<(), String> + Send + Sync>;
 
@@ -67,7 +77,9 @@ impl Output {
     }
 
     pub(super) fn push<G: Service>(&mut self, group: u32, command: &G::Proposal) -> Result<(), String> {
-        self.commands.push((group, encode::<G>(Values::<G>::NEWEST, command)?.into()));
+        let command =
+            encode::<G>(Values::<G>::NEWEST, command).map_err(|reason| format!("{reason}. {KEEP_LESS}"))?;
+        self.commands.push((group, without_spare_room(command)));
         Ok(())
     }
 
@@ -124,13 +136,56 @@ pub(super) fn decode_position<P: Data>(position: &[u8]) -> Result<P, String> {
     })
 }
 
+/// Begins an error with the name of the item that has caused it, if the connector knows one.
+pub(super) fn blame(item: Option<&str>, error: String) -> String {
+    match item {
+        Some(item) => format!("the source stops at {item}: {error}"),
+        None => error,
+    }
+}
+
+/// A buffer doubles as it grows, and a batch is held for long.
+pub(super) fn without_spare_room(mut buffer: Vec<u8>) -> Bytes {
+    if buffer.len() > LARGE_BYTES {
+        buffer.shrink_to_fit();
+    }
+    buffer.into()
+}
+
+pub(super) fn bytes_of(commands: &[(u32, Bytes)]) -> usize {
+    commands.iter().map(|(_, command)| command.len()).sum()
+}
+
 impl<C: Connector> Typed<C> {
-    fn output_of(&self, items: Vec<C::Item>, groups: u32) -> Result<Output, String> {
+    /// `name` names an item by its index.
+    fn output_of(
+        &self,
+        items: Vec<C::Item>,
+        groups: u32,
+        name: impl Fn(usize) -> Option<String>,
+    ) -> Result<Output, String> {
         let mut output = Output::new(groups);
-        for item in items {
-            (self.map)(item, &mut output)?;
+        // The size of the commands of one item, and its index.
+        let mut largest = (0, 0);
+        for (index, item) in items.into_iter().enumerate() {
+            let earlier_commands = output.commands.len();
+            let earlier_edits = output.edits.len();
+            (self.map)(item, &mut output).map_err(|error| blame(name(index).as_deref(), error))?;
+            largest =
+                largest.max((bytes_of(output.commands.get(earlier_commands..).unwrap_or_default()), index));
+            // An update is completed later, without the connector.
+            if let Some(Edit::Patch { update, .. }) = output.edits.get_mut(earlier_edits) {
+                update.set_name(name(index));
+            }
         }
         output.skip_needless_completion();
+        let bytes = bytes_of(&output.commands);
+        if bytes > BATCH_BYTES_MAX {
+            let error = format!(
+                "the commands of one batch may have {BATCH_BYTES_MAX} bytes, not {bytes}. {KEEP_LESS}"
+            );
+            return Err(blame(name(largest.1).as_deref(), error));
+        }
         Ok(output)
     }
 }
@@ -160,7 +215,7 @@ impl<C: Connector> AnyConnector for Typed<C> {
             );
         }
 
-        let output = self.output_of(changes.items, groups)?;
+        let output = self.output_of(changes.items, groups, |index| self.connector.name_item(index))?;
         let advance =
             Advance::To { position, time_ns: changes.time.map(nanos_of), is_idle: found == Found::Nothing };
         Ok(Read { found, is_after_copy, batch: Some((output, advance)) })
@@ -175,7 +230,7 @@ impl<C: Connector> AnyConnector for Typed<C> {
     }
 
     fn announce_reset(&self, groups: u32) -> Result<Commands, SourceError> {
-        Ok(self.output_of(Vec::from_iter(C::reset_item()), groups)?.commands)
+        Ok(self.output_of(Vec::from_iter(C::reset_item()), groups, |_| None)?.commands)
     }
 }
 

@@ -5,9 +5,11 @@ use std::time::{Duration, Instant, SystemTime};
 
 use lovebird_feeds::sources::{Changes, Lost, SourceError};
 
-use super::decode::{RowEdit, Values};
+use super::decode::{Budget, RowEdit, Values};
 use super::layout::Layout;
+use super::origins::Origins;
 use super::position::{Stage, TablePosition};
+use super::wire::Body;
 
 /// A batch ends with the row that reaches one of these limits.
 const BYTES_MAX: usize = 256 << 10;
@@ -24,6 +26,9 @@ pub(super) trait Item: Sized {
         false
     }
 
+    /// Whether the decoded row is sure not to depend on the values of this column.
+    fn skips(column: &str) -> bool;
+
     fn truncate(position: TablePosition) -> Self;
 
     /// Fails if PostgreSQL has logged too little of the change.
@@ -33,6 +38,7 @@ pub(super) trait Item: Sized {
     fn append(
         edit: &RowEdit<'_>,
         layout: &Arc<Layout>,
+        budget: &Budget,
         position: &TablePosition,
         items: &mut Vec<Self>,
     ) -> Result<(), SourceError>;
@@ -42,6 +48,7 @@ pub(super) trait Item: Sized {
 pub(super) struct Batch<T> {
     items: Vec<T>,
     bytes: usize,
+    pub(super) origins: Origins,
     pub(super) position: TablePosition,
     pub(super) deadline: Instant,
     pub(super) as_of: Option<SystemTime>,
@@ -52,13 +59,31 @@ pub(super) struct Batch<T> {
 impl<T: Item> Batch<T> {
     pub(super) fn after(position: TablePosition) -> Self {
         let deadline = Instant::now() + TIME_MAX;
-        Batch { items: Vec::new(), bytes: 0, position, deadline, as_of: None, is_idle: false }
+        Batch {
+            items: Vec::new(),
+            bytes: 0,
+            origins: Origins::default(),
+            position,
+            deadline,
+            as_of: None,
+            is_idle: false,
+        }
     }
 
-    pub(super) fn push(&mut self, edit: &RowEdit<'_>, layout: &Arc<Layout>) -> Result<(), SourceError> {
+    /// `message` has brought the edit.
+    pub(super) fn push(
+        &mut self,
+        edit: &RowEdit<'_>,
+        message: &Body,
+        layout: &Arc<Layout>,
+    ) -> Result<(), SourceError> {
+        let budget = layout.admit(edit, message)?;
         let bytes_of = |row: &Option<Values<'_>>| row.as_ref().map_or(0, |values| layout.bytes_of(values));
         self.bytes += bytes_of(&edit.before) + bytes_of(&edit.after);
-        T::append(edit, layout, &self.position, &mut self.items)
+        let first = self.items.len();
+        T::append(edit, layout, &budget, &self.position, &mut self.items)?;
+        self.origins.push(first..self.items.len(), edit, layout);
+        Ok(())
     }
 
     pub(super) fn push_truncate(&mut self, before: TablePosition) {

@@ -14,6 +14,7 @@ use super::replication::Replication;
 use super::server::Server;
 use super::shutdown::{self, Drain};
 use super::table::Table;
+use super::wire::Body;
 use super::{Settings, columns, partitions};
 
 /// The position is always a transaction. So after this time without one, the source commits a marker. Otherwise the
@@ -26,6 +27,7 @@ const COMPARED_MAX: usize = 500;
 pub(super) struct Follow {
     stream: Replication,
     drain: Drain,
+    row_memory: usize,
     /// For the OID of each leaf.
     layouts: BTreeMap<u32, Arc<Layout>>,
     /// The OID and the columns of a leaf that may be newer than our knowledge of the catalog.
@@ -61,6 +63,7 @@ impl Follow {
         Ok(Follow {
             stream,
             drain,
+            row_memory: settings.row_memory,
             layouts: BTreeMap::new(),
             unexplained: None,
             awaited: position.transaction,
@@ -91,12 +94,15 @@ impl Follow {
         self.drain.check(server, &mut self.stream, &batch.position).await?;
         self.stream.confirm(batch.position.needed_from()).await?;
         if let Some((oid, columns)) = self.unexplained.take() {
-            self.layouts.insert(oid, Arc::new(layout_of::<T>(server, table, &columns).await?));
+            self.layouts
+                .insert(oid, Arc::new(layout_of::<T>(server, table, &columns, self.row_memory).await?));
         }
         let start = batch.position.clone();
         while !batch.is_full() && !self.needs_catalog() {
-            if let Some(bytes) = self.stream.next_arrived()? {
-                self.take(&bytes, server, table, batch).await?;
+            let select =
+                |oid| self.layouts.get(&oid).map(|layout| layout.selection.clone()).unwrap_or_default();
+            if let Some(message) = self.stream.next_arrived(select)? {
+                self.take(&message, server, table, batch).await?;
             } else if batch.position == start && !self.stream.is_asked() {
                 self.stream.wait_until(server, batch.deadline).await?;
             } else {
@@ -133,16 +139,16 @@ impl Follow {
     /// This future is built for each message. The steps that ask the server are rare and have large futures, so they are boxed.
     async fn take<T: Item>(
         &mut self,
-        message: &[u8],
+        message: &Body,
         server: &Server,
         table: &Table,
         batch: &mut Batch<T>,
     ) -> Result<(), SourceError> {
-        match decode::message(message, table.streamed_oid())? {
+        match decode::message(&message.bytes, table.streamed_oid())? {
             Message::Begin(transaction) => self.begin_transaction(transaction, &mut batch.position)?,
             Message::Logical(content) => batch.position.pass_message(content),
             Message::Columns(oid, columns) => {
-                let layout = Box::pin(layout_of::<T>(server, table, &columns)).await?;
+                let layout = Box::pin(layout_of::<T>(server, table, &columns, self.row_memory)).await?;
                 if is_known(oid, table, &batch.position)
                     && layout.has_old_keys
                     && layout.missing_column.is_none()
@@ -164,7 +170,7 @@ impl Follow {
                             layout = self.layout(*oid)?;
                         }
                         if edit.before.is_some() || edit.after.is_some() {
-                            batch.push(edit, layout)?;
+                            batch.push(edit, message, layout)?;
                         }
                         let xid = present_xid(&batch.position)?;
                         batch.position.partitions.add_rows(*oid, xid, added_rows);
@@ -276,8 +282,9 @@ async fn layout_of<T: Item>(
     server: &Server,
     table: &Table,
     sent: &[SentColumn],
+    row_memory: usize,
 ) -> Result<Layout, SourceError> {
-    let mut layout = Layout::new(server, table, sent).await?;
+    let mut layout = Layout::new::<T>(server, table, sent, row_memory).await?;
     layout.missing_column = columns::missing::<T>(table, sent);
     Ok(layout)
 }

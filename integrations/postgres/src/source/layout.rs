@@ -6,20 +6,28 @@ use lovebird_feeds::sources::SourceError;
 use serde::de::DeserializeOwned;
 use tokio_postgres::types::Type;
 
-use super::decode::{self, Column, Kind, SentColumn, Unfit};
+use super::batch::Item;
+use super::decode::{self, Budget, Column, Kind, RowEdit, SHOWN_BYTES_MAX, SentColumn, Unfit};
 use super::position::Key;
 use super::server::Server;
 use super::table::Table;
+use super::wire::{Body, Need, Selection, ValueSize};
 
 const TYPE: &str =
     "SELECT typbasetype, typelem, typoutput = 'array_out'::regproc, typdelim FROM pg_type WHERE oid = $1";
 
-/// An error shows at most so much of a value.
-const SHOWN_BYTES_MAX: usize = 300;
+/// The text of a change may take one part in so many of its memory. The rest is for the decoded rows, and for the copies
+/// of a value that a parser makes before we can count them.
+const TEXT_SHARE: usize = 4;
+
+const OR_CORRECT: &str = "or correct the row and reset the source";
 
 pub(super) struct Layout {
     pub(super) table: String,
     columns: Vec<Column>,
+    pub(super) selection: Selection,
+    /// The memory for one change: its text and its decoded rows.
+    row_memory: usize,
     /// The size of the names of the columns that have values.
     name_bytes: usize,
     /// The places of the primary key's columns. `None` for rows from before those had their present names.
@@ -31,10 +39,11 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    pub(super) async fn new(
+    pub(super) async fn new<T: Item>(
         server: &Server,
         table: &Table,
         sent: &[SentColumn],
+        row_memory: usize,
     ) -> Result<Layout, SourceError> {
         let kinds = try_join_all(sent.iter().map(|column| kind_of(server, column.type_oid))).await?;
         let mut columns: Vec<Column> =
@@ -45,7 +54,44 @@ impl Layout {
         let has_old_keys =
             key.as_ref().is_some_and(|key| key.iter().all(|place| sent[*place].is_in_identity));
         let name_bytes = sent.iter().map(|column| column.name.len()).sum();
-        Ok(Layout { table: table.name.clone(), columns, name_bytes, key, has_old_keys, missing_column: None })
+        let need = |(place, column): (usize, &SentColumn)| match &key {
+            Some(key) if key.contains(&place) => Need::Key,
+            _ if T::skips(&column.name) => Need::Nothing,
+            _ => Need::Read,
+        };
+        let needs = sent.iter().enumerate().map(need).collect();
+        Ok(Layout {
+            table: table.name.clone(),
+            columns,
+            selection: Selection { needs, bytes_max: row_memory / TEXT_SHARE },
+            row_memory,
+            name_bytes,
+            key,
+            has_old_keys,
+            missing_column: None,
+        })
+    }
+
+    pub(super) fn need(&self, place: usize) -> Need {
+        self.selection.needs.get(place).copied().unwrap_or(Need::Nothing)
+    }
+
+    /// Fails if the edit lacks a value that is needed. Otherwise returns the memory that is left for decoding it.
+    pub(super) fn admit(&self, edit: &RowEdit<'_>, message: &Body) -> Result<Budget, SourceError> {
+        if message.oversized.is_some() {
+            let limit =
+                format!("the columns that it reads may have {} bytes of text", self.selection.bytes_max);
+            return Err(self.explain_size(edit.row(), message.oversized, &limit));
+        }
+        if let Some(place) = edit.garbled.iter().find(|place| self.need(**place) != Need::Nothing) {
+            return Err(format!(
+                "{} has a text that is not UTF-8 in the column {}. Deploy a type without that column, {OR_CORRECT}",
+                self.name_row(edit.row()),
+                self.columns[*place].name
+            )
+            .into());
+        }
+        Ok(Budget::new(self.row_memory.saturating_sub(message.bytes.len())))
     }
 
     pub(super) fn key_of(&self, values: &[Option<&str>]) -> Option<Key> {
@@ -69,8 +115,12 @@ impl Layout {
         bytes
     }
 
-    pub(super) fn decode<R: DeserializeOwned>(&self, values: &[Option<&str>]) -> Result<R, SourceError> {
-        decode::row(&self.columns, values).map_err(|unfit| self.explain(&unfit, values))
+    pub(super) fn decode<R: DeserializeOwned>(
+        &self,
+        values: &[Option<&str>],
+        budget: &Budget,
+    ) -> Result<R, SourceError> {
+        decode::row_within(&self.columns, values, budget).map_err(|unfit| self.explain(&unfit, values))
     }
 
     /// See [`decode::row_without`].
@@ -78,8 +128,9 @@ impl Layout {
         &self,
         values: &[Option<&str>],
         unchanged: &[usize],
+        budget: &Budget,
     ) -> Option<R> {
-        decode::row_without(&self.columns, values, unchanged)
+        decode::row_without(&self.columns, values, unchanged, budget)
     }
 
     /// See [`decode::completed_row`].
@@ -87,9 +138,10 @@ impl Layout {
         &self,
         values: &[Option<&str>],
         unchanged: &[usize],
-        stored: &R,
+        stored: R,
+        budget: &Budget,
     ) -> Result<R, SourceError> {
-        decode::completed_row(&self.columns, values, unchanged, stored)
+        decode::completed_row(&self.columns, values, unchanged, stored, budget)
             .map_err(|unfit| self.explain(&unfit, values))
     }
 
@@ -101,7 +153,7 @@ impl Layout {
                 "the primary key of {} does not fit the program's key type: {}. Deploy a key type that has one part for \
                  each of the columns ({})",
                 self.name_row(values),
-                shorten(&unfit.reason),
+                unfit.reason,
                 names.join(", ")
             )
             .into()
@@ -110,21 +162,64 @@ impl Layout {
 
     /// Names a row for an error.
     pub(super) fn name_row(&self, values: &[Option<&str>]) -> String {
-        match self.key_of(values) {
-            Some(key) => {
-                format!("the row ({}) of the table {}", shorten(&key.join(", ")).escape_debug(), self.table)
-            }
-            None => format!("a row of the table {}", self.table),
+        let mut key = String::new();
+        self.write_key(values, &mut key);
+        self.name_key(&key)
+    }
+
+    /// Appends as much of a row's key as an error shows.
+    pub(super) fn write_key(&self, values: &[Option<&str>], out: &mut String) {
+        for (index, place) in self.key.iter().flatten().enumerate() {
+            out.push_str(if index == 0 { "" } else { ", " });
+            out.push_str(shorten(values.get(*place).copied().flatten().unwrap_or_default()));
         }
+    }
+
+    /// Names the row for which [`Layout::write_key`] has written this text.
+    pub(super) fn name_key(&self, key: &str) -> String {
+        if self.has_key() {
+            format!("the row ({}) of the table {}", shorten(key).escape_debug(), self.table)
+        } else {
+            format!("a row of the table {}", self.table)
+        }
+    }
+
+    /// The largest value that the source needs of these rows.
+    pub(super) fn largest<'a>(&self, rows: impl Iterator<Item = &'a [Option<&'a str>]>) -> Option<ValueSize> {
+        let values = rows.flat_map(|values| values.iter().enumerate());
+        let sizes = values.filter_map(|(place, value)| Some(ValueSize { place, bytes: (*value)?.len() }));
+        sizes.filter(|size| self.need(size.place) != Need::Nothing).max_by_key(|size| size.bytes)
+    }
+
+    /// This text follows the name of a row.
+    pub(super) fn name_largest(&self, largest: Option<ValueSize>) -> String {
+        let Some(ValueSize { place, bytes }) = largest else { return String::new() };
+        format!(", which has {bytes} bytes in the column {}", self.columns[place].name)
     }
 
     fn explain(&self, unfit: &Unfit, values: &[Option<&str>]) -> SourceError {
         let column = unfit.column.as_ref().map(|name| format!(" in the column {name}")).unwrap_or_default();
+        if unfit.is_too_large {
+            let limit = format!(
+                "decoded, a change may take {} bytes of memory, and that ran out{column}",
+                self.row_memory
+            );
+            return self.explain_size(values, self.largest([values].into_iter()), &limit);
+        }
         format!(
-            "{} does not fit the program's type{column}: {}. Deploy a type that fits, or correct the row and reset the \
-             source",
+            "{} does not fit the program's type{column}: {}. Deploy a type that fits, {OR_CORRECT}",
             self.name_row(values),
-            shorten(&unfit.reason)
+            unfit.reason
+        )
+        .into()
+    }
+
+    fn explain_size(&self, values: &[Option<&str>], largest: Option<ValueSize>, limit: &str) -> SourceError {
+        format!(
+            "the source has no room for {}{}: {limit}. Deploy a type that reads less of it, allow more with \
+             `Mirror::with_row_memory` or `rows_with_memory`, {OR_CORRECT}",
+            self.name_row(values),
+            self.name_largest(largest)
         )
         .into()
     }

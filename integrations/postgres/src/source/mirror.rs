@@ -7,10 +7,9 @@ use std::sync::Arc;
 use lovebird_core::format::codec::Data;
 use lovebird_feeds::sources::{Changes, Connector, KeyedChange, Lost, SourceError, SourceFeed};
 use lovebird_feeds::table::{AnyTable, TableKey};
-use tokio_postgres::types::Type;
 
 use super::batch::Item;
-use super::decode::{Column, Kind, RowEdit, Values, ignores};
+use super::decode::{self, Budget, RowEdit, Values};
 use super::identity::Identity;
 use super::layout::Layout;
 use super::{Reader, Settings, TablePosition};
@@ -43,6 +42,13 @@ pub struct Mirror<R> {
 }
 
 impl<R: Data> Mirror<R> {
+    /// Sets the memory that one change may take, as text and decoded. The default is 192 MiB. The text of the columns that
+    /// `R` reads may take a quarter of it. The source stops at a change that needs more, and names its row.
+    pub fn with_row_memory(mut self, bytes: usize) -> Self {
+        self.settings.row_memory = bytes;
+        self
+    }
+
     /// Stores each row under its primary key. For several columns, the table's key is a tuple in the order of the primary
     /// key, or a struct with their names. A `String` fits a column of any type.
     ///
@@ -82,13 +88,21 @@ impl<K: TableKey, R: Data> Connector for KeyedRows<K, R> {
     async fn release(&mut self, last: TablePosition) -> Result<(), SourceError> {
         self.reader.release(last).await
     }
+
+    fn name_item(&self, index: usize) -> Option<String> {
+        self.reader.name_item(index)
+    }
 }
 
 impl<K: TableKey, R: Data> Item for KeyedChange<K, R, TablePosition> {
     const KEEPS_FIELDS: bool = true;
 
     fn keeps(column: &str) -> bool {
-        !ignores::<R>(&Column { name: column.to_owned(), kind: Kind::of_scalar(Type::TEXT.oid()) })
+        !decode::ignores::<R>(column)
+    }
+
+    fn skips(column: &str) -> bool {
+        decode::skips::<R>(column)
     }
 
     fn truncate(before: TablePosition) -> Self {
@@ -114,6 +128,7 @@ impl<K: TableKey, R: Data> Item for KeyedChange<K, R, TablePosition> {
     fn append(
         edit: &RowEdit<'_>,
         layout: &Arc<Layout>,
+        budget: &Budget,
         position: &TablePosition,
         items: &mut Vec<Self>,
     ) -> Result<(), SourceError> {
@@ -122,11 +137,11 @@ impl<K: TableKey, R: Data> Item for KeyedChange<K, R, TablePosition> {
             return Ok(());
         };
         let value = if edit.unchanged.is_empty() {
-            layout.decode(after)?
-        } else if let Some(value) = layout.decode_without(after, &edit.unchanged) {
+            layout.decode(after, budget)?
+        } else if let Some(value) = layout.decode_without(after, &edit.unchanged, &budget.clone()) {
             value
         } else {
-            items.push(patch(edit, after, layout.clone(), position.clone())?);
+            items.push(patch(edit, after, layout.clone(), budget.clone(), position.clone())?);
             return Ok(());
         };
         let key = layout.decode_key(after)?;
@@ -143,6 +158,7 @@ fn patch<K: TableKey, R: Data>(
     edit: &RowEdit<'_>,
     after: &Values<'_>,
     layout: Arc<Layout>,
+    budget: Budget,
     position: TablePosition,
 ) -> Result<KeyedChange<K, R, TablePosition>, SourceError> {
     // The copy has passed the new key before this update, and the old key after it. So it has never seen the row.
@@ -159,6 +175,6 @@ fn patch<K: TableKey, R: Data>(
     let unchanged = edit.unchanged.clone();
     Ok(KeyedChange::patch(old_key, key, position, move |stored| {
         let values: Values<'_> = sent.iter().map(Option::as_deref).collect();
-        layout.complete(&values, &unchanged, &stored)
+        layout.complete(&values, &unchanged, stored, &budget)
     }))
 }

@@ -13,7 +13,8 @@
 //! | `position`, `partitions`, `columns`, `rewrites` | what the cluster stores, and the rules that find a repeat or a gap |
 //! | `server`, `table`, `identity`, `key_order`, `publication`, `slot`, `visibility` | the SQL for each of these |
 //! | `copy`, `follow`, `batch` | the two last stages, and their result |
-//! | `replication` | the connection for the stream |
+//! | `origins` | names the row of an item that the target refuses |
+//! | `replication`, `wire` | the protocol of the stream; the connections for it and for the copy, which shorten large rows |
 //! | `shutdown`, `hosting` | the way through `pg_upgrade`; advice for managed services |
 //! | `decode`, `layout` | the stream's messages, and rows as serde values |
 
@@ -34,10 +35,12 @@ mod hosting;
 mod identity;
 mod layout;
 mod mirror;
+mod origins;
 mod partitions;
 mod rewrites;
 mod rows;
 mod visibility;
+mod wire;
 
 use std::time::{Duration, Instant};
 
@@ -48,17 +51,21 @@ use copy::Copy;
 use follow::Follow;
 use identity::Identity;
 pub use mirror::{Mirror, mirror};
+use origins::Origins;
 use position::Stage;
 pub use position::TablePosition;
 use publication::Publication;
 use replication::Replication;
-pub use rows::{TableRows, rows};
+pub use rows::{TableRows, rows, rows_with_memory};
 use server::Server;
 use slot::Slot;
 use table::Table;
 
 /// The stream does not say that its table was dropped, or has left the publication. So the catalog is read this often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The default memory for one change. It leaves room within 256 MiB for the rest of its batch, and for its commands.
+const ROW_MEMORY: usize = 192 << 20;
 
 /// What both kinds of connector do.
 struct Reader {
@@ -73,11 +80,19 @@ struct Settings {
     table: String,
     publication: Publication,
     identity: Identity,
+    row_memory: usize,
 }
 
 impl Settings {
     fn new(name: String, config: String, table: String, identity: Identity) -> Settings {
-        Settings { publication: Publication::of_source(&name), name, config, table, identity }
+        Settings {
+            publication: Publication::of_source(&name),
+            name,
+            config,
+            table,
+            identity,
+            row_memory: ROW_MEMORY,
+        }
     }
 
     fn declare<C: Connector<Position = TablePosition>>(self, connector: fn(Reader) -> C) -> Incoming<C> {
@@ -102,6 +117,8 @@ struct Session {
     reading: Reading,
     /// The position that the last read has returned.
     position: Option<TablePosition>,
+    /// For the items that the last read has returned.
+    origins: Origins,
 }
 
 enum Reading {
@@ -131,6 +148,10 @@ impl Reader {
         }
         self.session = Some(session);
         Ok(changes)
+    }
+
+    fn name_item(&self, index: usize) -> Option<String> {
+        self.session.as_ref()?.origins.name(index)
     }
 
     async fn release(&mut self, last: TablePosition) -> Result<(), SourceError> {
@@ -164,7 +185,14 @@ impl Session {
     async fn open(settings: &Settings, position: Option<TablePosition>) -> Result<Session, SourceError> {
         let server = Server::connect(&settings.config).await?;
         let table = check(&server, settings, position.as_ref()).await?;
-        Ok(Session { server, table, checked_at: Instant::now(), reading: Reading::Nothing, position })
+        Ok(Session {
+            server,
+            table,
+            checked_at: Instant::now(),
+            reading: Reading::Nothing,
+            position,
+            origins: Origins::default(),
+        })
     }
 
     async fn read<T: Item>(
@@ -216,7 +244,7 @@ impl Session {
         if let Some(next) = rewrites::reconcile::<T>(&self.table, &position, has_resumed)? {
             return Ok(Batch::after(next).finish());
         }
-        self.prepare(settings, &position).await?;
+        self.prepare::<T>(settings, &position).await?;
         let mut batch = Batch::after(position);
         let filled = match &mut self.reading {
             Reading::Copy(copy) => copy.fill(&mut batch).await,
@@ -234,6 +262,7 @@ impl Session {
             Err(error) if batch.is_empty() => return Err(error),
             Err(error) => self.reading = Reading::Failed(error),
         }
+        self.origins = std::mem::take(&mut batch.origins);
         Ok(batch.finish())
     }
 
@@ -261,7 +290,11 @@ impl Session {
     }
 
     /// Opens the connection that this stage needs.
-    async fn prepare(&mut self, settings: &Settings, position: &TablePosition) -> Result<(), SourceError> {
+    async fn prepare<T: Item>(
+        &mut self,
+        settings: &Settings,
+        position: &TablePosition,
+    ) -> Result<(), SourceError> {
         if let Reading::Copy(copy) = &mut self.reading
             && copy.make_way(&self.server).await?
         {
@@ -270,7 +303,7 @@ impl Session {
         self.reading = match (std::mem::replace(&mut self.reading, Reading::Nothing), position.stage) {
             (Reading::Failed(error), _) => return Err(error),
             (Reading::Nothing, Stage::Copying) => {
-                let copy = Copy::begin(settings, &self.server, &self.table, position).await?;
+                let copy = Copy::begin::<T>(settings, &self.server, &self.table, position).await?;
                 copy.map_or(Reading::Nothing, |copy| Reading::Copy(Box::new(copy)))
             }
             (Reading::Nothing, Stage::Following) => {

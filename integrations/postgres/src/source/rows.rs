@@ -8,10 +8,10 @@ use lovebird_feeds::sources::{Changes, Connector, Incoming, Lost, RowChange, Sou
 use serde::de::DeserializeOwned;
 
 use super::batch::Item;
-use super::decode::RowEdit;
+use super::decode::{self, Budget, RowEdit};
 use super::identity::Identity;
 use super::layout::Layout;
-use super::{Reader, Settings, TablePosition};
+use super::{ROW_MEMORY, Reader, Settings, TablePosition};
 
 /// Declares a source that copies the rows of a table, and then follows its changes. The fields of `R` are the columns
 /// that you need. `lovebird::guide::postgres` says how to prepare the server.
@@ -20,15 +20,24 @@ use super::{Reader, Settings, TablePosition};
 ///
 /// `config` is as for [`Postgres::new`](crate::Postgres::new). `table` is written as in SQL, such as `shop."Orders"`. The
 /// source creates the publication `lovebird_NAME`, and a replication slot whose name begins likewise.
-///
-/// During the first copy, the network must bring each row within a minute.
 #[doc(alias("cdc", "logical_replication", "source"))]
 pub fn rows<R: DeserializeOwned + Send + 'static>(
     name: impl Into<String>,
     config: impl Into<String>,
     table: impl Into<String>,
 ) -> Incoming<TableRows<R>> {
-    let settings = Settings::new(name.into(), config.into(), table.into(), Identity::WholeRow);
+    rows_with_memory(name, config, table, ROW_MEMORY)
+}
+
+/// Like [`rows`], but one change may take so many bytes of memory, as with [`Mirror::with_row_memory`](crate::Mirror::with_row_memory).
+pub fn rows_with_memory<R: DeserializeOwned + Send + 'static>(
+    name: impl Into<String>,
+    config: impl Into<String>,
+    table: impl Into<String>,
+    bytes: usize,
+) -> Incoming<TableRows<R>> {
+    let mut settings = Settings::new(name.into(), config.into(), table.into(), Identity::WholeRow);
+    settings.row_memory = bytes;
     settings.declare(|reader| TableRows { reader, rows: PhantomData })
 }
 
@@ -55,6 +64,10 @@ impl<R: DeserializeOwned + Send + 'static> Connector for TableRows<R> {
         self.reader.release(last).await
     }
 
+    fn name_item(&self, index: usize) -> Option<String> {
+        self.reader.name_item(index)
+    }
+
     fn reset_item() -> Option<RowChange<R>> {
         Some(RowChange::Truncate)
     }
@@ -67,6 +80,10 @@ impl<R> fmt::Debug for TableRows<R> {
 }
 
 impl<R: DeserializeOwned> Item for RowChange<R> {
+    fn skips(column: &str) -> bool {
+        decode::skips::<R>(column)
+    }
+
     fn truncate(_: TablePosition) -> Self {
         RowChange::Truncate
     }
@@ -82,15 +99,17 @@ impl<R: DeserializeOwned> Item for RowChange<R> {
     fn append(
         edit: &RowEdit<'_>,
         layout: &Arc<Layout>,
+        budget: &Budget,
         _: &TablePosition,
         items: &mut Vec<Self>,
     ) -> Result<(), SourceError> {
         items.push(match (&edit.before, &edit.after) {
-            (Some(before), Some(after)) => {
-                RowChange::Update { before: layout.decode(before)?, after: layout.decode(after)? }
-            }
-            (Some(row), None) => RowChange::Delete(layout.decode(row)?),
-            (None, Some(row)) => RowChange::Insert(layout.decode(row)?),
+            (Some(before), Some(after)) => RowChange::Update {
+                before: layout.decode(before, budget)?,
+                after: layout.decode(after, budget)?,
+            },
+            (Some(row), None) => RowChange::Delete(layout.decode(row, budget)?),
+            (None, Some(row)) => RowChange::Insert(layout.decode(row, budget)?),
             (None, None) => return Ok(()),
         });
         Ok(())

@@ -6,7 +6,7 @@ use tokio_postgres::types::{PgLsn, Type};
 
 use super::hosting::Hosting;
 use super::position::{Lsn, Marker};
-use crate::connect::{Connection, Database, NO_POOL, Route};
+use crate::connect::{Database, NO_POOL, Route};
 
 /// These settings decide the text of values. The copy and the stream must agree on them.
 pub(super) const TEXT_FORMS: [(&str, &str); 5] = [
@@ -29,6 +29,11 @@ const SETTINGS: [(&str, &str); 7] = [
     // No other timeout ends a process of the server that waits to send.
     ("tcp_user_timeout", "2min"),
 ];
+
+/// `transaction_timeout` would end a long copy, and the stream within each large transaction. A login cannot name these
+/// settings, because older servers lack them.
+pub(super) const LIFT_TIMEOUTS: &str = "
+    SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('transaction_timeout', 'idle_session_timeout')";
 
 /// The `application_name` of the stream, by which the server chooses its synchronous standbys.
 pub(super) const STREAM_NAME: &str = "lovebird_source";
@@ -55,6 +60,8 @@ pub(super) struct Server {
     version: i32,
     pub(super) user: String,
     pub(super) database: String,
+    /// Whether the database has the encoding `SQL_ASCII`, in which a text may have any bytes.
+    pub(super) has_unchecked_texts: bool,
     pub(super) route: Route,
     /// The `options` of the connection string, without those of the source.
     pub(super) options: String,
@@ -71,22 +78,14 @@ impl Server {
         let mut all = options.clone();
         all.extend(TEXT_FORMS.iter().chain(&SETTINGS).map(|(name, value)| format!(" -c {name}={value}")));
         database.config.options(all);
-        Server::describe(database.connect(None).await?, options).await
-    }
-
-    /// Opens a further connection to this very server.
-    pub(super) async fn connect_again(&self) -> Result<Server, SourceError> {
-        let other = Server::describe(self.route.clone().connect().await?, self.options.clone()).await?;
-        self.check_is_same(&other.started_at)?;
-        Ok(other)
-    }
-
-    async fn describe(connection: Connection, options: String) -> Result<Server, SourceError> {
+        let connection = database.connect(None).await?;
         let sql = format!(
-            "SELECT session_user, current_database(), current_setting('server_version_num')::int, {STARTED_AT}
+            "SELECT session_user, current_database(), current_setting('server_version_num')::int, {STARTED_AT},
+                current_setting('server_encoding') = 'SQL_ASCII'
             FROM pg_settings WHERE name = 'row_security' AND source = 'client'"
         );
         let row = connection.client.query_typed(&sql, &[]).await?.pop().ok_or(NO_POOL)?;
+        connection.client.batch_execute(LIFT_TIMEOUTS).await?;
         Ok(Server {
             client: connection.client,
             route: connection.route,
@@ -95,6 +94,7 @@ impl Server {
             database: row.try_get(1)?,
             version: row.try_get(2)?,
             started_at: row.try_get(3)?,
+            has_unchecked_texts: row.try_get(4)?,
         })
     }
 

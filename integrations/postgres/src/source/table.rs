@@ -327,9 +327,12 @@ impl Table {
         self.key.iter().map(|(name, _)| sent.iter().position(|column| column.name == *name)).collect()
     }
 
-    /// The query for the rows after a key, in their order.
-    pub(super) fn select_after(&self, key: Option<&Key>) -> String {
-        let columns = list(self.columns.iter().map(|column| escape_identifier(&column.name)));
+    /// The query for the rows after a key, in their order. A column that is not needed keeps its place, as NULL.
+    pub(super) fn select_after(&self, key: Option<&Key>, is_needed: impl Fn(usize) -> bool) -> String {
+        let columns = list(self.columns.iter().enumerate().map(|(place, column)| {
+            let name = escape_identifier(&column.name);
+            if is_needed(place) { name } else { format!("NULL AS {name}") }
+        }));
         let names: Vec<String> = self.key.iter().map(|(name, _)| escape_identifier(name)).collect();
         let order = names.join(", ");
         let condition = key.map_or("true".to_owned(), |key| {
@@ -349,24 +352,31 @@ impl Table {
         let comparisons =
             list(keys.iter().map(|key| key_order::is_after(&self.operators, &self.literals(key), &other)));
         let answers = server.client.query_typed_one(&format!("SELECT ARRAY[{comparisons}]"), &[]).await;
-        Ok(answers.map_err(|error| self.explain_comparison(server, error))?.try_get(0)?)
+        let answers = answers.map_err(|error| {
+            let refusal = error.as_db_error();
+            refusal
+                .and_then(|it| self.explain_comparison(server, it.code(), it.message()))
+                .unwrap_or(error.into())
+        })?;
+        Ok(answers.try_get(0)?)
     }
 
-    /// For the error of a query that has keys as text.
-    pub(super) fn explain_comparison(&self, server: &Server, error: tokio_postgres::Error) -> SourceError {
-        let Some(refusal) = error.as_db_error() else { return error.into() };
-        let cause = format!(
-            "PostgreSQL cannot compare the keys of the interrupted copy of {}: {}",
-            self.name,
-            refusal.message()
-        );
-        match *refusal.code() {
-            SqlState::INSUFFICIENT_PRIVILEGE => {
-                format!("{cause}. Grant USAGE on the schema of the key's type to {}", server.user).into()
-            }
+    /// For the server's refusal of a query that has keys as text. Returns `None` if it has another cause.
+    pub(super) fn explain_comparison(
+        &self,
+        server: &Server,
+        state: &SqlState,
+        text: &str,
+    ) -> Option<SourceError> {
+        let cause =
+            format!("PostgreSQL cannot compare the keys of the interrupted copy of {}: {text}", self.name);
+        match *state {
+            SqlState::INSUFFICIENT_PRIVILEGE => Some(
+                format!("{cause}. Grant USAGE on the schema of the key's type to {}", server.user).into(),
+            ),
             // As after the renaming of an enum's label.
-            SqlState::INVALID_TEXT_REPRESENTATION => Lost::new(cause).with_fresh_copy().into(),
-            _ => error.into(),
+            SqlState::INVALID_TEXT_REPRESENTATION => Some(Lost::new(cause).with_fresh_copy().into()),
+            _ => None,
         }
     }
 

@@ -16,7 +16,7 @@ use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport;
 
 use super::SourceFeed;
-use super::reader::{Found, Output, Reader};
+use super::reader::{BATCH_BYTES_MAX, Found, LARGE_BYTES, Output, Reader, bytes_of, without_spare_room};
 use super::staging::{
     self, Advance, Batch, Change, Commands, Condition, Entry, Query, Refusal, SOURCES_NAME, Staging,
 };
@@ -41,8 +41,8 @@ const RETRY_MAX: Duration = Duration::from_secs(10);
 /// A group that starts or elects is unavailable for a moment. That counts as a failure once the pause is this long.
 const RETRY_UNREPORTED: Duration = Duration::from_secs(1);
 
-/// A batch must fit into one record, together with its position.
-const BATCH_BYTES_MAX: usize = 15 << 20;
+/// The room in a staged batch for the group and the length of each command.
+const FRAMING_BYTES_MAX: usize = 256 << 10;
 
 const ERROR_BYTES_MAX: usize = 2000;
 
@@ -185,6 +185,10 @@ impl<'a> Worker<'a> {
                 writer.deliver(self.entry.batch.number, std::mem::take(&mut commands)).await?;
                 self.delete_stale_rows(writer).await?;
             }
+            if bytes_of(&commands) > LARGE_BYTES {
+                // Otherwise the copies of this batch would add up with the memory of the next read.
+                writer.deliver(self.entry.batch.number, std::mem::take(&mut commands)).await?;
+            }
             if rests {
                 self.note_no_changes(read.found == Found::Nothing).await?;
                 runtime::sleep(Instant::now().until(read_at + IDLE_INTERVAL)).await;
@@ -267,7 +271,7 @@ impl<'a> Worker<'a> {
 
     fn next_batch(&self, writer: &Writer, commands: &Commands, advance: Advance) -> Result<Change, Failure> {
         let encoded = Bincode::encode(commands).map_err(|error| Failure::Refused(error.0))?;
-        if encoded.len() > BATCH_BYTES_MAX {
+        if encoded.len() > BATCH_BYTES_MAX + FRAMING_BYTES_MAX {
             return Err(Failure::Refused(format!(
                 "the commands of one batch may have {BATCH_BYTES_MAX} bytes, not {}: read or keep less",
                 encoded.len()
@@ -279,7 +283,7 @@ impl<'a> Worker<'a> {
             earlier: writer.total(),
             count: commands.len() as u64,
             groups: writer.groups(),
-            commands: encoded.into(),
+            commands: without_spare_room(encoded),
         };
         Ok(Change::Stage { expected: self.entry.expected(), batch, advance })
     }

@@ -31,7 +31,11 @@ struct Parts<'a> {
 
 impl<'a> Parts<'a> {
     fn value(self, place: usize) -> Value<'a> {
-        Value { kind: &self.columns[place].kind, text: self.values.get(place).copied().flatten() }
+        Value {
+            kind: &self.columns[place].kind,
+            text: self.values.get(place).copied().flatten(),
+            budget: None,
+        }
     }
 
     fn values(self) -> impl Iterator<Item = Value<'a>> {

@@ -1,4 +1,4 @@
-//! The messages of `pgoutput` in version 1 of its protocol, with values as text.
+//! The messages of `pgoutput` in version 1 of its protocol, with values as text, and the rows of the copy.
 
 use std::time::{Duration, SystemTime};
 
@@ -44,6 +44,8 @@ pub struct RowEdit<'a> {
     pub(crate) has_only_identity: bool,
     /// The places of the large (TOAST) values that `after` lacks, because the update has not changed them.
     pub(crate) unchanged: Vec<usize>,
+    /// The places of the values that are not UTF-8, in either row. Each ends before its first wrong byte.
+    pub(crate) garbled: Vec<usize>,
 }
 
 impl<'a> RowEdit<'a> {
@@ -94,6 +96,40 @@ impl Transaction {
     pub(crate) fn time(self) -> SystemTime {
         postgres_epoch() + Duration::from_micros(self.time_us.try_into().unwrap_or(0))
     }
+}
+
+/// What the first bytes of a message tell.
+pub(crate) enum Outline {
+    /// Rows of the table with this OID follow the first [`CHANGE_HEAD_BYTES`].
+    Rows(u32),
+    Logical,
+    Other,
+}
+
+/// A letter and an OID.
+pub(crate) const CHANGE_HEAD_BYTES: usize = 5;
+
+pub(crate) fn outline(mut head: &[u8]) -> Outline {
+    match (head.try_get_u8(), head.try_get_u32()) {
+        (Ok(b'I' | b'U' | b'D'), Ok(oid)) => Outline::Rows(oid),
+        (Ok(b'M'), _) => Outline::Logical,
+        _ => Outline::Other,
+    }
+}
+
+/// Decodes the row of a query as an insert. NULL has the length -1.
+pub(crate) fn selected_row(mut bytes: &[u8]) -> Result<RowEdit<'_>, Malformed> {
+    let mut edit = RowEdit::default();
+    let count = usize::from(bytes.try_get_u16()?);
+    let mut values = Vec::with_capacity(count);
+    for place in 0..count {
+        values.push(match bytes.try_get_i32()?.try_into() {
+            Ok(length) => Some(value(take(&mut bytes, length)?, place, &mut edit.garbled)),
+            Err(_) => None,
+        });
+    }
+    edit.after = Some(values);
+    Ok(edit)
 }
 
 /// Decodes a message for the source of the table with this OID. With `None`, all tables are its partitions.
@@ -151,7 +187,7 @@ fn row_edit<'a>(tag: u8, input: &mut &'a [u8]) -> Result<RowEdit<'a>, Malformed>
     let unknown = Malformed("has an unknown kind of row");
     let letter = input.try_get_u8()?;
     let mut edit = RowEdit { has_only_identity: tag != b'I' && letter != b'O', ..RowEdit::default() };
-    let first = values(input, &[], &mut edit.unchanged)?;
+    let first = values(input, &[], &mut edit)?;
     match (tag, letter) {
         (b'I', b'N') => edit.after = Some(first),
         (b'D', b'O' | b'K') => edit.before = Some(first),
@@ -164,7 +200,7 @@ fn row_edit<'a>(tag: u8, input: &mut &'a [u8]) -> Result<RowEdit<'a>, Malformed>
             if input.try_get_u8()? != b'N' {
                 return Err(unknown);
             }
-            edit.after = Some(values(input, &first, &mut edit.unchanged)?);
+            edit.after = Some(values(input, &first, &mut edit)?);
             edit.before = Some(first);
         }
         _ => return Err(unknown),
@@ -179,7 +215,7 @@ fn row_edit<'a>(tag: u8, input: &mut &'a [u8]) -> Result<RowEdit<'a>, Malformed>
 fn values<'a>(
     input: &mut &'a [u8],
     old: &[Option<&'a str>],
-    unchanged: &mut Vec<usize>,
+    edit: &mut RowEdit<'_>,
 ) -> Result<Values<'a>, Malformed> {
     let count = usize::from(input.try_get_u16()?);
     let mut values = Vec::with_capacity(count.min(input.len()));
@@ -188,11 +224,11 @@ fn values<'a>(
         *input = rest;
         values.push(match kind {
             b'n' => None,
-            b't' => Some(text(counted(input)?)?),
+            b't' => Some(value(counted(input)?, index, &mut edit.garbled)),
             b'u' => {
                 let value = old.get(index).copied().flatten();
                 if value.is_none() {
-                    unchanged.push(index);
+                    edit.unchanged.push(index);
                 }
                 value
             }
@@ -200,6 +236,13 @@ fn values<'a>(
         });
     }
     Ok(values)
+}
+
+fn value<'a>(bytes: &'a [u8], place: usize, garbled: &mut Vec<usize>) -> &'a str {
+    str::from_utf8(bytes).unwrap_or_else(|_| {
+        garbled.push(place);
+        bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid())
+    })
 }
 
 fn take<'a>(input: &mut &'a [u8], length: usize) -> Result<&'a [u8], Malformed> {
@@ -241,7 +284,13 @@ mod tests {
     fn an_old_key_completes_only_its_own_columns() {
         let update = b"U\0\0\0\x07K\0\x02t\0\0\0\x05largenN\0\x02uu";
         let row = Some(vec![Some("large"), None]);
-        let edit = RowEdit { before: row.clone(), after: row, has_only_identity: true, unchanged: vec![1] };
+        let edit = RowEdit {
+            before: row.clone(),
+            after: row,
+            has_only_identity: true,
+            unchanged: vec![1],
+            garbled: Vec::new(),
+        };
         assert_eq!(message(update, None), Ok(Message::Change(TableChange::Row(7, edit))));
     }
 

@@ -1,15 +1,20 @@
 //! Shows a row to serde as a map from the names of its columns to their values.
 
 use std::cell::Cell;
-use std::fmt::Display;
+use std::fmt::{self, Display, Write};
 
 use lovebird_core::format::codec::Data;
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, MapAccess, Visitor};
 use thiserror::Error;
 
-use super::stored::{Stored, StoredRow};
+use super::budget::Budget;
+use super::stored::StoredRow;
+use super::tape::Stored;
 use super::value::{Kind, Value};
+
+/// An error shows at most so much of a value.
+pub(crate) const SHOWN_BYTES_MAX: usize = 300;
 
 /// A column of a table.
 #[derive(Clone, Debug)]
@@ -27,21 +32,45 @@ pub struct Unfit {
     /// serde does not tell it for a flattened field.
     pub(crate) column: Option<String>,
     pub(crate) reason: String,
+    /// Whether the row has used up its [`Budget`].
+    pub(crate) is_too_large: bool,
+}
+
+/// Keeps the beginning of a text. A reason can quote a whole value.
+struct Shown(String);
+
+impl Write for Shown {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        let end = text.floor_char_boundary(SHOWN_BYTES_MAX - self.0.len());
+        self.0.push_str(&text[..end]);
+        if end < text.len() { Err(fmt::Error) } else { Ok(()) }
+    }
 }
 
 impl de::Error for Unfit {
     fn custom<T: Display>(reason: T) -> Unfit {
-        Unfit { column: None, reason: reason.to_string() }
+        let mut shown = Shown(String::new());
+        // This only fails in order to stop early.
+        let _ = write!(shown, "{reason}");
+        Unfit { column: None, reason: shown.0, is_too_large: false }
     }
 
     fn missing_field(field: &'static str) -> Unfit {
-        Unfit { column: Some(field.to_owned()), reason: "the row has no such column".to_owned() }
+        Unfit { column: Some(field.to_owned()), ..de::Error::custom("the row has no such column") }
     }
 }
 
 /// Decodes a row. Generated columns come last, and have no values.
 pub fn row<R: DeserializeOwned>(columns: &[Column], values: &[Option<&str>]) -> Result<R, Unfit> {
-    read(columns, values, &[])
+    row_within(columns, values, &Budget::new(usize::MAX))
+}
+
+pub(crate) fn row_within<R: DeserializeOwned>(
+    columns: &[Column],
+    values: &[Option<&str>],
+    budget: &Budget,
+) -> Result<R, Unfit> {
+    read(columns, values, &[], budget)
 }
 
 /// Decodes a row that lacks the values at the ascending places `unchanged`. Returns `None` if the type reads one of them,
@@ -50,12 +79,13 @@ pub(crate) fn row_without<R: DeserializeOwned>(
     columns: &[Column],
     values: &[Option<&str>],
     unchanged: &[usize],
+    budget: &Budget,
 ) -> Option<R> {
     // An error would not be enough, because a type may replace it by a default.
     let was_read = Cell::new(false);
     let gaps: Vec<Gap<'_>> =
         unchanged.iter().map(|&place| Gap { place, filling: Filling::Unknown(&was_read) }).collect();
-    read(columns, values, &gaps).ok().filter(|_| !was_read.get())
+    read(columns, values, &gaps, budget).ok().filter(|_| !was_read.get())
 }
 
 /// Decodes a row, and takes the values at the places `unchanged` from its `stored` version.
@@ -63,36 +93,73 @@ pub(crate) fn completed_row<R: Data>(
     columns: &[Column],
     values: &[Option<&str>],
     unchanged: &[usize],
-    stored: &R,
+    stored: R,
+    budget: &Budget,
 ) -> Result<R, Unfit> {
-    let stored = StoredRow::of(stored)?;
+    let stored = StoredRow::of(stored, budget)?;
     let mut gaps = Vec::new();
     for (place, column) in columns.iter().enumerate().filter(|(place, _)| unchanged.contains(place)) {
-        let filling = if ignores::<R>(column) {
+        let filling = if ignores::<R>(&column.name) {
             Filling::Nothing
         } else {
-            let field = stored.field_of::<R>(&column.name).map_err(|unfit| column.blame(unfit))?;
+            let field = stored.field_of::<R>(&column.name, budget).map_err(|unfit| column.blame(unfit))?;
             field.map_or(Filling::Nothing, Filling::Stored)
         };
         gaps.push(Gap { place, filling });
     }
-    read(columns, values, &gaps)
+    read(columns, values, &gaps, budget)
 }
 
-pub(crate) fn ignores<R: DeserializeOwned>(column: &Column) -> bool {
+pub(crate) fn ignores<R: DeserializeOwned>(column: &str) -> bool {
     let was_read = Cell::new(false);
     drop(read::<R>(
-        std::slice::from_ref(column),
+        &[Column { name: column.to_owned(), kind: Kind::Text }],
         &[None],
         &[Gap { place: 0, filling: Filling::Unknown(&was_read) }],
+        &Budget::new(usize::MAX),
     ));
     !was_read.get()
+}
+
+/// Whether the type can do without the values of this column. Only a struct is trusted with that: another type may ignore
+/// a column that comes alone, and yet read it in a whole row.
+pub(crate) fn skips<R: DeserializeOwned>(column: &str) -> bool {
+    let fields = Cell::new(None);
+    drop(R::deserialize(Fields(&fields)));
+    fields.get().is_some_and(|fields| !fields.contains(&column)) && ignores::<R>(column)
+}
+
+/// Notes the fields of a struct, and gives it nothing.
+struct Fields<'a>(&'a Cell<Option<&'static [&'static str]>>);
+
+impl<'de> Deserializer<'de> for Fields<'_> {
+    type Error = Unfit;
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Unfit> {
+        Err(de::Error::custom("there is no row"))
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Unfit> {
+        self.0.set(Some(fields));
+        self.deserialize_any(visitor)
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option unit unit_struct
+        newtype_struct seq tuple tuple_struct map enum identifier ignored_any
+    }
 }
 
 fn read<R: DeserializeOwned>(
     columns: &[Column],
     values: &[Option<&str>],
     gaps: &[Gap<'_>],
+    budget: &Budget,
 ) -> Result<R, Unfit> {
     let mut sent = columns;
     while let [others @ .., Column { kind: Kind::Generated, .. }] = sent {
@@ -101,7 +168,7 @@ fn read<R: DeserializeOwned>(
     if sent.len() != values.len() {
         return Err(de::Error::custom("the row has other columns than its table"));
     }
-    R::deserialize(MapAccessDeserializer::new(Columns { columns, values, gaps, next: 0 }))
+    budget.decode(MapAccessDeserializer::new(Columns { columns, values, gaps, budget, next: 0 }))
 }
 
 /// A value that PostgreSQL has not sent.
@@ -114,7 +181,7 @@ struct Gap<'a> {
 enum Filling<'a> {
     /// The flag is set if the type asks for the value.
     Unknown(&'a Cell<bool>),
-    Stored(&'a Stored),
+    Stored(Stored<'a>),
     /// The type does not see the column.
     Nothing,
 }
@@ -125,6 +192,7 @@ struct Columns<'a> {
     values: &'a [Option<&'a str>],
     /// In the order of their places.
     gaps: &'a [Gap<'a>],
+    budget: &'a Budget,
     /// The place of the first of `columns` in the row.
     next: usize,
 }
@@ -181,7 +249,7 @@ impl<'de> MapAccess<'de> for Columns<'_> {
         let value = match filling {
             Some(Filling::Unknown(was_read)) => seed.deserialize(Unknown { was_read }),
             Some(Filling::Stored(value)) => seed.deserialize(value),
-            _ => seed.deserialize(Value { kind: &column.kind, text }),
+            _ => seed.deserialize(Value { kind: &column.kind, text, budget: Some(self.budget) }),
         };
         value.map_err(|unfit| column.blame(unfit))
     }
@@ -240,6 +308,26 @@ mod tests {
         assert_eq!(texts, Ok(expected.map(|text| text.map(String::from))));
         assert_eq!(read(array_of(Kind::Integer), Some("{{1,2},{3,4}}")), Ok(vec![[1, 2], [3, 4]]));
         assert_eq!(read(array_of(Kind::Integer), Some("{}")), Ok(Vec::<u8>::new()));
+    }
+
+    #[test]
+    fn a_float_in_json_keeps_its_last_digit() {
+        assert_eq!(
+            read(Kind::Json, Some("[0.10000000000000003, 212.91890726713459]")),
+            Ok(["0.10000000000000003", "212.91890726713459"].map(|text| text.parse::<f64>().unwrap()))
+        );
+    }
+
+    #[test]
+    fn only_a_struct_skips_a_column_and_only_one_that_no_field_has() {
+        #[derive(Deserialize)]
+        #[expect(dead_code, reason = "only the names count")]
+        struct Aliased {
+            #[serde(alias = "old")]
+            new: u8,
+        }
+        assert_eq!(["new", "old", "other"].map(skips::<Aliased>), [false, false, true]);
+        assert!(!skips::<std::collections::BTreeMap<String, u8>>("other"));
     }
 
     #[test]

@@ -3,64 +3,55 @@
 //! The stored row has the user's type, so PostgreSQL's text for it is gone. Its fields are taken in the form in which a
 //! table stores them, because the type must be able to read that form anyway.
 
-use std::fmt;
-
 use lovebird_core::format::codec::{Data, from_cbor, is_same_cbor, to_cbor};
-use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqDeserializer};
-use serde::de::{self, Error as _, IntoDeserializer, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::de::Error as _;
+use serde::de::value::{MapAccessDeserializer, MapDeserializer};
 
+use super::budget::Budget;
 use super::row::Unfit;
+use super::tape::{Stored, Tape};
 
 pub(super) struct StoredRow {
     encoded: Vec<u8>,
-    fields: Vec<(Stored, Stored)>,
-}
-
-/// Any value. JSON would lose NaN, the types of a map's keys, and `Some(None)`.
-pub(super) enum Stored {
-    Null,
-    Some(Box<Stored>),
-    Bool(bool),
-    U64(u64),
-    I64(i64),
-    U128(u128),
-    I128(i128),
-    F32(f32),
-    F64(f64),
-    Text(String),
-    Bytes(Vec<u8>),
-    Array(Vec<Stored>),
-    Map(Vec<(Stored, Stored)>),
+    tape: Tape,
 }
 
 impl StoredRow {
-    pub(super) fn of<R: Data>(row: &R) -> Result<StoredRow, Unfit> {
-        let encoded = to_cbor(row).map_err(Unfit::custom)?;
-        match from_cbor(&encoded).map_err(Unfit::custom)? {
-            Stored::Map(fields) => Ok(StoredRow { encoded, fields }),
-            _ => Err(Unfit::custom("the type is not stored as a struct or a map")),
-        }
+    pub(super) fn of<R: Data>(row: R, budget: &Budget) -> Result<StoredRow, Unfit> {
+        let encoded = to_cbor(&row).map_err(Unfit::custom)?;
+        // The typed row can be many times larger, so only one exists at a time.
+        drop(row);
+        let tape: Tape = from_cbor(&encoded).map_err(Unfit::custom)?;
+        // If this is too much already, the next decoding says so.
+        let _ = budget.spend::<Unfit>(encoded.len() + tape.bytes());
+        Ok(StoredRow { encoded, tape })
     }
 
     /// The field that has come from this column. Returns `None` if the type has left it out, as with `skip_serializing_if`.
-    pub(super) fn field_of<R: Data>(&self, column: &str) -> Result<Option<&Stored>, Unfit> {
-        let is_column = |name: &Stored| matches!(name, Stored::Text(name) if name == column);
-        if let Some((_, value)) = self.fields.iter().find(|(name, _)| is_column(name)) {
-            return Ok(Some(value));
+    pub(super) fn field_of<R: Data>(
+        &self,
+        column: &str,
+        budget: &Budget,
+    ) -> Result<Option<Stored<'_>>, Unfit> {
+        let fields = self
+            .tape
+            .entries()
+            .ok_or_else(|| Unfit::custom("the type is not stored as a struct or a map"))?;
+        let column = Stored::of_text(column);
+        if let Some((_, value)) = fields.iter().find(|(name, _)| *name == column) {
+            return Ok(Some(*value));
         }
         // serde does not tell the aliases of a field. But under an alias, the field gives the same row as under its name.
-        let alias = Stored::Text(column.to_owned());
-        for (renamed, (_, value)) in self.fields.iter().enumerate() {
-            let fields = self.fields.iter().enumerate();
+        for (renamed, (_, value)) in fields.iter().enumerate() {
+            let fields = fields.iter().enumerate();
             let fields =
-                fields.map(|(index, (name, value))| (if index == renamed { &alias } else { name }, value));
-            if self.is_result_of::<R>(fields) {
-                return Ok(Some(value));
+                fields.map(|(index, (name, value))| (if index == renamed { column } else { *name }, *value));
+            if self.is_result_of::<R>(fields, budget)? {
+                return Ok(Some(*value));
             }
         }
         // That search proves nothing for a type that encodes equal rows differently.
-        if self.is_result_of::<R>(entries(&self.fields)) {
+        if self.is_result_of::<R>(fields.into_iter(), budget)? {
             return Ok(None);
         }
         Err(Unfit::custom(
@@ -69,132 +60,18 @@ impl StoredRow {
         ))
     }
 
-    fn is_result_of<'a, R: Data>(&self, fields: impl Iterator<Item = (&'a Stored, &'a Stored)>) -> bool {
-        let row = R::deserialize(MapAccessDeserializer::new(MapDeserializer::<_, Unfit>::new(fields)));
-        row.is_ok_and(|row| to_cbor(&row).is_ok_and(|encoded| is_same_cbor(&encoded, &self.encoded)))
-    }
-}
-
-fn entries(map: &[(Stored, Stored)]) -> impl Iterator<Item = (&Stored, &Stored)> {
-    map.iter().map(|(key, value)| (key, value))
-}
-
-impl<'de> Deserialize<'de> for Stored {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Stored, D::Error> {
-        deserializer.deserialize_any(StoredVisitor)
-    }
-}
-
-struct StoredVisitor;
-
-macro_rules! scalars {
-    ($($method:ident($type:ty) $variant:ident),*) => {$(
-        fn $method<E: de::Error>(self, value: $type) -> Result<Stored, E> {
-            Ok(Stored::$variant(value.into()))
+    fn is_result_of<'a, R: Data>(
+        &self,
+        fields: impl Iterator<Item = (Stored<'a>, Stored<'a>)>,
+        budget: &Budget,
+    ) -> Result<bool, Unfit> {
+        // This row is dropped at once, so it only borrows from the budget.
+        match budget.clone().decode::<R>(MapAccessDeserializer::new(MapDeserializer::<_, Unfit>::new(fields)))
+        {
+            Ok(row) => Ok(to_cbor(&row).is_ok_and(|encoded| is_same_cbor(&encoded, &self.encoded))),
+            Err(unfit) if unfit.is_too_large => Err(unfit),
+            Err(_) => Ok(false),
         }
-    )*};
-}
-
-impl<'de> Visitor<'de> for StoredVisitor {
-    type Value = Stored;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("any value")
-    }
-
-    scalars!(
-        visit_bool(bool) Bool, visit_u64(u64) U64, visit_i64(i64) I64, visit_u128(u128) U128, visit_i128(i128) I128,
-        visit_f32(f32) F32, visit_f64(f64) F64, visit_str(&str) Text, visit_bytes(&[u8]) Bytes
-    );
-
-    fn visit_unit<E: de::Error>(self) -> Result<Stored, E> {
-        Ok(Stored::Null)
-    }
-
-    fn visit_some<D: Deserializer<'de>>(self, content: D) -> Result<Stored, D::Error> {
-        Box::deserialize(content).map(Stored::Some)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, elements: A) -> Result<Stored, A::Error> {
-        Vec::deserialize(de::value::SeqAccessDeserializer::new(elements)).map(Stored::Array)
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Stored, A::Error> {
-        let mut entries = Vec::new();
-        while let Some(entry) = map.next_entry()? {
-            entries.push(entry);
-        }
-        Ok(Stored::Map(entries))
-    }
-}
-
-impl IntoDeserializer<'_, Unfit> for &Stored {
-    type Deserializer = Self;
-
-    fn into_deserializer(self) -> Self {
-        self
-    }
-}
-
-impl<'de> Deserializer<'de> for &Stored {
-    type Error = Unfit;
-
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
-        match self {
-            Stored::Null => visitor.visit_unit(),
-            Stored::Some(content) => visitor.visit_some(&**content),
-            Stored::Bool(value) => visitor.visit_bool(*value),
-            Stored::U64(value) => visitor.visit_u64(*value),
-            Stored::I64(value) => visitor.visit_i64(*value),
-            Stored::U128(value) => visitor.visit_u128(*value),
-            Stored::I128(value) => visitor.visit_i128(*value),
-            Stored::F32(value) => visitor.visit_f32(*value),
-            Stored::F64(value) => visitor.visit_f64(*value),
-            Stored::Text(text) => visitor.visit_str(text),
-            Stored::Bytes(bytes) => visitor.visit_bytes(bytes),
-            Stored::Array(elements) => SeqDeserializer::new(elements.iter()).deserialize_any(visitor),
-            Stored::Map(map) => MapDeserializer::new(entries(map)).deserialize_any(visitor),
-        }
-    }
-
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
-        match self {
-            Stored::Null => visitor.visit_none(),
-            Stored::Some(content) => visitor.visit_some(&**content),
-            _ => visitor.visit_some(self),
-        }
-    }
-
-    fn deserialize_newtype_struct<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        visitor: V,
-    ) -> Result<V::Value, Unfit> {
-        // `RawValue` writes a struct, but asks for a newtype.
-        if name.starts_with("$serde_json") {
-            return self.deserialize_any(visitor);
-        }
-        visitor.visit_newtype_struct(self)
-    }
-
-    fn deserialize_enum<V: Visitor<'de>>(
-        self,
-        _: &'static str,
-        _: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, Unfit> {
-        match self {
-            Stored::Text(variant) => visitor.visit_enum(variant.as_str().into_deserializer()),
-            Stored::Map(map) => {
-                visitor.visit_enum(MapAccessDeserializer::new(MapDeserializer::new(entries(map))))
-            }
-            _ => self.deserialize_any(visitor),
-        }
-    }
-
-    serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
-        tuple_struct map struct identifier ignored_any
     }
 }
 
@@ -202,10 +79,14 @@ impl<'de> Deserializer<'de> for &Stored {
 mod tests {
     use std::collections::BTreeMap;
 
-    use serde::Serialize;
+    use serde::{Deserialize, Deserializer, Serialize};
 
     use super::super::{Column, Kind, completed_row, row, row_without};
     use super::*;
+
+    fn ample() -> Budget {
+        Budget::new(usize::MAX)
+    }
 
     fn columns(kind: Kind) -> [Column; 2] {
         [Column { name: "count".into(), kind: Kind::Integer }, Column { name: "body".into(), kind }]
@@ -216,8 +97,8 @@ mod tests {
         let columns = columns(kind);
         let stored: R = row(&columns, &[Some("1"), Some(body)]).unwrap();
         let expected: R = row(&columns, &[Some("2"), Some(body)]).unwrap();
-        assert!(row_without::<R>(&columns, &[Some("2"), None], &[1]).is_none());
-        let completed = completed_row(&columns, &[Some("2"), None], &[1], &stored).unwrap();
+        assert!(row_without::<R>(&columns, &[Some("2"), None], &[1], &ample()).is_none());
+        let completed = completed_row(&columns, &[Some("2"), None], &[1], stored, &ample()).unwrap();
         assert_eq!(to_cbor(&completed), to_cbor(&expected), "{body}");
     }
 
@@ -284,6 +165,9 @@ mod tests {
         struct Count {
             count: u8,
         }
-        assert_eq!(row_without::<Count>(&columns(Kind::Text), &[Some("2"), None], &[1]).unwrap().count, 2);
+        assert_eq!(
+            row_without::<Count>(&columns(Kind::Text), &[Some("2"), None], &[1], &ample()).unwrap().count,
+            2
+        );
     }
 }

@@ -15,16 +15,36 @@ pub(super) enum Element<'a> {
     Array(&'a str),
 }
 
+/// The further elements of an array. All at once, they would take many times the memory of their text.
+pub(super) struct Elements<'a> {
+    rest: Option<&'a str>,
+    delimiter: char,
+}
+
 /// Splits the outermost dimension of a text such as `{1,NULL,"a b"}`.
-pub(super) fn elements(text: &str, delimiter: char) -> Option<Vec<Element<'_>>> {
+pub(super) fn elements(text: &str, delimiter: char) -> Option<Elements<'_>> {
     // The bounds, as in `[0:1]={7,8}`, are shown if one does not begin at 1.
     let text = if text.starts_with('[') { text.split_once('=')?.1 } else { text };
     let inner = text.strip_prefix('{')?.strip_suffix('}')?;
-    let mut elements = Vec::new();
-    let mut start = 0;
+    Some(Elements { rest: Some(inner).filter(|inner| !inner.is_empty()), delimiter })
+}
+
+impl<'a> Iterator for Elements<'a> {
+    /// `None` for a malformed element.
+    type Item = Option<Element<'a>>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let text = self.rest.take()?;
+        let Some(end) = end_of_element(text, self.delimiter) else { return Some(None) };
+        self.rest = text[end..].strip_prefix(self.delimiter);
+        Some(element(&text[..end]))
+    }
+}
+
+fn end_of_element(text: &str, delimiter: char) -> Option<usize> {
     let mut depth: usize = 0;
     let mut is_quoted = false;
-    let mut letters = inner.char_indices();
+    let mut letters = text.char_indices();
     while let Some((at, letter)) = letters.next() {
         match letter {
             '\\' => _ = letters.next()?,
@@ -32,17 +52,11 @@ pub(super) fn elements(text: &str, delimiter: char) -> Option<Vec<Element<'_>>> 
             _ if is_quoted => {}
             '{' => depth = Some(depth + 1).filter(|depth| *depth < DIMENSIONS_MAX)?,
             '}' => depth = depth.checked_sub(1)?,
-            _ if letter == delimiter && depth == 0 => {
-                elements.push(element(&inner[start..at])?);
-                start = at + letter.len_utf8();
-            }
+            _ if letter == delimiter && depth == 0 => return Some(at),
             _ => {}
         }
     }
-    if !inner.is_empty() {
-        elements.push(element(&inner[start..])?);
-    }
-    (depth == 0 && !is_quoted).then_some(elements)
+    (depth == 0 && !is_quoted).then_some(text.len())
 }
 
 fn element(text: &str) -> Option<Element<'_>> {
@@ -54,7 +68,7 @@ fn element(text: &str) -> Option<Element<'_>> {
         });
     };
     let mut letters = quoted.strip_suffix('"')?.chars();
-    let mut plain = String::new();
+    let mut plain = String::with_capacity(quoted.len());
     while let Some(letter) = letters.next() {
         plain.push(if letter == '\\' { letters.next()? } else { letter });
     }

@@ -6,12 +6,14 @@ use std::str::FromStr;
 
 use serde::Deserializer;
 use serde::de::value::SeqDeserializer;
-use serde::de::{Error as _, IntoDeserializer, Visitor};
+use serde::de::{DeserializeSeed, Error as _, IntoDeserializer, SeqAccess, Visitor};
 use serde_json::de::IoRead;
 use tokio_postgres::types::Type;
 
+use super::budget::Budget;
+use super::forecast::{self, Shadow};
 use super::row::Unfit;
-use super::text::{self, Element};
+use super::text::{self, Element, Elements};
 
 /// What the text of a value means.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +62,8 @@ impl Kind {
 pub(super) struct Value<'a> {
     pub(super) kind: &'a Kind,
     pub(super) text: Option<&'a str>,
+    /// Only the whole value of a column has this, for a [`forecast`].
+    pub(super) budget: Option<&'a Budget>,
 }
 
 type Json<'a> = serde_json::Deserializer<IoRead<&'a [u8]>>;
@@ -82,7 +86,7 @@ impl<'a> Value<'a> {
     /// `what` names the result of `convert` for the error.
     fn read<T>(self, what: &str, convert: impl FnOnce(&'a str) -> Option<T>) -> Result<T, Unfit> {
         let text = self.text()?;
-        convert(text).ok_or_else(|| Unfit::custom(format!("expected {what}, found {text:?}")))
+        convert(text).ok_or_else(|| Unfit::custom(format_args!("expected {what}, found {text:?}")))
     }
 
     fn number<T: FromStr>(self) -> Result<T, Unfit> {
@@ -100,12 +104,33 @@ impl<'a> Value<'a> {
         visitor: V,
     ) -> Result<V::Value, Unfit> {
         let elements = self.read("an array", |text| text::elements(text, delimiter))?;
-        let values = elements.iter().map(|one| match one {
-            Element::Null => Value { kind: element, text: None },
-            Element::Text(text) => Value { kind: element, text: Some(text) },
-            Element::Array(text) => Value { kind: self.kind, text: Some(text) },
-        });
-        SeqDeserializer::new(values).deserialize_any(visitor)
+        let mut array = Array { kind: self.kind, element, elements };
+        let value = visitor.visit_seq(&mut array)?;
+        match array.elements.count() {
+            0 => Ok(value),
+            more => Err(Unfit::custom(format_args!("the array has {more} more elements than the type"))),
+        }
+    }
+}
+
+struct Array<'a> {
+    kind: &'a Kind,
+    element: &'a Kind,
+    elements: Elements<'a>,
+}
+
+impl<'de> SeqAccess<'de> for Array<'_> {
+    type Error = Unfit;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Unfit> {
+        let Some(next) = self.elements.next() else { return Ok(None) };
+        let next = next.ok_or_else(|| Unfit::custom("expected an array"))?;
+        let value = match &next {
+            Element::Null => Value { kind: self.element, text: None, budget: None },
+            Element::Text(text) => Value { kind: self.element, text: Some(text), budget: None },
+            Element::Array(text) => Value { kind: self.kind, text: Some(text), budget: None },
+        };
+        seed.deserialize(value).map(Some)
     }
 }
 
@@ -129,6 +154,11 @@ impl<'de> Deserializer<'de> for Value<'_> {
     type Error = Unfit;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unfit> {
+        if let Some(budget) = self.budget
+            && self.text.is_some_and(forecast::applies::<V::Value>)
+        {
+            budget.rehearse::<Shadow>(Value { budget: None, ..self })?;
+        }
         match self.kind {
             _ if self.is_null() => visitor.visit_unit().map_err(|other| self.text().err().unwrap_or(other)),
             Kind::Bool => visitor.visit_bool(self.text()? == "t"),

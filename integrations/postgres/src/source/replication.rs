@@ -3,20 +3,18 @@
 //! SQL can read a slot, too. But each such call decodes the WAL again from the oldest open transaction, and the
 //! server collects the whole result before it sends any.
 
-mod login;
-mod wire;
-
 use std::time::{Duration, Instant, SystemTime};
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut};
+use futures_util::FutureExt;
 use lovebird_feeds::sources::SourceError;
 use postgres_protocol::message::frontend;
 use tokio_postgres::types::PgLsn;
 
-use super::decode::postgres_epoch;
+use super::decode::{self, CHANGE_HEAD_BYTES, Outline, postgres_epoch};
 use super::position::Lsn;
-use super::server::{STARTED_AT, Server};
-use wire::Wire;
+use super::server::Server;
+use super::wire::{Body, Selection, Trimmer, Wire, login};
 
 const COPY_BOTH: u8 = b'W';
 const COPY_DATA: u8 = b'd';
@@ -53,14 +51,12 @@ pub(super) struct Replication {
 impl Replication {
     /// Logs in to the same server and database as `server`, and as the same user.
     pub(super) async fn connect(server: &Server) -> Result<Replication, SourceError> {
-        let mut wire = login::open(server).await?;
-        let [sender, started_at] = wire.query(&format!("SELECT pg_backend_pid(), {STARTED_AT}")).await?;
-        server.check_is_same(&started_at)?;
+        let (wire, sender) = login::for_replication(server).await?;
         Ok(Replication {
             wire,
             sent_until: NO_LSN,
             silence: Duration::ZERO,
-            sender: sender.parse()?,
+            sender,
             is_asked: false,
             holds_shutdown: server.has_lasting_slots(),
         })
@@ -79,11 +75,7 @@ impl Replication {
     }
 
     pub(super) async fn close(mut self) {
-        let goodbye = self.wire.send(|out| {
-            frontend::terminate(out);
-            Ok(())
-        });
-        drop(goodbye.await);
+        self.wire.close().await;
     }
 
     /// Asks for the transactions whose commits begin at `from` or later.
@@ -115,25 +107,44 @@ impl Replication {
         self.is_asked
     }
 
-    /// The next message of `pgoutput`, if it takes no waiting.
-    pub(super) fn next_arrived(&mut self) -> Result<Option<Bytes>, SourceError> {
-        while let Some((tag, mut body)) = self.wire.next_arrived()? {
-            self.silence = Duration::ZERO;
-            match (tag, body.try_get_u8()) {
-                (COPY_DATA, Ok(WAL_DATA)) if body.len() > WAL_HEADER_BYTES => {
+    /// The next message of `pgoutput`, if it takes no waiting. `select` says what to keep of a large row, by its table.
+    pub(super) fn next_arrived(
+        &mut self,
+        select: impl Fn(u32) -> Selection,
+    ) -> Result<Option<Body>, SourceError> {
+        let trim = |tag, head: &[u8], length| {
+            let (COPY_DATA, [WAL_DATA, rest @ ..]) = (tag, head) else { return None };
+            match decode::outline(rest.get(WAL_HEADER_BYTES..)?) {
+                Outline::Rows(oid) => {
+                    Some(Trimmer::of_change(length, 1 + WAL_HEADER_BYTES + CHANGE_HEAD_BYTES, select(oid)))
+                }
+                // Our markers are short, so this message is another program's.
+                Outline::Logical => Some(Trimmer::discarding(length)),
+                Outline::Other => None,
+            }
+        };
+        loop {
+            let Some((tag, mut body)) = self.wire.next_buffered(&trim)? else {
+                let Some(received) = self.wire.receive().now_or_never() else { return Ok(None) };
+                received?;
+                self.silence = Duration::ZERO;
+                continue;
+            };
+            let bytes = &mut body.bytes;
+            match (tag, bytes.try_get_u8()) {
+                (COPY_DATA, Ok(WAL_DATA)) if bytes.len() > WAL_HEADER_BYTES => {
                     self.is_asked = false;
-                    body.advance(WAL_HEADER_BYTES);
+                    bytes.advance(WAL_HEADER_BYTES);
                     return Ok(Some(body));
                 }
                 (COPY_DATA, Ok(KEEPALIVE)) => {
-                    self.sent_until = body.try_get_u64()?;
-                    let _time = body.try_get_i64()?;
-                    self.is_asked |= body.try_get_u8()? != 0;
+                    self.sent_until = bytes.try_get_u64()?;
+                    let _time = bytes.try_get_i64()?;
+                    self.is_asked |= bytes.try_get_u8()? != 0;
                 }
                 _ => return Err("PostgreSQL has ended the stream".into()),
             }
         }
-        Ok(None)
     }
 
     /// Some of the messages that the next calls of `next_arrived` will return, in their order.

@@ -1,4 +1,4 @@
-//! Opens a connection for replication, on the route of the connection for SQL.
+//! Opens a connection for the stream or the copy, on the route of the connection for SQL.
 
 use bytes::{Buf, Bytes, BytesMut};
 use lovebird_feeds::sources::SourceError;
@@ -11,11 +11,11 @@ use tokio_postgres::config::{self, Host};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 
-use super::wire::{READY, Refusal, Socket, Wire};
+use super::{READY, Refusal, Socket, Wire};
 use crate::connect::Route;
 use crate::hosts::Endpoint;
 use crate::source::hosting::Hosting;
-use crate::source::server::{STREAM_NAME, Server, TEXT_FORMS};
+use crate::source::server::{LIFT_TIMEOUTS, STARTED_AT, STREAM_NAME, Server, TEXT_FORMS};
 
 /// The server frees the slot of a node that has been silent for this time.
 const SILENCE_MAX: &str = "20s";
@@ -30,15 +30,31 @@ const SASL: u32 = 10;
 const SASL_CONTINUE: u32 = 11;
 const SASL_FINAL: u32 = 12;
 
-pub(super) async fn open(server: &Server) -> Result<Wire, SourceError> {
+/// Returns a connection with the settings of the one for SQL, and the server's process for it.
+pub(crate) async fn for_queries(server: &Server) -> Result<(Wire, i32), SourceError> {
+    let config = &server.route.config;
+    let mut parameters = vec![("options", config.get_options().unwrap_or_default())];
+    parameters.extend(config.get_application_name().map(|name| ("application_name", name)));
+    log_in(server, parameters).await.map_err(|error| format!("cannot connect for the copy: {error}").into())
+}
+
+/// Returns a connection for replication, and the server's process for it.
+pub(crate) async fn for_replication(server: &Server) -> Result<(Wire, i32), SourceError> {
     if server.route.config.get_channel_binding() == config::ChannelBinding::Require {
         return Err(
             "a source has no channel binding: replace channel_binding=require with sslmode=verify-full"
                 .into(),
         );
     }
-    let error = match log_in(server).await {
-        Ok(wire) => return Ok(wire),
+    let mut parameters = vec![
+        ("replication", "database"),
+        ("application_name", STREAM_NAME),
+        ("wal_sender_timeout", SILENCE_MAX),
+        ("options", server.options.as_str()),
+    ];
+    parameters.extend(TEXT_FORMS);
+    let error = match log_in(server, parameters).await {
+        Ok(connection) => return Ok(connection),
         Err(error) => error,
     };
     let remedy = match error.downcast_ref::<Refusal>().map(|refusal| &refusal.state) {
@@ -51,22 +67,26 @@ pub(super) async fn open(server: &Server) -> Result<Wire, SourceError> {
     Err(format!("cannot connect for replication: {error}{remedy}").into())
 }
 
-async fn log_in(server: &Server) -> Result<Wire, SourceError> {
+/// Logs in to the same server and database as `server`, and as the same user.
+async fn log_in<'a>(
+    server: &'a Server,
+    mut parameters: Vec<(&'a str, &'a str)>,
+) -> Result<(Wire, i32), SourceError> {
     let mut wire = Wire::new(open_socket(&server.route).await?);
-    let mut parameters = vec![
+    // If the server checked such texts, its error would name no row, and an unread column could cause one.
+    let encoding = if server.has_unchecked_texts { "SQL_ASCII" } else { "UTF8" };
+    parameters.extend([
         ("user", server.user.as_str()),
         ("database", server.database.as_str()),
-        ("replication", "database"),
-        ("application_name", STREAM_NAME),
-        ("client_encoding", "UTF8"),
-        ("wal_sender_timeout", SILENCE_MAX),
-        ("options", server.options.as_str()),
-    ];
-    parameters.extend(TEXT_FORMS);
+        ("client_encoding", encoding),
+    ]);
     wire.send(|out| frontend::startup_message(parameters, out)).await?;
     authenticate(&mut wire, &server.user, server.route.config.get_password().unwrap_or_default()).await?;
     while wire.next().await?.0 != READY {}
-    Ok(wire)
+    let [process, started_at] =
+        wire.query(&format!("{LIFT_TIMEOUTS}; SELECT pg_backend_pid(), {STARTED_AT}")).await?;
+    server.check_is_same(&started_at)?;
+    Ok((wire, process.parse()?))
 }
 
 async fn open_socket(route: &Route) -> Result<Box<dyn Socket>, SourceError> {

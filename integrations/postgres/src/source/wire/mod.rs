@@ -1,9 +1,11 @@
 //! Sends and receives PostgreSQL's messages on one socket.
 
+pub(super) mod login;
+mod trim;
+
 use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
-use futures_util::FutureExt;
 use lovebird_feeds::sources::SourceError;
 use postgres_protocol::message::backend::Header;
 use postgres_protocol::message::frontend;
@@ -11,7 +13,13 @@ use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_postgres::error::SqlState;
 
+pub(super) use trim::{Body, Need, Selection, Trimmer, ValueSize};
+
 const READ_BYTES: usize = 64 << 10;
+
+/// A longer message may get a [`Trimmer`], once so much of its body has arrived that the caller can choose one.
+const WHOLE_BYTES_MAX: usize = 1 << 20;
+const HEAD_BYTES: usize = 64;
 
 /// A tag, and a length that counts itself.
 const HEADER_BYTES: usize = 5;
@@ -19,16 +27,23 @@ const HEADER_BYTES: usize = 5;
 const ERROR: u8 = b'E';
 const NOTICE: u8 = b'N';
 const PARAMETER: u8 = b'S';
-const ROW: u8 = b'D';
+pub(super) const ROW: u8 = b'D';
 pub(super) const READY: u8 = b'Z';
 
-pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+/// Gets the tag of a long message, the beginning of its body, and the body's length. `None` keeps the whole message.
+pub(super) trait Trim: Fn(u8, &[u8], usize) -> Option<Trimmer> {}
+
+impl<F: Fn(u8, &[u8], usize) -> Option<Trimmer>> Trim for F {}
+
+trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for S {}
 
 pub(super) struct Wire {
     socket: Box<dyn Socket>,
     received: BytesMut,
+    /// The tag of a long message that has begun to arrive, and what is kept of it.
+    trimming: Option<(u8, Trimmer)>,
 }
 
 /// An error that the server has sent.
@@ -36,7 +51,7 @@ pub(super) struct Wire {
 #[error("PostgreSQL says: {text}")]
 pub(super) struct Refusal {
     pub(super) state: SqlState,
-    text: String,
+    pub(super) text: String,
 }
 
 impl Refusal {
@@ -69,8 +84,8 @@ fn values(mut row: Bytes) -> Result<Vec<String>, SourceError> {
 }
 
 impl Wire {
-    pub(super) fn new(socket: Box<dyn Socket>) -> Wire {
-        Wire { socket, received: BytesMut::new() }
+    fn new(socket: Box<dyn Socket>) -> Wire {
+        Wire { socket, received: BytesMut::new(), trimming: None }
     }
 
     pub(super) async fn send(
@@ -81,6 +96,15 @@ impl Wire {
         write(&mut out)?;
         self.socket.write_all(&out).await.map_err(broken)?;
         self.socket.flush().await.map_err(broken)
+    }
+
+    /// Says goodbye, so that the server logs no broken connection.
+    pub(super) async fn close(&mut self) {
+        let goodbye = self.send(|out| {
+            frontend::terminate(out);
+            Ok(())
+        });
+        drop(goodbye.await);
     }
 
     /// Runs a command, and returns the first `N` values of its row.
@@ -101,37 +125,49 @@ impl Wire {
     /// The tag and the body of the next message. A dropped call loses nothing.
     pub(super) async fn next(&mut self) -> Result<(u8, Bytes), SourceError> {
         loop {
-            match self.next_buffered()? {
-                Some(message) => return Ok(message),
+            match self.next_buffered(&|_, _: &[u8], _| None)? {
+                Some((tag, body)) => return Ok((tag, body.bytes)),
                 None => self.receive().await?,
             }
         }
     }
 
-    /// The next message, if it takes no waiting.
-    pub(super) fn next_arrived(&mut self) -> Result<Option<(u8, Bytes)>, SourceError> {
-        match self.next_buffered() {
-            Ok(None) => self.next().now_or_never().transpose(),
-            buffered => buffered,
-        }
-    }
-
-    fn next_buffered(&mut self) -> Result<Option<(u8, Bytes)>, SourceError> {
-        while let Some(header) = Header::parse(&self.received)?
-            && self.received.len() > header.len() as usize
-        {
-            let mut body = self.received.split_to(1 + header.len() as usize).freeze();
-            body.advance(HEADER_BYTES);
+    /// The next message, if all of it has been received. One of which `trim` keeps nothing is left out.
+    pub(super) fn next_buffered(&mut self, trim: &impl Trim) -> Result<Option<(u8, Body)>, SourceError> {
+        loop {
+            if let Some((tag, trimmer)) = &mut self.trimming {
+                let tag = *tag;
+                let Some(body) = trimmer.take(&mut self.received)? else { return Ok(None) };
+                self.trimming = None;
+                if !body.bytes.is_empty() {
+                    return Ok(Some((tag, body)));
+                }
+            }
+            let Some(header) = Header::parse(&self.received)? else { return Ok(None) };
+            let length = 1 + header.len() as usize - HEADER_BYTES;
+            let arrived = &self.received[HEADER_BYTES..];
+            if length > WHOLE_BYTES_MAX
+                && let Some(head) = arrived.get(..HEAD_BYTES)
+                && let Some(trimmer) = trim(header.tag(), head, length)
+            {
+                self.received.advance(HEADER_BYTES);
+                self.trimming = Some((header.tag(), trimmer));
+                continue;
+            }
+            if arrived.len() < length {
+                return Ok(None);
+            }
+            self.received.advance(HEADER_BYTES);
+            let bytes = self.received.split_to(length).freeze();
             match header.tag() {
-                ERROR => return Err(Refusal::read(&body).into()),
+                ERROR => return Err(Refusal::read(&bytes).into()),
                 NOTICE | PARAMETER => {}
-                tag => return Ok(Some((tag, body))),
+                tag => return Ok(Some((tag, Body { bytes, oversized: None }))),
             }
         }
-        Ok(None)
     }
 
-    /// The whole messages in the buffer. They stay there.
+    /// The whole messages in the buffer. They stay there. Call this only right after a message was returned.
     pub(super) fn peek(&self) -> impl Iterator<Item = (u8, &[u8])> {
         let mut rest = &self.received[..];
         std::iter::from_fn(move || {
