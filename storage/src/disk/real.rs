@@ -29,8 +29,7 @@ impl Disk for RealDisk {
 
     #[cfg(target_os = "linux")]
     fn cache_id(&self, dir: &Path) -> Option<u64> {
-        let device = std::os::unix::fs::MetadataExt::dev(&fs::metadata(dir).ok()?);
-        Some(self.boot_id()? ^ super::mounts::mount_id(Path::new("/sys"), device))
+        Some(self.boot_id()? ^ super::mounts::mount_id(dir)?)
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
