@@ -4,13 +4,18 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::apply::{Backlog, StepEnd};
 use super::{AppliedEntry, CommittedEntry, Replica};
 use crate::error::Stopped;
 use crate::planted::{self, Bug};
+use crate::ports::runtime;
 use crate::ports::runtime::trace::{self, Point};
 use crate::ports::snapshot_store::SnapshotFile;
+
+/// A record that waits for its turn looks at this interval.
+const TURN_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Replica {
     /// Applies entries. The first of these entries must directly follow the last applied entry. Passes each result to `tell` as soon as the
@@ -57,6 +62,8 @@ impl Replica {
                     biased;
                     reason = self.stop.wait() => return Err(reason),
                     () = self.gate().changes.after(changes) => {}
+                    // Without a stall, the record only waits for its turn among the groups.
+                    () = runtime::sleep(TURN_INTERVAL), if self.gate().stall().is_none() => {}
                 }
             }
             if planted::is(Bug::DropRestInPlace) && self.applying.placement.allows() {

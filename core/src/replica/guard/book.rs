@@ -4,6 +4,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError, RwLock};
 
+use super::last_attempts::LastAttempts;
 use super::marks::{Mark, Marks};
 use crate::format::identity::GroupId;
 use crate::format::skip::{KeptRecord, Ledger, Ledgers, seal};
@@ -20,6 +21,7 @@ pub(crate) struct Book {
     has_failed_save: AtomicBool,
     /// Held for reading during each write.
     disk: RwLock<OnDisk>,
+    pub(super) last_attempts: LastAttempts,
 }
 
 #[derive(Default)]

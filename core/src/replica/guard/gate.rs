@@ -224,6 +224,11 @@ impl Gate {
         if obstacle.is_some() {
             return Ok(Admission::Wait);
         }
+        let time_limit =
+            self.settings.filter(|_| is_new && attempts + 1 == ATTEMPTS_MAX).map(|it| it.time_limit);
+        if time_limit.is_some_and(|limit| !self.book.last_attempts.begin(self.group, index, limit)) {
+            return Ok(Admission::Wait);
+        }
         self.limit_memory(index > state.settled());
         drop(state);
 
@@ -262,7 +267,7 @@ impl Gate {
         let failure = if was_interrupted { FailureKind::Time } else { failure };
         self.end_call(&mut state, index, Some(Obstacle::Failed(failure)));
         drop(state);
-        self.change_mark(|mark| mark.attempts = Default::default())
+        self.forget_attempts(index)
     }
 
     /// Lets this record begin again later. It is not to blame for its failure.
@@ -270,7 +275,13 @@ impl Gate {
         let mut state = lock(&self.state);
         self.end_call(&mut state, index - 1, None);
         drop(state);
-        self.change_mark(|mark| mark.attempts = Default::default())
+        self.forget_attempts(index)
+    }
+
+    fn forget_attempts(&self, index: u64) -> io::Result<()> {
+        self.change_mark(|mark| mark.attempts = Default::default())?;
+        self.book.last_attempts.end(self.group, index);
+        Ok(())
     }
 
     fn end_call(&self, state: &mut State, index: u64, obstacle: Option<Obstacle>) {
@@ -310,7 +321,9 @@ impl Gate {
 
     /// Allows the replica to show its state up to this log index.
     pub(in crate::replica) fn pass(&self, index: u64) -> io::Result<()> {
-        self.change_mark(|mark| mark.passed = mark.passed.max(index))
+        self.change_mark(|mark| mark.passed = mark.passed.max(index))?;
+        self.book.last_attempts.end(self.group, index);
+        Ok(())
     }
 
     /// The other members hear of a new mark only after it is written.
@@ -371,6 +384,54 @@ impl Gate {
     pub(in crate::replica) fn keep(&self, record: &KeptRecord) {
         if let Err(error) = self.book.keep_record(self.group, record) {
             crate::throttled!(warn, %error, index = record.id.index, "cannot keep a copy of a failed record");
+        }
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    /// The gate of a group whose record 1 was running in so many crashes.
+    fn after_crashes(book: &Arc<Book>, group: GroupId, attempts: u8) -> Gate {
+        let log = LogState { last_index: 1, ..LogState::default() };
+        let gate = Gate::new(book.clone(), group, RaftId::from(1), Some(FailedRecords::skip()), &log);
+        lock(&gate.state).mark.attempts = (1, attempts);
+        gate
+    }
+
+    fn admit(gate: &Gate) -> Admission {
+        let header =
+            crate::format::entry::Entry::new(crate::format::entry::EntryKind::Commands, Default::default())
+                .header;
+        gate.admit(RecordId::of(&header, 1), Standpoint::Member).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_crash_counts_against_only_one_of_two_records_on_their_last_attempts() {
+        let book = Arc::default();
+        let [crashing, slow, unsuspected] =
+            [(2, 1), (3, 1), (4, 0)].map(|(group, count)| after_crashes(&book, group, count));
+        assert_eq!(
+            [&crashing, &slow, &unsuspected].map(admit),
+            [Admission::Apply, Admission::Wait, Admission::Apply]
+        );
+        assert_eq!([&crashing, &slow].map(|gate| lock(&gate.state).mark.attempts.1), [ATTEMPTS_MAX, 1]);
+        assert_eq!(slow.stall(), None, "no member may take the wait for a failure");
+    }
+
+    #[tokio::test]
+    async fn the_next_last_attempt_begins_when_a_record_has_passed_or_failed() {
+        let endings: [fn(&Gate) -> io::Result<()>; 3] =
+            [|gate| gate.pass(1), |gate| gate.fail(1, FailureKind::Panic), |gate| gate.put_back(1)];
+        for end in endings {
+            let book = Arc::default();
+            let [first, second] = [2, 3].map(|group| after_crashes(&book, group, 1));
+            assert_eq!(admit(&first), Admission::Apply);
+            first.pass(0).unwrap();
+            assert_eq!(admit(&second), Admission::Wait);
+            end(&first).unwrap();
+            assert_eq!(admit(&second), Admission::Apply);
         }
     }
 }

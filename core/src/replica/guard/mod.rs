@@ -8,6 +8,7 @@
 //! | `witness` | answers the other members from the gate's state, and takes their verdicts |
 //! | `marks` | notes how far each replica has shown its state, so that a later run knows |
 //! | `book` | holds the ledgers and the marks of all replicas of a node |
+//! | `last_attempts` | lets the records that may have crashed the process run one at a time |
 //! | `undo` | removes the traces of a failed record from the state |
 //! | `watchdog` | notices a record that takes too long |
 
@@ -17,6 +18,7 @@ mod gate;
 mod witness;
 mod marks;
 mod book;
+mod last_attempts;
 mod undo;
 mod watchdog;
 
