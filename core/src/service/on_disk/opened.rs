@@ -18,6 +18,9 @@ use crate::ports::store_folders::{Scratch, StoreFolders};
 const LUCKY_COMMITS: u64 = 8;
 const LUCKY_BYTES_MAX: usize = 64 << 10;
 
+/// A quarter of the floor of a simulated disk, as redb's cache for writes is of a real one's.
+const SIMULATED_CACHE_BYTES: u64 = 64 << 10;
+
 pub(super) struct Opened {
     pub(super) store: Box<dyn AnyStore>,
     pub(super) folder: PathBuf,
@@ -29,6 +32,8 @@ pub(super) struct Opened {
     sync_failure: Mutex<Option<(io::ErrorKind, String)>>,
     /// The size of the last saved image. `None` if the store's own files lie in its folder.
     saved_bytes: Option<AtomicUsize>,
+    /// What the store gave as its size at that time.
+    saved_store_bytes: AtomicU64,
     _scratch: Option<Scratch>,
 }
 
@@ -58,6 +63,7 @@ impl Opened {
             scrubbed: AtomicU64::new(0),
             sync_failure: Mutex::default(),
             saved_bytes: saves_images.then(AtomicUsize::default),
+            saved_store_bytes: AtomicU64::new(0),
             _scratch: scratch,
         })
     }
@@ -67,7 +73,17 @@ impl Opened {
         let is_small = |bytes: &AtomicUsize| bytes.load(Ordering::Relaxed) <= LUCKY_BYTES_MAX;
         let is_lucky = self.saved_bytes.as_ref().is_some_and(is_small)
             && runtime::random_u64().is_multiple_of(LUCKY_COMMITS);
-        if is_lucky { self.sync() } else { Ok(()) }
+        if is_lucky || self.overflows_cache() { self.sync() } else { Ok(()) }
+    }
+
+    /// A database writes what its cache cannot hold, so its node sees the disk fill. An image must not hide more from a
+    /// simulated disk with a size.
+    fn overflows_cache(&self) -> bool {
+        let limit = self.saved_store_bytes.load(Ordering::Relaxed) + SIMULATED_CACHE_BYTES;
+        cfg!(madsim)
+            && self.saved_bytes.is_some()
+            && self.folders.free_bytes().is_some()
+            && self.store.bytes().is_ok_and(|bytes| bytes > limit)
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
@@ -95,6 +111,7 @@ impl Opened {
         let mut image = Vec::new();
         self.store.view()?.export(&mut image)?;
         saved_bytes.store(image.len(), Ordering::Relaxed);
+        self.saved_store_bytes.store(self.store.bytes().unwrap_or(0), Ordering::Relaxed);
         self.folders.save(&self.folder, &image)
     }
 }

@@ -117,6 +117,10 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
             true => scene.checker.tally("harmed stores that verify calls sound"),
             false => machine.expect_damage(),
         }
+        // Such a sector may lie where nothing is stored yet, and fail a later read.
+        if matches!(harm, Harm::Sector(SectorHarm::Unreadable, _)) {
+            machine.expect_damage();
+        }
     }
     if is_down {
         scene.cluster.let_start(machine.id);
