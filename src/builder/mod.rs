@@ -67,7 +67,7 @@ pub(crate) use settings::report_unfit;
 /// |---|---|
 /// | form a new cluster | [`NodeBuilder::member`] for each initial member |
 /// | add a node to a running cluster | [`NodeBuilder::join`], then [`Operator::change`](crate::Operator::change) |
-/// | replace a lost disk | [`NodeBuilder::replace`] |
+/// | replace a lost disk | [`NodeBuilder::replace_if_spare`], [`NodeBuilder::replace`] |
 /// | do these three with the same settings | [`NodeBuilder::auto_join`], [`NodeBuilder::dns`] |
 /// | run beside your own server, or on its port | [`NodeBuilder::spawn`], and the module [`embed`](crate::embed) |
 /// | mend damaged files without an operator | [`NodeBuilder::repair_automatically`] |
@@ -173,6 +173,14 @@ impl<S: Service> NodeBuilder<S> {
     pub fn replace(mut self) -> Self {
         self.settings.config.replaces = true;
         self
+    }
+
+    /// Like [`NodeBuilder::replace`], but first checks that no shard needs the former disk: at least half of the voters of each
+    /// must be running on other nodes. Otherwise the start fails, and changes nothing. So a volume that is merely not mounted
+    /// costs no record.
+    pub fn replace_if_spare(mut self) -> Self {
+        self.settings.config.checks_replacement = true;
+        self.replace()
     }
 
     /// Lets the node repair itself without an operator. This is off by default.

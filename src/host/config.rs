@@ -32,6 +32,8 @@ pub struct Config {
     pub join: Vec<String>,
     /// Whether an empty data directory takes the place of a lost one.
     pub replaces: bool,
+    /// Whether it does so only if no group needs the lost one.
+    pub checks_replacement: bool,
     /// With this, the node finds its cluster by itself, and `replaces` has no effect.
     pub auto_join: Option<AutoJoin>,
     /// The data directory, on the platform's disk.

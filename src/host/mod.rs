@@ -22,6 +22,7 @@ mod storage;
 mod library_groups;
 mod log_limit;
 mod repair;
+mod retirement;
 mod types;
 
 use std::path::Path;

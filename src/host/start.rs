@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lovebird_core::error::StartError;
+use lovebird_core::format::fork::ForkRecord;
 use lovebird_core::node::Parts;
 use lovebird_core::node::access::Extras;
 use lovebird_core::node::formation::IfEmpty;
@@ -13,7 +14,7 @@ use lovebird_core::ports::group_stores::GroupStores;
 use lovebird_core::ports::transport::{ClusterInfo, Transport};
 use lovebird_core::repair::Repairs;
 use lovebird_storage::repair::was_emptied;
-use lovebird_storage::{DataDirectory, ExpectedIdentity, Origin};
+use lovebird_storage::{DataDirectory, ExpectedIdentity, Origin, fork};
 
 use super::{AnyNode, FIRST_GROUP, Host, Program, RepairState, Storage, contacts, library_groups, log_limit};
 
@@ -47,8 +48,13 @@ impl Host {
     pub(super) async fn start_once(&self, repair: &RepairState) -> Result<AnyNode, StartError> {
         let node = self.open_node(repair).await?;
         if let Err(error) = node.join().await {
+            let mut retired = Ok(());
+            if let StartError::ForeignPeer { ours, .. } = error {
+                retired =
+                    self.retire_if_replaced(&*self.platform.transport(), ours, &self.config.contacts()).await;
+            }
             node.shutdown().await;
-            return Err(error);
+            return Err(retired.err().map_or(error, StartError::Config));
         }
         Ok(node)
     }
@@ -58,6 +64,7 @@ impl Host {
         // Wrong settings and a busy port must fail before anything is written.
         self.config.check()?;
         self.program.feeds.check_on_node(&self.program.groups)?;
+        self.on_disk(|disk, path| fork::check_not_retired(&*disk, path)).await?;
         let mut listener = self.platform.listen().await?;
 
         let transport = self.platform.transport();
@@ -75,11 +82,12 @@ impl Host {
         let mut program = self.program.clone();
         program.adopt(names, was_emptied);
         let stores = self.platform.group_stores(&storage);
-        let disk = storage.directory.identity().id;
+        let identity = storage.directory.identity().clone();
         let is_empty = storage.first_log.state().last.is_none();
+        let fork = self.fork_record(&*transport, &identity, is_empty.then_some(&contacts)).await?;
 
         let parts = Parts {
-            identity: storage.directory.identity().clone(),
+            identity: identity.clone(),
             group: FIRST_GROUP,
             members: self.config.known_members(),
             contacts,
@@ -95,7 +103,7 @@ impl Host {
             is_automatic: self.may_repair(repair),
             mended: repair.mended.clone(),
         };
-        let node = self.run_program(program, parts, stores, repairs).await?;
+        let node = self.run_program(program, parts, stores, repairs, fork).await?;
         if let Some(known) = new_types {
             self.remember_types(known).await;
         }
@@ -103,7 +111,8 @@ impl Host {
             node.access().note_repair_request();
         }
         listener(&node);
-        self.watch_membership(&node, disk, is_empty.then_some(if_empty));
+        self.watch_membership(&node, identity.id, is_empty.then_some(if_empty));
+        self.watch_for_successor(&node, identity.cluster);
         Ok(node)
     }
 
@@ -115,6 +124,9 @@ impl Host {
     ) -> Result<Entrance, StartError> {
         let Discovery { is_new, was_emptied, mut contacts, cluster, names } =
             self.discover(transport, repair).await?;
+        if is_new && !was_emptied && self.config.checks_replacement {
+            self.check_former_disk_is_spare(transport).await?;
+        }
         let cluster_key = cluster.as_ref().map_or(0, |cluster| cluster.key);
         let expected = self.expected_identity(self.origin(cluster)?);
         let storage = self.open_storage(expected, cluster_key).await?;
@@ -185,6 +197,7 @@ impl Host {
         parts: Parts,
         stores: Arc<dyn GroupStores>,
         repairs: Repairs,
+        fork: Option<ForkRecord>,
     ) -> Result<AnyNode, StartError> {
         let config = &self.config;
         let hosting = Hosting { definitions: program.groups, stores, rebalances: config.rebalances };
@@ -201,6 +214,7 @@ impl Host {
             has_fast_failover: config.has_fast_failover,
             scaling: config.scaling,
             tenants: config.tenants.clone(),
+            fork,
             ..feeds.extras()
         };
         let is_defined = |name: &str| hosting.iter().flat_map(|it| &it.definitions).any(|it| it.name == name);

@@ -42,6 +42,9 @@ pub(super) struct NodeFlags {
     /// under its old id.
     #[arg(long)]
     replace: bool,
+    /// Like --replace, but the node refuses to start while a shard needs its former disk for a majority.
+    #[arg(long)]
+    replace_if_spare: bool,
     /// Turn off the automatic repair of corrupt files and replicas. You must then run `lovebird repair`
     /// yourself.
     #[arg(long)]
@@ -292,6 +295,9 @@ impl NodeFlags {
         }
         if self.replace {
             builder = builder.replace();
+        }
+        if self.replace_if_spare {
+            builder = builder.replace_if_spare();
         }
         if let Some(tls) = tls {
             builder = builder.tls(tls);

@@ -70,6 +70,8 @@ mod group_files;
 
 mod directory;
 #[doc(hidden)]
+pub use directory::fork;
+#[doc(hidden)]
 pub use directory::joining;
 #[doc(hidden)]
 pub use directory::types;

@@ -8,7 +8,7 @@
 //! | the releases' examples | `scripts/examples.py` builds them against the present crates, and runs their tests |
 //! | flags, routes, exit codes, JSON fields | `interface/` lists them. `scripts/interface.py` uses the programs, and compares |
 //! | no new closed type | `tests/rules/open_types.rs` |
-//! | data directories, backups and archives | [`data`], `format_5` to `format_13`, `kafka_members`, `release_0_2_2` and `release_0_2_3` open `fixtures/`. Those of 0.1 are in `tests/library/upgrades`. `tests/extended/library/feeds` opens format 3, and `tool/tests/commands/feeds_restored.rs` format 4 |
+//! | data directories, backups and archives | [`data`], `format_5` to `format_14`, `kafka_members`, `release_0_2_2` and `release_0_2_3` open `fixtures/`. Those of 0.1 are in `tests/library/upgrades`. `tests/extended/library/feeds` opens format 3, and `tool/tests/commands/feeds_restored.rs` format 4 |
 //! | old and new nodes in one cluster | `.ci/upgrade` builds the old programs, and runs `tool/tests/commands/upgrades` |
 //! | the same with feeds, a stream job and states on disk | `.ci/upgrade` also runs `scripts/test_upgrade.py`, from 0.2.1 on |
 //! | the same with sources, a job on disk, consumer groups and an archive | `scripts/test_upgrade.py`, from 0.2.2 on |
@@ -47,6 +47,7 @@ mod format_10;
 mod format_11;
 mod format_12;
 mod format_13;
+mod format_14;
 mod kafka_members;
 mod release_0_2_2;
 mod release_0_2_3;

@@ -9,6 +9,8 @@ pub mod record;
 pub mod entry;
 #[doc(hidden)]
 pub mod era;
+#[doc(hidden)]
+pub mod fork;
 pub mod fence;
 pub mod versions;
 pub mod directory;

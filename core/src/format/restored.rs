@@ -1,6 +1,6 @@
 //! The marks by which a restored log tells the entries of the old cluster from its own. **This is a data format.**
 //!
-//! A restored cluster has another seed for its random numbers. But it applies the entries of its backup again, and they must have their
+//! A restored cluster may have another seed for its random numbers. But it applies the entries of its backup again, and they must have their
 //! old effects, also on a node that joins later. So an import writes the old seed into their [tokens](super::fence). Every entry and every
 //! snapshot has a token, so the seed reaches each replica and each replay. The barrier of the first new leader ends it.
 //!
@@ -19,7 +19,7 @@ use super::codec::CodecError;
 use super::entry::{Entry, EntryKind, Header};
 use super::fence::Token;
 use super::identity::ClusterId;
-use super::versions::VersionEntry;
+use super::versions::{FORK_VERSION, VersionEntry};
 use crate::planted::{self, Bug};
 
 /// No value of bincode begins with this byte.
@@ -38,10 +38,13 @@ impl Token {
         if self.node == 0 { self } else { Token { node: 0, incarnation: seed.0, counter: self.digest() } }
     }
 
-    /// The seed of the records with this token, if it is not that of the present cluster.
-    pub(crate) fn old_seed(&self) -> Option<ClusterId> {
-        let has_seed = self.is_restored() && !planted::is(Bug::NewSeedForRestoredRecords);
-        has_seed.then_some(ClusterId(self.incarnation))
+    /// The seed of the records with this token, under this version of the library's rules. `origin` is the seed of the group
+    /// in the present cluster. That one can repeat after a fork, but a token cannot.
+    pub(crate) fn seed(&self, origin: ClusterId, library: u32) -> ClusterId {
+        let is_old = self.is_restored() && !planted::is(Bug::NewSeedForRestoredRecords);
+        let of_cluster = if is_old { self.incarnation } else { origin.0 };
+        let of_leader = if library >= FORK_VERSION { self.digest() } else { 0 };
+        ClusterId(of_cluster ^ of_leader)
     }
 
     /// A hash that an import does not change.

@@ -25,6 +25,7 @@
 //! | 5 | the directory may have deleted names. Only the directory's group switches to it, at the first deletion |
 //! | 6 | records may be skipped; the budgets for keys and replies may be raised; the SQL layer has stricter rules. Only a group that needs one of these switches to it |
 //! | 7 | a group may be drained. Only a reshape switches to it |
+//! | 8 | each leader's records have a seed of their own. Only a cluster that a restore, a rescue or a reshape has made switches to it |
 //!
 //! The library's version also decides which formats a node writes to its log, to its snapshots and to other nodes. A node writes a new
 //! format only when its version is in force. Until then, an older build can read everything that a newer build has written.
@@ -53,6 +54,10 @@ pub const SURVIVAL_VERSION: u32 = 6;
 
 /// The version that a [drain](super::drain) needs.
 pub const DRAIN_VERSION: u32 = 7;
+
+/// The version from which the seed of a record depends on its leader. New records then never get the random numbers of lost ones.
+#[doc(hidden)]
+pub const FORK_VERSION: u32 = 8;
 
 /// The version of the library's rules, and the version of the service's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -114,7 +119,7 @@ impl Versions {
 
     /// The newest versions that this build can follow, even if it would not switch to them.
     pub(crate) fn followed(service: u32) -> Self {
-        Versions { library: DRAIN_VERSION.min(planted::library_version_max()), service }
+        Versions { library: FORK_VERSION.min(planted::library_version_max()), service }
     }
 
     /// The newest versions that two nodes have in common. One node supports `self`, and the other node supports `others`.

@@ -7,8 +7,9 @@ use super::Groups;
 use super::directory::{Command, Move, NO_GROUP, no_such_name};
 use super::operating::REPLY_TIMEOUT;
 use super::planner::Planner;
+use crate::client::Client;
 use crate::format::directory::{
-    Arrangement, Directory, LimitChange, Placement, check_name, deleted_reason, is_on_disk,
+    Arrangement, Directory, GroupLimits, LimitChange, Placement, check_name, deleted_reason, is_on_disk,
 };
 use crate::format::identity::{GroupId, RaftId, Standing};
 use crate::ports::runtime::join_all;
@@ -41,16 +42,25 @@ impl Groups {
         match written {
             Some(index) => Ok(index),
             // The leader runs an older release.
-            None => self.write_limits(name, change).await,
+            None => self.propose(self.command_for_limits(name, change).await?).await,
         }
     }
 
-    /// The leader's part of [`Groups::change_limits`].
+    /// The leader's part of [`Groups::change_limits`]. A later leader must not take this command, because it may have
+    /// changed the limits meanwhile. So the command is fenced.
     pub(crate) async fn write_limits(&self, name: String, change: LimitChange) -> Result<u64, Refusal> {
         let _changing = self.changing_limits.lock().await;
-        let before = self.fresh_directory().await?.names.get(&name).map(|found| found.limits);
-        let limits = change.applied_to(before.unwrap_or_default());
-        self.try_to_arrange(Arrangement::Limit { name, limits }).await
+        let servers = self.replicas.directory.life.servers.clone();
+        let term = Arc::new(servers.instance.consensus.leadership().term);
+        let command = self.command_for_limits(name, change).await?;
+        let fenced = Client::of((self.connect)(servers, Some(Arc::downgrade(&term))));
+        Groups::propose_with(&fenced, command).await
+    }
+
+    async fn command_for_limits(&self, name: String, change: LimitChange) -> Result<Command, Refusal> {
+        let directory = self.fresh_directory().await?;
+        let before = directory.names.get(&name).map(|found| found.limits);
+        limit(&directory, name, change.applied_to(before.unwrap_or_default()))
     }
 
     /// The directory with all changes that were acknowledged before this call.
@@ -69,9 +79,7 @@ impl Groups {
     async fn try_to_arrange(&self, arrangement: Arrangement) -> Result<u64, Refusal> {
         let directory = self.fresh_directory().await?;
         let command = match arrangement {
-            Arrangement::Create { name, .. } | Arrangement::Limit { name, .. }
-                if directory.is_deleted(&name) =>
-            {
+            Arrangement::Create { name, .. } if directory.is_deleted(&name) => {
                 return Err(Refusal::permanent(deleted_reason(&name)));
             }
             Arrangement::Create { name, machine, count, replicas, limits } => {
@@ -80,10 +88,7 @@ impl Groups {
                     .map_err(Refusal::permanent)?;
                 return self.create(&directory, &name, &machine, count, replicas, limits).await;
             }
-            Arrangement::Limit { name, .. } if !directory.live_names().any(|(text, _)| *text == name) => {
-                return Err(Refusal::permanent(no_such_name(&directory)));
-            }
-            Arrangement::Limit { name, limits } => Command::Limit { name, limits },
+            Arrangement::Limit { name, limits } => limit(&directory, name, limits)?,
             Arrangement::Rebalance { at_once } => Command::Rebalance { at_once },
             Arrangement::Lead { group, node } => Command::Lead { group, node },
             Arrangement::Recreate { group } => match self.recreation(&directory, group).await? {
@@ -155,4 +160,14 @@ impl Groups {
             self.first().peers.patience().timeout(REPLY_TIMEOUT, endpoint.status(group)).await.ok()?.ok()?;
         (status.id == replica.node).then_some(status)
     }
+}
+
+fn limit(directory: &Directory, name: String, limits: GroupLimits) -> Result<Command, Refusal> {
+    if directory.is_deleted(&name) {
+        return Err(Refusal::permanent(deleted_reason(&name)));
+    }
+    if !directory.live_names().any(|(text, _)| *text == name) {
+        return Err(Refusal::permanent(no_such_name(directory)));
+    }
+    Ok(Command::Limit { name, limits })
 }

@@ -67,7 +67,7 @@ mod readiness;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use crate::client::{Client, Core};
 use crate::collections::SmallMap;
@@ -135,6 +135,9 @@ pub(crate) fn check(
     }
 }
 
+/// Creates a client that uses a group's servers without the network. Given a term, the client proposes only in that term.
+pub(crate) type Connect = Box<dyn Fn(Arc<Servers>, Option<Weak<u64>>) -> Core + Send + Sync>;
+
 /// The further groups of one node.
 pub(crate) struct Groups {
     parts: SharedParts,
@@ -144,6 +147,7 @@ pub(crate) struct Groups {
     /// The latest state of this node's replica of the directory.
     local: Arc<LocalDirectory>,
     directory_client: Client<DirectoryMachine>,
+    connect: Connect,
     pub(crate) replicas: Arc<Replicas>,
     /// The reports that this node's leaders have for the directory.
     settled: Mutex<SmallMap<GroupId, Settled>>,
@@ -164,14 +168,14 @@ pub(crate) struct Groups {
 
 impl Groups {
     /// Opens the directory's replica. No further group takes part before [`Groups::start`].
-    /// A `spare` counts only if the directory has its name. `connect` creates a client that uses the directory's servers without the network.
+    /// A `spare` counts only if the directory has its name.
     pub(crate) async fn open(
         parts: SharedParts,
         Hosting { mut definitions, rebalances, .. }: Hosting,
         spare: Vec<GroupDefinition>,
         transport: Arc<dyn Transport>,
         are_ready: Arc<AtomicBool>,
-        connect: impl FnOnce(Arc<Servers>) -> Core,
+        connect: Connect,
     ) -> Result<Arc<Self>, StartError> {
         let local = Arc::new(LocalDirectory::default());
         let directory = Replicas::open_directory(&parts, &local).await?;
@@ -188,7 +192,7 @@ impl Groups {
         let definitions = definitions.into_iter().map(|definition| (definition.name.clone(), definition));
         let definitions = Arc::new(SmallMap::from_iter(definitions));
         let replicas = Arc::new(Replicas::new(parts.clone(), definitions.clone(), local.clone(), directory));
-        let client = connect(replicas.directory.life.servers.clone());
+        let client = connect(replicas.directory.life.servers.clone(), None);
         let groups = Arc::new(Groups {
             parts,
             definitions,
@@ -196,6 +200,7 @@ impl Groups {
             transport,
             local,
             directory_client: Client::of(client),
+            connect,
             replicas,
             settled: Mutex::default(),
             has_settled: Signal::default(),

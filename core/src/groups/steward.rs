@@ -16,10 +16,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::agreement::all_agree;
-use super::directory::Command;
+use super::directory::{Command, DirectoryMachine};
 use super::leading::wanted;
 use super::planner::{Availability, Planner};
 use super::{GroupDefinition, Groups};
+use crate::client::Client;
 use crate::collections::{CollectMap, SharedSort};
 use crate::error::ProposeError;
 use crate::format::directory::{ClusterNode, DIRECTORY_GROUP, Directory, GroupLimits, MOVES_AT_ONCE};
@@ -80,7 +81,14 @@ impl Groups {
 
     /// Proposes a command to the directory. Returns the directory's index after it.
     pub(super) async fn propose(&self, command: Command) -> Result<u64, Refusal> {
-        match self.directory_client.propose(command).await {
+        Groups::propose_with(&self.directory_client, command).await
+    }
+
+    pub(super) async fn propose_with(
+        client: &Client<DirectoryMachine>,
+        command: Command,
+    ) -> Result<u64, Refusal> {
+        match client.propose(command).await {
             Ok(committed) => committed.reply.map_err(Refusal::permanent),
             Err(error @ ProposeError::NotCommitted { .. }) => {
                 Err(Refusal::temporary(format!("the directory is unavailable: {error}")))

@@ -58,6 +58,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::format::directory::mix;
 use crate::format::entry::{Entry, EntryId};
+use crate::format::fork::ForkRecord;
 use crate::format::identity::{ClusterId, GroupId};
 use crate::format::skip::RecordId;
 use crate::peers::zones::Zones;
@@ -128,6 +129,7 @@ pub(crate) struct NodeHistory {
     pub(crate) zones: Zones,
     pub(crate) has_fast_failover: bool,
     pub(crate) scaling: Scaling,
+    pub(crate) fork: Option<ForkRecord>,
 }
 
 /// The history of one replica.
@@ -138,6 +140,8 @@ pub(crate) struct History {
     pub(crate) past: Arc<LivePast>,
     source: Mutex<Option<Arc<Source>>>,
     shares_state: OnceLock<bool>,
+    /// Held by a repair, which sets the old snapshots aside. No other replica may count on them meanwhile.
+    pub(crate) giving_up: tokio::sync::Mutex<()>,
 }
 
 impl History {
@@ -150,6 +154,7 @@ impl History {
             shortfalls: Shortfalls::default(),
             source: Mutex::default(),
             shares_state: OnceLock::new(),
+            giving_up: tokio::sync::Mutex::default(),
         }
     }
 
@@ -193,8 +198,9 @@ impl History {
         let first_entry = self.past.log.state().purged.map_or(0, |last| last.raft_index + 1);
         let bytes =
             self.past.log.bytes_from(first_entry) + files.iter().map(|file| file.file_bytes).sum::<u64>();
+        let given_up = if self.giving_up.try_lock().is_ok() { 0 } else { self.past.replica.applied_index() };
         HistoryStatus {
-            first: self.first().max(self.shortfalls.first()),
+            first: self.first().max(self.shortfalls.first()).max(given_up),
             snapshots: files.len() as u64,
             bytes,
         }

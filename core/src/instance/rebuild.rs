@@ -13,13 +13,17 @@ const STALL_MAX: Duration = Duration::from_secs(10);
 impl Servers {
     /// Rebuilds the replica, unless that would cost its group retained records.
     pub(crate) async fn repair(&self) -> Result<String, String> {
-        self.check_history_is_spare().await?;
+        let history = &self.instance.history;
+        let first = history.status().first;
+        // Each replica first withdraws its own history, and then asks the others. So of two repairs at once, one sees the other.
+        let _giving_up = history.giving_up.lock().await;
+        self.check_history_is_spare(first).await?;
         self.rebuild().await
     }
 
     /// A rebuild sets the old snapshots aside, and a new replica can get retained records only with a snapshot from before
     /// them. So another replica must still have one, from which this one [refills](super::refill).
-    async fn check_history_is_spare(&self) -> Result<(), String> {
+    async fn check_history_is_spare(&self, own_first: u64) -> Result<(), String> {
         let Instance { identity, group, peers, replica, log, history, .. } = &*self.instance;
         // A topic keeps its snapshots, and a whole log needs none.
         if !history.keeper.retains() || replica.is_topic || log.state().purged.is_none() {
@@ -28,7 +32,7 @@ impl Servers {
         let lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
         lenders.check_majority()?;
         let firsts = lenders.0.iter().filter_map(|lender| Some(lender.status.history.as_ref()?.first));
-        let Some(last_lost) = firsts.min().filter(|first| *first > history.status().first) else {
+        let Some(last_lost) = firsts.min().filter(|first| *first > own_first) else {
             return Ok(());
         };
 

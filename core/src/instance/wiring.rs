@@ -12,7 +12,7 @@ use crate::audit::{Audit, stored_suspension};
 use crate::error::{StartError, Stopped};
 use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, Identity, NodeId};
-use crate::format::versions::{KEYS_VERSION, SURVIVAL_VERSION, Versions};
+use crate::format::versions::{FORK_VERSION, KEYS_VERSION, SURVIVAL_VERSION, Versions};
 use crate::formation::{Formation, IfEmpty, listen_time};
 use crate::history::{History, KeepSettings, LivePast, MakeService, NodeHistory, Retention, origin_of};
 use crate::members::changer::Changer;
@@ -223,6 +223,9 @@ impl Foundation {
         }
         if failed_records.is_some() {
             replica.need.raise(SURVIVAL_VERSION);
+        }
+        if node.fork.is_some() {
+            replica.need.raise(FORK_VERSION);
         }
         replica
     }

@@ -88,6 +88,24 @@ impl NodeAccess {
         self.inner().handler.instance.stop.wait().await;
     }
 
+    /// See [`Node::fail`](super::Node::fail).
+    pub fn fail(&self, reason: String) {
+        self.inner().handler.instance.stop.set(crate::error::Stopped::Internal(reason));
+    }
+
+    /// The addresses of the members that this leader has not heard for this time, or of all others if there is no leader.
+    pub fn silent_members(&self, time: Duration) -> Vec<String> {
+        let handler = &self.inner().handler;
+        let has_no_leader = handler.health() == Health::NoLeader;
+        let is_recent = |silent_ms| Duration::from_millis(silent_ms) < time;
+        let mut members = handler.instance.status_now().members;
+        members.retain(|member| {
+            let is_silent = member.following.is_some_and(|it| !it.silent_ms.is_some_and(is_recent));
+            member.id != self.id() && (has_no_leader || is_silent)
+        });
+        members.into_iter().map(|member| member.address).collect()
+    }
+
     /// The term in which this node leads the first group, while a majority answers it.
     pub fn leading_term(&self) -> Option<u64> {
         let (first, leadership) =

@@ -13,7 +13,8 @@ use super::permissions::Origin;
 use crate::format::codec::{Bincode, Codec, Data};
 use crate::format::directory::{DIRECTORY_GROUP, LimitChange};
 use crate::format::drain::{Drain, Order};
-use crate::format::identity::{GroupId, NodeId, RaftId};
+use crate::format::fork::Ancestry;
+use crate::format::identity::{GroupId, Identity, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
 use crate::format::position::Position;
@@ -54,6 +55,17 @@ impl Handler {
                 && start.last_index == position.index()
                 && position.time_ns() <= start.time
         }))
+    }
+
+    async fn ancestry(&self, _: GroupId) -> TransportResult<Ancestry> {
+        let Identity { cluster, cluster_name, .. } = self.instance.identity.clone();
+        Ok(Ancestry { cluster, name: cluster_name, fork: self.instance.history.node.fork.clone() })
+    }
+
+    async fn version_in_force(&self, _: GroupId) -> TransportResult<u32> {
+        self.running()?;
+        self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::Refused)?;
+        Ok(self.instance.replica.version_entry().versions.service)
     }
 
     async fn binds_keys(&self, _: GroupId) -> TransportResult<()> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::format::fork::ForkRecord;
 use crate::groups::GroupDefinition;
 use crate::history::MakeService;
 use crate::history::Scaling;
@@ -41,4 +42,6 @@ pub struct Extras {
     pub scaling: Scaling,
     /// Without this, a caller has the same rights in all groups.
     pub tenants: Option<Tenants>,
+    /// Set if a restore, a rescue or a reshape has made the cluster.
+    pub fork: Option<ForkRecord>,
 }

@@ -249,6 +249,7 @@ async fn open(
         has_fast_failover,
         scaling,
         tenants,
+        fork,
     }: Extras,
 ) -> Result<UntypedNode, StartError> {
     let model = service.0.model();
@@ -291,6 +292,7 @@ async fn open(
         zones: Zones::new(zone),
         has_fast_failover,
         scaling,
+        fork,
     });
     let kind = GroupKind::First { if_empty, transport: transport.clone(), members, contacts };
     let foundation = Foundation {
@@ -336,8 +338,10 @@ async fn open(
     // Open the directory. The other groups open after `join`, as the directory says.
     if let Some((hosting, stores)) = hosting.zip(stores) {
         let parts = SharedParts::new(node.first.clone(), options, log_bytes, stores, metadata.clone(), mend);
-        let connect =
-            |servers| local_client(Handler::new(servers, options.limits, states), ClientOptions::default());
+        let connect = Box::new(move |servers, only_in_term| {
+            let handler = Handler { only_in_term, ..Handler::new(servers, options.limits, states.clone()) };
+            local_client(handler, ClientOptions::default())
+        });
         match Groups::open(parts, hosting, spare, transport, are_ready, connect).await {
             Ok(groups) => node.groups = Some(groups),
             Err(error) => {

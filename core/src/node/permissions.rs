@@ -39,7 +39,14 @@ impl Permissions {
 
     /// Checks the kind of a call.
     pub(super) fn check(&self, action: Action) -> TransportResult<()> {
-        let verdict = match (self.caller.role, action) {
+        self.verdict(action).map_err(|denied| self.deny(denied.to_string()))
+    }
+
+    fn verdict(&self, action: Action) -> Result<(), Denied> {
+        match (self.caller.role, action) {
+            (_, Action::Call) => {
+                self.verdict(Action::Status).or_else(|denied| self.verdict(Action::Propose).or(Err(denied)))
+            }
             // The program's rules can neither lock out a node, nor let somebody else act as one.
             (CallerRole::Node, _) | (CallerRole::Client | CallerRole::Operator, Action::Replicate) => {
                 default_rules(&self.caller, &action)
@@ -48,8 +55,7 @@ impl Permissions {
                 crate::throttled!(error, %panic, "the function given to `authorize` panicked; the call is refused");
                 Err(Denied::new("the node could not check the permission; its log says why"))
             }),
-        };
-        verdict.map_err(|denied| self.deny(denied.to_string()))
+        }
     }
 
     /// Checks that the caller is the node that its message names as the sender.

@@ -87,7 +87,7 @@ impl Interpreter {
 
     /// The seed of the current entry's random numbers. `origin` is the seed of the group in this cluster.
     pub(crate) fn seed(&self, origin: ClusterId) -> ClusterId {
-        self.numbering.token.old_seed().unwrap_or(origin)
+        self.numbering.token.seed(origin, self.version_entry.versions.library)
     }
 
     /// The context of the last applied record.
@@ -238,7 +238,7 @@ impl Interpreter {
 
     fn with_store(&self, machine: &mut dyn Machine, work: fn(&mut dyn Machine, u32)) -> Result<(), Fault> {
         machine.follow_library(self.version_entry.versions.library);
-        machine.follow_seed(self.numbering.token.old_seed());
+        machine.follow_token(self.numbering.token);
         contain(|| work(machine, self.version_entry.versions.service))
             .map_err(|panic| Fault::Panic { index: self.index, panic })
     }

@@ -280,7 +280,8 @@ impl Context {
         }
     }
 
-    /// Returns a generator of random numbers that is the same on every replica. Its seed is the log index and the cluster's first id.
+    /// Returns a generator of random numbers that is the same on every replica. Its seed follows from the log index and the cluster's
+    /// first id. After a restore, a rescue or a reshape, new records get other numbers than the lost ones had.
     ///
     /// Each call returns a new generator, which starts with the same numbers again. So call this once for each command, and keep the
     /// generator while `apply` runs.

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use bytes::{BufMut, BytesMut};
 
 use crate::format::codec::{Bincode, Codec, CodecError, Encoding, cbor};
-use crate::format::identity::ClusterId;
+use crate::format::fence::Token;
 use crate::format::query_batch::QUERY_BYTES_MAX;
 use crate::format::record::PAYLOAD_BYTES_MAX;
 use crate::format::reply::{push_answer_with, push_reply, push_reply_with};
@@ -205,8 +205,8 @@ pub(crate) trait Machine: Send {
     /// Says which version of the library's rules holds for the migrations of the next [`Machine::commit`].
     fn follow_library(&mut self, _library: u32) {}
 
-    /// Gives the next [`Machine::commit`] the seed of an earlier cluster, or that of this one again.
-    fn follow_seed(&mut self, _old_seed: Option<ClusterId>) {}
+    /// Gives the next [`Machine::commit`] the token from which its seed follows.
+    fn follow_token(&mut self, _token: Token) {}
 }
 
 /// A primary's copy of the state. This copy already includes commands that are not committed yet.

@@ -17,7 +17,7 @@ use super::on_disk::live::LiveStore;
 use super::outline::{Outline, recording_events, recording_parts};
 use super::{Erased, Model};
 use crate::format::codec::CodecError;
-use crate::format::identity::ClusterId;
+use crate::format::fence::Token;
 use crate::format::reply::{Reply, replies};
 use crate::format::skip::FailureKind;
 
@@ -255,8 +255,8 @@ impl Machine for Observed {
         self.machine.follow_library(library);
     }
 
-    fn follow_seed(&mut self, old_seed: Option<ClusterId>) {
-        self.machine.follow_seed(old_seed);
+    fn follow_token(&mut self, token: Token) {
+        self.machine.follow_token(token);
     }
 }
 

@@ -23,6 +23,7 @@ pub(crate) mod board;
 pub(crate) mod place;
 pub(crate) mod pump;
 pub(crate) mod scan;
+pub(crate) mod forks;
 pub(crate) mod outlets;
 pub(crate) mod dead_letters;
 pub(crate) mod isolation;

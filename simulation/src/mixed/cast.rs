@@ -82,14 +82,11 @@ pub(crate) enum Fork<'a> {
     Restore {
         life: usize,
         ends: &'a [(String, u64)],
-        founder: NodeId,
     },
     /// Each of these groups may lose its records after this log index. The life goes on.
     Loss(&'a [(GroupId, u64)]),
     Rescue,
-    Reshape {
-        founder: NodeId,
-    },
+    Reshape,
     Empty,
 }
 

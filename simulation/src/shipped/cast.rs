@@ -95,10 +95,10 @@ impl Cast for RecordedCast {
 
     fn on_fork(&self, fork: Fork<'_>) {
         match fork {
-            Fork::Restore { life, ends, founder } => self.lives.restore(life, ends, founder),
+            Fork::Restore { life, ends } => self.lives.restore(life, ends),
             Fork::Loss(ends) => self.lives.lose(ends),
             Fork::Rescue => self.lives.rescue(),
-            Fork::Reshape { founder } => self.lives.reshape(founder),
+            Fork::Reshape => self.lives.reshape(),
             Fork::Empty => self.lives.empty(),
         }
     }

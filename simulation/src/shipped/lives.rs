@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex};
 
 use lovebird::check::Incident;
 use lovebird::check::engine::Definition;
-use lovebird_core::format::identity::{GroupId, NodeId};
+use lovebird_core::format::identity::GroupId;
 use lovebird_core::node::groups::Group;
 use lovebird_core::ports::runtime;
 use lovebird_core::service::detached::Place;
@@ -43,6 +43,8 @@ pub(super) struct Lives {
     /// The id of each group, if the plan decides them.
     fixed_ids: Option<Vec<GroupId>>,
     pub(super) causes: Causes,
+    /// Whether a pin or an older build may keep a forked cluster from its new seed.
+    pub(super) may_keep_seed: bool,
     /// The feeds of whose stop the story has told.
     stopped_feeds: Mutex<BTreeSet<String>>,
     pub(super) doomed: Doomed,
@@ -72,6 +74,7 @@ impl Lives {
             reshaped,
             fixed_ids: plan.has_diaries().then(planned_ids),
             causes: Causes::new(plan.has_all_incidents()),
+            may_keep_seed: plan.has_builds(),
             doomed: Doomed::default(),
             ids: AtomicU64::new(0),
             story: Mutex::default(),
@@ -121,7 +124,7 @@ impl Lives {
     // ----- forks -----
 
     /// `ends` has the label of each group in a backup of `life`, and its last log index.
-    pub(super) fn restore(&self, life: usize, ends: &[(String, u64)], founder: NodeId) {
+    pub(super) fn restore(&self, life: usize, ends: &[(String, u64)]) {
         let ancestor = self.get(life);
         let next = ancestor.continued(|group| {
             let label = group.label_in_backup();
@@ -146,7 +149,6 @@ impl Lives {
             sent.extend(open.into_iter().filter(|sent| new.group == old.group && !known.contains(&sent.id)));
         }
         let mut next = Recording { life: self.present().life + 1, has_lost_records: true, ..next };
-        next.begin_on(founder);
         next.doubt_later_skips();
         // The backup of a later cluster may be from before its feeds had begun.
         if next.lineage.origin > 0 {
@@ -172,7 +174,6 @@ impl Lives {
                 None => group.history().kept(0, Rest::InDoubt),
             }
         });
-        next.forget_abandoned();
         let lineage = Lineage { is_uneven: true, ..next.lineage };
         let next = Recording { lineage, has_lost_records: true, ..next };
         let text = format!("a majority is lost for good.{}", losses(&ancestor, &next));
@@ -199,7 +200,7 @@ impl Lives {
         self.begin(next, text, &Incident::EmptyCluster);
     }
 
-    pub(super) fn reshape(&self, founder: NodeId) {
+    pub(super) fn reshape(&self) {
         let ancestor = self.present();
         let mut next = ancestor.followed_by(self.reshaped.clone().expect("only such a plan has a reshape"));
         next.life += 1;
@@ -227,7 +228,6 @@ impl Lives {
             }
             *child.history() = history;
         }
-        next.begin_on(founder);
         let headline = match next.groups.len() > ancestor.groups.len() {
             true => "a reshape splits the shards, with `retain_keys`.",
             false => "a reshape moves the states to disk, with `import_snapshot`.",
@@ -343,6 +343,12 @@ impl History {
 }
 
 impl Recording {
+    /// A link survives a rescue that has kept every record. Only after an earlier fork can it not prove that, because the
+    /// simulated clocks give no era its time.
+    pub(super) fn may_have_lost_link(&self) -> bool {
+        self.is_rescued && (self.lineage.is_uneven || self.life > 1)
+    }
+
     /// The next recording of the same life, with other groups and empty logs.
     fn followed_by(&self, definition: Definition) -> Recording {
         Recording {
@@ -351,7 +357,6 @@ impl Recording {
             has_lost_records: self.has_lost_records,
             is_rescued: self.is_rescued,
             has_lost_link: AtomicBool::new(self.has_lost_link.load(Ordering::Relaxed)),
-            founders: self.founders.clone(),
             exchanges: Mutex::new(lock(&self.exchanges).clone()),
             ..Recording::new(definition, self.checker.clone())
         }
@@ -370,17 +375,6 @@ impl Recording {
         }
         lock(&next.exchanges).values_mut().for_each(|all| all.retain(|it| !undone.contains(&it.id)));
         next
-    }
-
-    /// The seed of a cluster's random numbers follows from its name and its first members. So it repeats with the founder.
-    fn begin_on(&mut self, founder: NodeId) {
-        if !self.founders.insert(founder) {
-            self.forget_abandoned();
-        }
-    }
-
-    fn forget_abandoned(&self) {
-        self.groups.iter().for_each(|group| group.history().abandoned.clear());
     }
 
     fn ends(&self) -> Vec<(Group, u64)> {

@@ -1,4 +1,4 @@
-//! After a rescue, the shards have no common instant, so a link may be lost. The operator resets it, as its message says.
+//! After a rescue that has lost records, the shards have no common instant, so a link may be lost. The operator resets it, as its message says.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(super) async fn reset(scene: &Scene, lives: Arc<Lives>) -> Result<(), Broken
     let mut done = BTreeSet::new();
     while !links.is_empty() {
         runtime::sleep(TIMEOUT).await;
-        if !lives.present().is_rescued {
+        if !lives.present().may_have_lost_link() {
             continue;
         }
         let operator = scene.operator().with_timeout(TIMEOUT);

@@ -288,8 +288,11 @@ impl Probe<'_> {
         if feed.groups.iter().any(|group| group.is_lost) {
             // A restore takes back each cursor that the cluster keeps, but not one that a sink keeps.
             let has_cursor_outside = matches!(feed.kind, Kind::ExactlyOnce | Kind::View);
-            let awaits_reset = self.plan.has_diaries() && matches!(feed.kind, Kind::Link(_));
-            if !((recording.is_rescued && !awaits_reset)
+            let is_excused_by_rescue = match feed.kind {
+                Kind::Link(_) => recording.may_have_lost_link() && !self.plan.has_diaries(),
+                _ => recording.is_rescued,
+            };
+            if !(is_excused_by_rescue
                 || recording.lineage.is_uneven
                 || (recording.has_lost_records && has_cursor_outside))
             {

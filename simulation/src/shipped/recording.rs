@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use lovebird::check::engine::{Definition, Disturbance, Exchange, Family, Finding, label};
-use lovebird_core::format::identity::{GroupId, NodeId};
+use lovebird_core::format::identity::GroupId;
 use lovebird_core::node::groups::Group;
 use lovebird_core::service::detached::{Content, Outputs, Place, StateOutline};
 
@@ -38,8 +38,6 @@ pub(super) struct Recording {
     pub(super) is_rescued: bool,
     /// Whether a link has stopped for that reason.
     pub(super) has_lost_link: AtomicBool,
-    /// The nodes on which its ancestors were restored or reshaped.
-    pub(super) founders: BTreeSet<NodeId>,
     /// If a reshape has ended it: the names of the groups whose links that reshape has waited for.
     pub(super) drained: OnceLock<Vec<String>>,
     /// When a fork has ended it, since the start of the run.
@@ -322,7 +320,6 @@ impl Recording {
             has_lost_records: false,
             is_rescued: false,
             has_lost_link: AtomicBool::new(false),
-            founders: BTreeSet::new(),
             drained: OnceLock::new(),
             ended_at_nanos: OnceLock::new(),
         }

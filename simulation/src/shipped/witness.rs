@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use lovebird::check::engine::panics::catch;
 use lovebird::check::engine::{Disturbance, Finding, Kind, Types};
+use lovebird_core::format::versions::FORK_VERSION;
 use lovebird_core::node::groups::Group;
 use lovebird_core::service::context::Context;
 use lovebird_core::service::detached::{Content, Outputs, Place, StateOutline};
@@ -117,7 +118,7 @@ impl Watch<'_> {
 
     /// Adds a record that no replica has got before.
     fn append(&self, place: Place, content: Content) {
-        let Lives { checker, timer_work, time_ahead_ns, doomed, .. } = &*self.witness.lives;
+        let Lives { checker, timer_work, time_ahead_ns, doomed, may_keep_seed, .. } = &*self.witness.lives;
         let is_wake = content == Content::Wake;
         checker.count(|stats| {
             stats.wakes += u64::from(is_wake);
@@ -132,7 +133,8 @@ impl Watch<'_> {
         if let Some(proposal) = history.proposal_of(&record).filter(|_| !place.is_from_link) {
             doomed.offer(self.group(), place, proposal);
         }
-        if history.abandoned.contains(&first_random(place)) {
+        let is_excused = *may_keep_seed && place.versions.library < FORK_VERSION;
+        if !is_excused && history.abandoned.contains(&first_random(place)) {
             let text = format!(
                 "gives record {} the random numbers of one that a restore has left out.",
                 place.index

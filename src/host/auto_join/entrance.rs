@@ -81,7 +81,11 @@ impl Host {
         if exists {
             let storage = self.open_storage(self.expected_identity(Origin::FromDirectory), 0).await?;
             if storage.first_log.state().last.is_some() {
-                check_no_rival(storage.directory.identity().cluster, survey)?;
+                let own = storage.directory.identity().cluster;
+                let strangers = survey.answers.iter().filter(|answer| answer.cluster.id != own);
+                let addresses: Vec<String> = strangers.map(|answer| answer.address.clone()).collect();
+                self.retire_if_replaced(transport, own, &addresses).await.map_err(StartError::Config)?;
+                check_no_rival(own, survey)?;
                 return Ok(ControlFlow::Break(entrance(storage, IfEmpty::Wait)));
             }
             leftover = Some(storage);

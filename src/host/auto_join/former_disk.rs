@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
+use lovebird_core::error::StartError;
 use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::planted::{self, Bug};
@@ -13,8 +14,28 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{GroupsReport, GroupsRequest, ReplicaActivity, Role, Transport};
 
 use super::entrance::PATIENCE_MAX;
-use super::survey::{Answer, silence_max};
-use crate::host::{Config, FIRST_GROUP};
+use super::survey::{Answer, Survey, silence_max};
+use crate::host::{Config, FIRST_GROUP, Host};
+
+impl Host {
+    /// The same check for a node that an operator has told to replace its disk.
+    pub(in crate::host) async fn check_former_disk_is_spare(
+        &self,
+        transport: &dyn Transport,
+    ) -> Result<(), StartError> {
+        let survey = Survey::take(&self.config, transport, PATIENCE_MAX).await;
+        let checked = match survey.leaders().next() {
+            Some(leader) => check_is_spare(&self.config, transport, leader).await,
+            None => Err("its cluster has no leader".to_owned()),
+        };
+        checked.map_err(|reason| {
+            StartError::Config(format!(
+                "this node does not replace its former disk, because {reason}. Mount that disk, or start the other nodes. \
+                 Only if the disk is lost for good, use --replace (`NodeBuilder::replace`), which gives up what only it has"
+            ))
+        })
+    }
+}
 
 /// Asks all other members for their replicas. The first group needs no check, because a majority answers its `leader`.
 /// The error is a sentence.

@@ -10,10 +10,12 @@
 //! | `receipts` | digests of the replies since each group's newest snapshot, as text. May be missing |
 //! | `repair-requested` | an empty file: `lovebird repair` allows the next run to repair the directory |
 //! | `init-requested` | an empty file: the command `init` allows the node to form a new cluster |
+//! | `retired` | an empty file: another cluster has replaced this one; see `fork.rs` |
 //! | `aside/` | what repairs have taken out of use; see `aside.rs`. Missing if there never was a repair |
 //! | `log/` | the log ([`crate::log`]) |
 //! | `snapshots/` | the snapshots ([`crate::snapshot`]) |
 //! | `snapshots/types` | the names and positions in the services' types; see `types.rs`. May be missing |
+//! | `snapshots/fork` | says that a restore, a rescue or a reshape has made the cluster; see `fork.rs`. May be missing |
 //! | `stores/` | the states on disk; see `stores.rs`. Missing if all states are in memory |
 //! | `stores/tmp/` | temporary folders; see `volume.rs`. Each start removes them |
 //!
@@ -28,6 +30,7 @@ pub(crate) mod identity;
 pub(crate) mod metadata;
 pub(crate) mod aside;
 pub(crate) mod audit;
+pub mod fork;
 pub mod joining;
 pub(crate) mod receipts;
 pub(crate) mod skips;
@@ -57,6 +60,7 @@ use crate::log::IfMissing;
 pub(crate) const IDENTITY_REMOVED: &str = "identity.removed";
 pub(crate) const LOCK: &str = "lock";
 const INIT_REQUESTED: &str = "init-requested";
+const RETIRED: &str = "retired";
 /// Subdirectory for the log.
 pub(crate) const LOG: &str = "log";
 /// Subdirectory for the snapshots.
@@ -65,8 +69,9 @@ pub(crate) const SNAPSHOTS: &str = "snapshots";
 pub(crate) const STORES: &str = "stores";
 
 /// Names of all files and directories that may be in a data directory.
-const KNOWN_NAMES: [&str; 18] = [
+const KNOWN_NAMES: [&str; 19] = [
     INIT_REQUESTED,
+    RETIRED,
     aside::REQUESTED,
     aside::ASIDE,
     receipts::RECEIPTS,

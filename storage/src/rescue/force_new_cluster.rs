@@ -96,6 +96,8 @@ pub fn rescue(disk: Arc<dyn Disk>, path: &Path, cluster: ClusterId) -> Result<Re
         crate::stores::doubt_all(&*disk, path, Doubt::Rescued)?;
         MetadataFile::new(disk.clone(), path).save(&metadata(&directory_state.survey))?;
         directory::skips::carry_over(&*disk, path, ledgers)?;
+        directory::fork::note(&*disk, path, &[])?;
+        directory::fork::end_retirement(&*disk, path)?;
         identity::write(&*disk, path, &done)
     };
     write_all().map_err(RescueError::Disk)?;

@@ -198,6 +198,7 @@ pub fn prepare_import(
         begin_logs(&disk, path, &bases, identity.id, fork)?;
         records::append(from, &restored, &disk, path)?;
         restored_log::write_all(&Target { from, disk: &disk, path, import, fork }, &logs)?;
+        directory::fork::note(&*disk, path, &[])?;
         list_groups(&disk, path, &files, identity.id)
     };
     write_all().map_err(RescueError::Disk)?;

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lovebird::{Arrangement, GroupLimits, Key, ProposeError, Read};
-use lovebird_core::format::directory::LimitChange;
+use lovebird_core::format::directory::{DIRECTORY_GROUP, LimitChange};
 use lovebird_core::node::groups::GroupDefinition;
-use lovebird_tests::in_memory::operator;
+use lovebird_tests::in_memory::{LONG, operator, until};
+use lovebird_tests::network::{Fault, faulty_network};
 use tokio::time::Instant;
 
 use super::service::{Counts, Get, count};
@@ -158,4 +159,38 @@ async fn changes_of_different_limits_through_different_nodes_at_once_are_all_kep
     let expected =
         GroupLimits { commands_per_second: Some(1), bytes_per_second: Some(2), ..GroupLimits::default() };
     assert_eq!(cluster.operator().directory().await.unwrap().unwrap().names[NAME].limits, expected);
+}
+
+/// The leader's command waits in its log, because its entries no longer arrive. Meanwhile a successor changes another limit.
+#[tokio::test(start_paused = true)]
+async fn a_change_of_limits_under_a_deposed_leader_undoes_no_later_one() {
+    // The first change is cut off after each of its steps.
+    for cut_after_ms in 0..10 {
+        let network = faulty_network(|_| Some(Fault::Delay(Duration::from_millis(1))));
+        let cluster = &defining(3, |_| vec![counts(1, None)]).on(network).in_place().await;
+        let leader_known_to = |id| {
+            let replicas = cluster.node(id).groups_report().replicas;
+            replicas.iter().find(|replica| replica.group == DIRECTORY_GROUP)?.leader
+        };
+        let leader = leader_known_to(1).unwrap();
+        let change = async |ids: &[u64], change| {
+            operator(cluster, ids).with_timeout(LONG).change_limits(NAME, change).await.unwrap()
+        };
+        let first = LimitChange { commands_per_second: Some(Some(1)), ..LimitChange::default() };
+        let second = LimitChange { bytes_per_second: Some(Some(2)), ..LimitChange::default() };
+        let overtake = async {
+            tokio::time::sleep(Duration::from_millis(cut_after_ms)).await;
+            let others = cluster.others(leader);
+            others.iter().for_each(|other| cluster.cut(leader, *other));
+            let successor =
+                until("another node leads", || leader_known_to(others[0]).filter(|id| *id != leader)).await;
+            change(&[successor], second).await;
+            cluster.heal_all();
+        };
+        tokio::join!(change(std::slice::from_ref(&leader), first), overtake);
+        let expected =
+            GroupLimits { commands_per_second: Some(1), bytes_per_second: Some(2), ..GroupLimits::default() };
+        let limits = cluster.operator().directory().await.unwrap().unwrap().names[NAME].limits;
+        assert_eq!(limits, expected, "cut after {cut_after_ms} ms");
+    }
 }

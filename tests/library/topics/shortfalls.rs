@@ -66,21 +66,42 @@ async fn records_that_went_before_the_retention_grew_raise_no_alarm() {
     assert!(!troubles(&cluster).await.contains("gets no records"));
 }
 
-#[tokio::test(start_paused = true)]
-#[ignore = "slow"]
-async fn a_repair_spares_the_last_replica_that_can_pass_on_the_retained_records() {
+/// A service with a state, whose retained records need a snapshot from before them.
+async fn with_purged_log() -> Cluster {
     let options = Options { keep_records: 1, keep_bytes: 1, catch_up_bytes: 1, ..Options::default() };
     let cluster = Cluster::new(3, Sum::for_node).with_options(options).with_groups(NAME, 1, Sum::for_group);
     let cluster = cluster.with_retention(NAME, Retention::time(Duration::from_secs(16))).started().await;
     let client = cluster.groups::<Sum>(NAME).await.group(0);
     client.propose(1).await.unwrap();
-    let transport = cluster.network.transport("operator");
-    let operator = cluster.operator().for_group(GROUP);
     // While a log is whole, it needs no snapshot. So the first record must go.
     for _ in 0..24 {
         client.propose(1).await.unwrap();
         pass(1).await;
     }
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn repairs_of_all_replicas_at_once_spare_the_retained_records() {
+    let cluster = with_purged_log().await;
+    let transport = cluster.network.transport("operator");
+    let operator = cluster.operator().for_group(GROUP);
+    let results =
+        futures_util::future::join_all([1, 2, 3].map(|node| operator.repair(&transport, node))).await;
+    pass(6).await;
+    for node in [1, 2, 3] {
+        let first = status(&cluster, node).await.history.unwrap().first;
+        assert!(first < 25, "node {node} can pass on no record before {first}, after {results:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn a_repair_spares_the_last_replica_that_can_pass_on_the_retained_records() {
+    let cluster = with_purged_log().await;
+    let transport = cluster.network.transport("operator");
+    let operator = cluster.operator().for_group(GROUP);
     for node in [1, 2] {
         operator.repair(&transport, node).await.unwrap();
     }

@@ -1,10 +1,15 @@
 //! A cluster whose nodes run different builds, which know different commands.
 
 use std::fmt::Debug;
+use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird::{Cause, Change, Client, OnceKey, Options, ProposeError, Read, Standing, Stopped, Versions};
+use lovebird::security::{Action, Caller, Denied};
+use lovebird::{
+    Cause, Change, Client, ClientOptions, OnceKey, Options, ProposeError, Read, Standing, Stopped, Versions,
+};
 use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::ports::transport::{Transport, TransportError, calls};
 use lovebird_tests::in_memory::{ALL, Cluster, quick, steady, stop_reason, until};
 use lovebird_tests::network::{Fault, Firewall};
 use lovebird_transport::MemoryNetwork;
@@ -250,4 +255,28 @@ async fn a_command_that_needs_a_new_version_never_reaches_a_leader_that_would_ta
     await_version(&cluster, 1, 2).await;
     let (set, added) = tokio::join!(biased; client.propose(Set(10)), client.propose(Add(1)));
     assert_eq!((set.unwrap().reply, added.unwrap().reply), (10, 12));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_may_only_propose_learns_the_version_too() {
+    let only_proposals = |_: &Caller, action: &Action| match action {
+        Action::Propose => Ok(()),
+        _ => Err(Denied::new("no")),
+    };
+    let mut cluster = start([SameVersion, Newer, Newer]).await;
+    cluster.make_leader(1).await;
+    let restricted_client = |cluster: &Cluster<Build>| {
+        cluster.network.register("door", cluster.node(1).endpoint_with(Arc::new(only_proposals)));
+        let transport = Arc::new(cluster.network.transport("shop"));
+        Client::<AddAndSet<2>>::discovering(transport, ["door".to_owned()], ClientOptions::default())
+            .with_timeout(TIMEOUT)
+    };
+    let reason = refused(restricted_client(&cluster).propose(Command::Set(10)).await);
+    assert!(reason.contains("needs version 2 of the service, and version 1 is in force"), "{reason}");
+
+    restart_with(&mut cluster, 1, Newer).await;
+    await_version(&cluster, 1, 2).await;
+    assert_eq!(restricted_client(&cluster).propose(Command::Set(10)).await.unwrap().reply, 10);
+    let door = cluster.network.transport("shop").endpoint("door");
+    assert!(matches!(calls::zones(&*door, 0).await, Err(TransportError::Denied(_))));
 }

@@ -54,6 +54,9 @@ pub(crate) enum Beginning {
     Now,
     /// Start with a snapshot of the current state, if the feed supports initial snapshots.
     State,
+    /// Start with the first record after the last restore or rescue. This resets only the shards in which the
+    /// feed is lost.
+    Fork,
 }
 
 /// A feed has only one source, so the name in a label such as `orders/17` adds nothing.

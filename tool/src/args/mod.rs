@@ -17,6 +17,7 @@ use std::time::Duration;
 use clap::{Parser, Subcommand, ValueEnum};
 use lovebird::directory::MOVES_AT_ONCE;
 use lovebird::{MembershipVersion, NodeId};
+use lovebird_core::format::identity::ClusterId;
 
 use crate::output::Format;
 pub(crate) use archive::{Backups, Follow, FromArchive, KeepFor};
@@ -142,6 +143,15 @@ pub(crate) enum Offline {
         /// Skip the confirmation prompt by giving the name of the cluster.
         #[arg(long, value_name = "NAME")]
         confirm: Option<String>,
+        #[command(flatten)]
+        succession: Succession,
+    },
+    /// Lets a node start again on a data directory that has retired because of --retire-old. Stop the new cluster
+    /// first, or the node retires again.
+    Unretire {
+        /// The data directory.
+        #[arg(long, value_name = "DIR")]
+        data: PathBuf,
     },
     /// Extracts the database from a backup of a service that keeps its state on disk. If the service uses
     /// SQLite, you can open the result with `sqlite3`.
@@ -186,7 +196,24 @@ pub(crate) enum Offline {
         /// archive knows its model, and does not need this option.
         #[arg(long, value_enum, default_value_t = ServiceModel::StateMachine)]
         model: ServiceModel,
+        #[command(flatten)]
+        succession: Succession,
     },
+}
+
+/// Says whether a new cluster takes the place of an old one.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Succession {
+    /// Make each node of the old cluster stop for good when it meets the new one. Leave this out for a trial.
+    /// Give an id, as `lovebird status --json` shows it, to name another cluster than the one that the data comes
+    /// from.
+    #[arg(long, value_name = "CLUSTER_ID", num_args = 0..=1, require_equals = true, value_parser = cluster_id)]
+    pub(crate) retire_old: Option<Option<ClusterId>>,
+}
+
+fn cluster_id(text: &str) -> Result<ClusterId, &'static str> {
+    let id = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
+    id.map(ClusterId).ok_or("expected 16 hexadecimal digits, such as c87675f832109b13")
 }
 
 /// Service model, which decides what the log holds.

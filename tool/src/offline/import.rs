@@ -12,10 +12,10 @@ use lovebird_storage::rescue::{Import, ImportReport, check_import, import_groups
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 use serde_json::json;
 
-use super::download;
 use super::rescue::offline;
+use super::{download, retirement};
 use crate::archive::Scratch;
-use crate::args::{FromArchive, ServiceModel};
+use crate::args::{FromArchive, ServiceModel, Succession};
 use crate::backup_folder;
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
@@ -28,6 +28,7 @@ pub(super) struct NewCluster {
     pub(super) id: NodeId,
     pub(super) address: String,
     pub(super) model: ServiceModel,
+    pub(super) succession: Succession,
 }
 
 /// Behavior if a backup lacks groups.
@@ -46,7 +47,7 @@ pub(super) fn run(
     new: NewCluster,
     output: &mut Output,
 ) -> Result<Answer, Failure> {
-    let NewCluster { cluster, id, address, model } = new;
+    let NewCluster { cluster, id, address, model, succession } = new;
     let model = match model {
         ServiceModel::StateMachine => Model::StateMachine,
         ServiceModel::PrimaryBackup => Model::PrimaryBackup,
@@ -66,7 +67,7 @@ pub(super) fn run(
             if missing == IfMissing::Lose {
                 answer.text.insert_str(0, "A group without its files is lost.\n");
             }
-            return Ok(answer);
+            return retirement::note(&succession, data, imported.old_cluster.0, answer);
         };
         let options = Import { model: point.model(), ..options };
         check_import(&RealDisk, data, &options).map_err(|error| offline(download::TASK, error))?;
@@ -92,7 +93,8 @@ pub(super) fn run(
             answer.text.insert_str(0, &hint);
             answer.json["next_time"] = next.into();
         }
-        Ok(with_point(answer, &point, archive.until, &imported))
+        let answer = with_point(answer, &point, archive.until, &imported);
+        retirement::note(&succession, data, imported.old_cluster.0, answer)
     })
 }
 

@@ -7,6 +7,7 @@ mod import;
 mod download;
 mod backups;
 mod unpack;
+mod retirement;
 
 use std::path::Path;
 
@@ -21,15 +22,26 @@ use crate::runtime::run_to_end;
 /// Runs the command and prints the answer.
 pub(crate) fn run(command: Offline, mut output: Output) -> Result<(), Failure> {
     let answer = match command {
-        Offline::Rescue { data, dry_run, cut_at_damage, confirm } => {
-            rescue::run(&data, dry_run, cut_at_damage, confirm.as_deref(), &mut output)?
+        Offline::Rescue { data, dry_run, cut_at_damage, confirm, succession } => {
+            rescue::run(&data, dry_run, cut_at_damage, confirm.as_deref(), &succession, &mut output)?
         }
+        Offline::Unretire { data } => retirement::undo(&data)?,
         Offline::Unpack { file, database, force } => unpack::run(&file, &database, force)?,
         Offline::Backups(arguments) => return run_to_end(backups::run(&arguments, &mut output)),
-        Offline::Import { file, archive, lose_missing_groups, data, cluster, id, address, model } => {
+        Offline::Import {
+            file,
+            archive,
+            lose_missing_groups,
+            data,
+            cluster,
+            id,
+            address,
+            model,
+            succession,
+        } => {
             let missing =
                 if lose_missing_groups { import::IfMissing::Lose } else { import::IfMissing::Refuse };
-            let new = import::NewCluster { cluster, id, address, model };
+            let new = import::NewCluster { cluster, id, address, model, succession };
             import::run(&file, archive, missing, &data, new, &mut output)?
         }
     };

@@ -13,8 +13,9 @@ use lovebird_storage::rescue::{
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 use serde_json::{Value, json};
 
-use super::join;
 use super::rescue_groups::{self, GroupLosses};
+use super::{join, retirement};
+use crate::args::Succession;
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
 use crate::render;
@@ -29,6 +30,7 @@ pub(super) fn run(
     dry_run: bool,
     cuts_at_damage: bool,
     confirm: Option<&str>,
+    succession: &Succession,
     output: &mut Output,
 ) -> Result<Answer, Failure> {
     let failed = |error| offline("rescue the cluster", error);
@@ -50,14 +52,17 @@ pub(super) fn run(
     assessment.join.iter().try_for_each(|(join, _)| check_holes(join))?;
     check_confirmed(&assessment.name, confirm)?;
     let (disk, cluster) = (Arc::new(RealDisk), ClusterId(random_u64()));
+    let finish = |report: RescueReport, directory: &std::path::Path| {
+        retirement::note(succession, directory, report.old_cluster, done(&report, directory))
+    };
     let Some((_, order)) = assessment.join else {
-        return Ok(done(&rescue(disk, &assessment.chosen, cluster).map_err(failed)?, &assessment.chosen));
+        return finish(rescue(disk, &assessment.chosen, cluster).map_err(failed)?, &assessment.chosen);
     };
     // A node may have run since the first look.
     let join = Join::lock(&RealDisk, &order).map_err(failed)?;
     check_holes(&join)?;
     let chosen = join.directory().to_owned();
-    Ok(done(&join.rescue(disk, cluster).map_err(failed)?, &chosen))
+    finish(join.rescue(disk, cluster).map_err(failed)?, &chosen)
 }
 
 pub(super) fn offline(task: &str, error: impl std::fmt::Display) -> Failure {

@@ -235,12 +235,14 @@ pub(super) async fn change(cluster: &Cluster, change: FeedsCommand) -> Result<An
             operator.skip(feed, *group, *record).await,
         ),
         FeedsCommand::Reset { feed, from, group } => {
-            let (start, text) = match from {
-                Beginning::First => (Start::First, "with the first record"),
-                Beginning::Now => (Start::Now, "after the newest record"),
-                Beginning::State => (Start::State, "with the state"),
+            let reset = |start| operator.reset(feed, *group, start);
+            let (result, text) = match from {
+                Beginning::First => (reset(Start::First).await, "with the first record"),
+                Beginning::Now => (reset(Start::Now).await, "after the newest record"),
+                Beginning::State => (reset(Start::State).await, "with the state"),
+                Beginning::Fork => (operator.reset_at_fork(feed, *group).await, "at the fork"),
             };
-            ("reset", feed, format!("begins again {text}"), operator.reset(feed, *group, start).await)
+            ("reset", feed, format!("begins again {text}"), result)
         }
     };
     result.map_err(|error| cluster.failure("change the feed", error, "feeds"))?;

@@ -29,6 +29,7 @@ mod history;
 mod keys;
 mod repairs;
 mod reshape;
+mod retirement;
 mod scheduler_example;
 mod skip;
 mod serve;

@@ -76,7 +76,7 @@ impl CommandSender {
     pub(super) fn take_version(&self, stream: &mut Stream, answer: TransportResult<u32>) {
         let in_force = match answer {
             Ok(version) => version,
-            // A program's rules may let a caller propose, but not see the status. Only the leader checks then.
+            // An older node tells the version only to a caller that may see the status. Only the leader checks then.
             Err(TransportError::Denied(_)) => u32::MAX,
             Err(error) => {
                 let failure: Arc<str> = format!("cannot learn the version in force: {error}").into();
@@ -103,7 +103,13 @@ impl CommandSender {
 
 /// Returns a version that is in force. If it is below `needed`, no later one was in force when the call began.
 async fn ask(node: Arc<dyn Endpoint>, group: GroupId, needed: u32) -> TransportResult<u32> {
-    let status = node.status(group).await?;
+    let status = match node.status(group).await {
+        Err(denied @ TransportError::Denied(_)) => {
+            let answer = calls::version_in_force(&*node, group).await;
+            return answer.map_err(|error| if calls::is_unknown(&error) { denied } else { error });
+        }
+        status => status?,
+    };
     if status.versions.service >= needed {
         return Ok(status.versions.service);
     }

@@ -37,6 +37,7 @@ use super::{Endpoint, Probe, Route, TransportError, TransportResult};
 use crate::format::codec::{Bincode, Codec, Data};
 use crate::format::directory::LimitChange;
 use crate::format::drain::{Drain, Order};
+use crate::format::fork::Ancestry;
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
@@ -97,7 +98,7 @@ macro_rules! table_of_calls {
                 history(request: HistoryRequest) -> Replies<HistoryReply>,
                     "Clients/History", Status, ONCE, "history";
                 call(name: String, request: Bytes) -> Replies<Bytes>,
-                    "Clients/Call", Status, ONCE, "call";
+                    "Clients/Call", Call, ONCE, "call";
 
                 // A change does not have to name the membership on which it is based. So a late change could undo a newer one.
                 change(request: ChangeRequest) -> Replies<ChangeReply>,
@@ -288,6 +289,12 @@ macro_rules! table_of_calls {
                 /// The same request, on its way from a member to the directory's leader.
                 write_limits(route: Route, name: String, change: LimitChange) -> Reply<Result<u64, (String, bool)>>,
                     Replicate, ONCE, "write limits";
+                /// Where the node's cluster comes from. A node of another cluster may ask, too.
+                ancestry(first: GroupId) -> Reply<Ancestry>,
+                    Status, REPEATABLE, "ancestry";
+                /// The version of the service, after all commands that were acknowledged before the call.
+                version_in_force(group: GroupId) -> Reply<u32>,
+                    Propose, REPEATABLE, "version in force";
             }
         }
     };

@@ -15,6 +15,7 @@ use super::pending::Pending;
 use super::untyped::{AnyTransaction, Call, Failure};
 use super::{CallEnd, NO_PAST};
 use crate::format::codec::CodecError;
+use crate::format::fence::Token;
 use crate::format::identity::ClusterId;
 use crate::format::output::{RawOutput, take_output};
 use crate::format::skip::FailureKind;
@@ -36,7 +37,7 @@ pub(super) struct DiskMachine {
     /// The version of the library's rules for the next migration.
     library: u32,
     /// Set while the replica applies the entries of an earlier cluster.
-    old_seed: Option<ClusterId>,
+    token: Token,
     /// A replay only repeats stored outputs.
     is_replay: bool,
     /// The log index of the last record that was applied or repeated.
@@ -62,7 +63,7 @@ impl DiskMachine {
             live,
             version,
             library: 0,
-            old_seed: None,
+            token: Token::default(),
             is_replay: false,
             index: 0,
             pending: None,
@@ -73,7 +74,7 @@ impl DiskMachine {
     }
 
     fn seed(&self) -> ClusterId {
-        self.old_seed.unwrap_or(self.live.setting().origin)
+        self.token.seed(self.live.setting().origin, self.library)
     }
 
     /// Whether the next record is in the store already.
@@ -307,8 +308,8 @@ impl Machine for DiskMachine {
         self.library = library;
     }
 
-    fn follow_seed(&mut self, old_seed: Option<ClusterId>) {
-        self.old_seed = old_seed;
+    fn follow_token(&mut self, token: Token) {
+        self.token = token;
     }
 
     fn postpone_commit(&mut self, version: u32) -> bool {

@@ -16,6 +16,7 @@ use super::detached::DetachedStore;
 use super::live::LiveStore;
 use super::notes::{Head, Stamp};
 use crate::format::codec::CodecError;
+use crate::format::fence::Token;
 use crate::format::identity::ClusterId;
 use crate::format::reply::push_reply;
 use crate::format::skip::SKIPPED_REPLY;
@@ -35,7 +36,7 @@ pub(crate) struct RehearsedStore {
     store: RefCell<DetachedStore>,
     newest_version: u32,
     origin: ClusterId,
-    old_seed: Option<ClusterId>,
+    token: Token,
     library: u32,
     /// What the store has applied. Version 0 means that it is not open yet.
     head: Head,
@@ -59,7 +60,7 @@ impl RehearsedStore {
             live,
             newest_version: service.0.version(),
             origin,
-            old_seed: None,
+            token: Token::default(),
             library: 0,
             head: Head::default(),
             index: 0,
@@ -87,7 +88,7 @@ impl RehearsedStore {
     }
 
     fn seed(&self) -> ClusterId {
-        self.old_seed.unwrap_or(self.origin)
+        self.token.seed(self.origin, self.library)
     }
 
     /// Moves on to the record of `context`. Returns `false` if the image has its effect already.
@@ -181,8 +182,8 @@ impl Machine for RehearsedStore {
         self.library = library;
     }
 
-    fn follow_seed(&mut self, old_seed: Option<ClusterId>) {
-        self.old_seed = old_seed;
+    fn follow_token(&mut self, token: Token) {
+        self.token = token;
     }
 
     fn commit(&mut self, version: u32) {

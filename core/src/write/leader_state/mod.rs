@@ -22,7 +22,7 @@ use crate::format::identity::{ClusterId, GroupId};
 use crate::format::link::LinkId;
 use crate::format::once::Once;
 use crate::format::record::{Number, RecordRef, push_record, records_in};
-use crate::format::versions::{KEYS_VERSION, VersionEntry};
+use crate::format::versions::{FORK_VERSION, KEYS_VERSION, VersionEntry};
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;
 use crate::ports::transport::refusal::Code;
@@ -200,6 +200,13 @@ impl LeaderState {
         self.version_entry == VersionEntry::default()
     }
 
+    /// Whether new records could get the random numbers of those that a fork has lost, although no hold forbids a new seed.
+    pub(crate) fn lacks_own_seed(&self) -> bool {
+        self.need.version() >= FORK_VERSION
+            && self.version_entry.versions.library < FORK_VERSION
+            && self.version_entry.hold.is_none()
+    }
+
     /// The content of the latest version entry, committed or not.
     pub(crate) fn version_entry(&self) -> VersionEntry {
         self.version_entry
@@ -242,7 +249,8 @@ impl LeaderState {
 
     /// The context that the record at this log index will have on the replicas.
     fn context(&self, index: u64) -> Context {
-        Context::new(self.origin, index, self.term, Duration::from_nanos(self.time))
+        let seed = self.token.seed(self.origin, self.version_entry.versions.library);
+        Context::new(seed, index, self.term, Duration::from_nanos(self.time))
             .with_version(self.version_entry.versions.service)
             .with_library_version(self.version_entry.versions.library)
     }

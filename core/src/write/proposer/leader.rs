@@ -58,9 +58,10 @@ impl Proposer {
         };
         // A new log begins with a version entry, so that the newest rules apply to all commands in this log. If this node is the only
         // member, a log of release 0.1 also gets a version entry. In this case, there is no older member that needs the old rules. This
-        // case occurs after a cluster was restored from a backup of release 0.1.
+        // case occurs after a cluster was restored from a backup of release 0.1. A forked log also needs its new seed first.
         let is_alone = self.consensus.membership().members.len() == 1;
-        let needs_version = working.is_new() || (is_alone && working.has_no_version());
+        let needs_version =
+            working.is_new() || (is_alone && (working.has_no_version() || working.lacks_own_seed()));
         let first_version = needs_version.then(|| Instant::now() + FIRST_VERSION_TIMEOUT);
         let (working, in_flight, pace) = (Some(working), FuturesOrdered::new(), WakePace::default());
         let mut leader = Leader { proposer: self, term, watch, working, in_flight, pace, skips };
@@ -97,8 +98,8 @@ impl Leader<'_> {
             let takes_entries = !is_handing_over && (has_room || disks_are_full());
 
             // Commands also wait for the version entry of a new log, and while a migration is tried on the state.
-            let has_no_version = self.working()?.has_no_version();
-            first_version = first_version.filter(|until| has_no_version && *until > Instant::now());
+            let lacks_version = self.working()?.has_no_version() || self.working()?.lacks_own_seed();
+            first_version = first_version.filter(|until| lacks_version && *until > Instant::now());
             let takes_commands = takes_entries
                 && first_version.is_none()
                 && !proposer.upgrade.holds_commands()

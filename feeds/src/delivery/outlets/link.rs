@@ -51,6 +51,8 @@ struct LinkPipe {
     id: LinkId,
     cursors: SmallMap<u32, LinkCursor>,
     total: u64,
+    /// After a restore: the number of commands in the targets that come from records after the checkpoint.
+    retraced: u64,
 }
 
 impl Link {
@@ -127,22 +129,34 @@ impl Outlet for Link {
     fn open(self: Arc<Self>, lane: Surroundings) -> Box<dyn Pipe> {
         let salt = [u64::from(lane.source.group()), lane.epoch].map(u64::to_le_bytes);
         let id = LinkId::from_hash(lane.source.digest(salt.as_flattened()));
-        Box::new(LinkPipe { outlet: self, lane, id, cursors: SmallMap::new(), total: 0 })
+        Box::new(LinkPipe { outlet: self, lane, id, cursors: SmallMap::new(), total: 0, retraced: 0 })
     }
 }
 
-/// Compares the restored targets with the checkpoint. At a cut, they may be ahead of it, as they are after any
-/// crash. Without a cut, their further commands may come from records that the source has lost.
-async fn check_restored(targets: Groups, id: LinkId, expected: u64, fork: Fork) -> Result<(), Failure> {
-    let total_of = |number| {
-        let client = targets.client(number);
-        async move { client?.link_cursor(id).await.map(|cursor| cursor.total) }
-    };
-    let totals = stream::iter(0..targets.count()).map(total_of).buffer_unordered(16);
-    let totals: Vec<u64> = totals.try_collect().await.map_err(Failure::Unreadable)?;
-    compare_totals(totals.into_iter().sum(), expected, fork)
+impl LinkPipe {
+    async fn read_all_cursors(&mut self) -> Result<(), Failure> {
+        let targets = self.lane.place.groups(&self.outlet.target).await.map_err(Failure::Unreadable)?;
+        let id = self.id;
+        let cursor_of = |number| {
+            let client = targets.client(number);
+            async move { client?.link_cursor(id).await.map(|cursor| (number, cursor)) }
+        };
+        let cursors = stream::iter(0..targets.count()).map(cursor_of).buffered(16);
+        let cursors: Vec<_> = cursors.try_collect().await.map_err(Failure::Unreadable)?;
+        self.cursors = cursors.into_iter().collect();
+        Ok(())
+    }
+
+    async fn route(&self, input: Input, targets: &Groups) -> Result<SmallMap<u32, Commands>, Failure> {
+        let outlet = self.outlet.clone();
+        let source = self.lane.source.clone();
+        let count = targets.count();
+        self.lane.isolation.run(async move { (outlet.route)(&source, input, count) }.boxed()).await
+    }
 }
 
+/// Compares the restored targets with the checkpoint. At a cut, they may be ahead of it, as they are after any crash. Without a
+/// cut, `in_targets` leaves out what is retraced. No target then has more than its share, so the sum shows if one has less.
 fn compare_totals(in_targets: u64, expected: u64, fork: Fork) -> Result<(), Failure> {
     match in_targets {
         total if total == expected => Ok(()),
@@ -161,16 +175,32 @@ impl Pipe for LinkPipe {
         Ok(checkpoint.map(|checkpoint| checkpoint.position))
     }
 
-    async fn check_after_restore(&mut self, fork: Fork) -> Result<(), Failure> {
+    async fn reach_after_restore(&mut self) -> Result<Option<u64>, Failure> {
+        self.read_all_cursors().await?;
+        self.retraced = 0;
+        Ok(self.cursors.values().map(|cursor| cursor.index).max())
+    }
+
+    async fn retrace(&mut self, input: Input) -> Result<(), Failure> {
         let targets = self.lane.place.groups(&self.outlet.target).await.map_err(Failure::Unreadable)?;
-        check_restored(targets, self.id, self.total, fork).await
+        for (number, commands) in self.route(input, &targets).await? {
+            let cursor = self.cursors.get(&number).copied().unwrap_or_default();
+            self.retraced += count_taken(&commands, cursor) as u64;
+        }
+        Ok(())
+    }
+
+    async fn check_after_restore(&mut self, fork: Fork) -> Result<(), Failure> {
+        if fork == Fork::AtCut {
+            self.reach_after_restore().await?;
+        }
+        let in_targets: u64 = self.cursors.values().map(|cursor| cursor.total).sum();
+        compare_totals(in_targets.saturating_sub(self.retraced), self.total, fork)
     }
 
     async fn deliver(&mut self, input: Input, _: Position) -> Result<Option<Rest>, Failure> {
         let targets = self.lane.place.groups(&self.outlet.target).await.map_err(Failure::Refused)?;
-        let (outlet, source, count) = (self.outlet.clone(), self.lane.source.clone(), targets.count());
-        let mut routed =
-            self.lane.isolation.run(async move { (outlet.route)(&source, input, count) }.boxed()).await?;
+        let mut routed = self.route(input, &targets).await?;
         let adapt = self.outlet.adapt;
         let sending = routed.iter_mut().map(|(number, commands)| {
             let (client, id, known) = (targets.client(*number), self.id, self.cursors.get(number).copied());
@@ -216,11 +246,16 @@ pub(crate) async fn send(
     }
 }
 
-/// The commands that follow a cursor, as far as they fit into one request.
-fn next_request(commands: &[(u64, Vec<u8>)], cursor: LinkCursor) -> &[(u64, Vec<u8>)] {
+/// The number of these commands that a target with this cursor has.
+fn count_taken(commands: &[(u64, Vec<u8>)], cursor: LinkCursor) -> usize {
     let earlier = commands.partition_point(|(index, _)| *index < cursor.index);
     let up_to_cursor = commands.partition_point(|(index, _)| *index <= cursor.index);
-    let missing = &commands[up_to_cursor.min(earlier.saturating_add(cursor.within as usize))..];
+    up_to_cursor.min(earlier.saturating_add(cursor.within as usize))
+}
+
+/// The commands that follow a cursor, as far as they fit into one request.
+fn next_request(commands: &[(u64, Vec<u8>)], cursor: LinkCursor) -> &[(u64, Vec<u8>)] {
+    let missing = &commands[count_taken(commands, cursor)..];
     let mut bytes = 0;
     let count = missing.iter().take(REQUEST_COMMANDS).take_while(|(_, command)| {
         bytes += command.len();

@@ -51,7 +51,8 @@ pub(crate) trait Outlet: Any + Send + Sync {
     /// Tells an operator that the feed is lost, and what the command `reset` would do.
     fn describe_loss(&self, reason: &str, reset: &str) -> String {
         format!(
-            "the feed is lost: {reason}; {reset} (or `state`) begins it again, and gives up the records that it has not delivered"
+            "the feed is lost: {reason}; {reset} (or `state`) begins it again, and gives up the records that it has not delivered. \
+             After a restore or a rescue, `--from fork` keeps those that were written since"
         )
     }
 }
@@ -75,6 +76,17 @@ pub(crate) struct Surroundings {
 pub(crate) trait Pipe: Send {
     /// Finds the position after which the deliveries continue. `None` stands for the beginning. Called first, and after each failure.
     async fn resume(&mut self, checkpoint: Option<Checkpoint>) -> Result<Option<Position>, Failure>;
+
+    /// The log index of the last record from which the destination has something, if a checkpoint may lag behind that. Before
+    /// [`Pipe::check_after_restore`], the pipe then gets the records from the checkpoint up to there, in [`Pipe::retrace`].
+    async fn reach_after_restore(&mut self) -> Result<Option<u64>, Failure> {
+        Ok(None)
+    }
+
+    /// Finds out how much of these records the destination has. Delivers nothing.
+    async fn retrace(&mut self, _: Input) -> Result<(), Failure> {
+        Ok(())
+    }
 
     /// Called before the first delivery from the log, if the source was restored since the position that [`Pipe::resume`] has returned.
     async fn check_after_restore(&mut self, _: Fork) -> Result<(), Failure> {

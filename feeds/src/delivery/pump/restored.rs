@@ -4,13 +4,15 @@
 //! |---|---|---|
 //! | at a cut | the cluster | always, because cursor and log are from the same instant |
 //! | at a cut | only the sink | if the log has a record with the cursor's index and time |
-//! | by a rescue, or from an older backup | either | likewise, and a link only if its targets stand at its checkpoint |
+//! | by a rescue, or from an older backup | either | likewise, and a link only if each target has all up to its checkpoint, and nothing from beyond the fork |
 
+use lovebird_core::client::subscription::reader::Item;
 use lovebird_core::format::era::{self, Fork};
 use lovebird_core::format::position::Position;
 
-use super::Pump;
-use crate::delivery::outlets::Failure;
+use super::{Pump, position_of};
+use crate::delivery::forks::ForkedLog;
+use crate::delivery::outlets::{Failure, Input};
 use crate::delivery::registry::tails::{Carried, NextCarried};
 use crate::delivery::registry::{Checkpoint, Command};
 use crate::delivery::scan::Scan;
@@ -53,11 +55,40 @@ impl Pump {
     /// Moves the checkpoint into a restored log that has confirmed its time. The check holds only before the next
     /// delivery, so no later pump may repeat it.
     pub(super) async fn enter_restored_log(&mut self, position: Position) -> Result<(), Failure> {
+        if let Some(reach) = self.pipe.reach_after_restore().await?.filter(|reach| *reach > position.index())
+        {
+            self.retrace(position, reach).await?;
+        }
         self.pipe.check_after_restore(Fork::Uneven).await?;
         if self.task.feed.view.is_none() {
             self.store(Some(Checkpoint { position, mark: self.pipe.mark() })).await?;
         }
         self.advance(position);
+        Ok(())
+    }
+
+    /// Shows the pipe the records after the checkpoint from which its destination has something, up to the log index `reach`.
+    async fn retrace(&mut self, checkpoint: Position, reach: u64) -> Result<(), Failure> {
+        let stopped = || Failure::Unreadable("the pump is stopped".to_owned());
+        let source = self.source().await?;
+        let check = async { ForkedLog::of(source).await?.has_kept(checkpoint, reach).await };
+        if !self.task.unless_stopped(check).await.ok_or_else(stopped)?.map_err(Failure::Unreadable)? {
+            return Err(Failure::Lost(format!(
+                "after a restore, its destination has the effect of record {reach}, which the source may have lost"
+            )));
+        }
+        let mut reader = self.task.feed.definition.follow(self.task.reader().await?, Some(checkpoint));
+        let mut origins = self.reader_of_origins(Some(checkpoint)).await?;
+        let mut passed = checkpoint.index();
+        while passed < reach {
+            let Some(Item::Record(first)) = self.next(&mut reader).await? else { return Err(stopped()) };
+            let mut records = self.gather(first, &mut reader);
+            passed = position_of(&reader)?.index();
+            if let Some(origins) = &mut origins {
+                records = self.only_from_links(origins, records, passed).await?.ok_or_else(stopped)?;
+            }
+            self.pipe.retrace((self.task.feed.adapt)(Input::Records(records))).await?;
+        }
         Ok(())
     }
 

@@ -152,7 +152,7 @@ pub(crate) struct Entry {
     pub(crate) mode: Mode,
     /// The stamp of the last order. The pumps start again when it changes.
     pub(crate) revision: u64,
-    last_order: u64,
+    pub(crate) last_order: u64,
     /// Stands for each lane that is missing in `lanes`.
     unbegun: Lane,
     pub(crate) lanes: BTreeMap<u32, Lane>,

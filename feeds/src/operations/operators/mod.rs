@@ -3,6 +3,7 @@
 mod node;
 mod deletion;
 mod orders;
+mod at_fork;
 
 use lovebird_core::client::operator::{Operator, OperatorError};
 use lovebird_core::format::codec::{Bincode, Codec, Data};
@@ -27,6 +28,13 @@ struct Change {
     feed: String,
     id: u64,
     order: Order,
+}
+
+/// A change with a further field, which an older release refuses for its length.
+#[derive(Serialize, Deserialize)]
+struct ResetAtFork {
+    change: Change,
+    is_at_fork: bool,
 }
 
 /// Looks at the feeds of a cluster, and changes them. A change is durable when its call returns. Each pump follows it within a moment, after
@@ -79,17 +87,33 @@ impl<'a> FeedOperator<'a> {
         self.order(feed, Order::Reset { group, start }).await
     }
 
+    /// Lets a feed that is lost go on with the first record after the last restore or rescue, in one group or in all in which it is
+    /// lost. So it misses no record that was written since. The destination keeps what it has from the records that are gone.
+    pub async fn reset_at_fork(self, feed: &str, group: Option<u32>) -> Result<(), OperatorError> {
+        let change = Change::new(feed, Order::Reset { group, start: Start::Now })?;
+        self.send(encode(&ResetAtFork { change, is_at_fork: true })).await
+    }
+
     /// Ends a feed, and frees the log that it holds.
     pub async fn remove(self, feed: &str) -> Result<(), OperatorError> {
         self.order(feed, Order::Remove).await
     }
 
     async fn order(self, feed: &str, order: Order) -> Result<(), OperatorError> {
-        lovebird_core::format::directory::check_name(feed, 1, None).map_err(OperatorError::Refused)?;
-        let change = Change { feed: feed.to_owned(), id: runtime::random_u64().max(1), order };
-        decode::<Result<(), String>>(&self.0.change_extension(encode(&change)).await?)
+        self.send(encode(&Change::new(feed, order)?)).await
+    }
+
+    async fn send(self, change: bytes::Bytes) -> Result<(), OperatorError> {
+        decode::<Result<(), String>>(&self.0.change_extension(change).await?)
             .flatten()
             .map_err(OperatorError::Refused)
+    }
+}
+
+impl Change {
+    fn new(feed: &str, order: Order) -> Result<Change, OperatorError> {
+        lovebird_core::format::directory::check_name(feed, 1, None).map_err(OperatorError::Refused)?;
+        Ok(Change { feed: feed.to_owned(), id: runtime::random_u64().max(1), order })
     }
 }
 

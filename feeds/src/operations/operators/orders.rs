@@ -8,7 +8,7 @@ use lovebird_core::ports::extension::Backlog;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Read;
 
-use super::{Change, decode, encode};
+use super::{Change, ResetAtFork, at_fork, decode, encode};
 use crate::delivery::place::Place;
 use crate::delivery::registry::{Command, Order, Query};
 use crate::delivery::runner::POLL_INTERVAL;
@@ -20,9 +20,12 @@ const GROUPS_AT_ONCE: usize = 32;
 
 /// An error makes the operator try again, so a final refusal is an answer.
 pub(crate) async fn obey(place: &Place, plan: &Plan, change: &[u8]) -> Result<Bytes, String> {
-    let Change { feed, id, order } = decode(change)?;
+    let plain = || decode(change).map(|change| ResetAtFork { change, is_at_fork: false });
+    let ResetAtFork { change: Change { feed, id, order }, is_at_fork } =
+        decode(change).or_else(|_| plain())?;
     let own = plan.feeds.iter().find(|own| own.shown_name() == feed);
     if own.is_none()
+        && !is_at_fork
         && sources::operators::list(place, &plan.sources, false).await.iter().any(|it| it.name == feed)
     {
         return Ok(encode(&sources::operators::obey(place, &feed, id, order).await?));
@@ -33,6 +36,9 @@ pub(crate) async fn obey(place: &Place, plan: &Plan, change: &[u8]) -> Result<By
         return refuse("the cluster has no feeds that take orders");
     }
     tracing::info!(feed, ?order, "an operator changes a feed");
+    if let (true, Order::Reset { group, .. }) = (is_at_fork, order) {
+        return Ok(encode(&at_fork::reset(place, &feed, id, group).await?));
+    }
     let registry = place.registry().await?;
     // Such a reset would destroy the cursors, and leave the feed lost.
     if let Order::Reset { group, start: Start::First } = order

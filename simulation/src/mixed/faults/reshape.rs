@@ -178,7 +178,7 @@ impl Tool<'_> {
         for path in files_in(&self.disk, &self.founder.path) {
             copy_file(&self.disk, &self.founder.disk, &path)?;
         }
-        self.scene.cast().on_fork(Fork::Reshape { founder: self.founder.id });
+        self.scene.cast().on_fork(Fork::Reshape);
         grow_from(self.scene, Some(self.founder.id));
         Ok(())
     }

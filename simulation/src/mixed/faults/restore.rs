@@ -15,7 +15,7 @@ use crate::mixed::check::archive::{Point, checked_points, first_end};
 use crate::mixed::operator::grow_from;
 use crate::mixed::scene::{Broken, Scene, pause};
 use crate::mixed::tools::{Backup, empty_folder};
-use crate::plan::{Plan, Rng};
+use crate::plan::{Feature, Plan, Rng};
 use crate::world::CLUSTER;
 
 pub(crate) const KIND: Kind =
@@ -40,6 +40,12 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         let point = find(archive.durable(last.point.timeline()), Until::Index(index)).await?;
         if first_end(&point) != Some(index) {
             return Err(format!("the search for log index {index} finds {:?}", point.groups()).into());
+        }
+        // A node without room gives up the log that an archive lacks. The operator then takes the point after that gap.
+        let has_gap = |error| matches!(error, lovebird_backup::Error::Files(_));
+        if scene.plan.has(Feature::SizedDisks) && point.fetch(&empty_folder()?.1).await.is_err_and(has_gap) {
+            scene.checker.tally("indexes in a gap of the archive");
+            return from_point(scene, last, &mut rng).await;
         }
         scene.checker.tally("restores to an index");
         return from_point(scene, &Point { point, life: last.life }, &mut rng).await;
@@ -92,7 +98,7 @@ async fn import(scene: &Scene, backup: &Backup, rng: &mut Rng) -> Result<(), Bro
         import_groups(&backup.disk, &backup.files, Arc::new(machine.disk.mount()), &machine.path, &import)?;
         Ok(())
     })?;
-    scene.cast().on_fork(Fork::Restore { life: backup.life, ends: &backup.ends, founder: node });
+    scene.cast().on_fork(Fork::Restore { life: backup.life, ends: &backup.ends });
     grow_from(scene, Some(node));
     Ok(())
 }

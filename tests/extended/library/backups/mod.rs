@@ -9,6 +9,7 @@ mod imports;
 mod places;
 mod rehearsals;
 mod remote;
+mod seeds;
 mod silent_nodes;
 mod skips;
 pub mod site;

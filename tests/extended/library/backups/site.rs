@@ -105,13 +105,18 @@ impl Site {
         site
     }
 
-    pub async fn restart(mut self, program: Program) -> Site {
+    pub async fn restart(self, program: Program) -> Site {
+        self.restart_after(program, |_| {}).await
+    }
+
+    /// `visit` gets the data directory of the stopped node.
+    pub async fn restart_after(mut self, program: Program, visit: impl FnOnce(&Path)) -> Site {
         self.machine.stop().await;
+        visit(&self.machine.data());
         self.machine.set_service(move || program.service());
         Site::open(program, self.machine).await
     }
 
-    /// Each `id` gives the new cluster another seed.
     pub async fn import(program: Program, id: u64, files: &[PathBuf]) -> Site {
         let machine = program.machine(id);
         machine.import(files);

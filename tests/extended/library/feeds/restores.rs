@@ -6,8 +6,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use lovebird::feeds::{FIRST, FeedOperator, Start};
-use lovebird::{Event, Node, NodeBuilder, Operator, Position, SubscribeError};
+use lovebird::{Event, Keyed, Node, NodeBuilder, Operator, Position, SubscribeError};
+use lovebird_backup::back_up;
+use lovebird_core::format::directory::group_of;
+use lovebird_tests::in_memory::LONG;
 use lovebird_tests::real_node::{RealNode, save};
+use lovebird_transport::GrpcTransport;
 
 use lovebird_tests::services::shop::*;
 
@@ -134,7 +138,7 @@ async fn a_sink_and_a_position_that_have_records_from_after_the_backup_stop() {
 #[tokio::test]
 async fn a_link_stops_if_its_target_was_saved_at_another_moment_than_its_source() {
     for (is_target_later, text) in
-        [(true, "have 2 commands of this link, but its source has sent 1"), (false, "have 1 commands")]
+        [(true, "the effect of record 2, which the source may have lost"), (false, "have 1 commands")]
     {
         let mut site = Site::new();
         site.machine.start().await;
@@ -149,5 +153,94 @@ async fn a_link_stops_if_its_target_was_saved_at_another_moment_than_its_source(
         node.client().propose(sell([3])).await.unwrap();
         assert!(error.contains(text) && !site.delivered().await[2].contains(&3), "{error}");
         site.machine.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_lost_feed_goes_on_at_the_fork_whatever_was_written_since() {
+    for written in 0..3 {
+        let mut site = Site::new();
+        site.machine.start().await;
+        site.sell(&[1]).await;
+        let operator = site.operator();
+        let feeds = FeedOperator::new(&operator);
+        let refusal = feeds.reset_at_fork("report", None).await.unwrap_err().to_string();
+        assert!(refusal.contains("is not lost"), "{refusal}");
+        let folder = tempfile::tempdir().unwrap();
+        let cluster =
+            lovebird_backup::Cluster::new(Arc::new(GrpcTransport::new()), vec![site.machine.address()], LONG);
+        let backup =
+            back_up(&cluster, &crate::backups::site::folder(folder.path()), |_, _| {}).await.unwrap();
+        site.sell(&[2]).await;
+        let node = site.restore(&Vec::from_iter(backup.groups.into_iter().map(|group| group.snapshot))).await;
+        for number in 10..10 + written {
+            node.client().propose(sell([number])).await.unwrap();
+        }
+        assert!(site.lost("report").await.contains("--from fork"));
+        feeds.reset_at_fork("report", None).await.unwrap();
+        site.sell(&[20]).await;
+        assert_eq!(
+            site.report.first(),
+            Vec::from_iter([1, 2].into_iter().chain(10..10 + written).chain([20]))
+        );
+        site.machine.stop().await;
+    }
+}
+
+/// The source, the two targets and the checkpoint are each saved after one of three records, as if their disks had survived so.
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_link_goes_on_exactly_if_no_target_is_behind_its_checkpoint_or_beyond_the_fork() {
+    const CHECKPOINT: usize = 1;
+    let mut machine = RealNode::new("shop", Shop::default);
+    let link = sales(FIRST).link::<Shop, _>("copy", "b", |number| [sell([number])]);
+    machine.set_program(move |builder| builder.groups("b", 2, |_| Shop::default()).feed(link.clone()));
+    let operator = machine.operator();
+    // Each record has one number for each target.
+    let numbers_of = |record: usize| {
+        let for_target =
+            |target| (100 * record as u64..).find(|it| group_of(sell([*it]).key(), 2) == target).unwrap();
+        [for_target(0), for_target(1)]
+    };
+    let sell_and_deliver = async |node: &Node<Shop>, record| {
+        let index = node.client().propose(sell(numbers_of(record))).await.unwrap().index;
+        until_feed(&operator, "copy", 0, |at| at.cursor == index || at.is_lost).await.is_lost
+    };
+    let node = machine.start().await;
+    // So each backup of the source has all its records.
+    node.client().outputs::<u64>(1).register("reader").await.unwrap();
+    let file = |record: usize, group: u32| machine.path(&format!("{record}-{group}.snapshot"));
+    let saved = [0, 1, 2].map(|record| [0, 1, 2, 3, 4].map(|group| file(record, group)));
+    for (record, files) in saved.iter().enumerate() {
+        assert!(!sell_and_deliver(&node, record).await);
+        for (group, file) in (0..).zip(files) {
+            save(operator.for_group(group).export().await.unwrap(), file).await;
+        }
+        let cluster =
+            lovebird_backup::Cluster::new(Arc::new(GrpcTransport::new()), vec![machine.address()], LONG);
+        let folder = machine.path(&record.to_string());
+        std::fs::create_dir(&folder).unwrap();
+        back_up(&cluster, &crate::backups::site::folder(&folder), |_, _| {}).await.unwrap();
+    }
+    machine.stop().await;
+
+    for (source, first, second) in
+        [1, 2].into_iter().flat_map(|source| (0..9).map(move |it| (source, it / 3, it % 3)))
+    {
+        let of_source = machine.path(&format!("{source}/group-0.snapshot"));
+        let others = [&saved[2][1], &saved[first][2], &saved[second][3], &saved[CHECKPOINT][4]];
+        machine.import(&Vec::from_iter(others.into_iter().cloned().chain([of_source])));
+        let node = machine.start().await;
+        let goes_on = first.min(second) >= CHECKPOINT && first.max(second) <= source;
+        let case = format!("source {source}, targets {first} and {second}");
+        assert_eq!(sell_and_deliver(&node, 3).await, !goes_on, "{case}");
+        if goes_on {
+            let copied = numbers_in(&node.groups::<Shop>("b").await.unwrap()).await;
+            let expected = |target: usize| {
+                Vec::from_iter((0..=source).chain([3]).map(|record| numbers_of(record)[target]))
+            };
+            assert_eq!(Vec::from_iter(copied.into_values()), [expected(0), expected(1)], "{case}");
+        }
+        machine.stop().await;
     }
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use lovebird::Read;
+use lovebird::{NodeBuilder, Read};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::harness::{WAIT_TIMEOUT, until};
 use lovebird_tests::in_memory::HookedSum;
@@ -236,4 +236,39 @@ fn a_revival_keeps_the_nodes_that_run_on_new_disks() {
     });
     assert!(said.contains("keeps node 2,") && said.contains("no longer has node 3."), "{said}");
     assert_eq!(nodes.add("orders", 0, 5), 5);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_checked_replacement_refuses_while_a_group_needs_the_former_disk() {
+    for (replicas, is_spare) in [(1, false), (3, true)] {
+        let mut nodes = Nodes::start_with(3, 3, move |_, builder| builder.replicas(replicas));
+        nodes.wait_until_settled();
+        let sums = nodes.fill("orders");
+        nodes.stop(3);
+        let (data, unmounted) = (nodes.cluster.data_dir(3), nodes.path("unmounted"));
+        fs::rename(&data, &unmounted).unwrap();
+        let mut builder =
+            NodeBuilder::new(|| HookedSum::factory(|_, _| {})(3)).cluster("test").id(3).data_dir(&data);
+        builder = (1..=3).fold(builder, |builder, id| builder.member(id, nodes.cluster.address(id)));
+        builder = builder.listen(nodes.cluster.address(3)).replicas(replicas).replace_if_spare();
+        builder = builder.groups("orders", 3, |_| HookedSum::factory(|_, _| {})(3));
+        // Until the others have a leader in each group, the check fails for another reason.
+        let started =
+            until("the check has a result", || match nodes.runtime.block_on(builder.clone().start()) {
+                Ok(node) => Some(Ok(node)),
+                Err(error) => {
+                    (!is_spare && error.to_string().contains("the group orders/")).then_some(Err(error))
+                }
+            });
+        assert_eq!((started.is_ok(), data.exists()), (is_spare, is_spare));
+        match started {
+            Ok(node) => nodes.runtime.block_on(node.shutdown()),
+            Err(_) => {
+                fs::rename(&unmounted, &data).unwrap();
+                nodes.resume(3);
+            }
+        }
+        assert_eq!(nodes.sums("orders"), sums);
+    }
 }
