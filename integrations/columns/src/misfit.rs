@@ -25,7 +25,7 @@ pub enum Misfit {
     #[error(
         "the table {table} was restored or copied, and does not show the last write of this group, so it may lack rows. \
          Put a complete copy in its place, or reset the feed with --group {shard} --from {from} (for a view, stop its \
-         node and delete its file). To go on with the rows that it has, run `{remedy}`"
+         node and delete its file). If it is complete already, or to go on with the rows that it has, run `{remedy}`"
     )]
     TableBehind { table: String, shard: u32, from: &'static str, remedy: String },
     #[error(

@@ -4,12 +4,13 @@
 //! it has met, by an id that no dump carries, and one of the rows that it has written. A batch is atomic, so a table
 //! with that row has the whole batch. The row is looked for only if the id has changed, because users may prune rows.
 //!
-//! The note is a row of `lovebird_cursors`. **Databases store its text.**
+//! The note is a row of `lovebird_cursors`. It names its cursor, because an earlier release moves that cursor without
+//! renewing the note. **Databases store its text.**
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use lovebird_feeds::Batch;
+use lovebird_feeds::{Batch, Cursor};
 
 use crate::names::{FEED, INDEX, ROW, SHARD, TIME};
 use crate::rows::rfc_3339;
@@ -25,6 +26,8 @@ pub struct Proof {
     /// The identity of the log whose states have the `_time` 0.
     first_log: u64,
     last: Last,
+    /// Whether the note is that of the source's cursor. Otherwise `last` is a guess from that cursor.
+    is_current: bool,
 }
 
 /// The last change of the table.
@@ -32,8 +35,10 @@ pub struct Proof {
 pub(crate) enum Last {
     /// The source has never written a row, so any table has all of them.
     Nothing,
-    /// No row shows the change. It was a delete, or an earlier release has made it.
+    /// No row shows the change, because it was a delete.
     Unknown,
+    /// Nobody has noted the change, but any row of the shard with this log index shows it. 0 needs no row.
+    Index(u64),
     Record {
         index: u64,
         micros: u64,
@@ -73,21 +78,39 @@ impl Proof {
 
     /// What holds before a batch. A note without a cursor is a leftover.
     pub fn before(batch: &Batch<Item>, noted: Option<&str>) -> Proof {
-        let is_first = batch.after.is_none() && batch.is_beginning;
-        noted.filter(|_| batch.after.is_some()).and_then(Proof::parse).unwrap_or(Proof {
-            table_id: None,
-            first_log: batch.after.unwrap_or(batch.cursor).position().log(),
-            last: if is_first { Last::Nothing } else { Last::Unknown },
-        })
+        match batch.after {
+            Some(cursor) => Proof::at(cursor, noted),
+            None => Proof {
+                table_id: None,
+                first_log: batch.cursor.position().log(),
+                last: if batch.is_beginning { Last::Nothing } else { Last::Index(0) },
+                is_current: true,
+            },
+        }
+    }
+
+    /// What holds for a source with this cursor and this note.
+    pub fn at(cursor: Cursor, noted: Option<&str>) -> Proof {
+        let position = cursor.position();
+        let guess = Last::Index(position.index());
+        let Some(proof) = noted.and_then(Proof::parse) else {
+            return Proof { table_id: None, first_log: position.log(), last: guess, is_current: false };
+        };
+        let noted_cursor = noted.and_then(|text| text.split(' ').skip_while(|word| *word != "at").nth(1));
+        if noted_cursor == Some(&cursor.to_string()) {
+            return proof;
+        }
+        Proof { last: guess, is_current: false, ..proof }
     }
 
     /// Ignores any further words.
-    pub fn parse(noted: &str) -> Option<Proof> {
+    pub(crate) fn parse(noted: &str) -> Option<Proof> {
         let mut words = noted.split(' ');
         let table_id = Some(words.next()?.to_owned());
         let first_log = u64::from_str_radix(words.next()?, 16).ok()?;
         let last = match words.next()? {
             "nothing" => Last::Nothing,
+            "index" => Last::Index(words.next()?.parse().ok()?),
             "record" => {
                 Last::Record { index: words.next()?.parse().ok()?, micros: words.next()?.parse().ok()? }
             }
@@ -97,7 +120,7 @@ impl Proof {
             },
             _ => Last::Unknown,
         };
-        Some(Proof { table_id, first_log, last })
+        Some(Proof { table_id, first_log, last, is_current: true })
     }
 
     /// Whether the source has never written a row.
@@ -105,9 +128,9 @@ impl Proof {
         self.last == Last::Nothing
     }
 
-    /// Whether the source has last met this very table.
-    pub fn is_of(&self, table_id: &str) -> bool {
-        self.table_id.as_deref() == Some(table_id)
+    /// Whether the note is that of the source's cursor, and of this very table.
+    pub fn is_up_to_date(&self, table_id: &str) -> bool {
+        self.is_current && self.table_id.as_deref() == Some(table_id)
     }
 
     /// The `_time` of the items of a state, which have no time of their own.
@@ -124,11 +147,13 @@ impl Proof {
 
     /// If the table was made anew, a query that must return a row before the batch may write. `$1` is the feed's name.
     pub fn query(&self, table: &Table, table_id: &str, batch: &Batch<Item>) -> Option<String> {
-        if batch.is_beginning || batch.follows_gap || self.table_id.is_none() || self.is_of(table_id) {
+        let is_made_anew = self.table_id.as_ref().is_some_and(|noted| noted != table_id);
+        if batch.is_beginning || batch.follows_gap || !is_made_anew {
             return None;
         }
         let condition = match &self.last {
-            Last::Nothing => return None,
+            Last::Nothing | Last::Index(0) => return None,
+            Last::Index(index) => format!("{SHARD} = {} AND {INDEX} = {index}", batch.source.group()),
             Last::Unknown => "1 = 0".to_owned(),
             Last::Record { index, micros } => {
                 let time = rfc_3339(SystemTime::UNIX_EPOCH + Duration::from_micros(*micros));
@@ -142,6 +167,23 @@ impl Proof {
         Some(format!("SELECT 1 FROM {} WHERE {FEED} = $1 AND {condition} LIMIT 1", table.name()))
     }
 
+    /// The last records before a cursor may have had no items. So if `last` is a guess, this query asks a trusted table for a
+    /// better one. `$1` is the feed's name. A mirror cannot answer, because it does not show whether a delete came later.
+    pub fn last_index_query(&self, table: &Table, batch: &Batch<Item>) -> Option<String> {
+        let cursor = batch.after.filter(|_| !self.is_current && !table.is_mirror())?;
+        Some(format!(
+            "SELECT CAST(coalesce(max({INDEX}), 0) AS bigint) FROM {} WHERE {FEED} = $1 AND {SHARD} = {} AND {INDEX} <= {}",
+            table.name(),
+            batch.source.group(),
+            cursor.position().index()
+        ))
+    }
+
+    /// Takes the answer to [`Proof::last_index_query`].
+    pub fn set_last_index(&mut self, index: i64) {
+        self.last = Last::Index(index.try_into().unwrap_or(0));
+    }
+
     /// Why the source stops if [`Proof::query`] returns no row.
     pub fn failure(table: &Table, feed: &str, shard: u32) -> Misfit {
         Misfit::TableBehind {
@@ -152,15 +194,17 @@ impl Proof {
         }
     }
 
-    /// What holds after a batch. Its text is the new note.
-    pub fn after(&self, table_id: &str, batch: &Batch<Item>, rows: &Rows<'_>) -> Proof {
+    /// The note of what holds after a batch.
+    pub fn note_after(&self, table_id: &str, batch: &Batch<Item>, rows: &Rows<'_>) -> String {
         let may_delete = !rows.deleted.is_empty() || batch.is_beginning || batch.follows_gap;
         let last = match &rows.last {
             Some(last) => last.clone(),
             None if may_delete && !self.is_empty() => Last::Unknown,
             None => self.last.clone(),
         };
-        Proof { table_id: Some(table_id.to_owned()), first_log: self.first_log, last }
+        let table_id = Some(table_id.to_owned());
+        let proof = Proof { table_id, first_log: self.first_log, last, is_current: true };
+        format!("{proof} at {}", batch.cursor)
     }
 }
 
@@ -170,6 +214,7 @@ impl fmt::Display for Proof {
         match &self.last {
             Last::Nothing => write!(f, "nothing"),
             Last::Unknown => write!(f, "unknown"),
+            Last::Index(index) => write!(f, "index {index}"),
             Last::Record { index, micros } => write!(f, "record {index} {micros}"),
             Last::Key { index, hex_row } => write!(f, "key {index} {hex_row}"),
         }

@@ -49,6 +49,11 @@ impl Table {
         self.layout.has_key()
     }
 
+    /// Whether a table with these columns can have had rows of a load.
+    pub fn is_set_up(existing: &[Column]) -> bool {
+        existing.iter().any(|column| column.name == FEED)
+    }
+
     /// The start of a reset that brings all rows back.
     pub(crate) fn refill_from(&self) -> &'static str {
         if self.is_mirror() { "state" } else { "first" }

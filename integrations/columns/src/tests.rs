@@ -332,3 +332,20 @@ fn the_notes_of_proofs_never_change() {
     }
     assert!(Proof::parse("16384 00000000000000ab key 7 00'").is_none());
 }
+
+#[test]
+fn a_note_counts_only_for_its_own_cursor() {
+    let cursor = |index: u64| format!("0:{index}-00000000000000ab-0000000000000005");
+    let note = format!("16384 00000000000000cd nothing at {} by 731", cursor(7));
+    let cases = [
+        (7, Some(note.as_str()), "16384 00000000000000cd nothing", true),
+        (9, Some(note.as_str()), "16384 00000000000000cd index 9", false),
+        (9, None, " 00000000000000ab index 9", false),
+    ];
+    for (index, noted, expected, is_up_to_date) in cases {
+        let proof = Proof::at(cursor(index).parse().unwrap(), noted);
+        assert_eq!(proof.to_string(), expected);
+        assert_eq!(proof.is_up_to_date("16384"), is_up_to_date);
+        assert_eq!(Proof::parse(expected).unwrap().to_string(), expected);
+    }
+}

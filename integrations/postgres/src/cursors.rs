@@ -1,16 +1,18 @@
 //! The rows of `lovebird_cursors`: which one is a source's, and who may move it.
 //!
 //! The row of a cursor is also the fence against a second pump. So it never moves: `FEED/SHARD`, or `KEY:FEED/SHARD` for a
-//! sink with a key. Beside it, the row `owner of …` names the cluster that uses it. **Databases store these texts.**
+//! sink with a key. Beside it, the row `owner of …` names the cluster that uses it. The row `KEY:FEED/apart` is an
+//! operator's word that the feed's cursors under other keys are another cluster's. **Databases store these texts.**
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use lovebird_core::format::directory::check_name;
 use lovebird_feeds::{Batch, Cursor, CursorMoved, SinkError, SourceId};
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Row};
+use tokio_postgres::{Client, Error, Row};
 
-use crate::failures::of_server;
+use crate::failures::{is_rejection, of_server};
 
 const OWNER_PREFIX: &str = "owner of ";
 
@@ -22,14 +24,18 @@ const RETURNING_OWNER: &str =
 const NOTE: &str = "INSERT INTO lovebird_cursors (source, cursor) VALUES ($1, $2)
     ON CONFLICT (source) DO UPDATE SET cursor = excluded.cursor";
 
-/// The rows other than `$1` that end with the source `$2`.
-const UNDER_OTHER_KEYS: &str = "SELECT source, cursor FROM lovebird_cursors
-    WHERE source <> $1 AND right(':' || source, length($2) + 1) = ':' || $2";
+/// The rows of the feed `$2` under any key, except `$1`. Only the name of a note has a space.
+const OF_FEED: &str = "SELECT source FROM lovebird_cursors
+    WHERE source <> $1 AND strpos(':' || source, ':' || $2 || '/') > 0 AND strpos(source, ' ') = 0 ORDER BY 1";
 
 /// Runs a query whose parameters are texts, in one round trip.
 pub(crate) async fn query(client: &Client, statement: &str, texts: &[&str]) -> Result<Vec<Row>, SinkError> {
+    try_query(client, statement, texts).await.map_err(of_server)
+}
+
+async fn try_query(client: &Client, statement: &str, texts: &[&str]) -> Result<Vec<Row>, Error> {
     let params: Vec<_> = texts.iter().map(|text| (text as &(dyn ToSql + Sync), Type::TEXT)).collect();
-    client.query_typed(statement, &params).await.map_err(of_server)
+    client.query_typed(statement, &params).await
 }
 
 /// The move of a cursor that a batch makes.
@@ -55,7 +61,7 @@ impl Step {
     fn takes_over(&self) -> bool {
         self.after.is_some_and(|after| {
             let is_same_log = after.position().log() == self.cursor.position().log();
-            after.position().index() == 0 || !(is_same_log || after.is_of_same_reset(self.cursor))
+            !is_same_log && (after.position().index() == 0 || !after.is_of_same_reset(self.cursor))
         })
     }
 }
@@ -66,6 +72,8 @@ pub(crate) struct Cursors {
     pub(crate) key: Option<String>,
     /// That of a load. It tells apart two clusters that have the same name.
     pub(crate) table: Option<String>,
+    /// Whether `lovebird_cursors` has rejected a note, as one does that was set up for the rows of an earlier release.
+    rejects_notes: AtomicBool,
 }
 
 impl Cursors {
@@ -85,11 +93,20 @@ impl Cursors {
         format!("{OWNER_PREFIX}{}", self.row(source))
     }
 
-    fn owner(&self, step: &Step) -> String {
+    fn owner(&self, cluster: &str) -> String {
         match &self.table {
-            Some(table) => format!("the cluster {} with the table {table}", step.cluster),
-            None => format!("the cluster {}", step.cluster),
+            Some(table) => format!("the cluster {cluster} with the table {table}"),
+            None => format!("the cluster {cluster}"),
         }
+    }
+
+    /// Whether a feed notes itself as the owner even while it is idle. It does so for a cursor from an earlier release,
+    /// which has no owner, and for a table with a new name. But an idle copy of a cluster under another name, as from a
+    /// trial restore, has not made the cursor its own.
+    fn is_outdated(&self, noted: Option<&str>, cluster: &str) -> bool {
+        noted.is_none_or(|noted| {
+            noted != self.owner(cluster) && noted.starts_with(&format!("the cluster {cluster} "))
+        })
     }
 
     pub(crate) async fn read(&self, client: &Client, source: &SourceId) -> Result<Option<Cursor>, SinkError> {
@@ -100,9 +117,41 @@ impl Cursors {
         row.map(|row| Ok(row.try_get::<_, &str>(0)?.parse()?)).transpose()
     }
 
-    /// A cursor from an earlier release has no owner.
-    pub(crate) async fn has_owner(&self, client: &Client, source: &SourceId) -> Result<bool, SinkError> {
-        Ok(!query(client, SELECT, &[&self.owner_row(source)]).await?.is_empty())
+    /// Whether an empty batch would note a new owner.
+    pub(crate) async fn is_owner_due(&self, client: &Client, step: &Step) -> Result<bool, SinkError> {
+        let row = query(client, SELECT, &[&self.owner_row(&step.source)]).await?.pop();
+        Ok(self.takes_notes() && self.is_outdated(row.as_ref().map(|row| row.get(0)), &step.cluster))
+    }
+
+    pub(crate) fn takes_notes(&self) -> bool {
+        !self.rejects_notes.load(Ordering::Relaxed)
+    }
+
+    /// Writes a row beside a cursor. A rejection ends the transaction, so the batch's next attempt leaves the notes out.
+    pub(crate) async fn note(
+        &self,
+        client: &Client,
+        upsert: &str,
+        row: &str,
+        text: &str,
+    ) -> Result<(), SinkError> {
+        if !self.takes_notes() {
+            return Ok(());
+        }
+        match try_query(client, upsert, &[row, text]).await {
+            Err(error) if is_rejection(&error) => {
+                self.rejects_notes.store(true, Ordering::Relaxed);
+                let reason = error.as_db_error().map(|error| error.message()).unwrap_or_default();
+                let warning = format!(
+                    "lovebird_cursors rejects the row '{row}': {reason}. The feed goes on, but can lose rows, because it \
+                     cannot notice another cluster or a restored table. Let the role write the rows that begin with \
+                     'owner of ' and 'last row of ', and restart the node"
+                );
+                tracing::warn!("{warning}");
+                Err(of_server(warning))
+            }
+            result => result.map(drop).map_err(of_server),
+        }
     }
 
     /// Moves the cursor within a transaction, which locks its row.
@@ -117,22 +166,23 @@ impl Cursors {
         let Some(moved) = query(client, &format!("{advance} {RETURNING_OWNER}"), &texts).await?.pop() else {
             return Err(CursorMoved::default().into());
         };
-        if after.is_none() {
-            self.refuse_change_of_key(client, step).await?;
+        // A load goes by its table instead.
+        if after.is_none() && self.table.is_none() {
+            self.refuse_change_of_key(client, &step.source).await?;
         }
 
-        let owner = self.owner(step);
+        let owner = self.owner(&step.cluster);
+        let is_idle = step.after == Some(step.cursor);
         match moved.try_get::<_, Option<&str>>(0).map_err(of_server)? {
             Some(noted) if noted == owner => Ok(()),
             Some(noted) if step.takes_over() => Err(self.refusal(step, noted)),
-            // An idle copy of a cluster, as from a trial restore, has not made the cursor its own.
-            Some(_) if step.after == Some(step.cursor) => Ok(()),
-            _ => query(client, NOTE, &[&owner_row, &owner]).await.map(drop),
+            noted if is_idle && !self.is_outdated(noted, &step.cluster) => Ok(()),
+            _ => self.note(client, NOTE, &owner_row, &owner).await,
         }
     }
 
     fn refusal(&self, step: &Step, noted: &str) -> SinkError {
-        let owner = self.owner(step);
+        let owner = self.owner(&step.cluster);
         let rows = format!("{OWNER_PREFIX}{}/", self.feed(&step.source));
         of_server(format!(
             "the cursor {} in this database belongs to {noted}, and this is {owner}. To write beside that feed, give \
@@ -144,21 +194,21 @@ impl Cursors {
         ))
     }
 
-    /// A running feed whose key has changed finds no cursor, and would deliver everything a second time.
-    async fn refuse_change_of_key(&self, client: &Client, step: &Step) -> Result<(), SinkError> {
-        let texts = [self.row(&step.source), step.source.to_string()];
-        for row in query(client, UNDER_OTHER_KEYS, &[&texts[0], &texts[1]]).await? {
-            let Ok(position) = row.get::<_, &str>(1).parse().map(Cursor::position) else { continue };
-            if position.index() > 0 && position.log() == step.cursor.position().log() {
-                let name: &str = row.get(0);
-                return Err(of_server(format!(
-                    "this feed already has the cursor {name}, but its cursor_key has been added, changed or removed. \
-                     Undo that change. To deliver everything a second time instead, run `DELETE FROM lovebird_cursors \
-                     WHERE source = '{}'`",
-                    name.replace('\'', "''")
-                )));
-            }
-        }
-        Ok(())
+    /// A running feed whose key has changed finds no cursor, and would deliver everything a second time. A restore gives a
+    /// cluster new logs, and perhaps a new name, so only an operator can tell such a feed from that of a second cluster.
+    ///
+    /// All shards decide alike. One that delivered under the new key would make it impossible to undo the change.
+    async fn refuse_change_of_key(&self, client: &Client, source: &SourceId) -> Result<(), SinkError> {
+        let own = format!("{}/", self.feed(source));
+        let rows = query(client, OF_FEED, &[&self.row(source), source.feed()]).await?;
+        let names: Vec<&str> = rows.iter().map(|row| row.get(0)).collect();
+        let is_key_in_use = names.iter().any(|name| name.starts_with(&own));
+        let Some(other) = names.first().filter(|_| !is_key_in_use) else { return Ok(()) };
+        Err(of_server(format!(
+            "a feed with this name already has the cursor {other}. If that is this feed, its cursor_key has been added, \
+             changed or removed: undo that change. If it is the feed of another cluster, let this one begin with `INSERT \
+             INTO lovebird_cursors (source, cursor) VALUES ('{}apart', '')`",
+            own.replace('\'', "''")
+        )))
     }
 }

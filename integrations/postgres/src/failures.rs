@@ -17,6 +17,11 @@ pub(crate) fn of_items(error: Error) -> SinkError {
     }
 }
 
+/// Whether a table does not accept a row: because of a column's type, a constraint, a policy or a trigger.
+pub(crate) fn is_rejection(error: &Error) -> bool {
+    matches!(error.code().and_then(|state| state.code().get(..2)), Some("22" | "23" | "42" | "P0"))
+}
+
 /// An error for which no item can be to blame.
 pub(crate) fn of_server(error: impl Into<SinkError>) -> SinkError {
     SinkFailure::try_later(error).into()

@@ -161,8 +161,9 @@ impl<T> Postgres<T> {
     /// Stores the cursors under this key, so that feeds with the same name in two clusters can write into one database.
     /// A key has the form of a feed's name, such as `staging`.
     ///
-    /// **Choose it before the feed first delivers, and never change it.** A feed that finds its cursor under another key, or
-    /// under none, stops. A build with a release before 0.2.4 would deliver everything again.
+    /// **Choose it before the feed first delivers, and never change it.** A new feed that finds cursors with its name under
+    /// another key, or under none, stops until you have confirmed that they are another cluster's. Its error shows the
+    /// statement for that. A build with a release before 0.2.4 would deliver everything again.
     #[must_use]
     pub fn cursor_key(mut self, key: impl Into<String>) -> Self {
         self.cursors.key = Some(key.into());
@@ -327,9 +328,9 @@ impl<T: Send + 'static> Sink<T> for Postgres<T> {
     /// The empty batch notes the owner of a cursor that has none.
     async fn verify(&self, batch: Batch<T>) -> Result<(), SinkError> {
         let connection = self.take().await.map_err(of_server)?;
-        let has_owner = self.cursors.has_owner(&connection.client, &batch.source).await?;
+        let is_owner_due = self.cursors.is_owner_due(&connection.client, &Step::of(&batch)).await?;
         self.give_back(connection);
-        if has_owner { Ok(()) } else { self.deliver(batch).await }
+        if is_owner_due { self.deliver(batch).await } else { Ok(()) }
     }
 }
 

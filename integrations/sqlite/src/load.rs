@@ -181,11 +181,13 @@ impl LoadSink {
             .prepare_cached("SELECT cursor FROM lovebird_cursors WHERE source = ?1")?
             .query_row([Proof::key(feed, batch.source.group())], |row| row.get(0))
             .optional()?;
-        let proof = Proof::before(batch, noted.as_deref());
-        if let Some(select) = proof.query(&self.table, table_id, batch)
-            && !transaction.prepare(&select)?.exists([feed])?
-        {
-            return Err(Proof::failure(&self.table, feed, batch.source.group()).into());
+        let mut proof = Proof::before(batch, noted.as_deref());
+        if let Some(select) = proof.query(&self.table, table_id, batch) {
+            if !transaction.prepare(&select)?.exists([feed])? {
+                return Err(Proof::failure(&self.table, feed, batch.source.group()).into());
+            }
+        } else if let Some(select) = proof.last_index_query(&self.table, batch) {
+            proof.set_last_index(transaction.query_row(&select, [feed], |row| row.get(0))?);
         }
         Ok(proof)
     }
@@ -223,10 +225,7 @@ impl LoadSink {
         let rows = self.table.rows(&columns, &batch, &proof, items)?;
         transaction
             .prepare_cached("REPLACE INTO lovebird_cursors (source, cursor) VALUES (?1, ?2)")?
-            .execute([
-                Proof::key(feed, batch.source.group()),
-                proof.after(&table_id, &batch, &rows).to_string(),
-            ])?;
+            .execute([Proof::key(feed, batch.source.group()), proof.note_after(&table_id, &batch, &rows)])?;
         let delete = self.table.delete(&Table::of_keys("$2"));
         for row in &rows.deleted {
             transaction.prepare_cached(&delete)?.execute((feed, row))?;

@@ -82,6 +82,58 @@ class TablesMadeAnew(Loading):
             prune()
             self.sell_and_see(12 + 4 * number, first=8 + 4 * number)
 
+    def notes(self):
+        rows = self.rows("lovebird_cursors")
+        return {row["source"]: row["cursor"] for row in rows if row["source"].startswith("last row of")}
+
+    def set_notes(self, notes):
+        """Stops the cluster, and leaves only these notes, as if an earlier release had written since."""
+        self.cluster.kill()
+        self.sql("DELETE FROM lovebird_cursors WHERE source ^@ 'last row of'")
+        for source, text in notes.items():
+            note = f"'{text.rpartition(' ')[0]} ' || txid_current()"
+            self.sql(f"INSERT INTO lovebird_cursors VALUES ('{source}', {note})")
+
+    def upgrade(self):
+        """Starts the cluster, and waits until all shards have renewed their notes."""
+        before = set(self.notes().values())
+        self.cluster.start().ready()
+        self.cluster.until("the notes are new", lambda: len(set(self.notes().values()) - before) == 4)
+
+    def write(self, count):
+        self.sell_and_see(count)
+        self.shows("mirror", "_key", "cents", self.fill_mirror(count))
+
+    def test_a_dump_from_before_a_rollback_stops_the_feed(self):
+        for is_upgrade_first in (True, False):
+            self.sql("DROP TABLE IF EXISTS sales, mirror, lovebird_cursors")
+            with self.subTest(is_upgrade_first=is_upgrade_first), self.start():
+                self.write(8)
+                night = self.dump("--table=sales", "--table=mirror")
+                notes = self.notes()
+                self.write(16)
+                self.set_notes(notes)
+                if is_upgrade_first:
+                    self.upgrade()
+                self.restore(night)
+                self.cluster.start().ready()
+                for feed in ("sales", "mirror"):
+                    self.error(BEHIND, feed)
+
+    def test_after_an_upgrade_a_complete_copy_goes_on_and_an_older_one_stops(self):
+        self.start()
+        self.write(4)
+        night = self.dump("--table=sales", "--table=mirror").rename(self.postgres.folder / "night")
+        self.write(12)
+        self.set_notes({})
+        self.upgrade()
+        complete = self.dump("--table=sales", "--table=mirror")
+        self.restore(night)
+        for feed in ("sales", "mirror"):
+            self.error(BEHIND, feed)
+        self.restore(complete)
+        self.write(20)
+
     def test_an_older_dump_of_the_whole_database_is_filled_again(self):
         self.start()
         self.sell_and_see(4)
@@ -238,6 +290,18 @@ class Hazards(Loading):
         self.sql("CREATE RULE kept AS ON DELETE TO loader.mirror DO INSTEAD NOTHING")
         self.warns("the rule kept")
         self.shows("loader.mirror", "_key", "cents", self.fill_mirror(2))
+
+    def test_a_running_load_fills_its_table_again_after_a_crash_has_emptied_its_cursors(self):
+        self.start()
+        self.sell_and_see(4)
+        self.shows("mirror", "_key", "cents", self.fill_mirror(1))
+        # The mirror keeps its rows.
+        self.sql("ALTER TABLE sales SET UNLOGGED; ALTER TABLE lovebird_cursors SET UNLOGGED")
+        self.postgres.stop()
+        self.postgres.start()
+        self.sell_and_see(8)
+        self.shows("mirror", "_key", "cents", self.fill_mirror(2))
+        self.warns("cursors is an unlogged")
 
     def test_a_load_that_an_earlier_release_has_begun_is_running(self):
         self.start()

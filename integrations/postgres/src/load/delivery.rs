@@ -42,16 +42,18 @@ const WRITE_PROOF: &str = "INSERT INTO lovebird_cursors (source, cursor)
 const READ_PROOF: &str = "SELECT cursor, cursor NOT LIKE '% by ' || xmin::text, to_regclass($2)::oid::text
     FROM lovebird_cursors WHERE source = $1";
 
-/// For each cursor that begins with `$1` and is not `$2`, the note whose key has the prefix `$3`, or null.
-const OTHER_PROOFS: &str = "SELECT note.cursor FROM lovebird_cursors other
+/// Each cursor that begins with `$1` and is not `$2`, and the note whose key has the prefix `$3`, or null.
+const OTHER_PROOFS: &str = "SELECT other.cursor, note.cursor FROM lovebird_cursors other
     LEFT JOIN lovebird_cursors note ON note.source = $3 || other.source
     WHERE starts_with(other.source, $1) AND other.source <> $2";
 
-/// The cursors other than `$1` that end with the source `$2`, and whose notes name the identity `$3` or the OID `$4`.
-const NAMESAKES: &str = "SELECT other.source FROM lovebird_cursors other JOIN lovebird_cursors note
+/// `FEED/` or `KEY:FEED/`, for the cursors of the feed `$2` that do not begin with `$1`, and whose notes name the identity
+/// `$3` or the OID `$4`.
+const NAMESAKES: &str =
+    "SELECT rtrim(other.source, '0123456789') FROM lovebird_cursors other JOIN lovebird_cursors note
         ON (note.source = 'table of ' || other.source AND note.cursor = $3 AND $3 <> '')
         OR (note.source = 'last row of ' || other.source AND split_part(note.cursor, ' ', 1) = $4)
-    WHERE other.source <> $1 AND right(':' || other.source, length($2) + 1) = ':' || $2";
+    WHERE NOT starts_with(other.source, $1) AND strpos(':' || other.source, ':' || $2 || '/') > 0";
 
 pub(super) struct LoadSink {
     sink: Postgres<()>,
@@ -104,10 +106,17 @@ impl Sink<Item> for LoadSink {
         // A large batch takes long to build, so that comes before its transaction. If another pump changes the note
         // meanwhile, it also moves the cursor.
         let (target, noted) = try_join(self.target(client), self.noted(client, &batch.source)).await?;
-        let proof = Proof::before(&batch, noted.text.as_deref());
+        let mut proof = Proof::before(&batch, noted.text.as_deref());
         let target = self.prepare(&connection, target, &batch, &proof).await?;
+        let proof_query = proof.query(&self.table, &target.id, &batch).filter(|_| !noted.is_restored);
+        if proof_query.is_none()
+            && let Some(select) = proof.last_index_query(&self.table, &batch)
+            && let Some(row) = query(client, &select, &[batch.source.feed()]).await?.pop()
+        {
+            proof.set_last_index(row.get(0));
+        }
         let rows = self.table.rows(&target.columns, &batch, &proof, items)?;
-        let new_proof = proof.after(&target.id, &batch, &rows).to_string();
+        let new_proof = proof.note_after(&target.id, &batch, &rows);
         let Statements { writes, counts } = Statements::new(&self.table, &target.columns, &batch, rows);
 
         // The table must have the source's earlier rows.
@@ -123,7 +132,7 @@ impl Sink<Item> for LoadSink {
         if let Some(note) = identity.check(noted_identity, is_start).map_err(of_server)? {
             client.batch_execute(&note).await.map_err(of_server)?;
         }
-        if let Some(select) = proof.query(&self.table, &target.id, &batch).filter(|_| !noted.is_restored)
+        if let Some(select) = proof_query
             && query(client, &select, &[batch.source.feed()]).await?.is_empty()
         {
             return Err(of_server(Proof::failure(&self.table, &feed, shard)));
@@ -138,8 +147,8 @@ impl Sink<Item> for LoadSink {
 
         // Only the writes have locked out an `ALTER TABLE`. One before them may have made a column round its values.
         let key = Proof::key(&feed, shard);
-        let note = [key.as_str(), &new_proof];
-        let (target_now, _) = try_join(self.target(client), query(client, WRITE_PROOF, &note)).await?;
+        let note = self.sink.cursors.note(client, WRITE_PROOF, &key, &new_proof);
+        let (target_now, ()) = try_join(self.target(client), note).await?;
         if target_now != target {
             return Err(of_server(format!("the table {} has changed during a batch", self.table.name())));
         }
@@ -150,17 +159,17 @@ impl Sink<Item> for LoadSink {
     async fn verify(&self, batch: Batch<Item>) -> Result<(), SinkError> {
         let connection = self.sink.take().await.map_err(of_server)?;
         let client = &*connection.client;
-        let has_owner = self.sink.cursors.has_owner(client, &batch.source);
-        let (has_owner, noted) = try_join(has_owner, self.noted(client, &batch.source)).await?;
+        let step = Step::of(&batch);
+        let is_owner_due = self.sink.cursors.is_owner_due(client, &step);
+        let (is_owner_due, noted) = try_join(is_owner_due, self.noted(client, &batch.source)).await?;
         let proof = Proof::before(&batch, noted.text.as_deref());
         if self.are_hazards_due() {
             self.check_hazards(client, &batch.source, &proof).await?;
         }
         self.sink.give_back(connection);
-        if has_owner && !noted.is_restored && noted.table_id.is_some_and(|id| proof.is_of(&id)) {
-            return Ok(());
-        }
-        self.deliver(batch).await
+        let is_proven = !noted.is_restored && noted.table_id.is_some_and(|id| proof.is_up_to_date(&id));
+        let is_proof_due = !is_proven && self.sink.cursors.takes_notes();
+        if is_owner_due || is_proof_due { self.deliver(batch).await } else { Ok(()) }
     }
 }
 
@@ -246,13 +255,15 @@ impl LoadSink {
         identity: &Identity<'_>,
         target: &Target,
     ) -> Result<(), SinkError> {
-        let row = self.sink.cursors.row(source);
+        let own = format!("{}/", self.sink.cursors.feed(source));
         let [.., present] = identity.parameters();
-        let namesakes = query(client, NAMESAKES, &[&row, &source.to_string(), present, &target.id]).await?;
+        let namesakes = query(client, NAMESAKES, &[&own, source.feed(), present, &target.id]).await?;
         let Some(other) = namesakes.first().map(|row| row.get::<_, &str>(0)) else { return Ok(()) };
         Err(of_server(format!(
-            "the feed with the cursor {other} has the same name and the same table {}, and this load would overwrite its \
-             rows. Give this load another table. If that feed is gone, run `DELETE FROM lovebird_cursors WHERE source = '{}'`",
+            "the feed with the cursors {other}* has the same name and the same table {}. If that is this feed, its \
+             cursor_key has been added, changed or removed: undo that change. If it is the feed of another cluster, give \
+             this load another table. If that cluster is gone, run `DELETE FROM lovebird_cursors WHERE \
+             starts_with(source, '{}')`",
             self.table.name(),
             other.replace('\'', "''")
         )))
@@ -287,7 +298,10 @@ impl LoadSink {
         hazards: Vec<String>,
     ) -> Result<(), SinkError> {
         let Some(first) = hazards.first() else { return Ok(()) };
-        if proof.is_empty() && !self.has_other_shard_written(client, source).await? {
+        if proof.is_empty()
+            && !self.has_other_shard_written(client, source).await?
+            && !self.may_have_forgotten(client).await?
+        {
             return Err(of_server(format!("the load does not begin, because it could lose rows: {first}")));
         }
         for hazard in hazards {
@@ -303,8 +317,16 @@ impl LoadSink {
         let feed = format!("{}/", self.sink.cursors.feed(source));
         let rows =
             query(client, OTHER_PROOFS, &[&feed, &self.sink.cursors.row(source), Proof::PREFIX]).await?;
-        let mut proofs = rows.iter().map(|row| row.get::<_, Option<&str>>(0).and_then(Proof::parse));
-        Ok(proofs.any(|proof| proof.is_none_or(|proof| !proof.is_empty())))
+        Ok(rows.iter().any(|row| {
+            let cursor = row.get::<_, &str>(0).parse();
+            cursor.is_ok_and(|cursor| !Proof::at(cursor, row.get(1)).is_empty())
+        }))
+    }
+
+    /// A crash empties an unlogged `lovebird_cursors`. All that then remains of a running load is the columns of its table.
+    async fn may_have_forgotten(&self, client: &Client) -> Result<bool, SinkError> {
+        Ok(hazards::are_cursors_unlogged(client, &self.table).await?
+            && Table::is_set_up(&self.target(client).await?.columns))
     }
 
     /// Adds a remedy to an error of the writes.

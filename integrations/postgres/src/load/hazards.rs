@@ -133,6 +133,10 @@ pub(super) async fn in_catalog(client: &Client, table: &Table) -> Result<Vec<Str
     Ok(Relation::all(client, table).await?.iter().flat_map(Relation::hazards).collect())
 }
 
+pub(super) async fn are_cursors_unlogged(client: &Client, table: &Table) -> Result<bool, SinkError> {
+    Ok(Relation::all(client, table).await?.iter().any(|it| it.has_cursors && it.persistence == "u"))
+}
+
 /// A sentence for a statement that has succeeded, but has left rows out.
 pub(super) async fn of_ignored_rows(client: &Client, table: &Table) -> Result<String, SinkError> {
     let relations = Relation::all(client, table).await?;

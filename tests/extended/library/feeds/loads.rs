@@ -140,6 +140,28 @@ async fn an_older_copy_of_the_table_stops_the_feed_but_pruning_does_not() {
 }
 
 #[tokio::test]
+async fn a_note_that_an_earlier_release_has_left_behind_proves_nothing() {
+    let db = Database::new();
+    let cluster = shop_with(&[db.load().records("load", sales(FIRST))]).started().await;
+    let sell_and_see = async |number: u64, expected: Value| {
+        cluster.client().propose(sell([number])).await.unwrap();
+        db.shows("SELECT _value FROM t ORDER BY _index", expected).await;
+    };
+    let keep_note = "CREATE TABLE note AS SELECT * FROM lovebird_cursors WHERE source LIKE 'last row of %'";
+    let put_note_back = "REPLACE INTO lovebird_cursors SELECT * FROM note";
+    sell_and_see(1, json!([1])).await;
+    db.run(&format!("CREATE TABLE night AS SELECT * FROM t; {keep_note}"));
+    sell_and_see(2, json!([1, 2])).await;
+    db.run(put_note_back);
+    sell_and_see(3, json!([1, 2, 3])).await;
+
+    db.run(&format!("BEGIN; {put_note_back}; DROP TABLE t; CREATE TABLE t AS SELECT * FROM night; COMMIT"));
+    cluster.client().propose(sell([4])).await.unwrap();
+    db.follow_advice(&cluster.operator(), "was restored or copied").await;
+    sell_and_see(5, json!([1, 4, 5])).await;
+}
+
+#[tokio::test]
 async fn a_strict_table_takes_any_record_and_its_advice_works() {
     let db = Database::new();
     db.run("CREATE TABLE t (unsigned INTEGER, note TEXT) STRICT; INSERT INTO t VALUES (5, 'mine')");
