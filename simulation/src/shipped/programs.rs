@@ -26,7 +26,7 @@ pub(super) struct Programs {
     /// The number of replicas of each shard. `None` puts them on all nodes.
     replicas: Option<u32>,
     companion: Option<Arc<dyn Companion>>,
-    /// Whether a store may run out of room. That of the diaries has no files.
+    /// Whether a store may run out of room. That of the diaries has files only if it is a real database.
     has_sized_disks: bool,
     has_diaries: bool,
     leaders_read: Read,
@@ -84,7 +84,8 @@ impl Programs {
             older: [older, reshaped.unwrap_or_default()],
             replicas: plan.groups.and_then(|groups| groups.replicas),
             companion,
-            has_sized_disks: plan.has(Feature::SizedDisks) && !plan.has_diaries(),
+            has_sized_disks: plan.has(Feature::SizedDisks)
+                && (!plan.has_diaries() || plan.has(Feature::Sqlite) || plan.has(Feature::Redb)),
             has_diaries: plan.has_diaries(),
             leaders_read: if plan.has_all_incidents() && plan.keeps_leases() {
                 Read::Lease
