@@ -62,6 +62,13 @@ impl Host {
         Err(fork::retirement(&self.config.data_dir))
     }
 
+    /// Whether the node at `address` belongs to a cluster that this one replaces, and is new enough to retire.
+    pub(super) async fn will_retire(&self, transport: &dyn Transport, address: &str) -> bool {
+        let Some(record) = self.on_disk(|disk, path| fork::read(&*disk, path)).await else { return false };
+        let answers = self.ask_for_ancestry(transport, &[address.to_owned()]).await;
+        answers.iter().any(|answer| record.replaces.contains(&answer.cluster))
+    }
+
     /// Starts the task that stops `node` when it meets its cluster's successor. A follower leaves that to its leader, and
     /// loses that leader when it retires.
     pub(super) fn watch_for_successor(&self, node: &AnyNode, own: ClusterId) {

@@ -311,8 +311,8 @@ pub enum StartError {
         "node {node} has an empty data directory, but the cluster {cluster} already has a node {node} with another disk \
          ({known_as}), says the node at {address}. If that is not node {peer} of this cluster, but a node of another cluster with the \
          same name, correct the address. If this is the wrong data directory, correct it. Only if the disk of node {node} is lost, \
-         start the node with --replace (`NodeBuilder::replace`): it then replaces the lost disk. Never restore a copy of a data \
-         directory"
+         start the node with --replace-if-spare (`NodeBuilder::replace_if_spare`): it then replaces the lost disk. Never restore \
+         a copy of a data directory"
     )]
     DiskLost {
         /// This node.

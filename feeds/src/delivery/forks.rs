@@ -31,11 +31,11 @@ impl ForkedLog {
         Ok(written < era::of(self.term).min(at_checkpoint))
     }
 
-    /// The place after the last record from before the newest fork. `held` is the log index after which the nodes have kept
-    /// the log since then. The inner error says why there is no such place.
-    pub(crate) async fn fork(&self, held: u64) -> Result<Result<Position, &'static str>, String> {
+    /// The place after the last record from before the fork that has followed `checkpoint`. The inner error says why
+    /// nobody can tell that place.
+    pub(crate) async fn fork(&self, checkpoint: Position) -> Result<Result<Position, &'static str>, String> {
         if era::of(self.term) == 0 {
-            return Ok(Err("was never restored or rescued"));
+            return Ok(Err("shows no fork, as after a restore from a single file, or in a recreated shard"));
         }
         let first = self.first_index().await?;
         let mut new = first..self.end.index() + 1;
@@ -46,15 +46,27 @@ impl ForkedLog {
                 false => new.end = middle,
             }
         }
-        // After a cut, no checkpoint is beyond the fork.
-        let last_old = new.start - 1;
-        let is_certain =
-            new.start > first || last_old == 0 || (era::began_at_cut(self.term) && last_old <= held);
-        if !is_certain {
-            return Ok(Err("may no longer have the first record after its fork"));
+        let fork = self.place_after(new.start - 1).await?;
+        let is_checkpoint = fork.index() == checkpoint.index() && fork.time_ns() == checkpoint.time_ns();
+        if is_checkpoint || fork.index() == 0 {
+            return Ok(Ok(fork));
         }
-        let time_ns = self.source.backlog(last_old, true).await?.time_ns.unwrap_or(0);
-        Ok(Ok(Position::new(self.end.log(), last_old, time_ns)))
+        if new.start == first {
+            // After a cut, no checkpoint is beyond the fork.
+            let is_certain = era::began_at_cut(self.term) && fork.index() <= checkpoint.index();
+            return Ok(is_certain
+                .then_some(fork)
+                .ok_or("may no longer have the first record after its fork"));
+        }
+        let is_only_fork = self.has_kept(checkpoint, fork.index()).await?;
+        Ok(is_only_fork
+            .then_some(fork)
+            .ok_or("may have been forked more than once since the feed's checkpoint"))
+    }
+
+    pub(crate) async fn place_after(&self, index: u64) -> Result<Position, String> {
+        let time_ns = self.source.backlog(index, true).await?.time_ns.unwrap_or(0);
+        Ok(Position::new(self.end.log(), index, time_ns))
     }
 
     /// The log index of the oldest record, or of the next one if the log has none.

@@ -85,7 +85,7 @@ impl Host {
                 let strangers = survey.answers.iter().filter(|answer| answer.cluster.id != own);
                 let addresses: Vec<String> = strangers.map(|answer| answer.address.clone()).collect();
                 self.retire_if_replaced(transport, own, &addresses).await.map_err(StartError::Config)?;
-                check_no_rival(own, survey)?;
+                self.check_no_rival(transport, own, survey).await?;
                 return Ok(ControlFlow::Break(entrance(storage, IfEmpty::Wait)));
             }
             leftover = Some(storage);
@@ -119,6 +119,22 @@ impl Host {
         }
     }
 
+    /// Keeps a node from serving beside a running cluster of the same name, because clients would reach both. One that this
+    /// cluster replaces must meet it, to retire.
+    async fn check_no_rival(
+        &self,
+        transport: &dyn Transport,
+        own: ClusterId,
+        survey: &Survey,
+    ) -> Result<(), StartError> {
+        for rival in survey.leaders().filter(|leader| leader.cluster.id != own) {
+            if !self.will_retire(transport, &rival.address).await {
+                return Err(StartError::Config(rival_cluster(own, rival)));
+            }
+        }
+        Ok(())
+    }
+
     /// A request serves for one attempt. If it stayed, a mistaken `init` could take effect in a later disaster.
     async fn take_init_request(&self) -> Result<bool, StartError> {
         let is_requested = self.on_disk(|disk, path| is_init_requested(&*disk, path)).await;
@@ -146,14 +162,6 @@ impl Host {
             );
         }
         node
-    }
-}
-
-/// Keeps a node from serving beside a running cluster of the same name, because clients would reach both.
-fn check_no_rival(own: ClusterId, survey: &Survey) -> Result<(), StartError> {
-    match survey.leaders().find(|leader| leader.cluster.id != own) {
-        Some(rival) => Err(StartError::Config(rival_cluster(own, rival))),
-        None => Ok(()),
     }
 }
 

@@ -74,6 +74,9 @@ impl Watcher {
                 .fail("the cluster that it began to join no longer answers: start the node again");
         }
         if let Some(rival) = survey.leaders().find(|leader| !is_own(leader)) {
+            if self.host.will_retire(transport, &rival.address).await {
+                return;
+            }
             let retired =
                 self.host.retire_if_replaced(transport, own.id, std::slice::from_ref(&rival.address)).await;
             return self.node.fail(retired.err().unwrap_or_else(|| rival_cluster(own.id, rival)));

@@ -22,9 +22,12 @@ pub(super) fn note(
     let old = named.unwrap_or(parent);
     fork::note(&RealDisk, data, &[old])
         .map_err(|error| offline("note in the finished directory which cluster it replaces", error))?;
-    answer
-        .text
-        .insert_str(0, &format!("Each node of the cluster {old} retires when it meets the new one.\n"));
+    answer.text.insert_str(
+        0,
+        &format!(
+            "Each node of the cluster {old} retires when it meets the new one, if both have the same name.\n"
+        ),
+    );
     answer.json["retires"] = old.to_string().into();
     Ok(answer)
 }

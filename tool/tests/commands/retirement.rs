@@ -11,7 +11,7 @@ use crate::support::{address, at, json, run};
 const RETIRED: &str = "has retired, because a restored or rescued cluster replaces its own";
 
 /// Restores a backup on node 1, while the other two keep their old data and keep running.
-fn restore_beside_old_majority(flags: &str) -> Cluster {
+fn restore_beside_old_majority(flags: &str, joins_automatically: bool) -> Cluster {
     let mut cluster = Cluster::start(3, &[]);
     cluster.propose(1, "x+=1");
     let file = cluster.directory().join("state.snapshot");
@@ -25,7 +25,10 @@ fn restore_beside_old_majority(flags: &str) -> Cluster {
     let data = node.data.display();
     run(&format!("import {} --data {data} --cluster test --id 1 --address {own} {flags}", file.display()))
         .done();
-    node.peers = vec![(1, own)];
+    match joins_automatically {
+        true => node.flags.push("--auto-join".to_owned()),
+        false => node.peers = vec![(1, own)],
+    }
     node.start();
     node.wait_for_readiness(200);
     cluster
@@ -49,7 +52,7 @@ fn assert_retired_until_undone(mut cluster: Cluster, value: i64) {
 #[test]
 #[ignore = "slow"]
 fn a_running_old_majority_retires_when_it_meets_its_successor() {
-    let mut cluster = restore_beside_old_majority("--retire-old");
+    let mut cluster = restore_beside_old_majority("--retire-old", false);
     for id in [2, 3] {
         assert!(!cluster.node(id).wait().success());
         assert!(cluster.node(id).output().contains(RETIRED));
@@ -71,9 +74,20 @@ fn a_running_old_majority_retires_when_it_meets_its_successor() {
 
 #[test]
 #[ignore = "slow"]
+fn a_successor_that_joins_automatically_does_not_give_way_to_the_old_majority() {
+    let mut cluster = restore_beside_old_majority("--retire-old", true);
+    for id in [2, 3] {
+        assert!(!cluster.node(id).wait().success());
+        assert!(cluster.node(id).output().contains(RETIRED));
+    }
+    assert_eq!(cluster.propose(1, "x+=100").1, 101);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_trial_and_the_successor_of_another_cluster_stop_nobody() {
     for flags in ["", "--retire-old=0123456789abcdef"] {
-        let mut cluster = restore_beside_old_majority(flags);
+        let mut cluster = restore_beside_old_majority(flags, false);
         let has_ended = || [2, 3].into_iter().find_map(|id| cluster.node(id).process().ended());
         assert_eq!(within(Duration::from_secs(7), has_ended), None);
         assert_eq!(cluster.propose_with_retries(2, "x+=100").1, 111);

@@ -127,26 +127,28 @@ impl Outlet for Link {
     }
 
     fn open(self: Arc<Self>, lane: Surroundings) -> Box<dyn Pipe> {
-        let salt = [u64::from(lane.source.group()), lane.epoch].map(u64::to_le_bytes);
-        let id = LinkId::from_hash(lane.source.digest(salt.as_flattened()));
+        let id = id_of(&lane.source, lane.epoch);
         Box::new(LinkPipe { outlet: self, lane, id, cursors: SmallMap::new(), total: 0, retraced: 0 })
     }
 }
 
-impl LinkPipe {
-    async fn read_all_cursors(&mut self) -> Result<(), Failure> {
-        let targets = self.lane.place.groups(&self.outlet.target).await.map_err(Failure::Unreadable)?;
-        let id = self.id;
-        let cursor_of = |number| {
-            let client = targets.client(number);
-            async move { client?.link_cursor(id).await.map(|cursor| (number, cursor)) }
-        };
-        let cursors = stream::iter(0..targets.count()).map(cursor_of).buffered(16);
-        let cursors: Vec<_> = cursors.try_collect().await.map_err(Failure::Unreadable)?;
-        self.cursors = cursors.into_iter().collect();
-        Ok(())
-    }
+/// Each reset makes a new link of a lane.
+pub(crate) fn id_of(source: &SourceId, epoch: u64) -> LinkId {
+    let salt = [u64::from(source.group()), epoch].map(u64::to_le_bytes);
+    LinkId::from_hash(source.digest(salt.as_flattened()))
+}
 
+/// The cursor of a link in each of its targets.
+pub(crate) async fn cursors_in(targets: Groups, id: LinkId) -> Result<SmallMap<u32, LinkCursor>, String> {
+    let cursor_of = |number| {
+        let client = targets.client(number);
+        async move { client?.link_cursor(id).await.map(|cursor| (number, cursor)) }
+    };
+    let cursors: Vec<_> = stream::iter(0..targets.count()).map(cursor_of).buffered(16).try_collect().await?;
+    Ok(cursors.into_iter().collect())
+}
+
+impl LinkPipe {
     async fn route(&self, input: Input, targets: &Groups) -> Result<SmallMap<u32, Commands>, Failure> {
         let outlet = self.outlet.clone();
         let source = self.lane.source.clone();
@@ -176,7 +178,8 @@ impl Pipe for LinkPipe {
     }
 
     async fn reach_after_restore(&mut self) -> Result<Option<u64>, Failure> {
-        self.read_all_cursors().await?;
+        let targets = self.lane.place.groups(&self.outlet.target).await.map_err(Failure::Unreadable)?;
+        self.cursors = cursors_in(targets, self.id).await.map_err(Failure::Unreadable)?;
         self.retraced = 0;
         Ok(self.cursors.values().map(|cursor| cursor.index).max())
     }

@@ -1,17 +1,20 @@
 //! Resets the lost lanes of a feed to the places at which their logs were forked.
 
+use lovebird_core::format::position::Position;
 use lovebird_core::ports::transport::Read;
 
-use crate::Start;
 use crate::delivery::forks::ForkedLog;
+use crate::delivery::outlets::link;
 use crate::delivery::place::Place;
 use crate::delivery::registry::{Command, Order, Query};
 use crate::delivery::scan::Scan;
+use crate::{Feed, Kind, SourceId, Start};
 
-/// The outer error makes the operator try again. The inner one is a final refusal.
+/// `own` is the feed in this node's program. The outer error makes the operator try again. The inner one is a final refusal.
 pub(super) async fn reset(
     place: &Place,
     feed: &str,
+    own: Option<&Feed>,
     id: u64,
     only: Option<u32>,
 ) -> Result<Result<(), String>, String> {
@@ -41,14 +44,29 @@ pub(super) async fn reset(
         if lane.position().map_or(lane.start == Start::State, |position| Scan::of(position).is_some()) {
             return Ok(Err(format!("{feed}/{group} has not finished its first copy: begin it with a state")));
         }
-        match ForkedLog::of(source.client(*group)?).await?.fork(lane.index()).await? {
-            Ok(fork) => ends.push((*group, fork)),
+        let checkpoint = lane.position().unwrap_or(Position::new(0, 0, 0));
+        let log = ForkedLog::of(source.client(*group)?).await?;
+        let mut end = match log.fork(checkpoint).await? {
+            Ok(fork) => fork,
             Err(reason) => {
                 return Ok(Err(format!(
-                    "the log of group {group} {reason}: begin {feed} now, or with a state"
+                    "the log of group {group} {reason}. Nothing has changed: reset that group first, with `--group {group}` \
+                     and `--from now` or `--from state`"
                 )));
             }
+        };
+        // A sink is lost only if it is beyond the fork. But a link is also lost if a target has gone back, and may have a backlog then.
+        if let Kind::Link(target) = &entry.definition.kind
+            && !own.is_some_and(|feed| feed.outlet.has_cursor_in_cluster())
+        {
+            let link = link::id_of(&SourceId::new(feed, *group), lane.epoch);
+            let cursors = link::cursors_in(place.groups(target).await?, link).await?;
+            let reach = cursors.values().map(|cursor| cursor.index).fold(checkpoint.index(), u64::max);
+            if reach < end.index() {
+                end = log.place_after(reach).await?;
+            }
         }
+        ends.push((*group, end));
     }
     if ends.is_empty() {
         return Ok(Err(format!("{feed} is not lost there, so it needs no reset")));

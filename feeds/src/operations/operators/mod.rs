@@ -89,6 +89,7 @@ impl<'a> FeedOperator<'a> {
 
     /// Lets a feed that is lost go on with the first record after the last restore or rescue, in one group or in all in which it is
     /// lost. So it misses no record that was written since. The destination keeps what it has from the records that are gone.
+    /// A link that had not come as far as the fork goes on after the last record that any of its targets has.
     pub async fn reset_at_fork(self, feed: &str, group: Option<u32>) -> Result<(), OperatorError> {
         let change = Change::new(feed, Order::Reset { group, start: Start::Now })?;
         self.send(encode(&ResetAtFork { change, is_at_fork: true })).await

@@ -37,7 +37,7 @@ pub(crate) async fn obey(place: &Place, plan: &Plan, change: &[u8]) -> Result<By
     }
     tracing::info!(feed, ?order, "an operator changes a feed");
     if let (true, Order::Reset { group, .. }) = (is_at_fork, order) {
-        return Ok(encode(&at_fork::reset(place, &feed, id, group).await?));
+        return Ok(encode(&at_fork::reset(place, &feed, own.map(|own| &**own), id, group).await?));
     }
     let registry = place.registry().await?;
     // Such a reset would destroy the cursors, and leave the feed lost.

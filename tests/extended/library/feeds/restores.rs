@@ -2,7 +2,7 @@
 //!
 //! These backups are single snapshots, without a common instant. The tool's tests restore cuts.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use lovebird::feeds::{FIRST, FeedOperator, Start};
@@ -61,6 +61,14 @@ impl Site {
 
     async fn backup(&self) -> Vec<PathBuf> {
         futures_util::future::join_all((0..4).map(|group| self.export(group))).await
+    }
+
+    /// A backup of all groups at one instant.
+    async fn cut(&self, folder: &Path) -> Vec<PathBuf> {
+        let cluster =
+            lovebird_backup::Cluster::new(Arc::new(GrpcTransport::new()), vec![self.machine.address()], LONG);
+        let backup = back_up(&cluster, &crate::backups::site::folder(folder), |_, _| {}).await.unwrap();
+        backup.groups.into_iter().map(|group| group.snapshot).collect()
     }
 
     async fn restore(&mut self, files: &[PathBuf]) -> Node<Shop> {
@@ -167,12 +175,9 @@ async fn a_lost_feed_goes_on_at_the_fork_whatever_was_written_since() {
         let refusal = feeds.reset_at_fork("report", None).await.unwrap_err().to_string();
         assert!(refusal.contains("is not lost"), "{refusal}");
         let folder = tempfile::tempdir().unwrap();
-        let cluster =
-            lovebird_backup::Cluster::new(Arc::new(GrpcTransport::new()), vec![site.machine.address()], LONG);
-        let backup =
-            back_up(&cluster, &crate::backups::site::folder(folder.path()), |_, _| {}).await.unwrap();
+        let backup = site.cut(folder.path()).await;
         site.sell(&[2]).await;
-        let node = site.restore(&Vec::from_iter(backup.groups.into_iter().map(|group| group.snapshot))).await;
+        let node = site.restore(&backup).await;
         for number in 10..10 + written {
             node.client().propose(sell([number])).await.unwrap();
         }
@@ -185,6 +190,24 @@ async fn a_lost_feed_goes_on_at_the_fork_whatever_was_written_since() {
         );
         site.machine.stop().await;
     }
+}
+
+#[tokio::test]
+async fn a_reset_at_the_fork_is_refused_after_two_forks() {
+    let mut site = Site::new();
+    site.machine.start().await;
+    site.sell(&[1]).await;
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let first = site.cut(folders[0].path()).await;
+    site.sell(&[2]).await;
+    site.restore(&first).await.client().propose(sell([10])).await.unwrap();
+    site.lost("report").await;
+    let second = site.cut(folders[1].path()).await;
+    site.restore(&second).await;
+    let refusal =
+        FeedOperator::new(&site.operator()).reset_at_fork("report", None).await.unwrap_err().to_string();
+    assert!(refusal.contains("forked more than once") && refusal.contains("--group 0"), "{refusal}");
+    site.machine.stop().await;
 }
 
 /// The source, the two targets and the checkpoint are each saved after one of three records, as if their disks had survived so.
@@ -240,6 +263,17 @@ async fn a_link_goes_on_exactly_if_no_target_is_behind_its_checkpoint_or_beyond_
                 Vec::from_iter((0..=source).chain([3]).map(|record| numbers_of(record)[target]))
             };
             assert_eq!(Vec::from_iter(copied.into_values()), [expected(0), expected(1)], "{case}");
+        } else {
+            // A reset brings all that no target has, and repeats nothing.
+            FeedOperator::new(&operator).reset_at_fork("copy", None).await.unwrap();
+            assert!(!sell_and_deliver(&node, 4).await, "{case}");
+            let copied = numbers_in(&node.groups::<Shop>("b").await.unwrap()).await;
+            let unsent = first.max(second).max(CHECKPOINT) + 1..=source;
+            for (target, had) in [first, second].into_iter().enumerate() {
+                let records = (0..=had).chain(unsent.clone()).chain([3, 4]);
+                let expected = Vec::from_iter(records.map(|record| numbers_of(record)[target]));
+                assert_eq!(copied[&(target as u32)], expected, "{case}");
+            }
         }
         machine.stop().await;
     }
