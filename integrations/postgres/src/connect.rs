@@ -105,7 +105,7 @@ impl Database {
                 in_plain_text().remove(&endpoint.to_string());
                 return Ok(connection);
             }
-            Err(error) if self.tls.mode() == Mode::Prefer && may_be_due_to_tls(&*error) => explain(&*error),
+            Err(error) if self.tls.mode() == Mode::Prefer && allows_plain_text(&*error) => explain(&*error),
             Err(error) => return Err(error),
         };
         let connection =
@@ -162,8 +162,11 @@ fn tls_error(error: &tokio_postgres::Error) -> Option<&rustls::Error> {
 }
 
 /// A server that is down, starting or full is no reason for plain text, although a second attempt might succeed.
-fn may_be_due_to_tls(error: &(dyn Error + 'static)) -> bool {
+fn allows_plain_text(error: &(dyn Error + 'static)) -> bool {
     let Some(error) = error.downcast_ref::<tokio_postgres::Error>() else { return true };
+    if tls_error(error).is_some_and(tls::forbids_plain_text) {
+        return false;
+    }
     match (error.code(), error.source().and_then(|cause| cause.downcast_ref::<io::Error>())) {
         // `pg_hba.conf` can have other rules for logins without TLS.
         (Some(state), _) => state.code().starts_with("28"),

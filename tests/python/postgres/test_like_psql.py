@@ -25,8 +25,10 @@ TOOLS = r"""
     send() { for name; do cat $name.crt >>server.crt; done; }
     ca=basicConstraints=critical,CA:TRUE end=basicConstraints=CA:FALSE host=subjectAltName=DNS:db.shop.test
     rsa='-algorithm RSA' expired='-days -1' pss='-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen'
+    long_serial='-set_serial 0x7f0102030405060708090a0b0c0d0e0f101112131415'
 """
 NAME = "db.shop.test"
+UUID = "2.25.329800735698586629295641978511506172918"
 
 
 def root(extensions="$ca", before=""):
@@ -61,6 +63,7 @@ ACCEPTED_CHAINS = {
     "an expired intermediate before its renewal": root()
     + middle(before="options=$expired")
     + f"mv middle.crt old.crt; {middle()}LEAF; send old middle",
+    "long serials": root(before="options=$long_serial") + middle(before="options=$long_serial") + BELOW,
     "a critical policy": root() + middle("$ca certificatePolicies=critical,1.2.3") + BELOW,
     "a permitted domain": root() + middle(constrained("permitted;DNS:shop.test")) + BELOW,
     "a root's permitted subdomains": root(constrained("permitted;DNS:.SHOP.test")) + DIRECT,
@@ -77,7 +80,7 @@ REFUSED_CHAINS = {
     "a root of version 3 that does not say what it is": root("subjectAltName=DNS:root") + DIRECT,
     "a root that may not sign": root("$ca keyUsage=digitalSignature") + DIRECT,
     "a root for clients": root("$ca extendedKeyUsage=clientAuth") + DIRECT,
-    "a root with an unknown critical extension": root("$ca 1.2.3=critical,DER:0500") + DIRECT,
+    "a root with an unknown critical extension": root("$ca 1.2.3.4=critical,DER:0500") + DIRECT,
     "an intermediate that is no authority": root() + middle("$end") + BELOW,
     "an intermediate of version 1": root() + middle("") + BELOW,
     "an intermediate that has only a key usage": root() + middle("keyUsage=keyCertSign") + BELOW,
@@ -95,6 +98,13 @@ ACCEPTED_LEAVES = {
     "self-signed, of version 1": leaf("", issuer="server") + OWN,
     "self-signed with SHA-1": leaf(before="key=$rsa options=-sha1", issuer="server") + OWN,
     "an authority": root() + leaf("$ca $host"),
+    "unknown extensions": root(f"$ca {UUID}=DER:0500") + leaf("$host 1.2.3=DER:0500 1.2.3.4=DER:0500"),
+    "an unknown purpose": root() + leaf(f"$host extendedKeyUsage={UUID},serverAuth"),
+    "a long serial": root() + leaf(before="options=$long_serial"),
+    "the long serial of its root": root(before="options=$long_serial")
+    + leaf("$host authorityKeyIdentifier=keyid,issuer:always"),
+    "a list of revocations": root("$ca crlDistributionPoints=URI:http://shop.test/root.crl")
+    + leaf("$host crlDistributionPoints=URI:http://shop.test/a.crl,URI:ldap:///CN=root"),
     "the name of its root": f"make root {NAME} root $ca" + leaf(),
     "a wildcard": root() + leaf("'subjectAltName=DNS:*.shop.test'", subject="other"),
     "capital letters": root() + leaf("subjectAltName=DNS:DB.Shop.Test", subject="other"),
@@ -118,7 +128,8 @@ REFUSED_LEAVES = {
     "for any purpose": root() + leaf("$host extendedKeyUsage=anyExtendedKeyUsage"),
     "for Netscape's clients": root() + leaf("$host nsCertType=client"),
     "a key that only signs certificates": root() + leaf("$host keyUsage=keyCertSign"),
-    "an unknown critical extension": root() + leaf("$host 1.2.3=critical,DER:0500"),
+    "an unknown critical extension": root() + leaf("$host 1.2.3.4=critical,DER:0500"),
+    "a critical extension with a long name": root() + leaf(f"$host {UUID}=critical,DER:0500"),
     "a further name that is not permitted": root(constrained("permitted;DNS:shop.test"))
     + leaf("$host,DNS:a.test"),
     "an address that is not permitted": root(NETWORK) + leaf("$host,IP:10.0.0.1"),
@@ -134,12 +145,27 @@ REFUSED_ADDRESSES = {
     "only a DNS name": root() + leaf(),
     "a common name beside another address": root() + leaf("subjectAltName=IP:127.0.0.9", subject=HOST),
 }
+# OpenSSL parses these extensions in each certificate. PostgreSQL itself does not load a leaf with one of them.
+MALFORMED = {
+    "key usage": "keyUsage=DER:0500",
+    "extended key usage": "extendedKeyUsage=DER:0500",
+    "Netscape type": "nsCertType=DER:0500",
+    "alternative name": "subjectAltName=DER:0500",
+    "name constraints": "nameConstraints=DER:0500",
+    "name constraints with a field twice": "nameConstraints=DER:300ea1053003820161a1053003820161",
+    "key identifier": "subjectKeyIdentifier=DER:020100 authorityKeyIdentifier=none",
+    "identifier of the issuer's key": "authorityKeyIdentifier=DER:020100",
+    "distribution points": "crlDistributionPoints=DER:0500",
+    "an empty distribution point": "crlDistributionPoints=DER:30023000",
+    "a distribution point with a field twice": "crlDistributionPoints=DER:3010300ea005a003860161a005a003860161",
+}
 # psql accepts these.
 STRICTER = {
     "ECDSA with SHA-512": root() + leaf(before="options=-sha512"),
     "P-521": root() + leaf(before="key='-algorithm EC -pkeyopt group:P-521'"),
     "Ed448": root(before="key='-algorithm ED448'") + leaf(),
     "RSA-PSS with a long salt": root(before="key=$rsa") + leaf(before='options="$pss:max"'),
+    "a name with a long identifier": root() + leaf(f"'subjectAltName=DNS:{NAME},RID:{UUID}'"),
     "a constraint on mail": root(constrained("permitted;email:shop.test"))
     + leaf("$host,email:ada@shop.test"),
     "an issuer in other letters": root() + leaf("") + "make root ROOT root $ca",
@@ -156,13 +182,15 @@ class LikePsql(unittest.TestCase):
         return attempt(self.postgres.programs / "psql", "-XAtw", url, "-c", query).stdout.strip()
 
     def ask_source(self, url):
-        """Returns the source's error. If that is about its missing table, it has logged in."""
+        """Returns the source's error, and keeps its log. If the error is about its missing table, it has logged in."""
         with (
             SourceCluster("pgbench", f"--postgres={url}", "--election-ms=300", size=1)
             .start()
             .ready() as cluster
         ):
-            return cluster.feed("accounts", lambda row: row["state"] == "failing")["last_error"]
+            error = cluster.feed("accounts", lambda row: row["state"] == "failing")["last_error"]
+            self.log = cluster.log(1).read_text()
+            return error
 
 
 class Certificates(LikePsql):
@@ -178,15 +206,18 @@ class Certificates(LikePsql):
         until("PostgreSQL has reloaded", lambda: self.postgres.sql(shown) == str(self.number))
         self.assertNotIn("not reloaded", self.postgres.log.read_text())
 
-    def assert_decisions(self, cases, *, psql, source, host=NAME):
-        url = f"{self.postgres.url.replace(HOST, host)}?hostaddr={HOST}&sslmode=verify-full"
-        url += f"&sslrootcert={self.postgres.folder}/case/root.crt"
+    def url(self, mode="verify-full", host=NAME):
+        url = f"{self.postgres.url.replace(HOST, host)}?hostaddr={HOST}&sslmode={mode}"
+        return f"{url}&sslrootcert={self.postgres.folder}/case/root.crt"
+
+    def assert_decisions(self, cases, *, psql, source, host=NAME, refusal="(?i)certificate|handshake"):
+        url = self.url(host=host)
         for name, recipe in cases.items():
             with self.subTest(name):
                 self.serve(recipe)
                 self.assertEqual(bool(self.ask_psql(url)), psql, "psql")
                 error = self.ask_source(url)
-                self.assertRegex(error, "has no table" if source else "(?i)certificate|handshake")
+                self.assertRegex(error, "has no table" if source else refusal)
 
     def with_each_leaf(self, chains):
         leaves = {"1": leaf("", issuer="middle").strip(), "3": leaf(issuer="middle").strip()}
@@ -203,6 +234,44 @@ class Certificates(LikePsql):
     def test_both_refuse(self):
         self.assert_decisions(self.with_each_leaf(REFUSED_CHAINS) | REFUSED_LEAVES, psql=False, source=False)
         self.assert_decisions(REFUSED_ADDRESSES, psql=False, source=False, host=HOST)
+
+    def test_both_refuse_a_malformed_extension(self):
+        chain = root() + middle() + leaf(issuer="middle")
+        middles = {name: chain + middle(f"$ca {it}") + "send middle" for name, it in MALFORMED.items()}
+        self.assert_decisions(middles, psql=False, source=False, refusal="number 2 in the server's file")
+        roots = {name: chain + "send middle" + root(f"$ca {it}") for name, it in MALFORMED.items()}
+        self.assert_decisions(roots, psql=False, source=False, refusal="number 1 in sslrootcert")
+
+    def test_a_malformed_root_beside_the_right_one_gets_a_warning(self):
+        other = f"make other other other $ca {MALFORMED['distribution points']}; cat other.crt >>root.crt"
+        self.assert_decisions({"two roots": root() + leaf() + other}, psql=True, source=True)
+        self.assertEqual(self.log.count("root.crt is malformed"), 1)
+        self.assertIn("the certificate number 2 in", self.log)
+
+    def test_prefer_sends_no_plain_text_to_a_server_that_an_earlier_release_has_trusted(self):
+        self.postgres.configure("log_connections=on")
+        cases = self.with_each_leaf({"an intermediate": REFUSED_CHAINS["only the intermediate is trusted"]})
+        cases["an unknown critical extension"] = root("$ca 1.2.3.4=critical,DER:0500") + leaf()
+        cases["an expired root"] = root(before="options=$expired") + leaf()
+        cases["a root that is no authority"] = root("$end") + leaf()
+        cases["a key that only signs certificates"] = REFUSED_LEAVES["a key that only signs certificates"]
+        cases["a renewal"] = leaf("$ca", issuer="server") + OWN + leaf("$ca", issuer="server")
+        for name, recipe in cases.items():
+            with self.subTest(name):
+                self.serve(recipe)
+                earlier = len(self.postgres.log.read_text())
+                self.assertIn("does not fall back to plain text", self.ask_source(self.url("prefer")))
+                self.assertNotIn("connection authorized", self.postgres.log.read_text()[earlier:])
+
+    def test_prefer_falls_back_if_no_release_has_trusted_the_server(self):
+        names = ["a missing intermediate", "another root of that name", "an expired intermediate"]
+        cases = self.with_each_leaf({name: REFUSED_CHAINS[name] for name in names})
+        for name, recipe in (cases | {"expired": REFUSED_LEAVES["expired"]}).items():
+            with self.subTest(name):
+                self.serve(recipe)
+                self.assertTrue(self.ask_psql(self.url("prefer")))
+                self.assertIn("has no table", self.ask_source(self.url("prefer")))
+                self.assertIn("is in plain text", self.log)
 
     def test_only_the_source_refuses(self):
         self.assert_decisions(STRICTER, psql=True, source=False)

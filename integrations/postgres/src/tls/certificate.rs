@@ -4,17 +4,33 @@ use std::sync::Arc;
 
 use rustls::pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer};
 use rustls::{CertificateError, Error, OtherError};
-use x509_cert::TbsCertificate;
+use x509_cert::certificate::{Profile, TbsCertificateInner};
+use x509_cert::der::asn1::BitStringRef;
 use x509_cert::der::oid::{AssociatedOid, ObjectIdentifier};
-use x509_cert::der::{self, AnyRef, Decode, DecodeOwned, Encode, EncodeValue, Reader, SliceReader};
+use x509_cert::der::{
+    self, AnyRef, Decode, DecodeOwned, Encode, EncodeValue, Reader, SliceReader, Tag, TagNumber, Tagged,
+};
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::serial_number::SerialNumber;
 use x509_cert::spki::AlgorithmIdentifierOwned;
+
+use super::extensions;
 
 pub(super) type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
+/// RFC 5280 allows a serial of 20 bytes, and OpenSSL one of any length.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct AnySerial;
+
+impl Profile for AnySerial {
+    fn check_serial_number(_: &SerialNumber<Self>) -> der::Result<()> {
+        Ok(())
+    }
+}
+
 pub(super) struct Certificate<'a> {
-    pub(super) fields: TbsCertificate,
+    pub(super) fields: TbsCertificateInner<AnySerial>,
     /// The fields as the issuer has signed them.
     signed: &'a [u8],
     signature: Vec<u8>,
@@ -29,6 +45,25 @@ pub(super) enum Fault {
     IssuerIsNoAuthority,
     #[error("Give the certificate only names that the nameConstraints of its authorities permit")]
     NameIsNotPermitted,
+    /// The number counts from 1.
+    #[error(
+        "The certificate number {0} in sslrootcert is malformed, and no other one is the server's root. Issue it anew, \
+         or add the right root"
+    )]
+    MalformedRoot(usize),
+    /// The server's own certificate has the number 1.
+    #[error(
+        "The certificate number {0} in the server's file is malformed, and the others do not lead to sslrootcert. Issue \
+         it anew"
+    )]
+    MalformedIntermediate(usize),
+    /// See [`fallback`](super::fallback).
+    #[error(
+        "{}. This connection does not fall back to plain text, because a certificate in sslrootcert has signed the \
+         server's chain",
+        super::remedy(.0).unwrap_or_default()
+    )]
+    NoFallback(Error),
 }
 
 impl From<Fault> for Error {
@@ -48,15 +83,33 @@ fn id_of(algorithm: &AlgorithmIdentifierOwned) -> Result<Vec<u8>, Error> {
     Ok(id)
 }
 
+/// x509-cert would refuse the whole certificate for one extension whose name it cannot hold.
+fn decode_fields(signed: &[u8]) -> der::Result<TbsCertificateInner<AnySerial>> {
+    const EXTENSIONS: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber::N3 };
+    let mut parts = Vec::<AnyRef<'_>>::from_der(signed)?;
+    let list = parts.pop_if(|last| last.tag() == EXTENSIONS);
+    let mut fields = TbsCertificateInner::from_der(&parts.to_der()?)?;
+    if fields.extensions.is_some() {
+        return Err(EXTENSIONS.value_error());
+    }
+    fields.extensions = list.map(|list| extensions::decode_list(list.value())).transpose()?;
+    Ok(fields)
+}
+
 impl<'a> Certificate<'a> {
     pub(super) fn parse(bytes: &'a [u8]) -> Result<Certificate<'a>, Error> {
-        let whole = x509_cert::Certificate::from_der(bytes).map_err(malformed)?;
-        let signed = AnyRef::from_der(bytes).and_then(|outer| SliceReader::new(outer.value())?.tlv_bytes());
-        Ok(Certificate {
-            fields: whole.tbs_certificate,
-            signed: signed.map_err(malformed)?,
-            signature: whole.signature.raw_bytes().to_vec(),
-        })
+        Certificate::decode(bytes).map_err(malformed)
+    }
+
+    fn decode(bytes: &'a [u8]) -> der::Result<Certificate<'a>> {
+        let mut whole = SliceReader::new(bytes)?;
+        let certificate = whole.sequence(|parts| {
+            let signed = parts.tlv_bytes()?;
+            parts.decode::<AlgorithmIdentifierOwned>()?;
+            let signature = parts.decode::<BitStringRef<'_>>()?.raw_bytes().to_vec();
+            Ok(Certificate { fields: decode_fields(signed)?, signed, signature })
+        })?;
+        whole.finish(certificate)
     }
 
     /// Fails if the extension is malformed, or is there twice.

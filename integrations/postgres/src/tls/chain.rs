@@ -6,26 +6,18 @@
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
 use x509_cert::Version;
-use x509_cert::der::Decode;
-use x509_cert::der::asn1::BitStringRef;
-use x509_cert::der::oid::ObjectIdentifier;
 use x509_cert::der::oid::db::rfc5280;
+use x509_cert::der::oid::{AssociatedOid, ObjectIdentifier};
 use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{
-    AuthorityKeyIdentifier, BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectKeyIdentifier,
-};
+use x509_cert::ext::pkix::{BasicConstraints, KeyUsage, SubjectKeyIdentifier};
 
 use super::certificate::{Algorithm, Certificate, Fault};
 use super::constraints;
+use super::extensions::{self, AuthorityKeyIdentifier, ExtendedKeyUsage, NetscapeType};
 
 /// The server chooses its intermediates, so their number bounds the work.
-const INTERMEDIATES_MAX: usize = 8;
-
-/// Netscape's predecessor of the extended key usage, and two of its bits.
-const NETSCAPE_TYPE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.113730.1.1");
-const NETSCAPE_SERVER: u8 = 0x40;
-const NETSCAPE_AUTHORITY: u8 = 0x04;
+pub(super) const INTERMEDIATES_MAX: usize = 8;
 
 /// These extensions may be critical. libpq checks no policies, and no revocations unless it has a list.
 const UNDERSTOOD: [ObjectIdentifier; 11] = [
@@ -39,7 +31,7 @@ const UNDERSTOOD: [ObjectIdentifier; 11] = [
     rfc5280::ID_CE_POLICY_MAPPINGS,
     rfc5280::ID_CE_INHIBIT_ANY_POLICY,
     rfc5280::ID_CE_CRL_DISTRIBUTION_POINTS,
-    NETSCAPE_TYPE,
+    NetscapeType::OID,
 ];
 
 /// These bind even if they are not critical: the addresses and the systems of RFC 3779, and the mark of a proxy.
@@ -56,9 +48,11 @@ pub(super) fn verify(
     now: UnixTime,
     algorithms: &[Algorithm],
 ) -> Result<(), Error> {
-    let roots = readable(roots);
-    let intermediates = readable(intermediates.get(..INTERMEDIATES_MAX).unwrap_or(intermediates));
-    let chain = build(leaf, &intermediates, &roots, now)?;
+    extensions::verify(leaf)?;
+    let intermediates = intermediates.get(..INTERMEDIATES_MAX).unwrap_or(intermediates);
+    let sent: Vec<_> = intermediates.iter().filter_map(|bytes| load(bytes)).collect();
+    let trusted: Vec<_> = roots.iter().filter_map(|bytes| load(bytes)).collect();
+    let chain = build(leaf, &sent, &trusted, now).ok_or_else(|| explain_gap(intermediates, roots))?;
 
     // Nothing that a certificate says counts before its signature. The root is trusted because it is in the file.
     for pair in chain.windows(2) {
@@ -80,8 +74,22 @@ pub(super) fn verify(
     Ok(())
 }
 
-fn readable<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<Certificate<'a>> {
-    certificates.iter().filter_map(|bytes| Certificate::parse(bytes).ok()).collect()
+fn load(bytes: &[u8]) -> Option<Certificate<'_>> {
+    Certificate::parse(bytes).ok().filter(|certificate| extensions::verify(certificate).is_ok())
+}
+
+/// The places of the certificates that cannot be part of any chain.
+pub(super) fn malformed(certificates: &[CertificateDer<'_>]) -> Vec<usize> {
+    (0..certificates.len()).filter(|place| load(&certificates[*place]).is_none()).collect()
+}
+
+/// The issuer that is missing may be one that we could not read.
+fn explain_gap(intermediates: &[CertificateDer<'_>], roots: &[CertificateDer<'_>]) -> Error {
+    match (malformed(intermediates).first(), malformed(roots).first()) {
+        (Some(place), _) => Fault::MalformedIntermediate(place + 2).into(),
+        (None, Some(place)) => Fault::MalformedRoot(place + 1).into(),
+        (None, None) => CertificateError::UnknownIssuer.into(),
+    }
 }
 
 /// Climbs from the leaf to a self-signed certificate among the roots. Like OpenSSL, it tries only one path.
@@ -90,7 +98,7 @@ fn build<'a>(
     intermediates: &'a [Certificate<'a>],
     roots: &'a [Certificate<'a>],
     now: UnixTime,
-) -> Result<Vec<&'a Certificate<'a>>, Error> {
+) -> Option<Vec<&'a Certificate<'a>>> {
     let mut chain = vec![leaf];
     let mut subject = leaf;
     let mut is_trusted = false;
@@ -103,13 +111,13 @@ fn build<'a>(
         let trusted = among(roots);
         let sent = among(intermediates).filter(|_| !is_trusted);
         is_trusted = trusted.is_some();
-        subject = trusted.or(sent).ok_or(CertificateError::UnknownIssuer)?;
+        subject = trusted.or(sent)?;
         chain.push(subject);
     }
     if is_trusted || choose_issuer(subject, roots.iter(), now).is_some_and(|root| root.is_same(subject)) {
-        return Ok(chain);
+        return Some(chain);
     }
-    Err(CertificateError::UnknownIssuer.into())
+    None
 }
 
 /// The first candidate that fits and is valid now, or else the first that fits.
@@ -136,12 +144,12 @@ fn names_as_issuer(subject: &Certificate<'_>, issuer: &Certificate<'_>) -> bool 
     let key = issuer.fields.subject_public_key_info.algorithm.oid;
     subject.fields.issuer == issuer.fields.subject
         && signature.arcs().take(4).eq(key.arcs().take(4))
-        && named.key_identifier.zip(key_id).is_none_or(|(named, own)| named == own.0)
-        && named.authority_cert_serial_number.is_none_or(|serial| serial == issuer.fields.serial_number)
-        && !named.authority_cert_issuer.iter().flatten().any(is_other_name)
+        && named.key.zip(key_id).is_none_or(|(named, own)| named == own.0)
+        && named.serial.is_none_or(|serial| serial == issuer.fields.serial_number)
+        && !named.issuer.iter().flatten().any(is_other_name)
 }
 
-fn verify_time(certificate: &Certificate<'_>, time: UnixTime) -> Result<(), Error> {
+pub(super) fn verify_time(certificate: &Certificate<'_>, time: UnixTime) -> Result<(), Error> {
     let validity = &certificate.fields.validity;
     let not_before = UnixTime::since_unix_epoch(validity.not_before.to_unix_duration());
     let not_after = UnixTime::since_unix_epoch(validity.not_after.to_unix_duration());
@@ -155,22 +163,20 @@ fn verify_time(certificate: &Certificate<'_>, time: UnixTime) -> Result<(), Erro
 }
 
 /// Each certificate of the chain must allow its part in proving a server.
-fn verify_purpose(certificate: &Certificate<'_>, is_issuer: bool) -> Result<(), Error> {
+pub(super) fn verify_purpose(certificate: &Certificate<'_>, is_issuer: bool) -> Result<(), Error> {
     let purposes = certificate.extension::<ExtendedKeyUsage>()?;
     let is_for_tls =
         |usage: KeyUsage| usage.digital_signature() || usage.key_encipherment() || usage.key_agreement();
     let may_serve = certificate.extension()?.is_none_or(is_for_tls)
-        && netscape_type(certificate).is_none_or(|bits| bits & NETSCAPE_SERVER != 0);
-    if purposes.is_none_or(|purposes| purposes.0.contains(&rfc5280::ID_KP_SERVER_AUTH))
-        && (is_issuer || may_serve)
-    {
+        && certificate.extension()?.is_none_or(NetscapeType::is_server);
+    if purposes.is_none_or(|purposes| purposes.allows_server) && (is_issuer || may_serve) {
         return Ok(());
     }
     Err(CertificateError::InvalidPurpose.into())
 }
 
 /// `levels` authorities stand between this one and the leaf.
-fn verify_authority(issuer: &Certificate<'_>, levels: usize, is_root: bool) -> Result<(), Error> {
+pub(super) fn verify_authority(issuer: &Certificate<'_>, levels: usize, is_root: bool) -> Result<(), Error> {
     let usage = issuer.extension::<KeyUsage>()?;
     let is_authority = match issuer.extension()? {
         Some(BasicConstraints { ca, path_len_constraint }) => {
@@ -178,7 +184,7 @@ fn verify_authority(issuer: &Certificate<'_>, levels: usize, is_root: bool) -> R
         }
         // Only a root may say so in one of the older ways.
         None => {
-            let has_netscape_mark = netscape_type(issuer).is_some_and(|bits| bits & NETSCAPE_AUTHORITY != 0);
+            let has_netscape_mark = issuer.extension()?.is_some_and(NetscapeType::is_authority);
             is_root && (issuer.fields.version == Version::V1 || usage.is_some() || has_netscape_mark)
         }
     };
@@ -186,13 +192,6 @@ fn verify_authority(issuer: &Certificate<'_>, levels: usize, is_root: bool) -> R
         return Ok(());
     }
     Err(Fault::IssuerIsNoAuthority.into())
-}
-
-/// A malformed extension allows nothing.
-fn netscape_type(certificate: &Certificate<'_>) -> Option<u8> {
-    let extension = certificate.fields.extensions.iter().flatten().find(|it| it.extn_id == NETSCAPE_TYPE)?;
-    let bits = BitStringRef::from_der(extension.extn_value.as_bytes()).ok();
-    Some(bits.and_then(|bits| bits.raw_bytes().first().copied()).unwrap_or(0))
 }
 
 fn is_unhandled(extension: &Extension) -> bool {

@@ -1,15 +1,18 @@
 //! TLS as libpq's `sslmode` defines it.
 //!
-//! Under the user's own `sslrootcert`, a certificate means what it means to libpq: `chain`, `constraints` and `host` decide.
-//! Under the public authorities, rustls decides by the rules of the web.
+//! Under the user's own `sslrootcert`, a certificate means what it means to libpq: `chain`, `extensions`,
+//! `constraints` and `host` decide. Under the public authorities, rustls decides by the rules of the web.
 
 mod certificate;
 mod chain;
 mod constraints;
+mod extensions;
+mod fallback;
 mod host;
 
-use std::path::Path;
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use lovebird_feeds::SinkError;
 use lovebird_transport::{crypto_provider, read_certificates, read_key};
@@ -31,11 +34,14 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use crate::settings::{Mode, TlsSettings};
 use certificate::{Certificate, Fault};
 
+/// The malformed roots that have had their warning, each by its file and its place. Each connection reads the file anew.
+static MALFORMED_ROOTS: Mutex<BTreeSet<(PathBuf, usize)>> = Mutex::new(BTreeSet::new());
+
 pub(crate) fn connector(settings: &TlsSettings) -> Result<MakeRustlsConnect, SinkError> {
     let provider = crypto_provider();
     let verifier = Verifier {
         roots: Roots::of(settings)?,
-        checks_name: settings.mode() == Mode::VerifyFull,
+        mode: settings.mode(),
         algorithms: provider.signature_verification_algorithms,
     };
     let builder = ClientConfig::builder_with_provider(provider)
@@ -91,6 +97,12 @@ pub(crate) fn remedy(error: &Error) -> Option<String> {
     Some(remedy.to_owned())
 }
 
+/// Whether this failure of a handshake rules out plain text, even with `sslmode=prefer`.
+pub(crate) fn forbids_plain_text(error: &Error) -> bool {
+    let Error::InvalidCertificate(CertificateError::Other(other)) = error else { return false };
+    matches!(other.0.downcast_ref(), Some(Fault::NoFallback(_)))
+}
+
 #[derive(Debug)]
 enum Roots {
     /// The content of `sslrootcert`.
@@ -101,7 +113,7 @@ enum Roots {
 impl Roots {
     fn of(settings: &TlsSettings) -> Result<Option<Roots>, SinkError> {
         match (settings.private_roots(), settings.mode()) {
-            (Some(file), _) => Ok(Some(Roots::Own(read_certificates(file)?))),
+            (Some(file), _) => Ok(Some(Roots::Own(read_roots(file)?))),
             (None, Mode::VerifyFull) => {
                 Ok(Some(Roots::Public(RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() })))
             }
@@ -109,6 +121,20 @@ impl Roots {
             (None, _) => Ok(None),
         }
     }
+}
+
+fn read_roots(file: &Path) -> Result<Vec<CertificateDer<'static>>, SinkError> {
+    let roots = read_certificates(file)?;
+    for place in chain::malformed(&roots) {
+        if MALFORMED_ROOTS.lock().unwrap_or_else(PoisonError::into_inner).insert((file.to_owned(), place)) {
+            tracing::warn!(
+                "the certificate number {} in {} is malformed, so it does not count as a root. Issue it anew, or remove it",
+                place + 1,
+                file.display()
+            );
+        }
+    }
+    Ok(roots)
 }
 
 fn is_self_issued(certificate: &CertificateDer<'_>) -> bool {
@@ -120,7 +146,7 @@ fn is_self_issued(certificate: &CertificateDer<'_>) -> bool {
 struct Verifier {
     /// Without these, the connection is encrypted, but the server may be anybody.
     roots: Option<Roots>,
-    checks_name: bool,
+    mode: Mode,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -133,14 +159,20 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let name = self.checks_name.then_some(name);
+        let name = (self.mode == Mode::VerifyFull).then_some(name);
         let algorithms = self.algorithms.all;
         match &self.roots {
             None => {}
             Some(Roots::Own(roots)) => {
-                let leaf = Certificate::parse(certificate)?;
-                chain::verify(&leaf, intermediates, roots, now, algorithms)?;
-                name.map_or(Ok(()), |name| host::verify(&leaf, name))?;
+                let verified = Certificate::parse(certificate).and_then(|leaf| {
+                    chain::verify(&leaf, intermediates, roots, now, algorithms)?;
+                    name.map_or(Ok(()), |name| host::verify(&leaf, name))
+                });
+                if let Err(error) = verified {
+                    let must_stop = self.mode == Mode::Prefer
+                        && fallback::is_forbidden(certificate, intermediates, roots, now, algorithms);
+                    return Err(if must_stop { Fault::NoFallback(error).into() } else { error });
+                }
             }
             Some(Roots::Public(roots)) => {
                 // A certificate of version 1, or a self-signed one, is the user's own. So the remedy is `sslrootcert`.
