@@ -25,6 +25,7 @@ def elements(element, count):
 
 
 OBJECT = '{"t":1000,"v":1}'
+SMALLEST = '{"a":1}'
 
 # The program reads the columns `body` and `document`. Each case has a column, its type and a value.
 PASSING = {
@@ -119,10 +120,57 @@ class LargeRows(Items):
         self.assert_stops(f"in the column {case[0]}")
         self.assert_within_bound()
 
-    def test_as_many_objects_as_a_source_decodes(self):
+    def use_one_arena(self):
         # The table decodes a value too, on other threads. With an arena for each, glibc would keep that memory for each.
         self.environment["MALLOC_ARENA_MAX"] = "1"
-        self.assert_passes(("document", "jsonb", elements(OBJECT, 300_000)), "stream")
+
+    def test_as_many_objects_as_a_mirror_decodes(self):
+        self.use_one_arena()
+        self.assert_passes(("document", "jsonb", elements(OBJECT, 330_000)), "stream")
+
+    def test_as_many_objects_as_fit_twice(self):
+        self.use_one_arena()
+        self.assert_passes(("document", "jsonb", elements(OBJECT, 200_000)), "stream", "--rows=items")
+
+    def test_as_many_objects_as_an_update_brings(self):
+        self.use_one_arena()
+        self.bring(("document", "jsonb", "NULL"), "stream")
+        self.sql(f"UPDATE items SET document = {elements(OBJECT, 400_000)} WHERE id = 7")
+        self.feed(lambda row: row["cursor"] == 3)
+        self.assert_within_bound()
+
+    def update_held_row(self, document):
+        """Only the counter changes in a row that the source has taken with a higher limit."""
+        self.create()
+        self.sql(f"INSERT INTO items (id, body, document) VALUES (7, large(1), {document})")
+        flags = [f"--postgres={self.postgres.url}", "--with=items", "--mirrors=items"]
+        self.cluster = self.enterContext(SourceCluster("pgbench", *flags, size=1))
+        self.cluster.start(flags=[f"--row-memory={512 << 20}"]).ready()
+        self.cluster.feed("items", lambda row: row["cursor"] == 1 and row["state"] == "running")
+        self.cluster.kill()
+        self.node = self.cluster.start().ready().processes[1]
+        self.sql("UPDATE items SET count = 1")
+
+    def test_a_mirror_updates_a_held_row_that_is_too_large_for_an_insert(self):
+        self.update_held_row(elements(SMALLEST, 400_000))
+        row = self.feed(lambda row: row["cursor"] == 2 or "no room" in (row["last_error"] or ""))
+        self.assertEqual(row["cursor"], 2, row)
+
+    def assert_blames_the_document(self):
+        row = self.feed(lambda row: "no room" in (row["last_error"] or ""))
+        self.assertEqual(re.findall(r"in the column (\w+)", row["last_error"]), ["document"])
+
+    def test_a_mirror_names_the_unchanged_column_that_has_no_room(self):
+        self.update_held_row(elements(SMALLEST, 500_000))
+        self.assert_blames_the_document()
+
+    def test_whole_old_rows_name_the_column_that_does_not_fit_twice(self):
+        self.use_one_arena()
+        self.bring(("document", "jsonb", elements(SMALLEST, 250_000)), "stream", "--rows=items")
+        self.feed(lambda row: row["cursor"] == 2)
+        # The text is the longer value, but it takes less memory.
+        self.sql(f"UPDATE items SET body = {text(2.6)} WHERE id = 7")
+        self.assert_blames_the_document()
 
     def test_whole_old_rows_with_a_huge_unread_value(self):
         self.assert_passes(PASSING["an unread text"], "stream", "--rows=items")
@@ -154,7 +202,7 @@ class LargeRows(Items):
     def test_an_update_that_is_too_large_only_with_the_stored_values(self):
         self.bring(("body", "text", text(3)), "stream")
         self.sql(f"UPDATE items SET document = to_jsonb({text(2)}) WHERE id = 7")
-        self.assert_stops("an update of", "in the column document")
+        self.assert_stops("an update of", "in the column document", "unchanged value in the column body")
 
     def test_a_huge_message_of_another_program(self):
         self.bring(("body", "text", "'x'"), "stream")

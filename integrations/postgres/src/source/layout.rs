@@ -20,13 +20,17 @@ const TYPE: &str =
 /// of a value that a parser makes before we can count them.
 const TEXT_SHARE: usize = 4;
 
+/// A change with an old row may take one part in so many more than a new row. A mirror holds the stored values while it
+/// completes an update, and without that room it would stop at a row that it has taken.
+const OLD_ROW_SHARE: usize = 6;
+
 const OR_CORRECT: &str = "or correct the row and reset the source";
 
 pub(super) struct Layout {
     pub(super) table: String,
     columns: Vec<Column>,
     pub(super) selection: Selection,
-    /// The memory for one change: its text and its decoded rows.
+    /// The memory for a new row, as text and decoded.
     row_memory: usize,
     /// The size of the names of the columns that have values.
     name_bytes: usize,
@@ -81,7 +85,8 @@ impl Layout {
         if message.oversized.is_some() {
             let limit =
                 format!("the columns that it reads may have {} bytes of text", self.selection.bytes_max);
-            return Err(self.explain_size(edit.row(), message.oversized, &limit));
+            let row = self.name_row(edit.row()) + &self.name_largest(message.oversized);
+            return Err(explain_size(&row, &limit));
         }
         if let Some(place) = edit.garbled.iter().find(|place| self.need(**place) != Need::Nothing) {
             return Err(format!(
@@ -91,7 +96,8 @@ impl Layout {
             )
             .into());
         }
-        Ok(Budget::new(self.row_memory.saturating_sub(message.bytes.len())))
+        let for_old_row = if edit.before.is_some() { self.row_memory / OLD_ROW_SHARE } else { 0 };
+        Ok(Budget::new(self.row_memory.saturating_add(for_old_row)).without(message.bytes.len()))
     }
 
     pub(super) fn key_of(&self, values: &[Option<&str>]) -> Option<Key> {
@@ -120,7 +126,8 @@ impl Layout {
         values: &[Option<&str>],
         budget: &Budget,
     ) -> Result<R, SourceError> {
-        decode::row_within(&self.columns, values, budget).map_err(|unfit| self.explain(&unfit, values))
+        decode::row_within(&self.columns, values, budget)
+            .map_err(|unfit| self.explain(&unfit, values, budget))
     }
 
     /// See [`decode::row_without`].
@@ -142,7 +149,7 @@ impl Layout {
         budget: &Budget,
     ) -> Result<R, SourceError> {
         decode::completed_row(&self.columns, values, unchanged, stored, budget)
-            .map_err(|unfit| self.explain(&unfit, values))
+            .map_err(|unfit| self.explain(&unfit, values, budget))
     }
 
     pub(super) fn decode_key<K: DeserializeOwned>(&self, values: &[Option<&str>]) -> Result<K, SourceError> {
@@ -197,14 +204,21 @@ impl Layout {
         format!(", which has {bytes} bytes in the column {}", self.columns[place].name)
     }
 
-    fn explain(&self, unfit: &Unfit, values: &[Option<&str>]) -> SourceError {
+    /// This text follows that of [`Layout::name_largest`], which knows only the values that PostgreSQL has sent.
+    pub(super) fn name_unchanged(&self, places: &[usize]) -> String {
+        let read = places.iter().filter(|place| self.need(**place) == Need::Read);
+        read.map(|place| format!(" and a large unchanged value in the column {}", self.columns[*place].name))
+            .collect()
+    }
+
+    fn explain(&self, unfit: &Unfit, values: &[Option<&str>], budget: &Budget) -> SourceError {
         let column = unfit.column.as_ref().map(|name| format!(" in the column {name}")).unwrap_or_default();
         if unfit.is_too_large {
             let limit = format!(
-                "decoded, a change may take {} bytes of memory, and that ran out{column}",
-                self.row_memory
+                "decoded, this change may take {} bytes of memory, and it has too much{column}",
+                budget.limit()
             );
-            return self.explain_size(values, self.largest([values].into_iter()), &limit);
+            return explain_size(&self.name_row(values), &limit);
         }
         format!(
             "{} does not fit the program's type{column}: {}. Deploy a type that fits, {OR_CORRECT}",
@@ -213,16 +227,14 @@ impl Layout {
         )
         .into()
     }
+}
 
-    fn explain_size(&self, values: &[Option<&str>], largest: Option<ValueSize>, limit: &str) -> SourceError {
-        format!(
-            "the source has no room for {}{}: {limit}. Deploy a type that reads less of it, allow more with \
-             `Mirror::with_row_memory` or `rows_with_memory`, {OR_CORRECT}",
-            self.name_row(values),
-            self.name_largest(largest)
-        )
-        .into()
-    }
+fn explain_size(row: &str, limit: &str) -> SourceError {
+    format!(
+        "the source has no room for {row}: {limit}. Deploy a type that reads less of it, allow more with \
+         `Mirror::with_row_memory` or `rows_with_memory`, {OR_CORRECT}"
+    )
+    .into()
 }
 
 fn shorten(text: &str) -> &str {

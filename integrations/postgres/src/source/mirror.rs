@@ -42,8 +42,9 @@ pub struct Mirror<R> {
 }
 
 impl<R: Data> Mirror<R> {
-    /// Sets the memory that one change may take, as text and decoded. The default is 192 MiB. The text of the columns that
-    /// `R` reads may take a quarter of it. The source stops at a change that needs more, and names its row.
+    /// Sets the memory that a new row may take, as text and decoded. The default is 192 MiB. The text of the columns that
+    /// `R` reads may take a quarter of it. An update or a delete may take a sixth more, because it also has the old row.
+    /// The source stops at a change that needs more, and names its row.
     pub fn with_row_memory(mut self, bytes: usize) -> Self {
         self.settings.row_memory = bytes;
         self

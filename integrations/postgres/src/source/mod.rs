@@ -64,7 +64,8 @@ use table::Table;
 /// The stream does not say that its table was dropped, or has left the publication. So the catalog is read this often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The default memory for one change. It leaves room within 256 MiB for the rest of its batch, and for its commands.
+/// The default memory for a new row. A later change of it may take 224 MiB, which leaves room within 256 MiB for the rest
+/// of its batch, and for its commands.
 const ROW_MEMORY: usize = 192 << 20;
 
 /// What both kinds of connector do.

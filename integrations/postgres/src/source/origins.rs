@@ -21,6 +21,8 @@ struct Origin {
     key: Range<usize>,
     is_update: bool,
     largest: Option<ValueSize>,
+    /// See [`RowEdit::unchanged`].
+    unchanged: Vec<usize>,
 }
 
 impl Origins {
@@ -33,6 +35,7 @@ impl Origins {
             key: start..self.keys.len(),
             is_update: edit.before.is_some() && edit.after.is_some(),
             largest: layout.largest(edit.before.iter().chain(&edit.after).map(Vec::as_slice)),
+            unchanged: edit.unchanged.clone(),
         });
     }
 
@@ -41,6 +44,7 @@ impl Origins {
         let origin = self.rows.get(place).filter(|origin| origin.items.contains(&item))?;
         let change = if origin.is_update { "an update of " } else { "" };
         let row = origin.layout.name_key(&self.keys[origin.key.clone()]);
-        Some(format!("{change}{row}{}", origin.layout.name_largest(origin.largest)))
+        let largest = origin.layout.name_largest(origin.largest);
+        Some(format!("{change}{row}{largest}{}", origin.layout.name_unchanged(&origin.unchanged)))
     }
 }

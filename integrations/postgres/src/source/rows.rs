@@ -29,7 +29,7 @@ pub fn rows<R: DeserializeOwned + Send + 'static>(
     rows_with_memory(name, config, table, ROW_MEMORY)
 }
 
-/// Like [`rows`], but one change may take so many bytes of memory, as with [`Mirror::with_row_memory`](crate::Mirror::with_row_memory).
+/// Like [`rows`], but a row may take so many bytes of memory, as with [`Mirror::with_row_memory`](crate::Mirror::with_row_memory).
 pub fn rows_with_memory<R: DeserializeOwned + Send + 'static>(
     name: impl Into<String>,
     config: impl Into<String>,

@@ -20,13 +20,48 @@ const BLOCK_OVERHEAD: usize = 32;
 /// The memory that is left for one change.
 #[derive(Clone)]
 pub(crate) struct Budget {
+    limit: usize,
     /// `None` once more was asked for.
     left: Cell<Option<usize>>,
+    costliest: Cell<Option<Cost>>,
+}
+
+/// What one value of a row has taken.
+#[derive(Clone, Copy)]
+struct Cost {
+    place: usize,
+    bytes: usize,
 }
 
 impl Budget {
     pub(crate) fn new(bytes: usize) -> Budget {
-        Budget { left: Cell::new(Some(bytes)) }
+        Budget { limit: bytes, left: Cell::new(Some(bytes)), costliest: Cell::new(None) }
+    }
+
+    /// Takes away the bytes that the change has already.
+    pub(crate) fn without(self, bytes: usize) -> Budget {
+        self.left.set(self.left.get().map(|left| left.saturating_sub(bytes)));
+        self
+    }
+
+    pub(crate) fn limit(&self) -> usize {
+        self.limit
+    }
+
+    /// Notes what `read` spends as the cost of the value at this place.
+    pub(super) fn for_value<T>(&self, place: usize, read: impl FnOnce() -> T) -> T {
+        let before = self.left.get().unwrap_or(0);
+        let value = read();
+        let bytes = before - self.left.get().unwrap_or(0);
+        if bytes > self.costliest.get().map_or(0, |cost| cost.bytes) {
+            self.costliest.set(Some(Cost { place, bytes }));
+        }
+        value
+    }
+
+    /// The place of the value that has taken the most. The memory may well run out at a later, small one.
+    pub(super) fn costliest(&self) -> Option<usize> {
+        self.costliest.get().map(|cost| cost.place)
     }
 
     pub(super) fn decode<'de, T: DeserializeOwned>(
@@ -38,11 +73,7 @@ impl Budget {
             return decoded;
         }
         // A type may have replaced the error by a default.
-        Err(Unfit {
-            column: decoded.err().and_then(|unfit| unfit.column),
-            reason: String::new(),
-            is_too_large: true,
-        })
+        Err(Unfit::too_large(decoded.err().and_then(|unfit| unfit.column)))
     }
 
     /// Fails if a `T` would be too large, and otherwise spends nothing.
@@ -364,6 +395,15 @@ mod tests {
         assert!(!fits::<Vec<BTreeMap<u8, u8>>>(r#"{"1":1}"#));
         assert!(!fits::<Vec<HashMap<u8, u8>>>(r#"{"1":1}"#));
         assert!(!fits::<Vec<Result<Box<str>, ()>>>(r#"{"Ok":"text"}"#));
+    }
+
+    #[test]
+    fn the_costliest_column_is_blamed_and_not_the_last_one() {
+        let columns = ["large", "small"].map(|name| Column { name: name.into(), kind: Kind::Text });
+        let texts = ["x".repeat(4500), "x".repeat(1000)];
+        let values = [Some(texts[0].as_str()), Some(texts[1].as_str())];
+        let decoded = row_within::<BTreeMap<String, String>>(&columns, &values, &Budget::new(10_000));
+        assert_eq!(decoded, Err(Unfit::too_large(Some("large".to_owned()))));
     }
 
     #[test]

@@ -36,6 +36,12 @@ pub struct Unfit {
     pub(crate) is_too_large: bool,
 }
 
+impl Unfit {
+    pub(super) fn too_large(column: Option<String>) -> Unfit {
+        Unfit { column, reason: String::new(), is_too_large: true }
+    }
+}
+
 /// Keeps the beginning of a text. A reason can quote a whole value.
 struct Shown(String);
 
@@ -102,7 +108,9 @@ pub(crate) fn completed_row<R: Data>(
         let filling = if ignores::<R>(&column.name) {
             Filling::Nothing
         } else {
-            let field = stored.field_of::<R>(&column.name, budget).map_err(|unfit| column.blame(unfit))?;
+            let field = stored.field_of::<R>(&column.name, budget);
+            let field =
+                field.map_err(|unfit| if unfit.is_too_large { unfit } else { column.blame(unfit) })?;
             field.map_or(Filling::Nothing, Filling::Stored)
         };
         gaps.push(Gap { place, filling });
@@ -168,7 +176,12 @@ fn read<R: DeserializeOwned>(
     if sent.len() != values.len() {
         return Err(de::Error::custom("the row has other columns than its table"));
     }
-    budget.decode(MapAccessDeserializer::new(Columns { columns, values, gaps, budget, next: 0 }))
+    let decoded =
+        budget.decode(MapAccessDeserializer::new(Columns { columns, values, gaps, budget, next: 0 }));
+    decoded.map_err(|unfit| match budget.costliest() {
+        Some(place) if unfit.is_too_large => columns[place].blame(unfit),
+        _ => unfit,
+    })
 }
 
 /// A value that PostgreSQL has not sent.
@@ -245,12 +258,13 @@ impl<'de> MapAccess<'de> for Columns<'_> {
             return Err(de::Error::custom("the type reads more values than names"));
         };
         let filling = self.filling();
+        let place = self.next;
         let text = self.advance();
-        let value = match filling {
+        let value = self.budget.for_value(place, || match filling {
             Some(Filling::Unknown(was_read)) => seed.deserialize(Unknown { was_read }),
             Some(Filling::Stored(value)) => seed.deserialize(value),
             _ => seed.deserialize(Value { kind: &column.kind, text, budget: Some(self.budget) }),
-        };
+        });
         value.map_err(|unfit| column.blame(unfit))
     }
 }

@@ -22,9 +22,15 @@ impl StoredRow {
         // The typed row can be many times larger, so only one exists at a time.
         drop(row);
         let tape: Tape = from_cbor(&encoded).map_err(Unfit::custom)?;
-        // If this is too much already, the next decoding says so.
-        let _ = budget.spend::<Unfit>(encoded.len() + tape.bytes());
-        Ok(StoredRow { encoded, tape })
+        let stored = StoredRow { encoded, tape };
+        budget.spend::<Unfit>(stored.encoded.len() + stored.tape.bytes()).map_err(|_| stored.too_large())?;
+        Ok(stored)
+    }
+
+    /// Blames the largest field.
+    fn too_large(&self) -> Unfit {
+        let largest = self.tape.entries().into_iter().flatten().max_by_key(|(_, value)| value.bytes());
+        Unfit::too_large(largest.and_then(|(name, _)| name.text().ok()).map(str::to_owned))
     }
 
     /// The field that has come from this column. Returns `None` if the type has left it out, as with `skip_serializing_if`.
@@ -69,7 +75,7 @@ impl StoredRow {
         match budget.clone().decode::<R>(MapAccessDeserializer::new(MapDeserializer::<_, Unfit>::new(fields)))
         {
             Ok(row) => Ok(to_cbor(&row).is_ok_and(|encoded| is_same_cbor(&encoded, &self.encoded))),
-            Err(unfit) if unfit.is_too_large => Err(unfit),
+            Err(unfit) if unfit.is_too_large => Err(self.too_large()),
             Err(_) => Ok(false),
         }
     }

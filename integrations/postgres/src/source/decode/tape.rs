@@ -60,6 +60,10 @@ impl<'a> Stored<'a> {
         Stored { tag: TEXT, content: text.as_bytes() }
     }
 
+    pub(super) fn bytes(self) -> usize {
+        self.content.len()
+    }
+
     fn entries(self) -> impl Iterator<Item = (Stored<'a>, Stored<'a>)> {
         let mut values = values(self.content);
         std::iter::from_fn(move || values.next().zip(values.next()))
@@ -69,7 +73,7 @@ impl<'a> Stored<'a> {
         values(self.content).next().ok_or_else(|| Unfit::custom("an option has no content"))
     }
 
-    fn text(self) -> Result<&'a str, Unfit> {
+    pub(super) fn text(self) -> Result<&'a str, Unfit> {
         str::from_utf8(self.content).map_err(Unfit::custom)
     }
 
