@@ -1,12 +1,14 @@
-//! Nothing is repaired unless it was damaged, because a repair would hide a bug.
+//! Nothing is repaired unless it was damaged or cannot run a record, because a repair would hide a bug.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use lovebird_core::format::skip::FailureKind;
 use lovebird_core::ports::runtime;
 use lovebird_core::sometimes;
 
 use crate::mixed::scene::{Broken, INTERVAL, Scene};
+use crate::plan::Feature;
 
 /// Unlike a node's report, this mark outlasts a crash right after the repair.
 const REPLACED: &str = "a replica replaces its store at its start";
@@ -41,7 +43,12 @@ pub(crate) async fn watch(scene: &Scene) -> Result<(), Broken> {
                         record.is_some_and(|index| scene.cast().poisons().has_failed(id, index));
                     let is_undone = event.text.contains("copied the state")
                         && scene.cast.as_ref().is_some_and(|it| it.poisons().may_be_undone_on(id));
-                    if !cluster.machine(id).is_damaged() && !is_poisoned && !is_undone {
+                    let had_no_room = scene.plan.has(Feature::SizedDisks)
+                        && record.is_some_and(|index| {
+                            let wait = format!("waits before record {index}, because {}", FailureKind::Space);
+                            report.events.iter().any(|earlier| earlier.text.contains(&wait))
+                        });
+                    if !cluster.machine(id).is_damaged() && !is_poisoned && !is_undone && !had_no_room {
                         return Err(format!("node {id} had no damage, but reports: {}", event.text).into());
                     }
                 }
