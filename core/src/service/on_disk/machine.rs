@@ -379,6 +379,7 @@ impl Machine for DiskMachine {
                     self.live.fail(error);
                 }
             })?;
+            self.live.discard_older(&checkpoint);
         } else {
             self.live.adopt_incoming(&checkpoint).inspect_err(|error| self.live.fail(error))?;
         }

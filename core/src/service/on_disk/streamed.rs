@@ -10,7 +10,8 @@
 //! | 3. Publish the bare checkpoint | publishes the folder |
 //! | 4. Consensus installs the checkpoint, and the replica publishes the folder | continues as usual |
 //!
-//! Consensus may decline step 4. The folder then stays until the next offer, or until the replica's own store has synced as much.
+//! Consensus may decline step 4. The folder then stays until the next offer, until the replica's own store has synced as much,
+//! or until the replica has imported the image of a newer snapshot.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -278,6 +279,18 @@ impl LiveStore {
         let is_overtaken =
             |other: &Checkpoint| own.index > other.head.last.index && own.head.version >= other.head.version;
         self.discard_incoming(|incoming| incoming.checkpoint.as_ref().is_some_and(is_overtaken));
+    }
+
+    /// Called when the replica has imported the image in a snapshot. A start imports that image again, unless another
+    /// snapshot is newer. So no start needs the store of an older checkpoint.
+    pub(super) fn discard_older(&self, imported: &Checkpoint) {
+        let is_newest = |file: Arc<dyn SnapshotFile>| file.meta().numbering.last_index == imported.index;
+        self.discard_incoming(|incoming| {
+            let is_needless = incoming.checkpoint.as_ref().is_some_and(|other| other.index < imported.index)
+                && self.setting().snapshots.latest().is_ok_and(|newest| newest.is_some_and(is_newest));
+            crate::sometimes!(is_needless, "a newer image makes the store of a declined one needless");
+            is_needless
+        });
     }
 
     fn discard_incoming(&self, is_needless: impl FnOnce(&mut Incoming) -> bool) {
