@@ -78,7 +78,8 @@ pub(super) fn shortfall(id: &VersionId, lanes: &Lanes, needed: &Lanes) -> Option
 
 /// The oldest place in each source, and the size of the longest log after it.
 pub(super) async fn beginnings(host: &Host, declared: &Declared) -> Result<(Lanes, u64), String> {
-    let (mut lanes, mut bytes_max) = (Lanes::new(), 0);
+    let mut lanes = Lanes::new();
+    let mut bytes_max = 0;
     for (source, is_table) in &declared.sources {
         let ids = lanes_of(&host.place, source).await?;
         let found = try_join_all(ids.iter().map(|id| beginning(host, source, *is_table, id))).await?;

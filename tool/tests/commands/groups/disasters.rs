@@ -246,7 +246,8 @@ fn a_checked_replacement_refuses_while_a_group_needs_the_former_disk() {
         nodes.wait_until_settled();
         let sums = nodes.fill("orders");
         nodes.stop(3);
-        let (data, unmounted) = (nodes.cluster.data_dir(3), nodes.path("unmounted"));
+        let data = nodes.cluster.data_dir(3);
+        let unmounted = nodes.path("unmounted");
         fs::rename(&data, &unmounted).unwrap();
         let mut builder =
             NodeBuilder::new(|| HookedSum::factory(|_, _| {})(3)).cluster("test").id(3).data_dir(&data);
