@@ -1,6 +1,7 @@
 //! One replica of a further group. It has the same [`Lifecycle`] as the replica of the first group.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -23,7 +24,9 @@ use crate::monitoring::troubles::Trouble;
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
 use crate::peers::shares::{NodeShares, Shares};
-use crate::ports::runtime::{Signal, WorkerPool, lock};
+use crate::ports::room::{Purpose, Reservation};
+use crate::ports::runtime::{self, Signal, WorkerPool, lock};
+use crate::ports::store_folders::StoreFolders;
 use crate::raft::write_first_entry;
 use crate::repair::Mend;
 use crate::service::{Erased, Service};
@@ -31,6 +34,12 @@ use crate::write::door::Door;
 
 /// The directory takes a snapshot after at most this many records.
 const DIRECTORY_SNAPSHOT_RECORDS: u64 = 200;
+
+/// The room for an empty store. One of SQLite takes about half of it, with its WAL.
+const FIRST_STORE_BYTES: u64 = 256 << 10;
+
+/// A replica that waits for that room looks at the disk at this interval.
+const ROOM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The parts that all further groups of a node share.
 #[derive(Clone)]
@@ -181,6 +190,10 @@ impl SharedParts {
             }
         }
         let (log, snapshots) = self.stores.open(group).await.map_err(StartError::Storage)?;
+        let _room = match snapshots.store_folders().filter(|_| service.0.store().is_some()) {
+            Some(folders) => self.room_for_first_store(folders, &label).await.map_err(StartError::Storage)?,
+            None => None,
+        };
         if let Some(voters) = first_voters {
             write_first_entry(&*log, group, voters).await.map_err(StartError::Storage)?;
         }
@@ -218,6 +231,30 @@ impl SharedParts {
         });
         let (instance, (is_settling, is_measuring, returns)) = (life.instance.clone(), Default::default());
         Ok(Arc::new(Hosted { instance, life, door, is_settling, is_measuring, returns }))
+    }
+
+    /// Waits until a replica that has no store yet can create one. The last floor of the disk belongs to the replicas that run.
+    async fn room_for_first_store(
+        &self,
+        folders: Arc<dyn StoreFolders>,
+        label: &str,
+    ) -> io::Result<Option<Reservation>> {
+        loop {
+            let (folders, room) = (folders.clone(), self.first.room.clone());
+            let reserve = move || match folders.current()? {
+                Some(_) => Ok(None),
+                None => room.reserve_for(Purpose::Upkeep, FIRST_STORE_BYTES).map(Some),
+            };
+            match runtime::blocking(reserve).await {
+                Err(error) if error.kind() == io::ErrorKind::StorageFull => {}
+                reserved => return reserved,
+            }
+            crate::sometimes!("a new replica waits for room for its store");
+            let text = format!("the group {label} cannot create its store on this node: free some space");
+            let telemetry = self.first.replica.telemetry();
+            telemetry.raise(Trouble::LowRoom, &format!("first store of {label}"), text, 3 * ROOM_INTERVAL);
+            runtime::sleep(ROOM_INTERVAL).await;
+        }
     }
 
     /// Called when a group has stopped or could not start. The others go on, unless the disk fails. `may_be_damage` says that a failure of

@@ -13,7 +13,7 @@ use lovebird_tests::own_process;
 const DISK_BYTES: u64 = 128 << 20;
 
 pub struct SmallNode<S: DiskStateMachine> {
-    cluster: Cluster<OnDisk<S>>,
+    pub cluster: Cluster<OnDisk<S>>,
     pub shards: Vec<Client<OnDisk<S>>>,
     pub disk: PathBuf,
 }
@@ -25,7 +25,7 @@ impl<S: DiskStateMachine> SmallNode<S> {
         self.connect(self.shards.len() as u32).await;
     }
 
-    async fn connect(&mut self, shard_count: u32) {
+    pub async fn connect(&mut self, shard_count: u32) {
         let groups = self.cluster.node(1).groups::<OnDisk<S>>("shards").await.unwrap();
         self.shards = (0..shard_count).map(|number| groups.group(number).with_timeout(LONG)).collect();
     }

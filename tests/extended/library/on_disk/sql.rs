@@ -144,6 +144,35 @@ fn endless_commands_in_several_shards_at_once_leave_the_floor() {
     });
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_replica_without_a_store_waits_for_room_and_leaves_the_last_floor_to_the_others() {
+    let make = || OnDisk::new(Sql::default());
+    on_small_disk(1, make, async |node| {
+        assert_eq!(run(&node.shards[0], "INSERT INTO other VALUES ('7') RETURNING a").await, "7");
+        node.cluster.shut_down(1).await;
+        let stores = node.cluster.data_dir(1).join("stores/group-2");
+        std::fs::remove_dir_all(&stores).unwrap();
+        // Half a floor is left.
+        let (filler, free) = (node.disk.join("filler"), RealDisk.free_bytes(&node.disk).unwrap());
+        std::fs::write(&filler, vec![1; free as usize - (1300 << 10)]).unwrap();
+
+        node.cluster.restart(1).await;
+        let is_told = |text: &String| text.contains("shards/0 cannot create its store");
+        let operator = lovebird::operate([node.cluster.address(1)]);
+        let told = async {
+            while !operator.reports().await.remove(0).1.unwrap().troubles.iter().any(is_told) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(LONG, told).await.expect("the node says why it waits");
+        assert_eq!(std::fs::read_dir(&stores).map_or(0, Iterator::count), 0);
+        std::fs::remove_file(filler).unwrap();
+        node.connect(1).await;
+        assert_eq!(run(&node.shards[0], "SELECT a FROM other").await, "7");
+    });
+}
+
 /// Each command leaves 3 MB in SQLite's cache. A few of them fit on the disk, but not all together.
 #[test]
 #[ignore = "slow"]
