@@ -97,6 +97,9 @@ impl Explorer {
     /// Moves towards the state at `target`. Returns `false` if the job should pause first.
     pub(super) fn seek(&mut self, target: u64, visit: Visit) -> Result<bool, ReplayError> {
         let bases = self.source.past.bases();
+        if target < self.source.past.outputs_after() {
+            return Err(ReplayError::NotKept);
+        }
         let place = bases.iter().rposition(|base| base.index <= target).ok_or(ReplayError::NotKept)?;
         let base = bases[place];
         let state_bytes = bases[place..].iter().take(2).map(|base| base.state_bytes).max().unwrap_or(0);
@@ -129,7 +132,8 @@ impl Explorer {
                     self.anchor = self.replay().fork(&self.source);
                 }
             }
-            self.step(|_| ())?;
+            self.records = self.records.saturating_add(1);
+            self.head.as_mut().expect("it has an index").pass(&self.source)?;
         }
         Ok(true)
     }

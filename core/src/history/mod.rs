@@ -291,7 +291,8 @@ impl LivePast {
     }
 
     fn first(&self) -> u64 {
-        self.bases().first().map_or_else(|| self.replica.snapshot_index(), |base| base.index)
+        let first = self.bases().first().map_or_else(|| self.replica.snapshot_index(), |base| base.index);
+        first.max(self.outputs_after())
     }
 }
 
@@ -302,10 +303,15 @@ impl Past for LivePast {
 
     fn bases(&self) -> Vec<Base> {
         let mut bases = Base::continued(self.snapshots.list(), self.log.state().purged);
-        // A borrowed store may have fewer outputs than this log has records.
-        let first = self.replica.store().map_or(0, |store| store.head().outputs_after);
+        // A replay reaches the store's first output from the last base before it. Older ones lead to nothing more.
+        let outputs_after = self.outputs_after();
+        let first = bases.iter().rfind(|base| base.index <= outputs_after).map_or(0, |base| base.index);
         bases.retain(|base| base.index >= first);
         bases
+    }
+
+    fn outputs_after(&self) -> u64 {
+        self.replica.store().map_or(0, |store| store.head().outputs_after)
     }
 
     fn last_index(&self) -> u64 {

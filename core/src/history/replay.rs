@@ -204,6 +204,24 @@ impl Replay {
         Some(stamped.with_version(context.version()).with_library_version(context.library_version()))
     }
 
+    /// Moves past the next record, whose output nobody wants.
+    pub(super) fn pass(&mut self, source: &Source) -> Result<(), ReplayError> {
+        if !self.machine.repeats_outputs() {
+            return self.step(source, |_| ());
+        }
+        // A replay of a store has no state to change, and the store may lack this output.
+        while !self.place.interpreter.has_records() {
+            self.begin_entry(source)?;
+        }
+        let Place { interpreter, current, .. } = &mut self.place;
+        interpreter.take_next(current.as_ref().expect("an entry was begun"))?;
+        crate::sometimes!(
+            interpreter.index <= source.past.outputs_after(),
+            "a replay passes a record whose output its store lacks"
+        );
+        Ok(())
+    }
+
     /// Applies the next record, and passes its output to `look`.
     pub(super) fn step<T>(
         &mut self,

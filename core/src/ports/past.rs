@@ -70,6 +70,13 @@ pub trait Past: Send + Sync + 'static {
     /// or begins later.
     fn entries(&self, from: u64, bytes_max: usize) -> io::Result<Vec<Entry>>;
 
+    /// A replay has no replies and events up to this log index. It lies after the first base if a store and its older checkpoints come
+    /// from different replicas, as after a restore. Never waits for the disk.
+    #[doc(hidden)]
+    fn outputs_after(&self) -> u64 {
+        0
+    }
+
     /// Whether the group has skipped this record. Never waits for the disk.
     #[doc(hidden)]
     fn has_skipped(&self, _record: RecordId) -> bool {

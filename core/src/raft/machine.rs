@@ -19,6 +19,7 @@ use crate::history::History;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
 use crate::ports::medium::ADVICE;
+use crate::ports::past::Past;
 use crate::ports::runtime;
 use crate::ports::runtime::lock;
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotId, SnapshotMeta, SnapshotStore};
@@ -60,11 +61,13 @@ impl MachineAdapter {
     /// The snapshots of the history, oldest first. A follower gets the first one that opens, and the log after it.
     /// Otherwise their records would be lost once all disks had been replaced, or all replicas had moved.
     fn held(&self) -> Vec<EntryId> {
-        let Some(oldest) = self.history.get().and_then(|history| history.keeper.promised()?.last) else {
-            return Vec::new();
-        };
-        let (all, damaged) = (self.snapshots.list(), *lock(&self.damaged));
+        let Some(history) = self.history.get() else { return Vec::new() };
+        let Some(oldest) = history.keeper.promised().and_then(|base| base.last) else { return Vec::new() };
+        // The image of a store must have all outputs after its checkpoint.
+        let (all, first, damaged) =
+            (self.snapshots.list(), history.past.outputs_after(), *lock(&self.damaged));
         all.iter()
+            .filter(|base| base.index >= first)
             .filter_map(|base| base.last)
             .filter(|last| *last >= oldest && Some(*last) > damaged)
             .collect()

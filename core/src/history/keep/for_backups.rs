@@ -22,6 +22,7 @@ impl Keeper {
     /// The history that a backup must have. With `needs_all`, that is all which the node keeps on purpose.
     pub(crate) fn needed_past(&self, needs_all: bool) -> NeededPast {
         let kept_after = self.stretches().first().map_or(u64::MAX, |oldest| oldest.base.index);
+        let kept_after = kept_after.max(self.past.outputs_after());
         let retained_after = self.settings.retention.map(|retention| self.retained(retention).index);
         let mut needs: Vec<u64> = self.holds().iter().map(|hold| hold.after).collect();
         needs.extend(retained_after);

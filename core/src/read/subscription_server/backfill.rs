@@ -48,7 +48,7 @@ impl Source {
     fn first_to_fill(&self, tap: &OpenTap, wanted: u64) -> Option<u64> {
         let last = self.last_before(tap);
         let base = self.history.past.bases().into_iter().rfind(|base| base.index < wanted)?;
-        let first = last.saturating_sub(RECORDS_MAX).max(base.index) + 1;
+        let first = last.saturating_sub(RECORDS_MAX).max(base.index).max(self.history.first()) + 1;
         ((first..=last).contains(&wanted) && tap.spare_bytes() > 0).then_some(first)
     }
 

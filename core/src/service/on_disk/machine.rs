@@ -159,6 +159,8 @@ impl DiskMachine {
 
     fn repeat(&mut self, context: &Context, replies: &mut BytesMut) -> io::Result<()> {
         let wanted = Stamp::of(context);
+        // A replay may have passed some records.
+        self.stored.drain(..self.stored.partition_point(|output| output.index < wanted.index));
         if self.stored.is_empty() {
             without_panic(|| self.read_outputs(wanted.index))?;
         }

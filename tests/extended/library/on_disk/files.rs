@@ -3,14 +3,17 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use lovebird::{KeyBudgets, Model, OnceKey, Options, Read, Stopped, operate, remove_data};
+use lovebird::{
+    KeyBudgets, Model, NodeBuilder, OnceKey, Options, Read, Stopped, SubscribeError, operate, remove_data,
+};
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::rescue::{Join, import, rescue, survey};
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 use lovebird_tests::harness::ports::free_address;
-use lovebird_tests::in_memory::{ALL, Cluster, steady, stop_reason};
+use lovebird_tests::in_memory::{ALL, Cluster, restart_all, steady, stop_reason, until};
 use lovebird_tests::real_node::{new_cluster, save};
 
 use super::till::*;
@@ -132,6 +135,48 @@ async fn a_lone_node_rebuilds_its_store_from_a_whole_log_and_otherwise_waits_for
     fs::rename(&elsewhere, &place).unwrap();
     cluster.restart(1).await;
     assert_eq!(sales(&cluster.node(1).client()).await, Vec::from_iter(0..20));
+    cluster.kill_all().await;
+}
+
+/// A restore or a rescue may take the store from one node, and the older checkpoints from another.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn the_outputs_of_a_foreign_store_can_be_read_from_its_first_one_between_two_checkpoints() {
+    let cluster = tills(2, &Till::default()).with_options(Options { keep_records: 5, ..steady() });
+    let keeping = |id, builder: NodeBuilder<Service>| match id {
+        1 => builder.keep(Duration::from_secs(3600), 1 << 30, 1000),
+        _ => builder,
+    };
+    let mut cluster = cluster.on_machine(tempfile::tempdir().unwrap(), free_address, keeping).started().await;
+    let client = cluster.node(1).client();
+    for amounts in [0..10, 10..20] {
+        sell(&client, amounts.clone()).await;
+        cluster.applied(amounts.end).await;
+        for id in [1, 2] {
+            operate([cluster.address(id)]).take_snapshot().await.unwrap();
+        }
+    }
+    let first =
+        until("node 2 has purged", || Some(cluster.node(2).status().first).filter(|first| *first > 11));
+    let first = first.await;
+    assert!(first < 20, "{first}");
+    // This commit removes the purged outputs.
+    sell(&client, 20..21).await;
+    cluster.applied(21).await;
+    cluster.shut_down(2).await;
+    cluster.shut_down(1).await;
+    replace(&store(&cluster, 1), &store(&cluster, 2));
+    restart_all(&mut cluster).await;
+
+    // Node 2 has no checkpoint from which it could reach these outputs.
+    let client = cluster.node(1).client();
+    let mut outputs = client.outputs::<u64>(first);
+    for index in first..=21 {
+        assert_eq!(outputs.next().await.unwrap().events, [index - 1]);
+    }
+    let refusal = client.outputs::<u64>(first - 1).next().await.unwrap_err();
+    assert_eq!(refusal, SubscribeError::Purged { next: first - 1, first });
+    assert!(!cluster.data_dir(1).join("aside").exists());
     cluster.kill_all().await;
 }
 
