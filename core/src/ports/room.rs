@@ -45,6 +45,9 @@ const COMMAND_LOOKS_PER_FLOOR: u64 = 64;
 /// Stores postpone commits only while all bookings together take at most one part in this many of the spare room.
 const POSTPONED_SHARES: u64 = 16;
 
+/// The same for caches that outlast their commits. A store without such a booking is much slower, so these get more.
+const CACHE_SHARES: u64 = 2;
+
 /// The disk of a data directory. All methods may wait for it.
 #[doc(hidden)]
 pub trait Volume: Send + Sync + 'static {
@@ -146,7 +149,7 @@ struct Ledger {
     volume: Option<Arc<dyn Volume>>,
     /// The bytes that jobs have reserved, and not written yet.
     reserved: Mutex<u64>,
-    /// The bytes that the open transactions of all stores will take at their commits.
+    /// The bytes that the open transactions of all stores will take at their commits, and their caches at their syncs.
     owed: AtomicU64,
     latest: Mutex<Option<Measurement>>,
     reusable: Mutex<BTreeMap<GroupId, u64>>,
@@ -366,6 +369,20 @@ impl TransactionRoom {
         self.has_booked_cache
     }
 
+    /// See [`Allowance::keep_cache`](crate::service::allowance::Allowance::keep_cache).
+    pub(crate) fn keep_cache(&self, booking: &mut Option<CacheBooking>, bytes: u64) -> bool {
+        let room = &self.room;
+        let spare = room.latest().map_or(u64::MAX, Measurement::bytes_for_copies);
+        let owed = room.0.owed.load(Ordering::SeqCst) + if booking.is_some() { 0 } else { bytes };
+        if owed > spare.saturating_sub(room.job_bytes()) / CACHE_SHARES {
+            *booking = None;
+        } else if booking.is_none() {
+            room.0.owed.fetch_add(bytes, Ordering::SeqCst);
+            *booking = Some(CacheBooking { room: room.clone(), bytes });
+        }
+        booking.is_some()
+    }
+
     /// Counts bytes that are written or owed, and looks at the disk if that is due.
     pub(crate) fn grow(&mut self, bytes: u64) {
         self.since_look += bytes;
@@ -381,6 +398,21 @@ impl TransactionRoom {
 impl Drop for TransactionRoom {
     fn drop(&mut self) {
         self.room.0.owed.fetch_sub(self.owed, Ordering::SeqCst);
+    }
+}
+
+/// Room for the changes that a store keeps in its cache until its next sync. Drop it when they are written.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct CacheBooking {
+    room: Room,
+    /// Its part of [`Ledger::owed`].
+    bytes: u64,
+}
+
+impl Drop for CacheBooking {
+    fn drop(&mut self) {
+        self.room.0.owed.fetch_sub(self.bytes, Ordering::SeqCst);
     }
 }
 

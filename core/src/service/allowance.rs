@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::ports::room::{Room, TransactionRoom};
+use crate::ports::room::{CacheBooking, Room, TransactionRoom};
 use crate::ports::runtime::lock;
 
 /// When the bytes of a call disappear from the free space of the disk.
@@ -99,6 +99,13 @@ impl Allowance {
     /// can take. Returns `false` unless room is plentiful. The store must then write them before the call ends, so that they count.
     pub fn book_cache(&self, bytes: u64) -> bool {
         lock(&self.room).as_mut().is_none_or(|room| room.book_cache(bytes))
+    }
+
+    /// Like [`Allowance::book_cache`], for a store whose changes stay in its cache beyond the commit. The store keeps `booking` until it
+    /// has written them. A result of `false` ends the booking.
+    #[doc(hidden)]
+    pub fn keep_cache(&self, booking: &mut Option<CacheBooking>, bytes: u64) -> bool {
+        lock(&self.room).as_ref().is_none_or(|room| room.keep_cache(booking, bytes))
     }
 
     /// Limits the calls of one transaction to the node's room. Drop the result when that transaction has ended.

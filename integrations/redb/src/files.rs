@@ -26,6 +26,7 @@ use lovebird_storage::synced::{Folder, RecordFile};
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
+use crate::cache::Cache;
 use crate::errors::{copy_of, damaged, to_io};
 use crate::holes;
 use crate::limits::Limits;
@@ -53,6 +54,7 @@ pub(crate) struct Files {
     sound: PageSet,
     /// The end of the last page that has a checksum. redb extends its file long before it fills it.
     written_bytes: AtomicU64,
+    pub(crate) cache: Cache,
 }
 
 #[derive(Debug)]
@@ -105,6 +107,7 @@ impl Files {
             record: Mutex::new(RecordFile::open(folder)?),
             sound: PageSet::default(),
             written_bytes: AtomicU64::new(written_bytes),
+            cache: Cache::default(),
             queue,
             failure: OnceLock::new(),
             call: Mutex::new(Call::None),

@@ -19,10 +19,12 @@
 //! | `state.checksums` | a checksum for each page. Every read verifies it, so damage reaches neither the service nor another node |
 //! | memory | a cache of 32 MiB for each group, and up to 16 MiB for its commands and replies since the last sync |
 //! | disk | while an export or a query runs, redb keeps the pages that commands replace. It reuses them afterwards |
+//! | a nearly full disk | with a policy for failed commands, each busy group books 16 MiB for its cache. If less than twice these bookings is spare, a group writes its cache after each command, which takes some milliseconds |
 //! | start after a crash | reads redb's map of free pages, not the data. With debug assertions, redb visits all pages |
 //! | image | the rows, not the file. `RedbStore::import` makes a database of the result of `lovebird unpack` |
 
 mod access;
+mod cache;
 mod describe;
 mod errors;
 mod files;

@@ -1,19 +1,23 @@
 //! Holds a call to its [`Allowance`].
 //!
 //! The limits are checked when a call opens a table, when it returns, and before each page that it writes to the
-//! [files](crate::files). Memory needs no check, because redb has only its cache.
+//! [files](crate::files). The pages that stay in the [cache](crate::cache) count when it returns. Memory needs no check, because redb
+//! has only that cache.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use lovebird_core::ports::runtime::Instant;
 use lovebird_core::service::allowance::{Allowance, DiskUse};
 use lovebird_core::service::context::Context;
 
 /// The limits of the current call. The default has none.
 #[derive(Debug, Default)]
 pub(crate) struct Limits {
-    allowance: Option<Arc<Allowance>>,
+    /// With the beginning of the call.
+    allowance: Option<(Arc<Allowance>, Instant)>,
     /// The room on the disk that the call has taken.
     taken_bytes: AtomicU64,
     /// The service may ignore the error, and the allowance may change.
@@ -22,7 +26,13 @@ pub(crate) struct Limits {
 
 impl Limits {
     pub(crate) fn of(context: &Context) -> Limits {
-        Limits { allowance: context.allowance().cloned(), ..Limits::default() }
+        let allowance = context.allowance().map(|allowance| (allowance.clone(), Instant::now()));
+        Limits { allowance, ..Limits::default() }
+    }
+
+    /// The call's allowance, and the time since its beginning. `None` if it has no limits.
+    pub(crate) fn allowance_and_time(&self) -> Option<(&Allowance, Duration)> {
+        self.allowance.as_ref().map(|(allowance, began)| (&**allowance, began.until(Instant::now())))
     }
 
     /// Fails if the call must end.
@@ -32,7 +42,7 @@ impl Limits {
 
     /// Like [`Limits::check`], before a write that takes `new_bytes` more of the disk.
     pub(crate) fn take(&self, new_bytes: u64) -> io::Result<()> {
-        let Some(allowance) = &self.allowance else { return Ok(()) };
+        let Some((allowance, _)) = &self.allowance else { return Ok(()) };
         let shared_bytes = allowance.take_disk(new_bytes, DiskUse::Now);
         let taken_bytes = self.taken_bytes.fetch_add(new_bytes, Ordering::Relaxed) + new_bytes;
         if shared_bytes == 0 || taken_bytes > allowance.disk_bytes() {

@@ -14,15 +14,13 @@ use lovebird_storage::{Disk, RealDisk};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, WriteTransaction};
 
 use crate::access::{NOTES, Transaction, View};
+use crate::cache::{CACHE_BYTES, UNWRITTEN_BYTES_MAX};
 use crate::errors::failure_of;
 use crate::files::{Backend, Files, PAGE_BYTES};
 use crate::limits::Limits;
 use crate::{describe, image};
 
 const UNFINISHED_FILE: &str = "state.unfinished";
-
-/// The operating system caches the rest. In the simulator, a small store must already read and write between its syncs.
-const CACHE_BYTES: usize = if cfg!(madsim) { 64 << 10 } else { 32 << 20 };
 
 /// One step of the scrub reads this much.
 const SCRUBBED_BYTES: u64 = 1 << 20;
@@ -94,6 +92,7 @@ impl RedbStore {
     fn commit_durably(&self) -> io::Result<()> {
         self.files.run(|| {
             let mut transaction = self.begin_write()?;
+            let _booking = self.files.cache.take_booking();
             if self.needs_sync.swap(false, Ordering::SeqCst) {
                 transaction.set_quick_repair(true);
                 transaction.commit()?;
@@ -146,7 +145,7 @@ impl Store for RedbStore {
     /// A commit writes at most the cache. It must not wait if a sync waits for it.
     fn commit_bytes(&self, _: &Transaction) -> Option<u64> {
         // In the simulator, a sync shares the transaction's thread, and would wait for ever.
-        (!cfg!(madsim) && self.next_writer.try_lock().is_ok()).then_some(CACHE_BYTES as u64)
+        (!cfg!(madsim) && self.next_writer.try_lock().is_ok()).then_some(UNWRITTEN_BYTES_MAX as u64)
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -224,6 +223,11 @@ impl Store for RedbStore {
         transaction.limits = Arc::new(Limits::of(context));
         transaction.files.begin_call(transaction.limits.clone(), transaction.first_length);
         Ok(())
+    }
+
+    fn complete_call(transaction: &mut Transaction) -> Result<(), Error> {
+        transaction.check_limits()?;
+        Ok(transaction.files.cache.count(&transaction.inner, &transaction.limits)?)
     }
 
     fn end_call(transaction: &mut Transaction) -> io::Result<CallEnd> {

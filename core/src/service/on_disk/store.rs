@@ -165,7 +165,13 @@ pub trait Store: Sized + Send + Sync + 'static {
         Ok(())
     }
 
-    /// Called after each such call. Fails if the disk has failed meanwhile, even if the service has ignored that.
+    /// Called before [`Store::end_call`] if the service has neither failed nor panicked. What the store writes here counts as the call's.
+    #[doc(hidden)]
+    fn complete_call(_transaction: &mut Self::Transaction) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Called after each call of the service. Fails if the disk has failed meanwhile, even if the service has ignored that.
     fn end_call(_transaction: &mut Self::Transaction) -> io::Result<CallEnd> {
         Ok(CallEnd::Kept)
     }

@@ -242,7 +242,10 @@ impl<S: DiskStateMachine> Handle<S, <S::Store as Store>::Transaction> {
     ) -> Result<(T, CallEnd), Failure> {
         S::Store::begin_call(&mut self.0, context)?;
         // A service may unwrap an error that only this replica's store has caused. So the store speaks first.
-        let result = catch_unwind(AssertUnwindSafe(|| call(&self.1.service, &mut self.0)));
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            let value = call(&self.1.service, &mut self.0)?;
+            S::Store::complete_call(&mut self.0).map(|()| value)
+        }));
         let end = S::Store::end_call(&mut self.0)?;
         let result = result.unwrap_or_else(|panic| resume_unwind(panic));
         Ok((result.map_err(failure_of::<S>)?, end))

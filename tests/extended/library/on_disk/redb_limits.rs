@@ -1,5 +1,7 @@
 //! Commands on redb that write without end, and never call `check_limits`.
 
+use std::ops::RangeInclusive;
+
 use lovebird::store::Result;
 use lovebird::{Context, DiskStateMachine, OnDisk, Read};
 use lovebird_redb::redb::{ReadableTable, TableDefinition};
@@ -20,6 +22,8 @@ enum Command {
     DeepAdd(u64),
     /// Adds about 10 MB.
     Grow,
+    /// Adds one value that is as large as the disk. It is the call's last write.
+    Lump,
     /// Ends with the first error.
     Flood,
     /// Ignores all errors, for about eight times the size of the disk.
@@ -57,6 +61,7 @@ impl DiskStateMachine for Sums {
                 let last = numbers.last()?.map_or((0, 0), |(key, sum)| (key.value(), sum.value()));
                 numbers.insert(last.0 + 1, last.1 + number)?;
             }
+            Command::Lump => drop(blobs.insert(0, &blob().repeat(2000)[..])?),
             Command::Flood => (0..).try_for_each(|key| blobs.insert(key, &blob()[..]).map(drop))?,
             Command::DeafFlood => {
                 let blob = blob();
@@ -131,4 +136,35 @@ fn endless_loops_on_redb_leave_the_floor_and_cost_no_commit() {
             assert_eq!(shard.query((), Read::Linearizable).await.unwrap().answer, (sums.clone(), false));
         }
     });
+}
+
+/// Checks that so many shards keep the effect of `command`, and that the others skip it.
+fn fits_in(shard_count: u32, command: Command, expected: RangeInclusive<usize>) {
+    let make = || OnDisk::new(Sums);
+    on_small_disk(shard_count, make, async |node| {
+        let errors = run_in_all(&node.shards, command, &node.disk).await;
+        errors.iter().for_each(assert_skipped);
+        node.restart().await;
+        let free = RealDisk.free_bytes(&node.disk).unwrap();
+        assert!(free > 1 << 20, "only {free} bytes are free");
+        let mut kept = 0;
+        for shard in &node.shards {
+            kept += usize::from(shard.query((), Read::Linearizable).await.unwrap().answer.1);
+        }
+        assert_eq!(kept + errors.len(), node.shards.len());
+        assert!(expected.contains(&kept), "{kept} shards have kept the command");
+    });
+}
+
+/// No call overflows its cache, so redb alone would write nothing before the commits.
+#[test]
+#[ignore = "slow"]
+fn the_caches_of_all_shards_count_against_the_room() {
+    fits_in(16, Command::Grow, 3..=12);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_last_value_that_exceeds_the_cache_counts_against_the_room() {
+    fits_in(1, Command::Lump, 0..=0);
 }

@@ -1,0 +1,65 @@
+//! Counts the changes that wait in redb's cache against the limits of a call.
+//!
+//! redb keeps changed pages in memory until the next sync, up to half of its cache. A sync is too late to blame a call. So
+//! when a call ends, the store either books room for all such pages, or makes redb write them.
+//!
+//! redb has no function for that. But when it allocates a page, it first writes as many others as it must to stay within
+//! that half. So the store inserts a value, the *ballast*, and removes it again before redb could write it, too.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use lovebird_core::ports::room::CacheBooking;
+use redb::{TableDefinition, WriteTransaction};
+
+use crate::limits::Limits;
+
+/// The operating system caches the rest. In the simulator, a small store must already read and write between its syncs.
+pub(crate) const CACHE_BYTES: usize = if cfg!(madsim) { 64 << 10 } else { 32 << 20 };
+
+/// The most that waits to be written, unless the last value alone is larger.
+pub(crate) const UNWRITTEN_BYTES_MAX: usize = CACHE_BYTES / 2;
+
+/// No machine can copy a value of that size in this time.
+const SHORT_CALL: Duration = Duration::from_micros(100);
+
+/// No commit has this table.
+const BALLAST: TableDefinition<(), &[u8]> = TableDefinition::new("lovebird.notes\0ballast");
+
+/// The room that a store has booked for its cache.
+#[derive(Debug, Default)]
+pub(crate) struct Cache(Mutex<Option<CacheBooking>>);
+
+impl Cache {
+    /// Call this at the end of each call that has succeeded, while the files still hold their writes to `limits`.
+    pub(crate) fn count(&self, transaction: &WriteTransaction, limits: &Limits) -> Result<(), redb::Error> {
+        let Some((allowance, time)) = limits.allowance_and_time() else { return Ok(()) };
+        if !allowance.keep_cache(&mut self.booking(), UNWRITTEN_BYTES_MAX as u64) {
+            // redb rounds a page up to a power of two.
+            displace(transaction, UNWRITTEN_BYTES_MAX / 2 + 1)
+        } else if time > SHORT_CALL {
+            // Any new page pushes out a value that is larger than the booking.
+            displace(transaction, 0)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Call this before a durable commit, under redb's lock for writers. Drop the result after that commit.
+    pub(crate) fn take_booking(&self) -> Option<CacheBooking> {
+        self.booking().take()
+    }
+
+    fn booking(&self) -> MutexGuard<'_, Option<CacheBooking>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn displace(transaction: &WriteTransaction, ballast_bytes: usize) -> Result<(), redb::Error> {
+    // The only row of a table is its root, so its removal allocates no page.
+    let mut table = transaction.open_table(BALLAST)?;
+    table.insert((), &vec![0; ballast_bytes][..])?;
+    table.remove(())?;
+    transaction.delete_table(table)?;
+    Ok(())
+}
