@@ -233,7 +233,7 @@ impl SharedParts {
         Ok(Arc::new(Hosted { instance, life, door, is_settling, is_measuring, returns }))
     }
 
-    /// Waits until a replica that has no store yet can create one. The last floor of the disk belongs to the replicas that run.
+    /// Waits until a replica that has no store yet can create one, and still leave room for the replicas that run.
     async fn room_for_first_store(
         &self,
         folders: Arc<dyn StoreFolders>,

@@ -6,7 +6,9 @@
 //! redb has no function for that. But when it allocates a page, it first writes as many others as it must to stay within
 //! that half. So the store inserts a value, the *ballast*, and removes it again before redb could write it, too.
 
+use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use lovebird_core::ports::room::CacheBooking;
@@ -26,33 +28,54 @@ const SHORT_CALL: Duration = Duration::from_micros(100);
 /// No commit has this table.
 const BALLAST: TableDefinition<(), &[u8]> = TableDefinition::new("lovebird.notes\0ballast");
 
-/// The room that a store has booked for its cache.
+/// The large ballast lengthens the file. That costs no room only where files have [holes](crate::holes).
+const CAN_EMPTY_CACHE: bool = cfg!(any(target_os = "linux", madsim));
+
+/// See the module.
 #[derive(Debug, Default)]
-pub(crate) struct Cache(Mutex<Option<CacheBooking>>);
+pub(crate) struct Cache {
+    booking: Mutex<Option<CacheBooking>>,
+    /// The thread that has put the ballast into the cache.
+    ballasting: Mutex<Option<ThreadId>>,
+}
 
 impl Cache {
     /// Call this at the end of each call that has succeeded, while the files still hold their writes to `limits`.
     pub(crate) fn count(&self, transaction: &WriteTransaction, limits: &Limits) -> Result<(), redb::Error> {
         let Some((allowance, time)) = limits.allowance_and_time() else { return Ok(()) };
-        if !allowance.keep_cache(&mut self.booking(), UNWRITTEN_BYTES_MAX as u64) {
+        let is_booked = allowance.keep_cache(&mut lock(&self.booking), UNWRITTEN_BYTES_MAX as u64);
+        let ballast_bytes = if !is_booked && CAN_EMPTY_CACHE {
             // redb rounds a page up to a power of two.
-            displace(transaction, UNWRITTEN_BYTES_MAX / 2 + 1)
+            UNWRITTEN_BYTES_MAX / 2 + 1
         } else if time > SHORT_CALL {
             // Any new page pushes out a value that is larger than the booking.
-            displace(transaction, 0)
+            0
         } else {
-            Ok(())
+            return Ok(());
+        };
+        *lock(&self.ballasting) = Some(thread::current().id());
+        let displaced = displace(transaction, ballast_bytes);
+        *lock(&self.ballasting) = None;
+        displaced
+    }
+
+    /// Fails if the page that this thread wants to write could be the ballast. Only a reader that makes room in the cache does
+    /// that. redb then keeps the page, and ignores the error.
+    pub(crate) fn permit_write(&self) -> io::Result<()> {
+        match *lock(&self.ballasting) {
+            Some(writer) if writer != thread::current().id() => Err(io::ErrorKind::WouldBlock.into()),
+            _ => Ok(()),
         }
     }
 
     /// Call this before a durable commit, under redb's lock for writers. Drop the result after that commit.
     pub(crate) fn take_booking(&self) -> Option<CacheBooking> {
-        self.booking().take()
+        lock(&self.booking).take()
     }
+}
 
-    fn booking(&self) -> MutexGuard<'_, Option<CacheBooking>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn displace(transaction: &WriteTransaction, ballast_bytes: usize) -> Result<(), redb::Error> {

@@ -119,6 +119,11 @@ impl Files {
         self.pages.len()
     }
 
+    /// The length of the database file without its holes.
+    pub(crate) fn filled_bytes(&self) -> io::Result<u64> {
+        holes::filled_bytes(&*self.pages)
+    }
+
     pub(crate) fn written_bytes(&self) -> u64 {
         self.written_bytes.load(Ordering::Relaxed)
     }
@@ -345,6 +350,7 @@ impl StorageBackend for Backend {
         if is_header(offset, data) {
             return files.enqueue(Step::WriteHeader(offset, data.to_vec()));
         }
+        files.cache.permit_write()?;
         let mut queue = files.settled()?;
         let end = offset + data.len() as u64;
         files.abandon_if_exceeded(offset..end);

@@ -2,6 +2,7 @@
 //!
 //! Other systems than Linux, some file systems and a simulated disk show no holes.
 
+use std::io;
 use std::ops::Range;
 
 use lovebird_storage::DiskFile;
@@ -15,6 +16,14 @@ pub(crate) fn end_of_hole(file: &dyn DiskFile, bytes: Range<u64>) -> u64 {
         Err(rustix::io::Errno::NXIO) => bytes.end,
         Err(_) => bytes.start,
     }
+}
+
+/// The length of the file without its holes.
+#[cfg(target_os = "linux")]
+pub(crate) fn filled_bytes(file: &dyn DiskFile) -> io::Result<u64> {
+    use std::os::unix::fs::MetadataExt;
+    let Some(file) = file.of_system() else { return file.len() };
+    file.metadata().map(|metadata| metadata.len().min(metadata.blocks() * 512))
 }
 
 /// Makes these bytes a hole again. If that fails, only room is lost.
@@ -37,3 +46,8 @@ pub(crate) fn end_of_hole(_: &dyn DiskFile, bytes: Range<u64>) -> u64 {
 
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn punch(_: &dyn DiskFile, _: Range<u64>) {}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn filled_bytes(file: &dyn DiskFile) -> io::Result<u64> {
+    file.len()
+}

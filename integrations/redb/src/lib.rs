@@ -19,7 +19,7 @@
 //! | `state.checksums` | a checksum for each page. Every read verifies it, so damage reaches neither the service nor another node |
 //! | memory | a cache of 32 MiB for each group, and up to 16 MiB for its commands and replies since the last sync |
 //! | disk | while an export or a query runs, redb keeps the pages that commands replace. It reuses them afterwards |
-//! | a nearly full disk | with a policy for failed commands, each busy group books 16 MiB for its cache. If less than twice these bookings is spare, a group writes its cache after each command, which takes some milliseconds |
+//! | spare space | with a policy for failed commands, keep 32 MiB spare for each busy group. A group books room for its cache, or else writes the cache after each command. That takes some milliseconds, and 16 MiB of memory. Only Linux does the latter |
 //! | start after a crash | reads redb's map of free pages, not the data. With debug assertions, redb visits all pages |
 //! | image | the rows, not the file. `RedbStore::import` makes a database of the result of `lovebird unpack` |
 

@@ -168,7 +168,7 @@ impl Store for RedbStore {
     }
 
     fn bytes(&self) -> io::Result<u64> {
-        self.files.bytes()
+        self.files.filled_bytes()
     }
 
     fn export(&self, view: View, out: &mut dyn Write) -> io::Result<()> {

@@ -1,12 +1,14 @@
 //! Commands on redb that write without end, and never call `check_limits`.
 
 use std::ops::RangeInclusive;
+use std::path::Path;
 
 use lovebird::store::Result;
 use lovebird::{Context, DiskStateMachine, OnDisk, Read};
 use lovebird_redb::redb::{ReadableTable, TableDefinition};
 use lovebird_redb::{RedbStore, Transaction, View};
 use lovebird_storage::{Disk, RealDisk};
+use lovebird_tests::real_node::save;
 use lovebird_tests::services::fragile::assert_skipped;
 
 use super::small_disk::{on_small_disk, run_in_all};
@@ -77,7 +79,9 @@ impl DiskStateMachine for Sums {
     fn query(&self, view: &View, _: &Context, (): ()) -> Result<(Vec<u64>, bool)> {
         let numbers = view.open_table(NUMBERS)?;
         let sums = numbers.iter()?.map(|row| Ok(row?.1.value())).collect::<Result<_>>()?;
-        Ok((sums, view.open_table(BLOBS)?.first()?.is_some()))
+        // This reads each page, so a large store does not fit into the cache.
+        let blobs = view.open_table(BLOBS)?.iter()?.try_fold(0, |count, row| row.map(|_| count + 1))?;
+        Ok((sums, blobs > 0))
     }
 }
 
@@ -167,4 +171,51 @@ fn the_caches_of_all_shards_count_against_the_room() {
 #[ignore = "slow"]
 fn a_last_value_that_exceeds_the_cache_counts_against_the_room() {
     fits_in(1, Command::Lump, 0..=0);
+}
+
+/// Leaves less room than the store would book for its cache.
+fn fill(disk: &Path, free_bytes: u64) {
+    let length = RealDisk.free_bytes(disk).unwrap() - free_bytes;
+    std::fs::write(disk.join("filler"), vec![1; length as usize]).unwrap();
+}
+
+#[test]
+#[ignore = "slow"]
+fn small_commands_pass_on_a_tight_disk_while_queries_overflow_the_cache() {
+    let make = || OnDisk::new(Sums);
+    on_small_disk(1, make, async |node| {
+        for _ in 0..5 {
+            node.shards[0].propose(Command::Grow).await.unwrap();
+        }
+        node.restart().await;
+        fill(&node.disk, 14 << 20);
+        let shard = &node.shards[0];
+        let read = async || loop {
+            shard.query((), Read::Stale).await.unwrap();
+        };
+        let write = async {
+            for _ in 0..60 {
+                shard.propose(Command::Add(1)).await.unwrap();
+            }
+        };
+        tokio::select! {
+            _ = futures_util::future::join(read(), read()) => {}
+            () = write => {}
+        }
+        assert_eq!(shard.query((), Read::Linearizable).await.unwrap().answer.0, Vec::from_iter(1..=60));
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_small_store_can_be_exported_from_a_tight_disk() {
+    let make = || OnDisk::new(Sums);
+    on_small_disk(1, make, async |node| {
+        fill(&node.disk, 25 << 20);
+        for _ in 0..5 {
+            node.shards[0].propose(Command::Add(1)).await.unwrap();
+        }
+        let export = lovebird::operate([node.cluster.address(1)]).for_group(2).export().await.unwrap();
+        assert_eq!(save(export, &node.disk.join("backup")).await, 5);
+    });
 }
