@@ -1,29 +1,30 @@
 //! Writes the snapshots of the new cluster, as a [`Plan`] says. The errors are sentences.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::{StreamExt, stream};
 use lovebird_core::format::directory::{DIRECTORY_GROUP, FEEDS_NAME, JOBS_NAME, KAFKA_NAME};
 use lovebird_core::ports::runtime::Worker;
 use lovebird_core::ports::snapshot_store::{SnapshotFile, SnapshotStore};
 use lovebird_core::ports::transport::backups::End;
-use lovebird_core::reshape::{self, StateKind};
+use lovebird_core::reshape::{self, Folders, StateKind, Way};
 use lovebird_feeds::reshape::Move;
-use lovebird_storage::disk::ScratchFolder;
 use lovebird_storage::rescue::tail;
 use lovebird_storage::snapshot::inspect::open_snapshot;
 use lovebird_storage::{SnapshotDirectory, SnapshotOptions};
 use tokio::sync::oneshot;
 
-use super::files::{NEW, Paths, Snapshots, Workspace, cannot};
+use super::files::{NEW, Paths, Snapshots, StoreFolder, Workspace, cannot};
 use super::plan::{Child, Plan};
+use super::unsynced::Unsynced;
 use crate::GroupId;
 
-/// So many stores are built at the same time, at most. Each takes the room of its parent.
+/// So many stores are built at the same time, at most. Each takes the room of its parent, and of a child.
 const STORES_AT_ONCE: usize = 4;
 
 /// Reads a state of the given version, and writes the new one.
@@ -38,6 +39,18 @@ pub(super) async fn on_worker<T: Send + 'static>(
         Worker::try_start("lovebird-reshape").map_err(|error| format!("cannot start a thread: {error}"))?;
     worker.submit(move || drop(done.send(work())));
     result.await.unwrap_or_else(|_| Err("the program has panicked".to_owned()))
+}
+
+/// Divides the children into runs of siblings. A run unpacks its parent once, so a parent gets several runs only to
+/// keep `threads` busy.
+fn siblings(children: Vec<Child>, threads: usize) -> Vec<Vec<Child>> {
+    let mut by_parent = BTreeMap::<GroupId, Vec<Child>>::new();
+    for child in children {
+        by_parent.entry(child.parent).or_default().push(child);
+    }
+    let runs_per_parent = threads.div_ceil(by_parent.len().max(1));
+    let runs = by_parent.values().flat_map(|all| all.chunks(all.len().div_ceil(runs_per_parent)));
+    runs.map(<[Child]>::to_vec).collect()
 }
 
 #[derive(Clone)]
@@ -106,34 +119,67 @@ impl Conversion {
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let at_once = if children.iter().all(is_on_disk) { (2 * cores).min(STORES_AT_ONCE) } else { 1 };
 
-        let count = children.len();
-        let write = |child: Child| {
-            let (this, folder) = (self.clone(), folder.to_owned());
-            on_worker(move || this.write_child(&folder, &child).map(|path| (child, path)))
+        let (count, done) = (children.len(), AtomicUsize::new(0));
+        let show = |label: &str| {
+            let done = done.fetch_add(1, Ordering::Relaxed) + 1;
+            progress(&format!("Converted group {label}: {done} of {count}."));
         };
-        let mut writing = stream::iter(children).map(write).buffer_unordered(at_once);
+        let runs = siblings(children, cores.min(at_once));
+        let runs: Vec<_> = runs.into_iter().map(|run| self.write_siblings(folder, run, &show)).collect();
+        let mut writing = stream::iter(runs).buffer_unordered(at_once);
         let mut written = Paths::new();
-        while let Some((child, path)) = writing.next().await.transpose()? {
-            written.insert(child.group, path);
-            progress(&format!("Converted group {}: {} of {count}.", child.label, written.len()));
+        while let Some(paths) = writing.next().await.transpose()? {
+            written.extend(paths);
         }
         Ok(written)
     }
 
-    fn write_child(&self, folder: &Path, child: &Child) -> Result<PathBuf, String> {
-        let scratch = folder.join(format!("store-{}", child.group));
-        self.workspace.disk.create_dir(&scratch).map_err(cannot("create", &scratch))?;
-        // A database cannot use a simulated disk.
-        let real = self.workspace.disk.is_simulated().then(ScratchFolder::create).transpose();
-        let real = real.map_err(|error| format!("cannot create a temporary folder: {error}"))?;
-        let store_folder = real.as_ref().map_or(&*scratch, AsRef::as_ref);
+    /// Writes children of one parent in turn. Each hands the parent's store to the next, unless it has changed that store.
+    async fn write_siblings(
+        &self,
+        folder: &Path,
+        children: Vec<Child>,
+        show: &(dyn Fn(&str) + Sync),
+    ) -> Result<Paths, String> {
+        let (mut written, mut unpacked) = (Paths::new(), None);
+        for child in children {
+            let (this, folder, group, label) =
+                (self.clone(), folder.to_owned(), child.group, child.label.clone());
+            let (path, left) = on_worker(move || this.write_child(&folder, &child, unpacked)).await?;
+            written.insert(group, path);
+            unpacked = left;
+            show(&label);
+        }
+        if let Some(unpacked) = unpacked {
+            on_worker(move || unpacked.remove()).await?;
+        }
+        Ok(written)
+    }
+
+    /// `unpacked` has the parent's store, if a sibling has left it. Returns the same for the next sibling.
+    fn write_child(
+        &self,
+        folder: &Path,
+        child: &Child,
+        unpacked: Option<StoreFolder>,
+    ) -> Result<(PathBuf, Option<StoreFolder>), String> {
+        let create =
+            |name| StoreFolder::create(&self.workspace, folder.join(format!("{name}-{}", child.group)));
+        let has_parent = unpacked.is_some();
+        let (unpacked, own) = (unpacked.map_or_else(|| create("parent"), Ok)?, create("store")?);
+        let folders = Folders { parent: unpacked.path(), has_parent, child: own.path() };
         let parent = self.old.open(child.parent)?;
+        let mut way = Way::InPlace;
         let written = self.write(folder, child.group, |store| {
-            reshape::write_child(&parent, (child.group, child.share), (child.make)(), store_folder, store)
+            way = reshape::write_child(&parent, (child.group, child.share), (child.make)(), folders, store)?;
+            Ok(())
         });
-        let removed = self.workspace.remove(&scratch);
         let path = written.map_err(|reason| format!("group {}: {reason}", child.label))?;
-        removed.map(|()| path)
+        own.remove()?;
+        match way {
+            Way::Copied { is_parent_reusable: true } => Ok((path, Some(unpacked))),
+            _ => unpacked.remove().map(|()| (path, None)),
+        }
     }
 
     /// Writes the groups that know of the reshaped ones: the directory, the feeds, the jobs and Kafka's offsets.
@@ -186,15 +232,15 @@ impl Conversion {
         group: GroupId,
         fill: impl FnOnce(&dyn SnapshotStore) -> Result<(), String>,
     ) -> Result<PathBuf, String> {
-        let store =
-            SnapshotDirectory::open(self.workspace.disk.clone(), folder, group, SnapshotOptions::default());
+        let disk = Unsynced::over(&self.workspace.disk);
+        let store = SnapshotDirectory::open(disk.clone(), folder, group, SnapshotOptions::default());
         fill(&*store.map_err(cannot("write into", folder))?)?;
         let folder = folder.join(format!("group-{group}"));
         let finish = || {
             let name = self.workspace.disk.list(&folder)?.pop().ok_or(io::ErrorKind::NotFound)?;
             let path = folder.join(name);
             let end = End::of(open_snapshot(&*self.workspace.disk, &path)?.meta());
-            tail::write_empty(&*self.workspace.disk, &path, end, self.cut_time).map(|()| path)
+            tail::write_empty(&*disk, &path, end, self.cut_time).map(|()| path)
         };
         finish().map_err(cannot("write into", &folder))
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::ports::snapshot_store::SnapshotFile;
 use lovebird_core::reshape::{open_state, read_directory};
-use lovebird_storage::disk::DiskLock;
+use lovebird_storage::disk::{DiskLock, ScratchFolder};
 use lovebird_storage::snapshot::inspect::open_snapshot;
 use lovebird_storage::{DataDirectory, Disk, ReadOnlyDisk};
 
@@ -142,5 +142,30 @@ impl Drop for Workspace {
         if let Err(reason) = self.remove(&self.path) {
             tracing::warn!("{reason}");
         }
+    }
+}
+
+/// A folder of the workspace in which a database can lie.
+pub(super) struct StoreFolder {
+    workspace: Arc<Workspace>,
+    path: PathBuf,
+    /// Stands in for a folder on a simulated disk, because a store is compacted on the real one.
+    real: Option<ScratchFolder>,
+}
+
+impl StoreFolder {
+    pub(super) fn create(workspace: &Arc<Workspace>, path: PathBuf) -> Result<StoreFolder, String> {
+        workspace.disk.create_dir(&path).map_err(cannot("create", &path))?;
+        let real = workspace.disk.is_simulated().then(ScratchFolder::create).transpose();
+        let real = real.map_err(|error| format!("cannot create a temporary folder: {error}"))?;
+        Ok(StoreFolder { workspace: workspace.clone(), path, real })
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        self.real.as_ref().map_or(&*self.path, AsRef::as_ref)
+    }
+
+    pub(super) fn remove(self) -> Result<(), String> {
+        self.workspace.remove(&self.path)
     }
 }

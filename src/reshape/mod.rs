@@ -38,6 +38,7 @@ mod preflight;
 mod report;
 mod room;
 mod steps;
+mod unsynced;
 
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -16,6 +16,7 @@ use lovebird_core::ports::transport::{Transport, TransportError};
 use lovebird_storage::Disk;
 
 use super::files::Snapshots;
+use super::unsynced::Unsynced;
 use crate::{Client, ClientOptions, Directory, GroupId, NoService, Operator, Status};
 
 /// So many groups are asked at the same time.
@@ -194,8 +195,8 @@ impl OldCluster {
         folder: PathBuf,
         progress: impl FnMut(usize, usize),
     ) -> Result<Backup, String> {
-        let backup =
-            lovebird_backup::back_up(&self.backups, &Folder::new(self.disk.clone(), folder), progress).await;
+        let folder = Folder::new(Unsynced::over(&self.disk), folder);
+        let backup = lovebird_backup::back_up(&self.backups, &folder, progress).await;
         backup.map_err(|error| format!("the backup has failed: {error}"))
     }
 }

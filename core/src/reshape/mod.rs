@@ -16,7 +16,6 @@ mod directory;
 mod state;
 
 use std::io::{self, Read, Write};
-use std::path::Path;
 
 pub use directory::{add_name, read_directory, regroup, write_directory};
 pub use state::{StateKind, kind_of, kind_of_service, write_state};
@@ -32,6 +31,7 @@ use crate::ports::snapshot_store::{
 use crate::service::Erased;
 use crate::service::detached::as_text;
 use crate::service::machine::Machine;
+pub use crate::service::on_disk::reshaped::{Folders, Way};
 use crate::service::panics::contain;
 use crate::service::reshaping::OwnedKeys;
 use crate::session::{Links, SessionTable};
@@ -49,15 +49,15 @@ pub enum Share {
     Nothing,
 }
 
-/// Writes the snapshot of the child `group` into `store`. A state on disk is built in the empty folder `scratch`. The
-/// error is a sentence.
+/// Writes the snapshot of the child `group` into `store`. A state on disk is built in `folders`. The error is a
+/// sentence.
 pub fn write_child(
     parent: &dyn SnapshotFile,
     (group, share): (GroupId, Share),
     service: Erased,
-    scratch: &Path,
+    folders: Folders<'_>,
     store: &dyn SnapshotStore,
-) -> Result<(), String> {
+) -> Result<Way, String> {
     let old = parent.meta();
     let mut sessions = read_sessions(old, &mut *parent.open().map_err(as_text)?).map_err(as_text)?;
     let mut meta = SnapshotMeta { group, ..old.clone() };
@@ -93,13 +93,14 @@ pub fn write_child(
     drop(sessions);
     let keys = if let Share::Keys(keys) = &share { Some(keys) } else { None };
     let read = service.0.state_check();
-    let fingerprint = write_state(has_state.then_some(parent), keys, service, &meta, scratch, &mut writer)?;
+    let (fingerprint, way) =
+        write_state(has_state.then_some(parent), keys, service, &meta, folders, &mut writer)?;
 
     // As on a node, a state counts only if it can be read back.
     let mut written = writer.read_back().map_err(as_text)?;
     io::copy(&mut written.by_ref().take(meta.sessions_bytes), &mut io::sink()).map_err(as_text)?;
     match contain(|| read(meta.service_version(), &mut written))? {
-        Ok(found) if found == fingerprint => writer.finish().map(drop).map_err(as_text),
+        Ok(found) if found == fingerprint => writer.finish().map(|_| way).map_err(as_text),
         Ok(_) => Err("the new state has other enum variants after it is read back".to_owned()),
         Err(error) => Err(format!("the service cannot read the new state: {error}")),
     }

@@ -1,14 +1,13 @@
 //! Makes the state of a child with the user's methods.
 
 use std::io::{self, Write};
-use std::path::Path;
 
 use super::{check_version, open_state};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta};
 use crate::service::Erased;
 use crate::service::detached::as_text;
 use crate::service::machine::Machine;
-use crate::service::on_disk::reshaped::Origin;
+use crate::service::on_disk::reshaped::{Folders, Origin, Way};
 use crate::service::on_disk::{Contents, contents_of};
 use crate::service::panics::contain;
 use crate::service::reshaping::{MemorySnapshot, OwnedKeys};
@@ -51,9 +50,9 @@ pub fn write_state(
     keys: Option<&OwnedKeys>,
     service: Erased,
     meta: &SnapshotMeta,
-    scratch: &Path,
+    folders: Folders<'_>,
     out: &mut dyn Write,
-) -> Result<u64, String> {
+) -> Result<(u64, Way), String> {
     let new = kind_of_service(&service);
     let Erased(mut machine) = service;
     let mut state;
@@ -81,8 +80,8 @@ pub fn write_state(
         }
     };
     match machine.store().cloned() {
-        Some(store) => store.write_reshaped(origin, keys, meta, scratch, out).map(|()| 0),
-        None => write_in_memory(&mut *machine, origin, keys, out),
+        Some(store) => store.write_reshaped(origin, keys, meta, folders, out).map(|way| (0, way)),
+        None => write_in_memory(&mut *machine, origin, keys, out).map(|print| (print, Way::InPlace)),
     }
 }
 

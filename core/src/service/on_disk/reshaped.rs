@@ -25,28 +25,51 @@ pub(crate) enum Origin<'a> {
     Image(&'a mut dyn Read),
 }
 
+/// The folders in which the store of a child is built.
+#[derive(Clone, Copy, Debug)]
+pub struct Folders<'a> {
+    /// Takes the store that is unpacked from the parent's image.
+    pub parent: &'a Path,
+    /// Whether a sibling has left that store there. Otherwise the folder is empty.
+    pub has_parent: bool,
+    /// An empty folder.
+    pub child: &'a Path,
+}
+
+/// How the state of a child was built.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Way {
+    /// The service's methods have changed a whole state.
+    InPlace,
+    /// Only the child's data was copied out of the parent's store.
+    Copied {
+        /// Whether that store can serve a sibling, because no migration has changed it.
+        is_parent_reusable: bool,
+    },
+}
+
 impl LiveStore {
     pub(crate) fn format(&self) -> &'static str {
         self.service.format
     }
 
-    /// Builds the store in the empty `folder`, and writes the state of the snapshot that `meta` describes. The error
-    /// is a sentence.
+    /// Builds the store, and writes the state of the snapshot that `meta` describes. The error is a sentence.
     pub(crate) fn write_reshaped<'a>(
         &self,
         origin: Origin<'a>,
         keys: Option<&'a OwnedKeys>,
         meta: &SnapshotMeta,
-        folder: &Path,
+        folders: Folders<'_>,
         out: &mut dyn Write,
-    ) -> Result<(), String> {
-        let (image, snapshot) = match origin {
-            Origin::Nothing => (None, None),
-            Origin::Memory(snapshot) => (None, Some(snapshot)),
-            Origin::Image(image) => (Some(image), None),
+    ) -> Result<Way, String> {
+        let is_new = !matches!(origin, Origin::Image(_));
+        let (folder, image, snapshot) = match origin {
+            Origin::Nothing => (folders.child, None, None),
+            Origin::Memory(snapshot) => (folders.child, None, Some(snapshot)),
+            Origin::Image(_) if folders.has_parent => (folders.parent, None, None),
+            Origin::Image(image) => (folders.parent, Some(image), None),
         };
-        let is_new = image.is_none();
-        let store = (self.service.open_temporary)(folder, image).map_err(as_text)?;
+        let mut store = (self.service.open_temporary)(folder, image).map_err(as_text)?;
         let old = if is_new {
             Head::default()
         } else {
@@ -65,14 +88,29 @@ impl LiveStore {
         for versions in [Versions::default(), versions] {
             migrate(&mut *transaction, &mut head, seed, versions, None).map_err(Failure::into_text)?;
         }
+
+        // A copy sees only what is committed. The parent keeps its old head, so a sibling finds it as this child did.
+        if !is_new {
+            transaction.commit().map_err(as_text)?;
+            transaction = store.begin().map_err(as_text)?;
+            transaction.postpone_deletes();
+        }
         let context = head.context(seed).with_library_version(versions.library);
         call_methods(&mut *transaction, &context, snapshot, keys)?;
+        let mut way = Way::InPlace;
+        if let Some(child) = transaction.copy_retained(folders.child).map_err(as_text)? {
+            way = Way::Copied { is_parent_reusable: head.version == old.version };
+            drop(transaction);
+            store = child;
+            transaction = store.begin().map_err(as_text)?;
+        }
+
         head.next_wake = transaction.next_wake(&context).map_err(Failure::into_text)?;
         head.write(&mut *transaction).and_then(|()| transaction.commit()).map_err(as_text)?;
 
         let checkpoint =
             Checkpoint { format: self.format().to_owned(), index: last.index, head, has_image: true };
-        checkpoint.write(out).and_then(|()| store.export_compacted(out)).map_err(as_text)
+        checkpoint.write(out).and_then(|()| store.export_compacted(out)).map(|()| way).map_err(as_text)
     }
 }
 

@@ -55,11 +55,17 @@ pub trait Store: Sized + Send + Sync + 'static {
     /// Creates a store in an empty folder from the result of [`Store::export`], with bounded memory. Reads `image` to its end.
     fn import(folder: &Path, image: &mut dyn Read) -> io::Result<Self>;
 
-    /// Like [`Store::import`], for a store that gets one transaction and [`Store::export_compacted`], and is then
+    /// Like [`Store::import`], for a store that gets a few transactions and [`Store::export_compacted`], and is then
     /// deleted. None of it needs to reach the disk.
     #[doc(hidden)]
     fn import_temporary(folder: &Path, image: &mut dyn Read) -> io::Result<Self> {
         Self::import(folder, image)
+    }
+
+    /// The same for [`Store::open`].
+    #[doc(hidden)]
+    fn open_temporary(folder: &Path) -> io::Result<Self> {
+        Self::open(folder)
     }
 
     /// Like [`Store::open`], or with an image like [`Store::import`], but all files lie on `disk`. So the database's own
@@ -133,6 +139,21 @@ pub trait Store: Sized + Send + Sync + 'static {
     /// and it uses the store for nothing else meanwhile or afterwards.
     fn export_compacted(&self, out: &mut dyn Write) -> io::Result<()> {
         self.export(self.view()?, out)
+    }
+
+    /// Lets a new transaction of a temporary store put off the deletes of `retain_keys`, as long as the service cannot tell.
+    #[doc(hidden)]
+    fn postpone_deletes(_transaction: &mut Self::Transaction) {}
+
+    /// Creates a temporary store in the empty `folder`, with all that the postponed deletes would leave. The transaction
+    /// has changed nothing then. `None` means that the transaction has made its deletes itself.
+    #[doc(hidden)]
+    fn copy_retained(
+        &self,
+        _transaction: &mut Self::Transaction,
+        _folder: &Path,
+    ) -> io::Result<Option<Self>> {
+        Ok(None)
     }
 
     /// Writes the service's data as lines of text, without the notes. Equal data gives equal text, whatever the layout of the files.

@@ -106,6 +106,12 @@ pub(super) trait AnyTransaction: Send {
     fn remove_notes(&mut self, keys: Range<u64>) -> io::Result<()>;
     fn commit_bytes(&self) -> Option<u64>;
     fn commit(self: Box<Self>) -> io::Result<()>;
+
+    fn postpone_deletes(&mut self) {}
+
+    fn copy_retained(&mut self, _folder: &Path) -> io::Result<Option<Box<dyn AnyStore>>> {
+        Ok(None)
+    }
 }
 
 pub(super) trait AnyView: Send {
@@ -129,8 +135,8 @@ pub(super) fn erase<S: DiskStateMachine>(service: S) -> AnyService {
         library_version: S::Store::LIBRARY_VERSION,
         validator: validate::<OnDisk<S>>,
         describer: Describer::of::<OnDisk<S>>(),
-        open: keeping_commits(opener(service.clone(), S::Store::import)),
-        open_temporary: opener(service.clone(), S::Store::import_temporary),
+        open: keeping_commits(opener(service.clone(), S::Store::open, S::Store::import)),
+        open_temporary: opener(service.clone(), S::Store::open_temporary, S::Store::import_temporary),
         open_on: S::Store::OPENS_ON_ANY_DISK.then(|| opener_on(service)),
     }
 }
@@ -147,10 +153,11 @@ fn opener_on<S: DiskStateMachine>(service: Arc<S>) -> Box<OpenOn> {
 
 fn opener<S: DiskStateMachine>(
     service: Arc<S>,
+    open: fn(&Path) -> io::Result<S::Store>,
     import: fn(&Path, &mut dyn Read) -> io::Result<S::Store>,
 ) -> Box<Open> {
     Box::new(move |folder, image| {
-        let store = image.map_or_else(|| S::Store::open(folder), |image| import(folder, image))?;
+        let store = image.map_or_else(|| open(folder), |image| import(folder, image))?;
         Ok(Box::new(Arc::new(Typed { service: service.clone(), store })))
     })
 }
@@ -309,6 +316,15 @@ impl<S: DiskStateMachine> AnyTransaction for Handle<S, <S::Store as Store>::Tran
 
     fn commit(self: Box<Self>) -> io::Result<()> {
         self.1.store.commit(self.0)
+    }
+
+    fn postpone_deletes(&mut self) {
+        S::Store::postpone_deletes(&mut self.0);
+    }
+
+    fn copy_retained(&mut self, folder: &Path) -> io::Result<Option<Box<dyn AnyStore>>> {
+        let Some(store) = self.1.store.copy_retained(&mut self.0, folder)? else { return Ok(None) };
+        Ok(Some(Box::new(Arc::new(Typed { service: self.1.service.clone(), store }))))
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) use session::Session;
 pub use statement::Statement;
 pub use tokens::{split_statements, split_words};
 
-const MAX_VALUE_BYTES: i32 = 16 << 20;
+pub(crate) const MAX_VALUE_BYTES: i32 = 16 << 20;
 const CACHED_STATEMENTS: usize = 64;
 /// Longer statements are not cached.
 const CACHED_SQL_BYTES: usize = 4096;

@@ -72,6 +72,10 @@ impl Database {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let raw = lovebird_sqlite_vfs::open(&self.path(), flags, guard.clone())?;
         raw.execute_batch("PRAGMA synchronous = NORMAL; PRAGMA fullfsync = ON; PRAGMA wal_autocheckpoint = 0; PRAGMA cell_size_check = ON")?;
+        if self.lifetime != Lifetime::Lasting {
+            // Otherwise the switch to WAL mode would sync the whole file.
+            raw.execute_batch("PRAGMA synchronous = OFF")?;
+        }
         // Only `Wal` may begin a checkpoint, because it knows whether the frames are sound.
         raw.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
         Ok((raw, guard))

@@ -1,5 +1,6 @@
 //! Transactions and views. Each borrows a connection from its store, and gives it back when it is dropped.
 
+use std::cell::RefCell;
 use std::fmt;
 use std::io;
 use std::ops::Deref;
@@ -7,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Files;
+use super::postponed::Call;
 use crate::failure::to_io;
 use crate::limits::Limits;
 use crate::lock;
@@ -18,6 +20,8 @@ const IDLE_READERS: usize = 4;
 pub struct Transaction {
     connection: Option<Connection>,
     pub(super) files: Arc<Files>,
+    /// The [postponed](super::postponed) calls of `retain_rows`. `None` if no call may be postponed.
+    pub(super) postponed: RefCell<Option<Vec<Call>>>,
 }
 
 impl Transaction {
@@ -25,10 +29,16 @@ impl Transaction {
         let connection = lock(&files.writer)
             .take()
             .ok_or_else(|| io::Error::other("the store has a transaction already"))?;
-        let transaction = Transaction { connection: Some(connection), files: files.clone() };
+        let transaction =
+            Transaction { connection: Some(connection), files: files.clone(), postponed: RefCell::new(None) };
         transaction.0.begin()?;
         files.writer_guard.has_written.store(false, Ordering::Relaxed);
         Ok(transaction)
+    }
+
+    /// The connection without the postponed deletes. A service must never get it in this way.
+    pub(super) fn connection(&self) -> &Connection {
+        self.connection.as_ref().expect("only the drop takes the connection")
     }
 
     /// Runs `work`, and undoes its changes and its events if it fails. Calls may be nested. Without this, a statement
@@ -85,6 +95,7 @@ impl Transaction {
 
 impl Drop for Transaction {
     fn drop(&mut self) {
+        self.postponed.take();
         let is_exceeded = self.0.is_exceeded();
         self.0.end();
         *lock(&self.files.writer) = self.connection.take();
@@ -134,7 +145,11 @@ impl Deref for Transaction {
     type Target = Connection;
 
     fn deref(&self) -> &Connection {
-        self.connection.as_ref().expect("only the drop takes the connection")
+        // This is a service's only way to the database, so it never sees a row whose delete was postponed.
+        if let Some(calls) = self.postponed.take() {
+            self.catch_up(&calls);
+        }
+        self.connection()
     }
 }
 

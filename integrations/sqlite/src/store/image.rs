@@ -14,6 +14,7 @@ use rusqlite::{Connection, OpenFlags};
 
 use super::checksums::{Checksums, PAGE};
 use super::guard::Database;
+use super::pages::MODE;
 use super::{Lifetime, MAGIC, inspect};
 use crate::failure::{damaged, to_io};
 use crate::temporary::{Folder, TemporaryFile};
@@ -106,17 +107,40 @@ pub(super) fn send_compacted(database: &Database, out: &mut dyn Write) -> io::Re
     source.execute_batch("PRAGMA synchronous = OFF").map_err(to_io)?;
     source.execute("VACUUM INTO ?1", [path]).map_err(to_io)?;
     let check = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(to_io)?;
-    match check.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0)).map_err(to_io)? {
-        verdict if verdict == "ok" => {
-            let mut piece = vec![0; PIECE_BYTES as usize];
-            for offset in (0..copy.file.len()?).step_by(piece.len()) {
-                let bytes = copy.file.read_at(offset, &mut piece)?;
-                out.write_all(&piece[..bytes])?;
-            }
-            Ok(())
-        }
-        verdict => Err(damaged(format!("the compacted copy is damaged: {verdict}"))),
+    check_and_send(&check, &*copy.file, out)
+}
+
+/// Writes the database file of a store that is compact already. The store is of no use afterwards.
+pub(super) fn send_whole(database: &Database, out: &mut dyn Write) -> io::Result<()> {
+    // The store's own checkpoint would sync the file. This one reads without checksums, so the frames are verified first.
+    if let Some(wal) = database.wal.get() {
+        database.checksums.scrub_frames(&**wal, 0..database.checksums.frame_count() as u64)?;
     }
+    let plain =
+        Connection::open_with_flags(database.path(), OpenFlags::SQLITE_OPEN_READ_WRITE).map_err(to_io)?;
+    plain.execute_batch("PRAGMA synchronous = OFF").map_err(to_io)?;
+    if plain.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get::<_, bool>(0)).map_err(to_io)? {
+        return Err(io::Error::other("another program has locked the database"));
+    }
+    check_and_send(&plain, &*database.file, out)
+}
+
+/// `check` is a connection to `file`.
+fn check_and_send(check: &Connection, file: &dyn DiskFile, out: &mut dyn Write) -> io::Result<()> {
+    let verdict: String = check.query_row("PRAGMA quick_check(1)", [], |row| row.get(0)).map_err(to_io)?;
+    if verdict != "ok" {
+        return Err(damaged(format!("the compacted copy is damaged: {verdict}")));
+    }
+    let mut piece = vec![0; PIECE_BYTES as usize];
+    for offset in (0..file.len()?).step_by(piece.len()) {
+        let bytes = file.read_at(offset, &mut piece)?;
+        if offset == 0 {
+            // No image is in WAL mode.
+            piece[MODE].fill(1);
+        }
+        out.write_all(&piece[..bytes])?;
+    }
+    Ok(())
 }
 
 pub(super) fn receive(image: &mut dyn Read, folder: &Folder, lifetime: Lifetime) -> io::Result<()> {

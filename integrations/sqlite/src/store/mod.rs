@@ -12,6 +12,8 @@ mod pages;
 mod image;
 mod inspect;
 mod retain;
+mod postponed;
+mod split;
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -76,6 +78,8 @@ enum Lifetime {
     Lasting,
     /// A reshape deletes the store soon. So its files are not synced, and its pages stay in the WAL.
     Temporary,
+    /// A temporary store that a [split] has just written. It has no deleted data, so it needs no compaction.
+    Compact,
 }
 
 struct Files {
@@ -226,6 +230,10 @@ impl Store for SqliteStore {
         Self::import_for(real(folder)?, image, Lifetime::Temporary)
     }
 
+    fn open_temporary(folder: &Path) -> io::Result<Self> {
+        Self::open_for(real(folder)?, Lifetime::Temporary)
+    }
+
     fn open_on(disk: Arc<dyn Disk>, folder: &Path, image: Option<&mut dyn Read>) -> io::Result<Self> {
         let folder = Folder::simulated(disk, folder);
         match image {
@@ -302,9 +310,34 @@ impl Store for SqliteStore {
     }
 
     fn export_compacted(&self, out: &mut dyn Write) -> io::Result<()> {
+        if self.0.database.lifetime == Lifetime::Compact {
+            return image::send_whole(&self.0.database, out);
+        }
         // The copy reads without checksums, so all pages are verified first, in both files.
         self.scrub_all()?;
         image::send_compacted(&self.0.database, out)
+    }
+
+    fn postpone_deletes(transaction: &mut Transaction) {
+        *transaction.postponed.get_mut() = Some(Vec::new());
+    }
+
+    fn copy_retained(&self, transaction: &mut Transaction, folder: &Path) -> io::Result<Option<Self>> {
+        let calls = transaction.postponed.take().unwrap_or_default();
+        if calls.is_empty() {
+            return Ok(None);
+        }
+        // This copy, too, reads without checksums.
+        self.scrub_all()?;
+        let folder = real(folder)?;
+        match split::copy(&self.0.database, &calls, &folder) {
+            Ok(()) => return Self::open_for(folder, Lifetime::Compact).map(Some),
+            Err(obstacle) => match Self::failure_in(&obstacle) {
+                Some(failure) => return Err(failure),
+                None => postponed::report(&obstacle),
+            },
+        }
+        postponed::delete(transaction, &calls).map(|()| None).map_err(io::Error::other)
     }
 
     fn describe(view: &View, out: &mut dyn Write) -> io::Result<()> {
@@ -356,13 +389,14 @@ impl Store for SqliteStore {
         if let Some(allowance) = context.allowance() {
             transaction.files.is_disk_tight.store(allowance.disk_bytes() < TIGHT_BYTES, Ordering::Relaxed);
         }
-        transaction.0.begin_call(context);
+        transaction.connection().0.begin_call(context);
         Ok(())
     }
 
     fn end_call(transaction: &mut Transaction) -> io::Result<CallEnd> {
-        transaction.0.end_call()?;
-        Ok(if transaction.is_rolled_back() { CallEnd::RolledBack } else { CallEnd::Kept })
+        let session = &transaction.connection().0;
+        session.end_call()?;
+        Ok(if session.is_rolled_back() { CallEnd::RolledBack } else { CallEnd::Kept })
     }
 
     fn let_go(&self) {

@@ -28,7 +28,7 @@ const TARGET_SETTINGS: &str = "PRAGMA journal_mode = OFF; PRAGMA synchronous = O
 const LOCK_PAGE_OFFSET: u64 = 1 << 30;
 
 /// These bytes of the header are 2 in WAL mode, and otherwise 1.
-const MODE: Range<usize> = 18..20;
+pub(super) const MODE: Range<usize> = 18..20;
 
 /// The first page without the counters and versions that a backup sets anew.
 const COPIED_BYTES: [Range<usize>; 3] = [28..40, 44..92, 100..PAGE];

@@ -6,7 +6,7 @@ use rusqlite::types::ValueRef;
 
 use super::Transaction;
 use crate::sql::parameter::Parameter;
-use crate::sql::quoted;
+use crate::sql::{Connection, quoted};
 
 /// So many keys are in memory at a time.
 const KEYS_AT_ONCE: usize = 1024;
@@ -31,10 +31,28 @@ impl Transaction {
     /// The column must hold the bytes of the key, as a text or a blob. With an index on it, this takes one pass and
     /// little memory. Without one, it creates an index for the duration of the call.
     ///
+    /// If `retain_keys` does nothing but call this method, and no delete would cascade or fire a trigger, a reshape
+    /// copies the rows that stay, and deletes none. That has the same result, and is much faster.
+    ///
     /// # Errors
     /// Fails if there is no such column, or if a row has a number or `NULL` there. For such keys, write the loop yourself.
     pub fn retain_rows(&self, table: &str, column: &str, keys: &OwnedKeys) -> Result<()> {
-        let index = quoted(&format!("retain_rows of {table}"));
+        if self.postpone(table, column, keys) {
+            Ok(())
+        } else {
+            self.delete_foreign_rows(table, column, keys)
+        }
+    }
+}
+
+/// The name of the index that a delete creates if the column has none.
+pub(super) fn index_of(table: &str) -> String {
+    format!("retain_rows of {table}")
+}
+
+impl Connection {
+    pub(super) fn delete_foreign_rows(&self, table: &str, column: &str, keys: &OwnedKeys) -> Result<()> {
+        let index = quoted(&index_of(table));
         // A quoted name that is no column would count as a text. With its table, it cannot.
         let (shown, name) = (format!("{table}.{column}"), quoted(column));
         let (table, column) = (quoted(table), format!("{}.{name} COLLATE BINARY", quoted(table)));

@@ -8,4 +8,5 @@ mod refusals;
 mod rows;
 mod servers;
 pub mod site;
+mod splits;
 mod stops;
