@@ -71,8 +71,9 @@ pub(super) fn start_servers(
     let rounds = Arc::new(RoundRunner::new(consensus.clone(), peers.clone(), own_term, election * 3 / 4));
     for (reads, confirm) in [(reads.clone(), Confirm::Quorum), (lease_reads.clone(), Confirm::Lease)] {
         let (rounds, patience) = (rounds.clone(), peers.patience().clone());
+        let groups = peers.shares().reading_groups.clone();
         tasks.add(spawn_critical(stop, async move {
-            reads.run(patience, election, || rounds.run(confirm)).await
+            reads.run(groups, patience, election, || rounds.run(confirm)).await
         }));
     }
     let prompt_commits = ask_for_prompt_commits(consensus.clone(), replica.clone(), lease_reads.clone());

@@ -72,6 +72,8 @@ impl NodeShares {
 #[derive(Debug)]
 pub(crate) struct Shares {
     pub(crate) busy_groups: BusyGroups,
+    /// Counts the groups with a round of reads in flight.
+    pub(crate) reading_groups: BusyGroups,
     snapshot_turns: Semaphore,
     /// Only one piece of a name waits for the node's rate. So the names take turns, however many transfers each has.
     send_turn: Semaphore,
@@ -85,6 +87,7 @@ impl Shares {
         let (snapshot_turns, send_turn) = (Semaphore::new(SNAPSHOTS_AT_ONCE), Semaphore::new(1));
         Shares {
             busy_groups: BusyGroups::default(),
+            reading_groups: BusyGroups::default(),
             snapshot_turns,
             send_turn,
             transfers: TransferTurns::default(),

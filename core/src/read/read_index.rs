@@ -5,6 +5,9 @@
 //! index. All these messages together are called a round. One round serves all reads that arrived before the round began, and later reads
 //! wait for the next round. After the round, each read waits until the replica on its own node has applied the log up to the read index.
 //!
+//! On a fast network, one round runs at a time. At a distance, rounds overlap at the pace of the [`Pipeline`], so that a read need not wait
+//! for the end of a round that it has just missed. Each round has its own questions and answers, and never takes a read after it has begun.
+//!
 //! Lease reads work the same way, but in separate rounds. For a lease read, the leader need not ask a quorum, because no other leader can
 //! be elected while the lease is valid (section 6.4.1 of the thesis).
 
@@ -12,8 +15,11 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Notify, oneshot};
 
+use crate::peers::pipeline::{BusyGroups, Pipeline};
 use crate::planted::{self, Bug};
 use crate::ports::runtime::lock;
 use crate::ports::runtime::trace::{self, Point};
@@ -51,54 +57,82 @@ impl ReadRounds {
         std::mem::take(&mut *lock(&self.waiting))
     }
 
-    /// Runs one round after another, and never returns. `ask` runs one round and returns the read index, or an error. If a round takes
-    /// longer than `limit`, it fails, and its reads wait for the next round.
+    /// Runs the rounds, and never returns. `ask` runs one round and returns the read index, or an error. If a round takes longer than
+    /// `limit`, it fails, and its reads wait for the next round.
     ///
     /// A node uses its election timeout as the `limit`. On a follower, a round needs at most three round trips over the network: one to
     /// the leader, one for the leader's current round, and one for its next round. `patience` stretches the limit until they fit.
     pub(crate) async fn run<F>(
         self: Arc<Self>,
+        groups: BusyGroups,
         patience: Arc<Patience>,
         limit: Duration,
         ask: impl Fn() -> F + Send,
     ) where
         F: Future<Output = Result<u64, String>> + Send,
     {
+        let mut pipeline = Pipeline::new(&groups).without_burst();
+        let mut rounds = FuturesUnordered::new();
         loop {
-            self.arrived.notified().await;
-            runtime::yield_now().await;
-            let mut round = self.take();
-            while !round.is_empty() {
-                crate::sometimes!(round.len() > 1, "several reads share a round");
-                trace::mark(Point::RoundBegun, 0);
-                let result = match patience.timeout(limit, ask()).await {
-                    Ok(result) => result,
-                    Err(_) => Err("no majority of the members answered in time".to_owned()),
-                };
-                trace::mark(Point::RoundEnded, 0);
-                match result {
-                    Ok(raft_index) => {
-                        if planted::is(Bug::JoinRunningRound) {
-                            round.append(&mut self.take());
-                        }
-                        for read in round.drain(..) {
-                            let _ = read.found.send(Ok(raft_index));
-                        }
-                    }
-                    Err(reason) => {
-                        crate::sometimes!("a read round fails, and its reads go into the next one");
-                        runtime::sleep(RETRY_INTERVAL).await;
-                        let now = Instant::now();
-                        let (expired, mut remaining): (Vec<_>, Vec<_>) = round
-                            .into_iter()
-                            .partition(|read| read.deadline <= now || read.found.is_closed());
-                        for read in expired {
-                            let _ = read.found.send(Err(reason.clone()));
-                        }
-                        remaining.append(&mut self.take());
-                        round = remaining;
+            let has_room = pipeline.has_room(rounds.len(), || 0);
+            let pace = pipeline.room_in();
+            tokio::select! {
+                biased;
+                Some(begun) = rounds.next(), if !rounds.is_empty() => {
+                    if let Some(begun) = begun {
+                        pipeline.measure(begun);
                     }
                 }
+                () = self.until_a_read_waits(), if has_room => {
+                    crate::sometimes!(!rounds.is_empty(), "rounds of reads overlap");
+                    // The reads are taken before the round asks anybody.
+                    let (reads, asking) = (self.take(), ask());
+                    rounds.push(self.round(reads, patience.timeout(limit, asking)));
+                }
+                () = runtime::sleep(pace.unwrap_or_default()), if pace.is_some() => {}
+            }
+        }
+    }
+
+    async fn until_a_read_waits(&self) {
+        while lock(&self.waiting).is_empty() {
+            self.arrived.notified().await;
+            // Let the reads that are just arriving join the round.
+            runtime::yield_now().await;
+        }
+    }
+
+    /// Runs one round, and answers its `reads`. If it succeeds, returns when it began.
+    async fn round<E>(
+        &self,
+        mut reads: Vec<PendingRead>,
+        asking: impl Future<Output = Result<Result<u64, String>, E>>,
+    ) -> Option<Instant> {
+        crate::sometimes!(reads.len() > 1, "several reads share a round");
+        trace::mark(Point::RoundBegun, 0);
+        let begun = Instant::now();
+        let result =
+            asking.await.unwrap_or_else(|_| Err("no majority of the members answered in time".to_owned()));
+        trace::mark(Point::RoundEnded, 0);
+        match result {
+            Ok(raft_index) => {
+                if planted::is(Bug::JoinRunningRound) {
+                    reads.append(&mut self.take());
+                }
+                for read in reads {
+                    let _ = read.found.send(Ok(raft_index));
+                }
+                Some(begun)
+            }
+            Err(reason) => {
+                crate::sometimes!("a read round fails, and its reads go into the next one");
+                runtime::sleep(RETRY_INTERVAL).await;
+                let now = Instant::now();
+                for read in reads.extract_if(.., |read| read.deadline <= now || read.found.is_closed()) {
+                    let _ = read.found.send(Err(reason.clone()));
+                }
+                lock(&self.waiting).splice(..0, reads);
+                None
             }
         }
     }
@@ -125,49 +159,63 @@ pub(crate) async fn ask_for_prompt_commits(
 
 #[cfg(all(test, not(madsim)))]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering};
-
     use futures_util::future::join_all;
+    use tokio::time::{Instant, sleep};
 
     use super::*;
 
     const MINUTE: Duration = Duration::from_secs(60);
+    const MILLI: Duration = Duration::from_millis(1);
 
-    #[test]
-    fn waiting_reads_share_one_round_and_later_reads_wait_for_the_next() {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-        runtime.block_on(async {
-            let reads = Arc::new(ReadRounds::default());
-            let rounds = Arc::new(AtomicU64::new(0));
-            let counter = rounds.clone();
-            let serving = tokio::spawn(reads.clone().run(Arc::default(), MINUTE, move || {
-                let round = counter.fetch_add(1, Ordering::SeqCst) + 1;
-                async move {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                    if round == 2 { Err("nobody leads".to_owned()) } else { Ok(round) }
-                }
-            }));
-            let ask = || reads.read_index(Instant::now() + MINUTE);
-            let first = join_all((0..100).map(|_| ask())).await;
-            assert!(first.iter().all(|raft_index| *raft_index == Ok(1)), "{first:?}");
-            // The second round fails. The third round serves the reads that waited for the second round, and the reads that arrived during
-            // the second round.
-            let (second, later) = futures_util::join!(join_all((0..50).map(|_| ask())), async {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-                join_all((0..50).map(|_| ask())).await
-            });
-            assert!(
-                second.iter().chain(&later).all(|raft_index| *raft_index == Ok(3)),
-                "{second:?} {later:?}"
-            );
-            // A read that arrives during a round must wait for the next round. The current round may have begun too early for this read.
-            let (fourth, fifth) = futures_util::join!(ask(), async {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-                ask().await
-            });
-            assert_eq!((fourth, fifth), (Ok(4), Ok(5)));
-            assert_eq!(rounds.load(Ordering::SeqCst), 5);
-            serving.abort();
-        });
+    /// Runs rounds that take `round_trip`. The read index of each is the millisecond at which it began. `fails` gets that, too.
+    fn serve(round_trip: Duration, fails: fn(u64) -> bool) -> Arc<ReadRounds> {
+        let (reads, start) = (Arc::new(ReadRounds::default()), Instant::now());
+        tokio::spawn(reads.clone().run(BusyGroups::default(), Arc::default(), MINUTE, move || async move {
+            let begun = start.elapsed().as_millis() as u64;
+            sleep(round_trip).await;
+            if fails(begun) { Err("nobody leads".to_owned()) } else { Ok(begun) }
+        }));
+        reads
+    }
+
+    /// Begins a read at this millisecond. Returns its read index, and the time that it took.
+    async fn read_at(reads: &ReadRounds, millis: u64) -> (u64, Duration) {
+        sleep(Duration::from_millis(millis)).await;
+        let begun = Instant::now();
+        (reads.read_index(runtime::Instant::now() + MINUTE).await.unwrap(), begun.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_that_arrive_together_share_a_round() {
+        let reads = serve(20 * MILLI, |_| false);
+        let all = join_all((0..100).map(|_| read_at(&reads, 5))).await;
+        assert_eq!(all, [(5, 20 * MILLI); 100]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_gets_a_round_that_began_after_it_and_waits_little_for_that() {
+        for round_trip in [1, 3, 10, 30, 160] {
+            let reads = serve(round_trip * MILLI, |_| false);
+            let all = join_all((0..1000).map(|millis| read_at(&reads, millis))).await;
+            for (arrived, (begun, took)) in (0..).zip(all) {
+                assert!(begun >= arrived, "a read of {arrived} ms has joined a round of {begun} ms");
+                // Only the first round is needed to learn the round trip.
+                let waits = if arrived < round_trip.into() { round_trip } else { (round_trip / 16).max(2) };
+                assert!(
+                    took <= (round_trip + waits) * MILLI,
+                    "{took:?} at {arrived} ms, for {round_trip} ms"
+                );
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_reads_of_a_failed_round_get_a_later_one() {
+        let fails = |begun| begun % 100 >= 70;
+        let reads = serve(30 * MILLI, fails);
+        let all = join_all((0..1000).map(|millis| read_at(&reads, millis))).await;
+        for (arrived, (begun, _)) in (0..).zip(all) {
+            assert!(begun >= arrived && !fails(begun), "a read of {arrived} ms has the round of {begun} ms");
+        }
     }
 }

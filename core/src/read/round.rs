@@ -7,6 +7,8 @@
 //! - A follower sends its own term with its question. Among three voters, the follower and the leader are a majority, so the leader
 //!   answers at once. Otherwise the question joins the leader's next round.
 //!
+//! A stream carries one question at a time. So rounds that overlap use several streams, and no answer can count for the wrong round.
+//!
 //! If this fails, the round falls back to the slower method of release 0.1: the leader sends heartbeats, and a follower calls
 //! `Endpoint::read_index`.
 
@@ -33,11 +35,35 @@ use crate::raft::Consensus;
 /// The leader waits this long for the voters that answered first last time, before it asks all voters.
 const HEAD_START: Duration = Duration::from_millis(2);
 
+/// Number of idle streams that are kept for one member. Overlapping rounds take them again at once, so a few are enough.
+const IDLE_MAX: usize = 4;
+
 /// Returns the term of this node's latest vote, even if the vote is not durable yet. Returns `None` if this node may have forgotten a vote.
 pub(crate) type OwnTerm = Box<dyn Fn() -> Option<u64> + Send + Sync>;
 
 /// A stream on which no question is in flight.
 type IdleStream = (mpsc::UnboundedSender<RoundRequest>, Replies<RoundReply>);
+
+/// The idle streams to each member that has answered its latest question. Quorum rounds and lease rounds each have their own.
+type IdleStreams = Mutex<SmallMap<(RaftId, Confirm), Vec<IdleStream>>>;
+
+/// A question in flight. If it gets no answer, the member's idle streams close, too. They would most likely fail in the same way.
+struct Question<'a> {
+    streams: &'a IdleStreams,
+    to: (RaftId, Confirm),
+    answered_on: Option<IdleStream>,
+}
+
+impl Drop for Question<'_> {
+    fn drop(&mut self) {
+        let mut streams = lock(self.streams);
+        let Some(stream) = self.answered_on.take() else { return drop(streams.remove(&self.to)) };
+        let idle = streams.entry(self.to).or_default();
+        if idle.len() < IDLE_MAX {
+            idle.push(stream);
+        }
+    }
+}
 
 /// The leader's view at the beginning of a round. No other voter has confirmed it yet.
 struct Unconfirmed {
@@ -53,8 +79,7 @@ pub(crate) struct RoundRunner {
     own_term: OwnTerm,
     /// Timeout for opening a stream. It must end before the round does. Otherwise this node would never try a member's other address.
     open_timeout: Duration,
-    /// Quorum rounds and lease rounds run at the same time, so each kind has its own streams.
-    streams: Mutex<SmallMap<(RaftId, Confirm), IdleStream>>,
+    streams: IdleStreams,
 }
 
 impl RoundRunner {
@@ -200,7 +225,8 @@ impl RoundRunner {
         request: RoundRequest,
         membership: &Membership,
     ) -> TransportResult<RoundReply> {
-        let idle = lock(&self.streams).remove(&(id, kind));
+        let mut question = Question { streams: &self.streams, to: (id, kind), answered_on: None };
+        let idle = lock(&self.streams).get_mut(&question.to).and_then(Vec::pop);
         let (requests, mut replies) = match idle {
             Some((requests, replies)) if requests.send(request).is_ok() => (requests, replies),
             _ => {
@@ -211,7 +237,7 @@ impl RoundRunner {
             }
         };
         let reply = replies.next().await.ok_or_else(no_answer)??;
-        lock(&self.streams).insert((id, kind), (requests, replies));
+        question.answered_on = Some((requests, replies));
         Ok(reply)
     }
 

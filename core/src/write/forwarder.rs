@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
 
+use crate::peers::pipeline::{self, BusyGroups, Pipeline};
 use crate::planted::{self, Bug};
 use crate::ports::limits::{IDLE_STREAM_TIMEOUT, TIMEOUT_MAX};
 use crate::ports::queue::Queue;
@@ -21,9 +22,6 @@ use crate::write::proposal::{Batch, Proposal};
 
 /// Interval at which a forwarder checks for timeouts.
 const TICK: Duration = Duration::from_millis(20);
-
-/// Maximum number of batches in flight on a stream. When the maximum is reached, new proposals are collected into larger batches.
-const IN_FLIGHT_MAX: usize = 4;
 
 /// If a batch in flight has timed out, and the leader has sent no reply for this time, the forwarder leaves the stream.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
@@ -65,6 +63,8 @@ pub(crate) async fn forward_queued(
     let mut forwarder = Forwarder {
         queue: queue.clone(),
         stream,
+        // The clients and the leaders already space the batches of many busy groups.
+        pipeline: Pipeline::new(&BusyGroups::default()),
         last_reply: Instant::now(),
         closes_when_idle: open.group != 0,
     };
@@ -73,7 +73,7 @@ pub(crate) async fn forward_queued(
         End::Broken(ref error) => {
             let reason =
                 format!("the connection to the leader broke while the command was in flight: {error}");
-            for batch in std::mem::take(&mut forwarder.stream.in_flight).into_values() {
+            for (batch, _) in std::mem::take(&mut forwarder.stream.in_flight).into_values() {
                 crate::sometimes!("a stream breaks with a forwarded command in flight");
                 batch.finish(match planted::is(Bug::RefuseForwarded) {
                     true => not_committed(reason.clone()),
@@ -88,7 +88,9 @@ pub(crate) async fn forward_queued(
 
 struct Forwarder {
     queue: Arc<Queue<Proposal>>,
-    stream: RequestStream<ProposeRequest, ProposeReply, Batch>,
+    /// Has each batch in flight, with the time at which it left.
+    stream: RequestStream<ProposeRequest, ProposeReply, (Batch, Instant)>,
+    pipeline: Pipeline,
     /// The time of the leader's last reply. If no batch was in flight after that reply, this is the time at which the next batch was sent.
     last_reply: Instant,
     closes_when_idle: bool,
@@ -99,7 +101,10 @@ impl Forwarder {
         let mut until = pin!(until.fuse());
         let queue = self.queue.clone();
         loop {
-            let free = self.stream.in_flight.len() < IN_FLIGHT_MAX;
+            let in_flight = self.stream.in_flight.values();
+            let free = self.pipeline.has_room(in_flight.len(), || {
+                in_flight.map(|(batch, _)| pipeline::weight(batch.batch.len(), batch.count as usize)).sum()
+            });
             tokio::select! {
                 biased;
                 () = &mut until => return End::Interrupted,
@@ -117,19 +122,19 @@ impl Forwarder {
                         self.send(batch);
                     }
                 }
-                () = runtime::sleep(TICK), if !self.stream.in_flight.is_empty() => {
+                () = runtime::sleep(self.pipeline.pause(TICK)), if !self.stream.in_flight.is_empty() => {
                     queue.expire();
                     let is_silent = self.last_reply.until(Instant::now()) > SILENCE_MAX;
                     if is_silent {
                         on_silence();
                     }
-                    if is_silent && self.stream.in_flight.values().all(Batch::has_expired) {
+                    if is_silent && self.stream.in_flight.values().all(|(batch, _)| batch.has_expired()) {
                         crate::sometimes!("a leader does not answer forwarded commands before their deadlines");
                         return End::Broken(no_answer());
                     }
                     // The stream may be dead, or the leader slow. So new proposals take a new stream, while those
                     // with time left keep waiting on this one.
-                    if is_silent && self.stream.in_flight.values().any(Batch::has_expired) {
+                    if is_silent && self.stream.in_flight.values().any(|(batch, _)| batch.has_expired()) {
                         crate::sometimes!("a follower leaves a silent stream on which commands still wait");
                         return End::Interrupted;
                     }
@@ -143,7 +148,7 @@ impl Forwarder {
         if self.stream.in_flight.is_empty() {
             self.last_reply = Instant::now();
         }
-        self.stream.send(batch, |id, batch| ProposeRequest {
+        self.stream.send((batch, Instant::now()), |id, (batch, _)| ProposeRequest {
             id,
             kind: batch.kind,
             timeout_ms: u64::try_from(batch.time_left().as_millis()).unwrap_or(u64::MAX),
@@ -157,7 +162,8 @@ impl Forwarder {
     /// waiting.
     fn finish_one(&mut self, reply: ProposeReply) -> bool {
         self.last_reply = Instant::now();
-        let Some(batch) = self.stream.in_flight.remove(&reply.id) else { return true };
+        let Some((batch, sent)) = self.stream.in_flight.remove(&reply.id) else { return true };
+        self.pipeline.measure(sent);
         // If all senders of a batch have timed out, the leader refuses the batch for this reason. The leader will still accept the next
         // batch, so the stream stays open.
         let refused =
@@ -174,18 +180,18 @@ impl Forwarder {
         crate::sometimes!("the leader changes with forwarded commands in flight");
         let (mut replies, mut in_flight) = self.stream.close();
         runtime::spawn(async move {
-            while !in_flight.values().all(Batch::has_expired) {
+            while !in_flight.values().all(|(batch, _)| batch.has_expired()) {
                 match runtime::timeout(TICK, replies.next()).await {
                     Err(_) => {}
                     Ok(Some(Ok(reply))) => {
-                        if let Some(batch) = in_flight.remove(&reply.id) {
+                        if let Some((batch, _)) = in_flight.remove(&reply.id) {
                             batch.finish(reply.outcome);
                         }
                     }
                     Ok(_) => break,
                 }
             }
-            for batch in in_flight.into_values() {
+            for (batch, _) in in_flight.into_values() {
                 batch.finish(unknown("the leader changed or fell silent while the command was in flight"));
             }
         });
@@ -220,6 +226,7 @@ mod tests {
         let mut forwarder = Forwarder {
             queue: queue.clone(),
             stream: RequestStream::new(requests, UnboundedReceiverStream::new(replies).boxed()),
+            pipeline: Pipeline::new(&BusyGroups::default()),
             last_reply: Instant::now(),
             closes_when_idle: false,
         };

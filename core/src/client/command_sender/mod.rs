@@ -1,7 +1,7 @@
 //! Sends a client's commands: numbers them, sends them in order, and retries commands that got no answer.
 //!
 //! Each client has one task for commands with a session or a key, and one for all other commands. Each task has one stream to one node at a
-//! time. The task puts the queued commands into one message. A few messages can be in flight ([`Pipeline`]). If a command must be retried
+//! time. The task puts the queued commands into one message. Several messages can be in flight ([`Pipeline`]). If a command must be retried
 //! or its outcome is unknown, the task stops sending new commands. The task then waits until all messages in flight have an answer, or
 //! until the stream breaks. Then the task opens a new stream, perhaps to the next node. Some commands still have no outcome. The task
 //! handles them by these rules:
@@ -35,7 +35,7 @@ use super::{Denials, Nodes, millis, read_opened};
 use crate::client::nodes::open_timeout;
 use crate::format::codec::{Bincode, Codec};
 use crate::format::record::{Number, push_record};
-use crate::peers::pipeline::{BusyGroups, Pipeline};
+use crate::peers::pipeline::{self, BusyGroups, Pipeline};
 use crate::ports::limits::IDLE_STREAM_TIMEOUT;
 use crate::ports::queue::{Queue, Queued};
 use crate::ports::runtime::{self, Instant};
@@ -50,7 +50,7 @@ use resend::{ANSWER_TIMEOUT, ANSWER_TIMEOUT_MAX};
 use versions::KnownVersion;
 
 /// Pause between two attempts.
-const RETRY_INTERVAL: Duration = Duration::from_millis(15);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(15);
 
 /// Interval between two checks for callers whose deadline has passed.
 const TICK: Duration = Duration::from_millis(20);
@@ -58,7 +58,7 @@ const TICK: Duration = Duration::from_millis(20);
 /// Maximum size of the records in a message, in bytes. A larger command is sent in a message of its own.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
-/// Maximum number of commands in a message. With this limit, the commands of all messages in flight fit into a session's window.
+/// Maximum number of commands in a message. A message leaves only if that many more fit into the session's window.
 const MESSAGE_COMMANDS_MAX: usize = 8 << 10;
 
 /// State of the task that sends commands.
@@ -118,6 +118,7 @@ impl Slot {
 struct Message {
     slots: Vec<Slot>,
     sent: Instant,
+    weight: usize,
     /// Whether the message opens the client's own session.
     opens: bool,
 }
@@ -250,7 +251,8 @@ impl CommandSender {
             }
             // New commands wait while the pipeline is full, and while the session or the version in force is not known.
             let is_asking = stream.version.is_asking();
-            let free = pipeline.has_room(stream.messages.in_flight.len())
+            let weight = || stream.messages.in_flight.values().map(|message| message.weight).sum();
+            let free = pipeline.has_room(stream.messages.in_flight.len(), weight)
                 && !stream.failed
                 && !stream.messages.in_flight.values().any(|message| message.opens)
                 && self.window_has_room()
@@ -259,7 +261,12 @@ impl CommandSender {
             tokio::select! {
                 biased;
                 reply = stream.messages.next_reply() => match reply {
-                    Ok(reply) => self.take_reply(stream, reply),
+                    Ok(reply) => {
+                        if let Some(message) = stream.messages.in_flight.get(&reply.id) {
+                            pipeline.measure(message.sent);
+                        }
+                        self.take_reply(stream, reply);
+                    }
                     Err(error) => {
                         tracing::debug!(%error, "a client's stream of commands broke");
                         return Err(TryNextNode);
@@ -271,6 +278,10 @@ impl CommandSender {
                     self.send(stream);
                 }
                 () = runtime::sleep(pipeline.pause(now.until(self.next_check))), if is_asking || !stream.messages.in_flight.is_empty() => {
+                    // The pace may wake this task far more often than the deadlines need.
+                    if Instant::now() < self.next_check {
+                        continue;
+                    }
                     self.check_deadlines(Some(stream));
                     if stream.messages.in_flight.values().any(|message| message.is_overdue(&waiting, self.answer_timeout())) {
                         crate::sometimes!("a node does not answer a client in time");
@@ -492,12 +503,14 @@ impl Stream {
         answer_timeout: Duration,
         opens: bool,
     ) {
-        self.messages.send(Message { slots, sent: Instant::now(), opens }, |id, message| ProposeRequest {
+        let count = if opens { 1 } else { slots.iter().map(Slot::count).sum() };
+        let weight = pipeline::weight(batch.len(), count as usize);
+        self.messages.send(Message { slots, sent: Instant::now(), weight, opens }, |id, _| ProposeRequest {
             id,
             kind,
             timeout_ms: millis(answer_timeout),
             codec: Bincode::ID,
-            count: if opens { 1 } else { message.slots.iter().map(Slot::count).sum() },
+            count,
             batch: batch.freeze(),
         });
     }

@@ -3,7 +3,7 @@
 //! The client sends new queries at once, without waiting for a timer. But if [`FRESH_MAX`] recent messages are still waiting for their
 //! first answer, the client collects the next queries for one larger message. A message counts as recent until its age reaches [`TICK`]. An
 //! older message without an answer probably waits for a quorum or a log index. New queries do not wait for such a message, because the node
-//! may be able to answer them at once.
+//! may be able to answer them at once. At a distance, further messages also leave at the pace of the [`Pipeline`].
 //!
 //! Queries can safely be sent again. If the stream breaks, or the node sends nothing for [`SILENCE_MAX`], the client sends the queries in
 //! flight to the next node. Queries whose deadline has passed are not sent again. If the node cannot answer a query, or if the client now
@@ -20,6 +20,7 @@ use crate::client::nodes::open_timeout;
 use crate::client::{Denials, GRACE, Nodes, millis};
 use crate::format::query_batch::push_query;
 use crate::format::reply::replies;
+use crate::peers::pipeline::{BusyGroups, Pipeline};
 use crate::ports::limits::IDLE_STREAM_TIMEOUT;
 use crate::ports::limits::REQUEST_QUERIES_MAX;
 use crate::ports::queue::{Queue, Queued};
@@ -87,6 +88,7 @@ impl QuerySender {
                         nodes: self.nodes.clone(),
                         turn,
                         messages,
+                        pipeline: Pipeline::new(&BusyGroups::default()),
                         bytes: 0,
                         next_tick: Instant::now() + TICK,
                     };
@@ -157,6 +159,7 @@ struct Stream {
     /// The value of `turn` that [`Nodes::preferred`] returned together with the node of this stream.
     turn: usize,
     messages: RequestStream<QueryRequest, QueryReply, Message>,
+    pipeline: Pipeline,
     /// Bytes of queries in flight.
     bytes: usize,
     next_tick: Instant,
@@ -203,7 +206,7 @@ impl Stream {
             self.next_tick = now + TICK;
             self.tick(now)?;
         }
-        let is_free = asks && self.is_free(now);
+        let (is_free, until_tick) = (asks && self.is_free(now), now.until(self.next_tick));
         tokio::select! {
             biased;
             reply = self.messages.next_reply() => match reply {
@@ -218,18 +221,19 @@ impl Stream {
                 self.send();
                 Ok(())
             }
-            () = runtime::sleep(now.until(self.next_tick)), if !self.messages.in_flight.is_empty() => Ok(()),
+            () = runtime::sleep(if asks { self.pipeline.pause(until_tick) } else { until_tick }), if !self.messages.in_flight.is_empty() => Ok(()),
             () = runtime::sleep(IDLE_STREAM_TIMEOUT), if self.nodes.group != 0 && self.messages.in_flight.is_empty() => Err(End::Left),
         }
     }
 
     /// Whether another message may be sent.
-    fn is_free(&self, now: Instant) -> bool {
+    fn is_free(&mut self, now: Instant) -> bool {
+        let has_room = self.pipeline.has_room(self.messages.in_flight.len(), || self.bytes);
         let fresh =
             self.messages.in_flight.values().rev().take_while(|message| message.sent.until(now) < TICK);
         self.messages.in_flight.len() < MESSAGES_MAX
             && self.bytes < IN_FLIGHT_BYTES_MAX
-            && fresh.filter(|message| !message.is_begun).count() < FRESH_MAX
+            && (has_room || fresh.filter(|message| !message.is_begun).count() < FRESH_MAX)
     }
 
     /// Sends queued queries as one message.
@@ -272,6 +276,7 @@ impl Stream {
             message.take(answers, &mut failed);
         }
         if message.left == 0 {
+            self.pipeline.measure(message.sent);
             self.bytes -= message.bytes;
             self.messages.in_flight.remove(&reply.id);
         }

@@ -154,15 +154,19 @@ async fn message_is_answered_by_a_round_that_began_after_it_had_come() {
     let server = server();
     let (rounds, end_round) = (Arc::new(AtomicU64::new(0)), Arc::new(Semaphore::new(0)));
     let (began, ends) = (rounds.clone(), end_round.clone());
-    let serving =
-        tokio::spawn(server.reads.clone().run(Arc::default(), Duration::from_secs(60), move || {
+    let serving = tokio::spawn(server.reads.clone().run(
+        Default::default(),
+        Arc::default(),
+        Duration::from_secs(60),
+        move || {
             let (began, ends) = (began.clone(), ends.clone());
             async move {
                 let round = began.fetch_add(1, Ordering::SeqCst);
                 ends.acquire().await.unwrap().forget();
                 Ok(round)
             }
-        }));
+        },
+    ));
     let blank = |number| {
         let mut entry = Entry::new(EntryKind::Blank, Bytes::new());
         (entry.header.term, entry.header.raft_index) = (1, number);

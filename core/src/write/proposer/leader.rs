@@ -1,5 +1,6 @@
 //! The proposer's loop while this node leads.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use super::wakes::WakePace;
 use super::{Proposer, TICK, leads};
 use crate::format::versions::VersionEntry;
 use crate::members::version_upgrade::{VersionChange, VersionRequest};
-use crate::peers::pipeline::Pipeline;
+use crate::peers::pipeline::{self, Pipeline};
 use crate::planted::{self, Bug};
 use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Instant};
@@ -44,6 +45,9 @@ pub(super) struct Leader<'a> {
     /// `None` while the planner has the state, and if the planner has not given it back.
     working: Option<LeaderState>,
     in_flight: FuturesOrdered<BoxFuture<'static, Finished>>,
+    /// For each plan in flight: when it left, and its weight.
+    departures: VecDeque<(Instant, usize)>,
+    pipeline: Pipeline,
     pub(super) pace: WakePace,
     /// The number of skipped records when the working state was made.
     skips: usize,
@@ -64,7 +68,9 @@ impl Proposer {
             working.is_new() || (is_alone && (working.has_no_version() || working.lacks_own_seed()));
         let first_version = needs_version.then(|| Instant::now() + FIRST_VERSION_TIMEOUT);
         let (working, in_flight, pace) = (Some(working), FuturesOrdered::new(), WakePace::default());
-        let mut leader = Leader { proposer: self, term, watch, working, in_flight, pace, skips };
+        let (departures, pipeline) = (VecDeque::new(), Pipeline::new(&self.peers.shares().busy_groups));
+        let mut leader =
+            Leader { proposer: self, term, watch, working, in_flight, departures, pipeline, pace, skips };
         let Err(Ended) = leader.run(first_version).await;
         leader.end();
     }
@@ -87,14 +93,14 @@ impl Leader<'_> {
     /// time `first_version`, only a version entry may enter the log.
     async fn run(&mut self, mut first_version: Option<Instant>) -> Result<Infallible, Ended> {
         let proposer = self.proposer;
-        let mut pipeline = Pipeline::new(&proposer.peers.shares().busy_groups);
         loop {
             // No entry is written while this node hands its leadership over, or while too many are in flight. But with
             // full disks, those in flight may never finish, and new commands must still be taken to get their refusal.
             let is_handing_over = proposer.pause.is_paused();
             let disks_are_full = || !proposer.has_reserve();
             // This call also tells the other groups whether this one is busy, so it happens in each turn.
-            let has_room = pipeline.has_room(self.in_flight.len());
+            let weight = || self.departures.iter().map(|(_, weight)| weight).sum();
+            let has_room = self.pipeline.has_room(self.in_flight.len(), weight);
             let takes_entries = !is_handing_over && (has_room || disks_are_full());
 
             // Commands also wait for the version entry of a new log, and while a migration is tried on the state.
@@ -113,7 +119,7 @@ impl Leader<'_> {
             // Handle one event. Results come first, because they make room in the pipeline.
             tokio::select! {
                 biased;
-                Some(finished) = self.in_flight.next(), if !self.in_flight.is_empty() => self.finish(finished)?,
+                Some(finished) = self.in_flight.next(), if !self.in_flight.is_empty() => self.finish_oldest(finished)?,
                 alive = self.watch.changed() => {
                     if !alive || !leads(self.watch.now(), self.term) {
                         return Err(Ended);
@@ -131,7 +137,7 @@ impl Leader<'_> {
                 }
                 () = proposer.pause.released(), if is_handing_over => {}
                 // While anything above is held up, look again soon, and answer the commands that have waited too long.
-                () = runtime::sleep(pipeline.pause(TICK)), if !takes_timers => {
+                () = runtime::sleep(self.pipeline.pause(TICK)), if !takes_timers => {
                     proposer.queue.expire();
                 }
             }
@@ -275,8 +281,10 @@ impl Leader<'_> {
 
     /// Hands the plan's entry to consensus. If consensus has stopped, the callers get the outcome "not committed".
     async fn submit(&mut self, mut plan: Plan) -> Result<(), Ended> {
-        let mut proposed = None;
+        let (mut proposed, mut bytes) = (None, plan.batch.batch.len());
         if let Some(entry) = plan.entry.take() {
+            // A primary's entry may be far larger than its requests.
+            bytes = bytes.max(entry.body.len());
             trace::mark(Point::Proposed, 0);
             let Ok(handle) = self.proposer.consensus.propose(self.term, entry).await else {
                 plan.batch.finish(not_committed(STOPPED));
@@ -286,6 +294,7 @@ impl Leader<'_> {
             crate::sometimes!("a leader proposes an entry");
         }
         // A plan without an entry waits in line, too: its duplicates need the replies of the entries before it.
+        self.departures.push_back((Instant::now(), pipeline::weight(bytes, plan.batch.count as usize)));
         self.in_flight.push_back(Box::pin(async move {
             match proposed {
                 Some(proposed) => (plan, Some(proposed.outcome().await)),
@@ -299,12 +308,21 @@ impl Leader<'_> {
     pub(super) async fn drain(&mut self) -> Result<(), Ended> {
         while !self.in_flight.is_empty() {
             let next = self.proposer.while_leading(self.term, self.watch, self.in_flight.next()).await;
-            self.finish(next.flatten().ok_or(Ended)?)?;
+            self.finish_oldest(next.flatten().ok_or(Ended)?)?;
         }
         Ok(())
     }
 
-    /// Answers the callers of the oldest plan. Fails if the working state no longer fits the log.
+    /// Takes the oldest plan out of the pipeline, and answers its callers.
+    fn finish_oldest(&mut self, finished: Finished) -> Result<(), Ended> {
+        // A plan without an entry has made no round trip.
+        if let (Some((sent, _)), (_, Some(Ok(_)))) = (self.departures.pop_front(), &finished) {
+            self.pipeline.measure(sent);
+        }
+        self.finish(finished)
+    }
+
+    /// Answers the callers of a plan. Fails if the working state no longer fits the log.
     fn finish(&self, (plan, outcome): Finished) -> Result<(), Ended> {
         let is_valid = answer_callers(plan, outcome, &self.proposer.replica);
         // A primary's copy has the effect of a record that the replicas have skipped.
