@@ -34,7 +34,7 @@ pub(crate) enum PartName {
     Instructions,
     /// What a write costs on 3, 6 and 12 nodes. Some counts need `ss` or `perf`.
     Nodes,
-    /// Appends batches of records to the log and reads them back.
+    /// Appends batches of records to the log and to a topic, and reads them back. One reader needs `kcat`.
     Log,
     /// The time of each hop on the way of a write and of a read.
     Trace,
@@ -42,8 +42,10 @@ pub(crate) enum PartName {
     Tls,
     /// Kills the leader under load.
     Failover,
-    /// Writes with round trips of 30 ms, to one group and to several.
+    /// Writes and reads with round trips of 30 ms, to one group and to several, beside etcd.
     Distance,
+    /// Writes over HTTP, with 100 in a request, beside the Rust client.
+    Batches,
     /// Writes that are spread over 1, 8 and 64 groups.
     Groups,
     /// 1,000 groups that are idle, or lose a node.

@@ -12,6 +12,8 @@ pub(crate) struct Scale {
     pub(crate) callers: Vec<usize>,
     /// Numbers of callers with their own connections.
     pub(crate) connections: Vec<usize>,
+    /// Number of connections that send batches over HTTP.
+    pub(crate) batch_callers: usize,
     /// Number of callers for the peak rate. With more callers, the latency grows, but the rate hardly changes.
     pub(crate) peak_callers: usize,
     /// Numbers of callers inside the leader's process.
@@ -22,7 +24,7 @@ pub(crate) struct Scale {
     pub(crate) group_callers: usize,
     /// Writes per second: a rate that all systems can take, and a higher one.
     pub(crate) fixed_rates: [f64; 2],
-    /// Writes per second to nodes that are far apart.
+    /// Calls per second to nodes that are far apart.
     pub(crate) distant_rate: f64,
     /// Larger values are cut to this size.
     pub(crate) value_bytes_max: usize,
@@ -106,6 +108,7 @@ impl Scale {
             long_rounds: 5,
             callers: vec![1, 64, 1_024],
             connections: vec![256],
+            batch_callers: 32,
             peak_callers: 1_024,
             library_callers: vec![1, 64, 1_024],
             read_callers: vec![1, 256],
@@ -158,6 +161,7 @@ impl Scale {
             long_rounds: 1,
             callers: vec![1, 64],
             connections: vec![8],
+            batch_callers: 2,
             peak_callers: 8,
             library_callers: vec![8],
             read_callers: vec![8],

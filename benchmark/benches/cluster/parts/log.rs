@@ -1,10 +1,11 @@
-//! Measures the log: one producer appends batches of records, and one subscriber reads them back.
+//! Measures the log: one producer appends batches of records, and one subscriber reads them back. Then the same for a topic that
+//! retains its records, with a Kafka consumer as its reader.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use lovebird::Event;
+use lovebird::{Event, Service};
 use lovebird_benchmark::{Goal, Spread, Table, grouped};
 use tokio::task::JoinSet;
 
@@ -15,6 +16,7 @@ use crate::probe::Probe;
 use crate::scale::Scale;
 use crate::service::{Put, Values};
 use crate::system::{Outcome, System, Target};
+use crate::systems::topic::{Note, RetainedTopic};
 use crate::systems::{Lovebird, Settings};
 
 /// Records per batch.
@@ -43,14 +45,17 @@ fn record(index: u64) -> Put {
     Put { key, value: Value(index).bytes(key, 100) }
 }
 
-async fn producer(system: &Lovebird, scale: &Scale) -> Outcome<Client> {
-    let client = system.client().await?;
-    Ok(if scale.batches_have_session { client } else { client.without_session() })
+fn producer<S: Service>(client: lovebird::Client<S>, scale: &Scale) -> lovebird::Client<S> {
+    if scale.batches_have_session { client } else { client.without_session() }
 }
 
 /// Appends records in batches. Returns the number of acknowledged records per second.
-async fn append(client: &Client, records: u64) -> Outcome<f64> {
-    append_with(records, |batch| {
+async fn append<S: Service<Proposal: Sync>>(
+    client: &lovebird::Client<S>,
+    records: u64,
+    record: fn(u64) -> S::Proposal,
+) -> Outcome<f64> {
+    append_with(records, record, |batch| {
         let client = client.clone();
         async move { Ok(client.propose_all(&batch).await?.into_iter().try_for_each(|outcome| outcome.map(drop))?) }
     })
@@ -60,18 +65,22 @@ async fn append(client: &Client, records: u64) -> Outcome<f64> {
 /// Appends the same records to the probe.
 async fn append_to_probe(probe: &Probe, records: u64) -> Outcome<f64> {
     let client = probe.connect(Target::Leader).await?;
-    append_with(records, |batch| {
+    append_with(records, record, |batch| {
         let client = client.clone();
         async move { client.write_all(&batch).await }
     })
     .await
 }
 
-async fn append_with<F>(records: u64, send: impl Fn(Arc<Vec<Put>>) -> F) -> Outcome<f64>
+async fn append_with<T, F>(
+    records: u64,
+    record: fn(u64) -> T,
+    send: impl Fn(Arc<Vec<T>>) -> F,
+) -> Outcome<f64>
 where
     F: Future<Output = Outcome<()>> + Send + 'static,
 {
-    let batches: Vec<Arc<Vec<Put>>> = (1..=records)
+    let batches: Vec<Arc<Vec<T>>> = (1..=records)
         .step_by(BATCH as usize)
         .map(|from| Arc::new((from..(from + BATCH).min(records + 1)).map(record).collect()))
         .collect();
@@ -126,19 +135,26 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let (compacted, whole) =
         tokio::try_join!(Lovebird::start(&dirs[0], Settings::default()), Lovebird::start(&dirs[1], keeping))?;
     let probe = Probe::start(dir).await?;
-    let subscriber = producer(&whole, scale).await?;
-    append(&subscriber, records).await?;
-    let client = producer(&compacted, scale).await?;
+    let subscriber = producer(whole.client().await?, scale);
+    append(&subscriber, records, record).await?;
+    let client = producer(compacted.client().await?, scale);
     for _ in 0..WARM_UP_ROUNDS {
-        append(&client, records).await?;
+        append(&client, records, record).await?;
     }
 
+    let topic = RetainedTopic::start(&dir.join("topic")).await?;
+    let to_topic = producer(topic.client.clone(), scale);
+    append(&to_topic, records, Note::new).await?;
+
+    let (mut retained, mut consumed) = (Vec::new(), Vec::new());
     let (mut appended, mut read, mut probed) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..scale.rounds {
         eprintln!("the log, round {}", round + 1);
-        appended.push(append(&client, records).await?);
+        appended.push(append(&client, records, record).await?);
         probed.push(append_to_probe(&probe, records).await?);
         read.push(read_back(&subscriber, records).await?);
+        retained.push(append(&to_topic, records, Note::new).await?);
+        consumed.extend(topic.read_with_kcat(records).await?);
     }
     let applied = client.query(0, lovebird::Read::Linearizable).await?.index;
     let acknowledged = (WARM_UP_ROUNDS + scale.rounds) as u64 * records;
@@ -163,15 +179,21 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         },
     ];
     for (what, rates) in [
-        ("one producer, batches of 1,000", &appended),
+        ("one producer appends to a log that is compacted", &appended),
         ("the same with the probe", &probed),
         ("one subscriber reads and decodes them", &read),
+        ("one producer appends to a topic that retains its records", &retained),
+        ("kcat reads them through the Kafka port, as JSON", &consumed),
     ] {
+        if rates.is_empty() {
+            eprintln!("kcat is not installed, and is left out");
+            continue;
+        }
         let Spread { median, min, max } = Spread::of(rates);
         table.row([what.to_owned(), grouped(median), format!("{} to {}", grouped(min), grouped(max))]);
     }
     table.note(format!(
-        "The producer has {IN_FLIGHT} batches in flight. Each batch is one log entry, which two of the three nodes must fsync."
+        "The producer has {IN_FLIGHT} batches of 1,000 records in flight. Each batch is one log entry, which two of the three nodes must fsync."
     ));
     Ok(Part { tables: vec![table], goals })
 }

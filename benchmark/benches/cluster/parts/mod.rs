@@ -3,7 +3,9 @@
 mod goals;
 
 pub(crate) mod archive;
+pub(crate) mod batches;
 pub(crate) mod connections;
+pub(crate) mod distance;
 pub(crate) mod failover;
 pub(crate) mod fixed_rate;
 pub(crate) mod groups;

@@ -74,9 +74,19 @@ pub(crate) async fn interleaved(
     mix: Mix,
     scale: &Scale,
 ) -> Outcome<Vec<Row>> {
+    let loads: Vec<_> = loads.iter().map(|&(subject, callers)| (subject, clients, callers)).collect();
+    interleaved_each(&loads, mix, scale).await
+}
+
+/// Like [`interleaved`], but each system also has its own kind of clients.
+pub(crate) async fn interleaved_each(
+    loads: &[(&dyn Subject, Clients, usize)],
+    mix: Mix,
+    scale: &Scale,
+) -> Outcome<Vec<Row>> {
     let mut rows: Vec<Row> = loads
         .iter()
-        .map(|&(subject, callers)| Row {
+        .map(|&(subject, _, callers)| Row {
             system: subject.facts().name,
             callers,
             rates: Vec::new(),
@@ -87,7 +97,7 @@ pub(crate) async fn interleaved(
         })
         .collect();
     for round in 0..scale.rounds {
-        for (at, measured) in served_round(loads, clients, mix, round, scale).await? {
+        for (at, measured) in served_round(loads, mix, round, scale).await? {
             let row = &mut rows[at];
             row.rates.push(measured.rate);
             row.switches.push(measured.switches());
@@ -105,8 +115,7 @@ pub(crate) async fn interleaved(
 /// If a system answers no call in its turn, the whole round is rejected and measured again, with longer turns. A rate of zero would flatter
 /// the other systems, and a repeat of only that turn would compare different moments of a noisy machine.
 async fn served_round(
-    loads: &[(&dyn Subject, usize)],
-    clients: Clients,
+    loads: &[(&dyn Subject, Clients, usize)],
     mix: Mix,
     round: usize,
     scale: &Scale,
@@ -116,7 +125,7 @@ async fn served_round(
     'attempt: for _ in 0..REJECTIONS_MAX {
         let mut turns = Vec::new();
         for at in (0..loads.len()).map(|turn| (round + turn) % loads.len()) {
-            let (subject, callers) = loads[at];
+            let (subject, clients, callers) = loads[at];
             let name = subject.facts().name;
             eprintln!("{callers} callers, round {}: {name}", round + 1);
             let measured =

@@ -1,11 +1,13 @@
 //! etcd: three nodes that use raft. The benchmark talks to them over gRPC.
 
 use std::path::Path;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::etcd_api::{Api, PutRequest, RangeRequest, StatusResponse};
 use super::nodes::{Nodes, Start, bounded, command, find, until_it_serves};
+use super::relay::Relays;
 use crate::process::free_ports;
 use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
 
@@ -22,16 +24,27 @@ pub(crate) struct Etcd {
     /// Addresses for clients.
     addresses: [String; 3],
     version: String,
+    _relays: Relays,
 }
 
 impl Etcd {
     /// Whether the program is installed.
-    pub(super) fn installed() -> bool {
+    pub(crate) fn installed() -> bool {
         find(PROGRAM).is_some()
     }
 
     /// Starts the nodes below `dir` and waits until they serve.
     pub(super) async fn start(dir: &Path) -> Outcome<Etcd> {
+        Self::start_with(dir, None).await
+    }
+
+    /// Like [`Etcd::start`]. `round_trip` delays all connections to the nodes.
+    pub(crate) async fn start_with(dir: &Path, round_trip: Option<Duration>) -> Outcome<Etcd> {
+        let mut relays = Relays::default();
+        let mut behind = async |url: &str| {
+            let address = relays.behind(url.trim_start_matches("http://"), round_trip).await?;
+            Outcome::Ok(format!("http://{address}"))
+        };
         let [a, b, c, d, e, f] = free_ports()?;
         let addresses = [a, b, c].map(|port| format!("http://127.0.0.1:{port}"));
         let peers = [d, e, f].map(|port| format!("http://127.0.0.1:{port}"));
@@ -42,15 +55,20 @@ impl Etcd {
             let name = format!("etcd-{}", place + 1);
             let mut command = command(PROGRAM)?;
             command.arg("--data-dir").arg(dir.join(&name)).args(["--name", &name]);
-            command.args(["--listen-client-urls", address, "--advertise-client-urls", address]);
-            command.args(["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]);
+            command.args([
+                "--listen-client-urls",
+                &behind(address).await?,
+                "--advertise-client-urls",
+                address,
+            ]);
+            command.args(["--listen-peer-urls", &behind(peer).await?, "--initial-advertise-peer-urls", peer]);
             command.args(["--initial-cluster", &cluster.join(",")]);
             command.args(["--quota-backend-bytes", &QUOTA_BYTES.to_string()]);
             command.args(["--logger", "zap", "--log-outputs", "stderr", "--log-level", "warn"]);
             commands.push(command);
         }
         let nodes = Nodes::start(PROGRAM, commands, dir)?;
-        until_it_serves(Etcd { nodes, addresses, version: String::new() }).await
+        until_it_serves(Etcd { nodes, addresses, version: String::new(), _relays: relays }).await
     }
 
     /// Position of the node that reports itself as the leader.

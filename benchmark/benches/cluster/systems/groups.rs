@@ -11,10 +11,8 @@ use lovebird::{
     GroupClient, GroupId, GroupsReport, NodeBuilder, NodeId, Operator, Read, ReplicaActivity, ReplicaStatus,
     Role, Service,
 };
-use tokio::net::TcpListener;
-use tokio::task::JoinSet;
 
-use super::relay::relay;
+use super::relay::Relays;
 use crate::meter::count_until_input_ends;
 use crate::process::{Process, free_ports};
 use crate::service::{Put, Values};
@@ -60,7 +58,7 @@ pub(crate) struct GroupCluster {
     addresses: Vec<String>,
     /// Where the nodes listen. This differs from their addresses if relays stand in between.
     listening: Vec<String>,
-    _relays: JoinSet<()>,
+    _relays: Relays,
     /// The running nodes.
     nodes: BTreeMap<NodeId, Process>,
 }
@@ -80,13 +78,9 @@ impl GroupCluster {
     ) -> Outcome<Self> {
         fs::create_dir_all(dir)?;
         let addresses: Vec<String> = (0..founders).map(|_| free_address()).collect::<Outcome<_>>()?;
-        let mut listening = addresses.clone();
-        let mut relays = JoinSet::new();
-        if let Some(round_trip) = round_trip {
-            for (address, behind) in addresses.iter().zip(&mut listening) {
-                *behind = free_address()?;
-                relays.spawn(relay(TcpListener::bind(address).await?, behind.clone(), round_trip));
-            }
+        let (mut listening, mut relays) = (Vec::new(), Relays::default());
+        for address in &addresses {
+            listening.push(relays.behind(address, round_trip).await?);
         }
         let mut cluster = GroupCluster {
             dir: dir.to_owned(),

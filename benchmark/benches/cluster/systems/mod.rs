@@ -3,6 +3,7 @@
 mod lovebird;
 mod groups;
 mod relay;
+pub(crate) mod batches;
 pub(crate) mod ledger;
 pub(crate) mod loads;
 pub(crate) mod on_disk;
@@ -10,6 +11,7 @@ pub(crate) mod postgres;
 pub(crate) mod rows;
 pub(crate) mod server;
 pub(crate) mod tool;
+pub(crate) mod topic;
 
 // The other measured systems, and the code that starts their processes.
 #[cfg(feature = "peers")]
@@ -25,6 +27,8 @@ mod peer;
 #[cfg(feature = "peers")]
 mod zookeeper;
 
+#[cfg(feature = "peers")]
+pub(crate) use etcd::Etcd;
 pub(crate) use groups::{
     GroupCluster, GroupHandle, GroupNodeOptions, VALUES, led, replicas, run as run_group_node,
 };
@@ -33,3 +37,4 @@ pub(crate) use lovebird::{
 };
 #[cfg(feature = "peers")]
 pub(crate) use peer::PeerKind;
+pub(crate) use relay::measured_round_trip;

@@ -11,8 +11,46 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+use crate::process::free_ports;
+use crate::system::Outcome;
+
+/// The relays in front of the ports of one system. Dropping this value ends them.
+#[derive(Debug, Default)]
+pub(super) struct Relays(JoinSet<()>);
+
+impl Relays {
+    /// Returns the address on which a program must listen to be reached at `address`, after `round_trip` if there is one.
+    pub(super) async fn behind(&mut self, address: &str, round_trip: Option<Duration>) -> Outcome<String> {
+        let Some(round_trip) = round_trip else { return Ok(address.to_owned()) };
+        let [port] = free_ports()?;
+        let behind = format!("127.0.0.1:{port}");
+        self.0.spawn(relay(TcpListener::bind(address).await?, behind.clone(), round_trip));
+        Ok(behind)
+    }
+}
+
+/// The median time in which a byte returns through a relay. The relay's timers make that longer than `round_trip`.
+pub(crate) async fn measured_round_trip(round_trip: Duration) -> Outcome<Duration> {
+    let ([port], mut relays) = (free_ports()?, Relays::default());
+    let address = format!("127.0.0.1:{port}");
+    let listener = TcpListener::bind(relays.behind(&address, Some(round_trip)).await?).await?;
+    let mut near = TcpStream::connect(address).await?;
+    let (mut far, _) = listener.accept().await?;
+    let mut all = Vec::new();
+    for _ in 0..15 {
+        let begun = Instant::now();
+        near.write_u8(0).await?;
+        let byte = far.read_u8().await?;
+        far.write_u8(byte).await?;
+        near.read_u8().await?;
+        all.push(begun.elapsed());
+    }
+    all.sort();
+    Ok(all[all.len() / 2])
+}
+
 /// Forwards all connections to `target`, until this future is dropped.
-pub(super) async fn relay(listener: TcpListener, target: String, round_trip: Duration) {
+async fn relay(listener: TcpListener, target: String, round_trip: Duration) {
     let mut connections = JoinSet::new();
     while let Ok((socket, _)) = listener.accept().await {
         connections.spawn(connect(socket, target.clone(), round_trip / 2));

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use lovebird::serve::{Server, axum};
+use lovebird::topics::Retention;
 use lovebird::{Context, OnDisk, Role, StateMachine};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
@@ -18,6 +19,7 @@ use tokio::sync::Mutex;
 
 use super::groups::WAIT_MAX;
 use super::ledger::Accounts;
+use super::topic::Note;
 use crate::process::{Process, free_ports};
 use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
 
@@ -29,6 +31,9 @@ pub(crate) const NAME: &str = "texts";
 /// The names of the two ledgers.
 pub(super) const SQL: &str = "sql";
 pub(super) const ACCOUNTS: &str = "accounts";
+
+/// The name of a cluster with a topic, and of that topic.
+pub(super) const NOTES: &str = "notes";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -84,6 +89,10 @@ pub(crate) fn run_if_asked() -> Option<ExitCode> {
             .probe_path("/readyz")
             .main(),
         ACCOUNTS => Server::new(|| OnDisk::new(Accounts)).name(ACCOUNTS).recommended().main(),
+        NOTES => Server::new(lovebird::services::NoService::default)
+            .name(NOTES)
+            .topic::<Note>(NOTES, 1, Retention::forever())
+            .main(),
         _ => Server::new(Texts::default).name(NAME).main(),
     })
 }
@@ -102,6 +111,16 @@ impl Servers {
         service: &str,
         launch: impl Fn(&Path) -> Command,
         flags: &[&str],
+    ) -> Outcome<Servers> {
+        Self::start_each(dir, service, launch, |_| flags.iter().map(ToString::to_string).collect()).await
+    }
+
+    /// Like [`Servers::start`], with other flags for the node at each position.
+    pub(super) async fn start_each(
+        dir: &Path,
+        service: &str,
+        launch: impl Fn(&Path) -> Command,
+        flags: impl Fn(usize) -> Vec<String>,
     ) -> Outcome<Servers> {
         fs::create_dir_all(dir)?;
         let grpc_addresses = free_ports()?.map(|port| format!("127.0.0.1:{port}"));
@@ -122,7 +141,7 @@ impl Servers {
             ]);
             command
                 .args((1..).zip(&grpc_addresses).map(|(peer, address)| format!("--peer={peer}={address}")));
-            command.arg("--data").arg(dir.join(id.to_string())).args(flags);
+            command.arg("--data").arg(dir.join(id.to_string())).args(flags(id - 1));
             nodes.push(Process::start(&format!("server {id}"), command, &dir.join(format!("{id}.log")))?);
         }
         let mut servers = Servers { nodes, grpc_addresses, http_addresses };
@@ -187,7 +206,12 @@ pub(crate) struct HttpClient(Arc<Mutex<SendRequest<String>>>);
 
 impl HttpClient {
     pub(super) async fn post(&self, path: &'static str, json: String) -> Outcome<Bytes> {
-        let request = hyper::Request::post(path).header("host", "127.0.0.1").body(json)?;
+        self.send(hyper::Request::post(path), json).await
+    }
+
+    pub(super) async fn send(&self, head: hyper::http::request::Builder, body: String) -> Outcome<Bytes> {
+        let request = head.header("host", "127.0.0.1").body(body)?;
+        let path = request.uri().clone();
         let mut sender = self.0.lock().await;
         sender.ready().await?;
         let (head, body) = sender.send_request(request).await?.into_parts();
