@@ -79,6 +79,17 @@ impl Failure {
         Failure { rejection: Some(Box::new(Rejected { reason, text: text.to_string() })), ..self }
     }
 
+    /// A field of the object, or `null`.
+    pub(crate) fn field(&self, name: &str) -> &Value {
+        &self.body[name]
+    }
+
+    /// Names the item of a batch that has caused this failure.
+    pub(crate) fn of_item(self, place: usize) -> Self {
+        let error = format!("item {place}: {}", self.field("error").as_str().unwrap_or_default());
+        self.with("error", error).with("item", place)
+    }
+
     /// This attempt had no effect, but an earlier one with the same key may have had one.
     pub(crate) fn under_key(mut self) -> Self {
         if self.status == StatusCode::SERVICE_UNAVAILABLE {

@@ -17,7 +17,7 @@ use super::{Call, Failure};
 use crate::embed::Probes;
 use crate::{
     Answered, Cause, Client, Committed, Keyed, LazyGroups, NoService, Node, NodeId, OnceKey, ProposeError,
-    Read, Service, group_of,
+    Service, group_of,
 };
 
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -159,7 +159,7 @@ impl<S: Service> App<S> {
 
     /// Whether plain keys are bound to their requests. A program that is older than this module waits until it has seen all members
     /// upgraded. Otherwise an old leader could take a repeat for a new command.
-    async fn binds_keys(&self) -> bool {
+    pub(super) async fn binds_keys(&self) -> bool {
         let Shared { binds_keys, node, .. } = &*self.0;
         if !binds_keys.load(Ordering::Relaxed)
             && tokio::time::timeout(MEMBERS_TIMEOUT, node.all_members_bind_keys()).await == Ok(true)
@@ -243,14 +243,9 @@ impl<S: Service> App<S> {
         call: &Call,
         proposal: S::Proposal,
     ) -> Result<(Option<u32>, Committed<S::Reply>), Failure> {
-        if matches!(call.read(), Read::AsOf(_)) {
-            return Err(Failure::invalid("a command cannot change the past: leave out at"));
-        }
-        (self.routing().check_command)(&proposal, self.routing().count.max(1))?;
-        let group = self.choose(call, (self.routing().command_key)(&proposal))?;
-        let client = self.client_of(call, group).await;
-        let client =
-            client.map_err(|failure| if call.key.is_some() { failure.under_key() } else { failure })?;
+        call.check_for_command()?;
+        let group = self.group_of_command(call, &proposal)?;
+        let client = self.client_for_command(call, group).await?;
         let binding = match call.key {
             Some((_, None)) if self.binds_parameters(call).await => Binding::Request,
             Some((_, None)) if self.binds_keys().await => Binding::Body,
@@ -260,20 +255,45 @@ impl<S: Service> App<S> {
             None => client.propose(proposal).await,
             Some(AnyKey::Numbered(key)) => client.propose_as(&key, proposal).await,
             Some(AnyKey::Plain(key)) => match self.claim(call, &key).await {
-                Some(error @ ProposeError::NotCommitted { cause: Cause::KeyReused, .. }) => Err(error),
-                failure => {
-                    if let Some(error) = failure {
-                        lovebird_core::throttled!(warn, %error, "each group checks only its own keys for other bodies");
-                    }
-                    client.with_timeout(call.time_left()).propose_once(&key, proposal).await
-                }
+                Ok(()) => client.with_timeout(call.time_left()).propose_once(&key, proposal).await,
+                Err(error) => Err(error),
             },
         };
         Ok((group, outcome.map_err(|error| Failure::from(error).in_group(group))?))
     }
 
-    /// Stores a key in the one group that sees all of them. Exactly-once does not depend on this.
-    async fn claim(&self, call: &Call, key: &OnceKey) -> Option<ProposeError> {
+    pub(super) fn group_of_command(
+        &self,
+        call: &Call,
+        proposal: &S::Proposal,
+    ) -> Result<Option<u32>, Failure> {
+        (self.routing().check_command)(proposal, self.routing().count.max(1))?;
+        self.choose(call, (self.routing().command_key)(proposal))
+    }
+
+    pub(super) async fn client_for_command(
+        &self,
+        call: &Call,
+        group: Option<u32>,
+    ) -> Result<Client<S>, Failure> {
+        let client = self.client_of(call, group).await;
+        client.map_err(|failure| if call.key.is_some() { failure.under_key() } else { failure })
+    }
+
+    /// Stores a key in the one group that sees all of them. Exactly-once does not depend on this. So it fails only if
+    /// the key belongs to another request.
+    pub(super) async fn claim(&self, call: &Call, key: &OnceKey) -> Result<(), ProposeError> {
+        match self.error_of_claim(call, key).await {
+            Some(error @ ProposeError::NotCommitted { cause: Cause::KeyReused, .. }) => return Err(error),
+            Some(error) => {
+                lovebird_core::throttled!(warn, %error, "each group checks only its own keys for other bodies");
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    async fn error_of_claim(&self, call: &Call, key: &OnceKey) -> Option<ProposeError> {
         let timeout = call.time_left() / 2;
         match self.routing().no_effect {
             _ if self.routing().count < 2 || !self.routing().has_key_group => None,

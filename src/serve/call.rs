@@ -4,10 +4,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::extract::{ConnectInfo, FromRequest, Query, Request};
-use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, EXPECT};
+use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
+use lovebird_core::client::BatchKey;
 use lovebird_core::format::record::SEQUENCE_MAX;
 use lovebird_core::ports::access::Rejection;
 use lovebird_core::ports::runtime::{self, Instant};
@@ -25,6 +26,15 @@ pub(super) const TIMEOUT_MS_MAX: u64 = crate::limits::TIMEOUT_MAX.as_millis() as
 /// If the server closes a connection while the client is still sending, the client may never see the refusal. So the server drops the rest
 /// of a body that is too large, for at most this time.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
+
+/// The usual names for JSON with one value in each line.
+const LINES_TYPES: [&str; 5] = [
+    "application/x-ndjson",
+    "application/ndjson",
+    "application/jsonl",
+    "application/jsonlines",
+    "application/x-jsonlines",
+];
 
 /// The value of `--body-bytes`.
 #[derive(Clone, Copy)]
@@ -46,6 +56,8 @@ pub struct Call {
     parameters: Vec<(String, String)>,
     pub(super) group: Option<u32>,
     pub(super) group_key: Option<String>,
+    /// Whether `Content-Type` says that each line of the body is one value.
+    pub(super) has_lines: bool,
 }
 
 /// The parts of its request to which a new plain key is bound.
@@ -167,6 +179,41 @@ impl Call {
         })
     }
 
+    /// Refuses the parameters that only a query can have.
+    pub(super) fn check_for_command(&self) -> Result<(), Failure> {
+        match self.read {
+            Read::AsOf(_) => Err(Failure::invalid("a command cannot change the past: leave out at")),
+            _ => Ok(()),
+        }
+    }
+
+    /// The parameter `keep-replies` of a batch.
+    pub(super) fn keeps_replies(&self) -> Result<bool, Failure> {
+        let given = self
+            .parameters
+            .iter()
+            .find(|(name, _)| ["keep-replies", "keep_replies"].contains(&name.as_str()));
+        given.map_or(Ok(true), |(_, value)| {
+            value.parse().map_err(|_| Failure::invalid("invalid keep-replies: expected true or false"))
+        })
+    }
+
+    /// The key of a batch whose items have this `digest`: as each shard stores it, and as the group of all keys does.
+    pub(super) fn keys_of_batch(
+        &self,
+        digest: impl FnOnce() -> u64,
+        keeps_replies: bool,
+    ) -> Result<Option<(BatchKey, OnceKey)>, Failure> {
+        let Some((text, number)) = &self.key else { return Ok(None) };
+        if number.is_some() {
+            let text = "invalid Idempotency-Key: a batch takes only a plain key, so put NAME/NUMBER in double quotes";
+            return Err(Failure::invalid(text));
+        }
+        let request = format!("{}{}{}", serde_json::json!(self.parameters), self.target, digest());
+        let of_shards = BatchKey::new(text, self.scope, request.as_bytes(), keeps_replies);
+        Ok(Some((of_shards, OnceKey::plain(text).within(self.scope).for_request(request))))
+    }
+
     fn of(request: Request) -> BoxFuture<'static, Result<Call, Failure>> {
         Box::pin(async move {
             let (parameters, key) =
@@ -175,6 +222,7 @@ impl Call {
             let bound_parameters = bound_parameters(request.uri());
             let visitor = request.extensions().get::<ConnectInfo<Visitor>>().cloned();
             let scope = request.extensions().get().copied();
+            let has_lines = has_lines(request.headers());
             let body = body(request).await?;
             let Query(parameters) =
                 parameters.map_err(|rejection| Failure::invalid(rejection.body_text()))?;
@@ -200,6 +248,7 @@ impl Call {
                 parameters: bound_parameters?,
                 group: parameters.group,
                 group_key: parameters.key,
+                has_lines,
             })
         })
     }
@@ -222,6 +271,11 @@ fn bound_parameters(uri: &Uri) -> Result<Vec<(String, String)>, Failure> {
     // The values of a repeated name keep their order, because it may matter.
     pairs.sort_by(|one, other| one.0.cmp(&other.0));
     Ok(pairs)
+}
+
+fn has_lines(headers: &HeaderMap) -> bool {
+    let given = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
+    given.is_some_and(|given| LINES_TYPES.iter().any(|name| name.eq_ignore_ascii_case(given.trim())))
 }
 
 async fn body(request: Request) -> Result<Vec<u8>, Failure> {

@@ -42,6 +42,7 @@ mod app;
 mod json;
 mod rounding;
 mod routes;
+mod batch;
 mod mounts;
 mod events;
 mod changes;
@@ -268,7 +269,8 @@ impl<S: Service> Server<S> {
     }
 
     /// Adds routes with other paths than the server's own. Their handlers can extract `State<App<S>>`, [`Call`] and `Extension<Caller>`.
-    /// `GET` needs the right to query, and the other methods need the right to propose.
+    /// `GET` needs the right to query, and the other methods need the right to propose. If one of your routes matches the path
+    /// of a [batch](crate::guide::server#many-commands-in-one-request), yours answers there.
     pub fn routes(self, routes: Router<App<S>>) -> Self {
         Server { routes: self.routes.merge(routes), ..self }
     }

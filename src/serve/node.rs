@@ -15,7 +15,7 @@ use super::flags::NodeFlags;
 use super::listener::{Listener, Visitor};
 use super::origins::{Origins, origin};
 use super::signals::{reload_on_hangup, shutdown_signal, survive_other_signals};
-use super::{App, Outcome, Server, removal, routes};
+use super::{App, Outcome, Server, batch, removal, routes};
 use crate::embed::{Metrics, Probes, RunError};
 use crate::feeds::FIRST;
 use crate::{NoService, NodeBuilder, Service, Tls};
@@ -106,11 +106,16 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     }
     listener.report_to(node.endpoint());
     node.access().announce_url(listener.url(&node.access().address())?);
-    let mounted = server.mounts.iter().zip(counts).map(|(mount, count)| mount.router(count, &common));
-    let router = mounted.fold(router.with_state(app), Router::merge);
+    let mut batches = vec![(batch::PATH.to_owned(), batch::route(app.clone()))];
+    let mut router = router.with_state(app);
+    for (mount, count) in server.mounts.iter().zip(counts) {
+        let (routes, batch) = mount.routes(count, &common);
+        router = router.merge(routes);
+        batches.extend(batch.map(|route| ([&mount.path, batch::PATH].concat(), route)));
+    }
     #[cfg(feature = "schemas")]
     let (router, access) = super::openapi::publish(document, router, access);
-    let router = routes::guarded(router, access, flags.body_bytes as usize);
+    let router = routes::guarded(router, batches, access, flags.body_bytes as usize);
     Ok(handle
         .run(stop_request, |closing| serve(listener, router, closing))
         .await

@@ -26,7 +26,19 @@ pub(super) fn all<S: Service>(own: Router<App<S>>, events: MethodRouter<App<S>>)
 }
 
 /// Adds the checks of the caller and of the body's size, and counts the refusals.
-pub(super) fn guarded(router: Router, access: Access, body_bytes: usize) -> Router {
+///
+/// `batches` has the routes for batches, with their paths. A released program may use these paths itself. So these routes
+/// get only the requests that match nothing in `router`.
+pub(super) fn guarded(
+    router: Router,
+    batches: Vec<(String, MethodRouter)>,
+    access: Access,
+    body_bytes: usize,
+) -> Router {
+    // A path that the program has opened to readers or to probes must not let them write.
+    let is_opened = |path: &str| access.query_paths.contains(&path) || access.probe_paths.contains(&path);
+    let batches = batches.into_iter().filter(|(path, _)| !is_opened(path));
+    let batches = batches.fold(Router::new(), |router, (path, route)| router.route(&path, route));
     let mounts: String = access.mounts.iter().map(|(path, _)| format!(", and routes at {path}")).collect();
     let access = Arc::new(access);
     let guard = move |ConnectInfo(visitor): ConnectInfo<Visitor>, mut request: Request, next: Next| {
@@ -53,13 +65,16 @@ pub(super) fn guarded(router: Router, access: Access, body_bytes: usize) -> Rout
             response.map(|body| open.respond(body))
         }
     };
-    let paths = "beside its own routes, this server has POST /commands and /queries, and GET /events, /status, /metrics, /health and /ready";
+    let paths = "beside its own routes, this server has POST /commands, /batch and /queries, and GET /events, /status, /metrics, /health and /ready";
     let refuse = |status, what| {
         let failure = Failure::new(status, format!("{what}: {paths}{mounts}"));
         move || std::future::ready(failure)
     };
-    router
+    let batches = batches
         .fallback(refuse(StatusCode::NOT_FOUND, "unknown path"))
+        .method_not_allowed_fallback(refuse(StatusCode::METHOD_NOT_ALLOWED, "wrong method"));
+    router
+        .fallback_service(batches)
         .method_not_allowed_fallback(refuse(StatusCode::METHOD_NOT_ALLOWED, "wrong method"))
         .layer(DefaultBodyLimit::max(body_bytes))
         .layer(from_fn(guard))

@@ -6,6 +6,7 @@ use super::callers::Delivery;
 use super::command::{Command, Content, Numbering};
 use super::outcomes::decode_reply;
 use super::payload::Payload;
+use super::switch::Turn;
 use super::ticket::Ticket;
 use super::{Client, Committed, refused};
 use crate::error::ProposeError;
@@ -52,6 +53,40 @@ impl<S: Service> Client<S> {
             return self.propose_each(proposals, deadline).await;
         }
         self.propose_batch(proposals, deadline).await
+    }
+
+    /// Like [`Client::propose_all`] in a session. A command that cannot be encoded fails alone, and the future can be sent
+    /// to another thread even if the commands cannot be shared.
+    #[doc(hidden)]
+    pub async fn propose_owned(&self, proposals: Vec<S::Proposal>) -> Outcomes<S> {
+        let _calling = match self.core.accept(false).await {
+            Ok(calling) => calling,
+            Err(error) => return proposals.iter().map(|_| Err(error.clone())).collect(),
+        };
+        let deadline = Instant::now() + self.timeout;
+        let (encoding, turn) = self.turn::<S>().await;
+        let payloads = proposals.into_iter().map(|proposal| Payload::of::<S>(encoding, &proposal)).collect();
+        self.send_each(payloads, turn, deadline).await
+    }
+
+    /// Queues the commands that could be encoded, ends the caller's `turn`, and waits for all outcomes.
+    pub(super) async fn send_each(
+        &self,
+        payloads: Vec<Result<Payload, ProposeError>>,
+        turn: Turn<'_>,
+        deadline: Instant,
+    ) -> Outcomes<S> {
+        let send = |payload| self.send(self.numbering, Content::One(payload), deadline, None);
+        let tickets: Vec<_> = payloads.into_iter().map(|payload| payload.map(send)).collect();
+        drop(turn);
+        let mut outcomes = Vec::with_capacity(tickets.len());
+        for ticket in tickets {
+            outcomes.push(match ticket {
+                Ok(mut ticket) => self.read_outcome(ticket.outcome(deadline).await, &ticket),
+                Err(error) => Err(error),
+            });
+        }
+        outcomes
     }
 
     async fn propose_batch(
@@ -136,7 +171,7 @@ impl<S: Service> Client<S> {
 }
 
 /// The outcomes of several commands, in their order.
-type Outcomes<S> = Vec<Result<Committed<<S as Service>::Reply>, ProposeError>>;
+pub(super) type Outcomes<S> = Vec<Result<Committed<<S as Service>::Reply>, ProposeError>>;
 
 /// Encodes the commands that need a version below `too_new`, as a batch of records without sequence numbers.
 fn encode_batch<S: Service>(

@@ -35,7 +35,7 @@ impl Numbering {
     }
 }
 
-/// One command, one request to open a session, or a batch of commands without a session.
+/// One command, one request to open a session, or a batch of commands.
 ///
 /// Each command must end with [`Command::finish`] or [`Command::into_delivery`]. Only the end of the sending task may drop commands.
 #[derive(Debug)]
@@ -106,7 +106,7 @@ impl Command {
 pub(crate) enum Content {
     /// The payload of one record.
     One(Payload),
-    /// A batch of records without sequence numbers.
+    /// A batch of records. They have no sequence numbers, or those of one [key](super::keyed_batch).
     Batch { records: Vec<u8>, count: u32, version: u32 },
 }
 

@@ -1,14 +1,16 @@
 //! Commands with a key. They take effect once, even if several callers propose them through several nodes.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::callers::Delivery;
-use super::command::{Content, Numbering};
+use super::command::{Command, Content, Numbering};
 use super::payload::Payload;
 use super::ticket::Ticket;
 use super::{Client, Committed, millis, read_opened, refused};
 use crate::error::{Cause, ProposeError};
 use crate::format::record::{Number, SEQUENCE_MAX};
+use crate::ports::queue::Queue;
 use crate::ports::runtime::Instant;
 use crate::ports::runtime::lock;
 use crate::ports::transport::refusal::{self, Code};
@@ -23,7 +25,7 @@ pub const KEYS_KEPT: u16 = 1023;
 /// Maximum number of names whose sessions a client remembers.
 const NAMES_MAX: usize = 16 << 10;
 
-const NAMES_FULL: &str =
+pub(super) const NAMES_FULL: &str =
     "the memory for keys is full: try again later, or raise its budget with `lovebird keys`";
 
 /// Identifies one command of a caller. The command takes effect only once, even if it is proposed many times under this key.
@@ -52,6 +54,18 @@ pub struct Key {
     pub name: String,
     /// The number of the command, at least 1.
     pub number: u64,
+}
+
+/// Why a name has got no session.
+pub(super) enum NotOpened {
+    /// The name or the expiry is beyond its limits.
+    Invalid(String),
+    /// The name has expired for good.
+    Gone,
+    Failed {
+        reason: String,
+        cause: Cause,
+    },
 }
 
 impl<S: Service> Client<S> {
@@ -139,6 +153,15 @@ impl<S: Service> Client<S> {
                 second => outcome = second,
             }
         }
+        self.read_keyed(outcome, &pending)
+    }
+
+    /// Like [`Client::read_outcome`], for a command whose number other callers may use, too.
+    pub(super) fn read_keyed(
+        &self,
+        outcome: Delivery,
+        ticket: &Ticket<&Queue<Command>>,
+    ) -> Result<Committed<S::Reply>, ProposeError> {
         match &outcome {
             // The leader looks for the key before it looks for room, and a committed entry has confirmed its answer.
             // So no attempt has taken effect. If this call had sent another copy, the outcome would be `Unknown`.
@@ -157,7 +180,7 @@ impl<S: Service> Client<S> {
             Delivery::Outcome(
                 failure @ (Outcome::NotCommitted { reason, .. } | Outcome::Unknown { reason }),
             ) => {
-                let cause = self.cause(failure, &pending);
+                let cause = self.cause(failure, ticket);
                 return Err(ProposeError::Unknown {
                     reason: self.explain(reason, cause),
                     cause,
@@ -175,7 +198,7 @@ impl<S: Service> Client<S> {
             Delivery::Outcome(Outcome::ReplyGone { index: 0 }) => return Err(ProposeError::KeyTooOld),
             _ => {}
         }
-        self.read_outcome(outcome, &pending)
+        self.read_outcome(outcome, ticket)
     }
 
     /// Returns the session of a name. Opens a session if the name has none.
@@ -183,14 +206,44 @@ impl<S: Service> Client<S> {
         if let Some(session) = self.names().get(name) {
             return Ok(*session);
         }
-        let opening = Opening {
-            name: name.to_owned(),
-            expiry_ms: millis(self.core.shared.options.key_expiry),
-            order: Order::Unordered,
-        };
-        opening.check().map_err(refused)?;
+        match self.open_name(name, self.core.shared.options.key_expiry, deadline).await {
+            Ok(session) => {
+                let mut names = self.names();
+                if names.len() >= NAMES_MAX {
+                    names.clear();
+                }
+                names.insert(name.to_owned(), session);
+                Ok(session)
+            }
+            Err(NotOpened::Invalid(reason)) => Err(refused(reason)),
+            Err(NotOpened::Gone) => {
+                let reason = format!(
+                    "the name {name:?} was idle for too long; its commands may have taken effect before that, but \
+                     never will from now on: use another name"
+                );
+                Err(ProposeError::Expired { reason })
+            }
+            // This call has not sent the command yet. But this caller or another caller may have proposed the same key earlier. So the
+            // outcome is unknown.
+            Err(NotOpened::Failed { reason, cause }) => Err(ProposeError::Unknown {
+                reason: format!("cannot open the session {name:?}: {reason}"),
+                cause,
+                has_key: true,
+            }),
+        }
+    }
+
+    /// Opens the unordered session of a name, or finds it.
+    pub(super) async fn open_name(
+        &self,
+        name: &str,
+        expiry: Duration,
+        deadline: Instant,
+    ) -> Result<u64, NotOpened> {
+        let opening = Opening { name: name.to_owned(), expiry_ms: millis(expiry), order: Order::Unordered };
+        opening.check().map_err(NotOpened::Invalid)?;
         let (kind, numbering) = (ProposalKind::Openings, Numbering::None);
-        let content = Content::One(Payload::encode(&opening)?);
+        let content = Content::One(Payload::encode(&opening).expect("an opening is plain data"));
         let mut pending = Ticket::issue(
             &**self.core.queue_for(kind, numbering),
             (kind, numbering),
@@ -209,34 +262,16 @@ impl<S: Service> Client<S> {
         let cause = self.cause(&outcome, &pending);
         let reason = match outcome {
             Outcome::Committed { replies, .. } => match read_opened(replies) {
-                Some(Opened::Session(session)) => {
-                    let mut names = self.names();
-                    if names.len() >= NAMES_MAX {
-                        names.clear();
-                    }
-                    names.insert(name.to_owned(), session);
-                    return Ok(session);
-                }
-                Some(Opened::Gone) => {
-                    let reason = format!(
-                        "the name {name:?} was idle for too long; its commands may have taken effect before that, but \
-                         never will from now on: use another name"
-                    );
-                    return Err(ProposeError::Expired { reason });
-                }
+                Some(Opened::Session(session)) => return Ok(session),
+                Some(Opened::Gone) => return Err(NotOpened::Gone),
                 Some(Opened::Full) => NAMES_FULL.to_owned(),
                 None => "the reply to the opening of the session arrived incomplete".to_owned(),
             },
             Outcome::NotCommitted { reason, .. } | Outcome::Unknown { reason } => reason,
             other => format!("opening the session returned {other:?}"),
         };
-        // This call has not sent the command yet. But this caller or another caller may have proposed the same key earlier. So the outcome
-        // is unknown.
-        Err(ProposeError::Unknown {
-            reason: format!("cannot open the session {name:?}: {}", self.explain(&reason, cause)),
-            cause,
-            has_key: true,
-        })
+        let cause = if Code::of(&reason) == Code::KeyReused { Cause::KeyReused } else { cause };
+        Err(NotOpened::Failed { reason: self.explain(&reason, cause), cause })
     }
 
     fn names(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, u64>> {

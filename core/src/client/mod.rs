@@ -40,6 +40,7 @@
 mod attempt;
 mod batch;
 mod key;
+mod keyed_batch;
 mod monotonic;
 mod once;
 mod payload;
@@ -91,6 +92,8 @@ use command::{Command, Content, Numbering};
 pub(crate) use groups::NameClients;
 pub use groups::{GroupClient, Keyed, LazyGroups, group_of_command};
 pub use key::{KEYS_KEPT, Key};
+#[doc(hidden)]
+pub use keyed_batch::{BatchKey, BatchSession};
 use nodes::Denials;
 pub(crate) use nodes::{Home, Nodes};
 pub use once::OnceKey;

@@ -47,6 +47,7 @@
 //! the layout of an entry. The version in the log decides which rules apply ([`crate::format::versions`]). Version 0 has an older rule,
 //! from release 0.1: when the memory is full, a new session replaces the session that was idle for the longest time (`WhenFull`).
 
+pub(crate) mod batch_name;
 mod budgets;
 mod shared_map;
 mod rules;

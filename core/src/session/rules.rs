@@ -14,7 +14,7 @@ use super::once::OnceKeys;
 use super::shared_map::{SharedMap, SharedSet};
 use super::{
     CLIENTS_MAX, COMMANDS_MAX, GONE_NAMES_MAX, KEY_BYTES, KEY_COMMAND_BYTES, KeyBudgets, Links, Number,
-    Opened, Opening, Order, SESSIONS_MAX_0_1,
+    Opened, Opening, Order, SESSIONS_MAX_0_1, batch_name,
 };
 
 /// Says what happens if there is no memory for a new session or command.
@@ -165,6 +165,13 @@ impl Sessions {
     /// Whether this name has a session, or had one that has expired.
     pub(crate) fn knows_name(&self, name: &str) -> bool {
         self.names.contains_key(name) || self.gone.contains_key(name)
+    }
+
+    /// Whether this is the name of a batch whose key is stored for another request. Only the leader asks.
+    pub(crate) fn has_other_request(&self, name: &str) -> bool {
+        let Some(key) = batch_name::key_part(name) else { return false };
+        !self.names.contains_key(name)
+            && self.names.iter_from(&key.to_owned()).next().is_some_and(|(other, _)| other.starts_with(key))
     }
 
     pub(crate) fn has_names(&self) -> bool {

@@ -4,18 +4,27 @@ mod jobs;
 mod tables;
 
 use axum::Router;
-use axum::routing::{get, post};
+use axum::routing::{MethodRouter, get, post};
 
 use super::app::{Common, Routing};
-use super::{App, Server, events, routes};
+use super::{App, Server, batch, events, routes};
 use crate::tables::{AnyTable, Table};
 use crate::topics::Topic;
 use crate::{Data, Keyed, Service, StateMachine};
 
 pub(super) const PAGE_ROWS_MAX: u32 = 1000;
 
+/// A name's route for batches, if it takes commands, comes apart from its other routes.
+type Routes = (Router, Option<MethodRouter>);
+
 /// Gets the mount, and the number of its name's groups.
-type Build = fn(&Mount, u32, &Common) -> Router;
+type Build = fn(&Mount, u32, &Common) -> Routes;
+
+/// The routes of a name that takes commands.
+fn with_batches<G: Service>(router: Router<App<G>>, common: &Common, routing: Routing<G>) -> Routes {
+    let app = App::new(common.clone(), routing);
+    (router.with_state(app.clone()), Some(batch::route(app)))
+}
 
 /// The routes of one name.
 pub(super) struct Mount {
@@ -76,7 +85,7 @@ impl Mount {
             .ok_or_else(|| format!("the routes at {path} have another type than {}", first.service))
     }
 
-    pub(super) fn router(&self, count: u32, common: &Common) -> Router {
+    pub(super) fn routes(&self, count: u32, common: &Common) -> Routes {
         (self.build)(self, count, common)
     }
 
@@ -98,22 +107,23 @@ impl Mount {
 }
 
 impl<S: Service> Server<S> {
-    /// Gives a [topic](Server::topic) the routes `POST /topics/NAME`, which appends one item, and `GET /topics/NAME/events`.
+    /// Gives a [topic](Server::topic) the routes `POST /topics/NAME`, which appends one item, `POST /topics/NAME/batch`,
+    /// which appends many, and `GET /topics/NAME/events`.
     pub fn topic_routes<T: Data + Keyed>(self, name: &str) -> Self {
         self.mount::<Topic<T>>(Kind::Topic, name, |mount, count, common| {
-            Router::new()
+            let router = Router::new()
                 .route(&mount.path, post(routes::command))
-                .route(&mount.below("events"), get(events::stream::<Topic<T>, ()>))
-                .with_state(App::new(common.clone(), mount.routing::<Topic<T>>(count)))
+                .route(&mount.below("events"), get(events::stream::<Topic<T>, ()>));
+            with_batches(router, common, mount.routing::<Topic<T>>(count))
         })
     }
 
     /// Gives a table from [`Server::other_groups`] these routes below `/tables/NAME`: `GET`, `PUT` and `DELETE` for
-    /// `/rows/KEY`, `GET /rows`, and `/commands`, `/queries` and `/events`.
+    /// `/rows/KEY`, `GET /rows`, and `/commands`, `/batch`, `/queries` and `/events`.
     pub fn table_routes<T: AnyTable>(self, name: &str) -> Self {
         self.mount::<T>(Kind::Table, name, |mount, count, common| {
             let routing = mount.routing::<Table<T::Key, T::Value>>(count).with_keyed_queries();
-            tables::routes(mount).with_state(App::new(common.clone(), routing))
+            with_batches(tables::routes(mount), common, routing)
         })
     }
 
@@ -121,23 +131,23 @@ impl<S: Service> Server<S> {
     /// version, and returns its `answer`.
     pub fn job_routes<J: StateMachine<Query: Keyed + Clone>>(self, name: &str) -> Self {
         self.mount::<J>(Kind::Job, name, |mount, _, common| {
-            jobs::routes(mount, common, post(jobs::query::<J>))
+            (jobs::routes(mount, common, post(jobs::query::<J>)), None)
         })
     }
 
     /// Like [`Server::job_routes`], for queries without a key. The route returns the `answers` of all groups.
     pub fn job_routes_to_all<J: StateMachine<Query: Clone>>(self, name: &str) -> Self {
         self.mount::<J>(Kind::JobToAll, name, |mount, _, common| {
-            jobs::routes(mount, common, post(jobs::query_all::<J>))
+            (jobs::routes(mount, common, post(jobs::query_all::<J>)), None)
         })
     }
 
-    /// Gives a service from [`Server::other_groups`] the routes `/commands`, `/queries` and `/events` below
+    /// Gives a service from [`Server::other_groups`] the routes `/commands`, `/batch`, `/queries` and `/events` below
     /// `/services/NAME`. `E` is the type of its events.
     pub fn service_routes<G: Service<Proposal: Keyed, Query: Keyed>, E: Data>(self, name: &str) -> Self {
         self.mount::<G>(Kind::Service, name, |mount, count, common| {
             let routing = mount.routing::<G>(count).with_keyed_queries();
-            mount.standard_routes::<G, E>().with_state(App::new(common.clone(), routing))
+            with_batches(mount.standard_routes::<G, E>(), common, routing)
         })
     }
 

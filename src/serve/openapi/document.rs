@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::components::{Components, component_name};
 use super::shared::{self, FAILURE, or_null, parameter, reference, uint32, uint64};
 use super::types::{Describe, Types, content, json_in_text};
+use crate::serve::batch::{self, ITEMS_MAX};
 use crate::serve::mounts::{Kind, Mount};
 
 const COMMON_ERRORS: [u16; 7] = [400, 403, 410, 413, 415, 500, 503];
@@ -68,6 +69,7 @@ impl Routes<'_> {
     fn service(&mut self) {
         let propose = self.write("Proposes a command.").body(self.describe(self.types.proposal_body));
         self.add("post", "/commands", "propose", propose);
+        self.batch();
 
         let answer = self.describe(self.types.answer);
         let answered = self.name("Answered", in_group(json!({ "index": uint64(), "answer": answer })));
@@ -82,6 +84,7 @@ impl Routes<'_> {
     fn topic(&mut self) {
         let append = self.write("Appends an item.").body(self.describe(self.types.proposal_body));
         self.add("post", "", "append", append);
+        self.batch();
         self.events();
     }
 
@@ -105,6 +108,46 @@ impl Routes<'_> {
         for (method, operation) in [("get", get), ("put", put), ("delete", delete)] {
             self.add(method, "/rows/{key}", method, operation.parameter(key.clone()).errors(&[404]));
         }
+    }
+
+    fn batch(&mut self) {
+        let mut result = shared::failure();
+        result["description"] =
+            "`index` and `reply` if the item has taken effect, or else `status` and `error`.".into();
+        result.as_object_mut().expect("a schema is an object").remove("required");
+        result["properties"]["reply"] = self.describe(self.types.reply);
+        result["properties"]["status"] = uint32();
+        for of_request in ["first", "line", "column", "field"] {
+            result["properties"].as_object_mut().expect("a failure has fields").remove(of_request);
+        }
+        let results = array(self.name("ItemResult", result));
+        let done = self.name("Batch", object(json!({ "failed": uint32(), "results": results })));
+
+        // A failure has the results too, unless the request was refused as a whole.
+        let mut failure = shared::failure();
+        failure["properties"]["failed"] = uint32();
+        failure["properties"]["item"] = uint32();
+        failure["properties"]["item"]["description"] = "The position of a failed item, from 0.".into();
+        failure["properties"]["results"] = results;
+        let failure = content(self.name("BatchFailure", failure));
+
+        let item = self.describe(self.types.proposal_body)["content"]["application/json"]["schema"].take();
+        let items = json!({ "type": "array", "items": item, "maxItems": ITEMS_MAX });
+        let lines =
+            "The body may also have one item in each line, with the content type `application/x-ndjson`.";
+        let summary =
+            "Proposes many commands, each with its own result. It takes only a plain idempotency key.";
+        let mut batch = Operation::new(summary, content(done))
+            .parameters(&["Idempotency-Key", "keep-replies"])
+            .parameters(if self.is_keyed { &[] } else { self.group_parameters() })
+            .body(json!({ "required": true, "description": lines, "content": content(items) }));
+        let mut errors = shared::errors();
+        errors["207"] = json!({ "description": "Some items have failed, and a retry would not help." });
+        for status in [207].iter().chain(&COMMON_ERRORS).chain(&WRITE_ERRORS).map(u16::to_string) {
+            batch.0["responses"][&status] = errors[&status].take();
+            batch.0["responses"][&status]["content"] = failure.clone();
+        }
+        self.add("post", batch::PATH, "batch", batch);
     }
 
     fn job(&mut self, fields: fn(Value) -> Value) {

@@ -69,6 +69,11 @@ fn parameters() -> Value {
         ),
         query("at-least", uint64(), "Reads a state that includes this log index."),
         query("at", uint64(), "Reads the state as it was at this log index."),
+        query(
+            "keep-replies",
+            json!({ "type": "boolean" }),
+            "With false, an idempotency key takes less memory, but a retry gets no results for the items that were applied.",
+        ),
         query("group", uint32(), "Chooses a shard by its number, if the service is sharded."),
         query("key", text(), "Chooses a shard by a key. A sharded service needs this or `group`."),
         query(
@@ -86,7 +91,7 @@ fn parameters() -> Value {
     ])
 }
 
-fn errors() -> Value {
+pub(super) fn errors() -> Value {
     let mut errors = json!({});
     for (status, description) in ERRORS {
         errors[status.to_string()] =
@@ -97,7 +102,7 @@ fn errors() -> Value {
     errors
 }
 
-fn failure() -> Value {
+pub(super) fn failure() -> Value {
     let field = |mut schema: Value, description: &str| {
         schema["description"] = description.into();
         schema

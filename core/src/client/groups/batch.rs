@@ -3,7 +3,6 @@
 use futures_util::future::join_all;
 
 use super::{GroupClient, Keyed, group_of_command};
-use crate::client::command::Content;
 use crate::client::payload::Payload;
 use crate::client::{Client, Committed};
 use crate::error::{Cause, ProposeError};
@@ -67,15 +66,7 @@ async fn propose_in_pieces<S: Service>(client: Client<S>, proposals: &[&S::Propo
             bytes += payload.as_ref().map_or(0, |payload| payload.as_slice().len());
             payloads.push(payload);
         }
-        let send = |payload| client.send(client.numbering, Content::One(payload), deadline, None);
-        let tickets: Vec<_> = payloads.into_iter().map(|payload| payload.map(send)).collect();
-        drop(turn);
-        for ticket in tickets {
-            outcomes.push(match ticket {
-                Ok(mut ticket) => client.read_outcome(ticket.outcome(deadline).await, &ticket),
-                Err(error) => Err(error),
-            });
-        }
+        outcomes.extend(client.send_each(payloads, turn, deadline).await);
         if let Some(error) =
             outcomes[done..].iter().find_map(|outcome| error_of_rest(outcome.as_ref().err()?))
         {

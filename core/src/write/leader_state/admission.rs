@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 
-use super::{Decision, LeaderState, final_refusal};
+use super::{Decision, LeaderState, final_refusal, key_reused};
 use crate::format::codec::CodecError;
 use crate::format::link::LinkId;
 use crate::format::once::Once;
@@ -168,9 +168,8 @@ impl LeaderState {
             return Err(Decision::Refused(not_committed(NO_KEYS_YET)));
         }
         if let Some(stored) = self.sessions.once.other_form(key.id) {
-            let reason = Code::KeyReused.mark("the key was used for another request: choose a new key");
             return Err(match Once::is_bound(key.id) && Once::is_bound(stored) {
-                true => Decision::Refused(Outcome::NotCommitted { reason, retry: false }),
+                true => Decision::Refused(key_reused()),
                 false => Decision::Duplicate(Once::as_stored(number, stored)),
             });
         }

@@ -262,6 +262,10 @@ impl LeaderState {
             let payload = record.expect("the propose server has checked the batch").payload;
             let opening =
                 Bincode::decode::<Opening>(payload).expect("the propose server has checked the opening");
+            if self.sessions.has_other_request(&opening.name) {
+                decisions.push(Decision::Refused(key_reused()));
+                continue;
+            }
             if let Some(allowance) = allowance.as_mut().filter(|_| !self.sessions.knows_name(&opening.name))
                 && let Err(refusal) = allowance.admit_session(self.sessions.open_count(), payload.len())
             {
@@ -396,6 +400,11 @@ fn entering_records(batch: &[u8], decisions: &[Decision]) -> Bytes {
         }
     }
     entering.freeze()
+}
+
+fn key_reused() -> Outcome {
+    let reason = Code::KeyReused.mark("the key was used for another request: choose a new key");
+    Outcome::NotCommitted { reason, retry: false }
 }
 
 fn final_refusal(reason: &str) -> Outcome {

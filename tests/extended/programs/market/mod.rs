@@ -2,7 +2,8 @@
 //!
 //! With `MARKET_SECRET`, it has tenants: `app` may use all services, and `guest` only the first one and `prices`. With
 //! `MARKET_WEBHOOK`, it posts the orders there, and puts those that are refused into the topic `refused`. With `MARKET_SAMPLES`,
-//! it has a table of types whose JSON is hard to describe, and its job answers from all groups.
+//! it has a table of types whose JSON is hard to describe, and its job answers from all groups. With `MARKET_OWN_BATCH`, it uses
+//! the paths of some batches itself.
 
 mod samples;
 mod types;
@@ -11,6 +12,7 @@ use lovebird::Primary;
 use lovebird::feeds::{DeadLetter, FIRST, commands};
 use lovebird::jobs::JobVersion;
 use lovebird::security::{Target, Tenants};
+use lovebird::serve::axum::{Json, Router, routing::post};
 use lovebird::serve::{Server, kafka};
 use lovebird::tables::Table;
 use lovebird::topics::{Retention, Topic};
@@ -55,6 +57,11 @@ pub fn main() -> std::process::ExitCode {
             .other_groups("samples", 1, |_| Samples::default())
             .described_table_routes::<Samples>("samples")
             .described_job_routes_to_all::<Totals>("totals");
+    }
+    if std::env::var_os("MARKET_OWN_BATCH").is_some() {
+        let own = || post(async || Json("its own"));
+        let routes = Router::new().route("/batch", own()).route("/services/{name}/batch", own());
+        server = server.routes(routes).query_path("/tables/prices/batch");
     }
     server.main()
 }

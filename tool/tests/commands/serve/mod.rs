@@ -1,6 +1,7 @@
 //! `lovebird::serve` in real processes, with `curl` and Python as its clients.
 
 mod deployment;
+mod batches;
 mod browsers;
 mod json;
 mod mounts;

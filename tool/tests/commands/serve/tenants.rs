@@ -89,6 +89,17 @@ fn a_tenant_keeps_to_its_services_and_away_from_feeds_and_jobs() {
 }
 
 #[test]
+fn a_batch_keeps_to_the_services_and_the_keys_of_its_tenant() {
+    let (cluster, certificates) = market(1);
+    let batch = |owner, path| post_as(&cluster, &certificates.flags(owner), path, "same");
+    let replies =
+        [APP, GUEST, APP, GUEST].map(|owner| batch(owner, "/batch").1["results"][0]["reply"].take());
+    assert_eq!(replies, [1, 2, 1, 2]);
+    assert_eq!([APP, GUEST, "node-1"].map(|owner| batch(owner, "/services/visits/batch").0), [200, 403, 403]);
+    assert_eq!(post(&cluster, 1, "/batch", "", "\"tea\"").0, 403);
+}
+
+#[test]
 fn the_openapi_document_shows_each_caller_only_what_it_may_use() {
     let (cluster, certificates) = market(1);
     let url = format!("https://{}/openapi.json", cluster.http(1).address().replace("127.0.0.1", "localhost"));

@@ -1,0 +1,200 @@
+//! Finds the items in the body of a batch, without building a tree of its JSON.
+
+use std::ops::Range;
+
+use axum::http::StatusCode;
+use lovebird_core::ports::access::Rejection;
+use serde::de::DeserializeOwned;
+
+use crate::serve::{Failure, json};
+
+/// The most items in one request. The place of an item must fit into a session's window of 16 bits.
+pub(in crate::serve) const ITEMS_MAX: usize = 10_000;
+
+/// The items of a body. Their JSON is not checked yet.
+pub(super) struct Items<'a> {
+    body: &'a [u8],
+    ranges: Vec<Range<usize>>,
+}
+
+impl<'a> Items<'a> {
+    /// A body that begins with `[` is an array, unless the request says that it `has_lines`.
+    pub(super) fn of(body: &'a [u8], has_lines: bool) -> Result<Self, Failure> {
+        let body = json::without_mark(body);
+        let mut items = Items { body, ranges: Vec::new() };
+        let start = body.len() - body.trim_ascii_start().len();
+        match body.get(start) {
+            None => {
+                let text = "the body is empty: send a JSON array, or one item in each line";
+                return Err(Failure::refusal(StatusCode::BAD_REQUEST, Rejection::Malformed, text));
+            }
+            Some(b'[') if !has_lines => items.split_array(start + 1)?,
+            Some(_) => items.split_lines()?,
+        }
+        Ok(items)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.ranges.len()
+    }
+
+    /// Reads one item. The failure has the line and the column within the whole body.
+    pub(super) fn read<T: DeserializeOwned>(&self, place: usize) -> Result<T, Failure> {
+        let range = self.ranges[place].clone();
+        json::read(&self.body[range.clone()]).or_else(|_| json::read(&self.alone(range)))
+    }
+
+    /// Says to which item a failure belongs.
+    pub(super) fn blame(&self, place: usize, failure: Failure) -> Failure {
+        let failure = failure.of_item(place);
+        if !failure.field("line").is_null() {
+            return failure;
+        }
+        failure.with("line", self.line_and_column(self.ranges[place].start).0)
+    }
+
+    /// A hash of all items. It is the same for an array and for lines, with any spaces and any order of an object's fields.
+    /// The items must be valid JSON. Stored keys depend on this hash, so never change it.
+    pub(super) fn digest(&self) -> u64 {
+        let mut hash = FNV_BASIS;
+        // For each open object: the hash of what came before it, and the sum of its fields' hashes. `None` for an array.
+        let mut open: Vec<Option<(u64, u64)>> = Vec::new();
+        for range in &self.ranges {
+            let mut rest = &self.body[range.clone()];
+            while !rest.is_empty() {
+                let token;
+                (token, rest) = rest.split_at(token_length(rest));
+                hash = match (token[0], open.last_mut()) {
+                    (byte, _) if byte.is_ascii_whitespace() => hash,
+                    (b'{', _) => {
+                        open.push(Some((hash, 0)));
+                        FNV_BASIS
+                    }
+                    (b'[', _) => {
+                        open.push(None);
+                        fnv(hash, token)
+                    }
+                    (b',', Some(Some((_, sum)))) => {
+                        *sum = sum.wrapping_add(mix(hash));
+                        FNV_BASIS
+                    }
+                    (b'}' | b']', _) => match open.pop().flatten() {
+                        Some((before, sum)) => fnv(before, &sum.wrapping_add(mix(hash)).to_le_bytes()),
+                        None => fnv(hash, token),
+                    },
+                    _ => fnv(hash, token),
+                };
+            }
+            hash = fnv(hash, b"\n");
+        }
+        hash
+    }
+
+    fn split_lines(&mut self) -> Result<(), Failure> {
+        let (body, mut start) = (self.body, 0);
+        for line in body.split(|byte| *byte == b'\n') {
+            // Files that were joined have a byte order mark within.
+            let item = json::without_mark(line).trim_ascii_start();
+            if !item.is_empty() {
+                self.push(start + line.len() - item.len()..start + line.len())?;
+            }
+            start += line.len() + 1;
+        }
+        Ok(())
+    }
+
+    /// Splits at the commas that are outside of all strings and brackets. The first item begins at `start`.
+    fn split_array(&mut self, mut start: usize) -> Result<(), Failure> {
+        let (body, mut at, mut depth) = (self.body, start, 0_usize);
+        while let Some(&byte) = body.get(at) {
+            match byte {
+                b'[' | b'{' => depth += 1,
+                b']' | b'}' if depth > 0 => depth -= 1,
+                b',' | b']' if depth == 0 => {
+                    let item = body[start..at].trim_ascii_start();
+                    if !json::without_mark(item).trim_ascii().is_empty() {
+                        self.push(at - item.len()..at)?;
+                    } else if byte == b',' || !self.ranges.is_empty() {
+                        return Err(self.malformed(at, "expected a value").of_item(self.len()));
+                    }
+                    start = at + 1;
+                    if byte == b']' {
+                        return self.check_end(start);
+                    }
+                }
+                _ => {}
+            }
+            at += token_length(&body[at..]);
+        }
+        let start = body.len() - body[start..].trim_ascii_start().len();
+        Err(self.malformed(start, "the body ends within this item or within its array").of_item(self.len()))
+    }
+
+    fn check_end(&self, end: usize) -> Result<(), Failure> {
+        let text =
+            "more follows the array (if each line is an item, send Content-Type: application/x-ndjson)";
+        match self.body[end..].trim_ascii_start() {
+            [] => Ok(()),
+            rest => Err(self.malformed(self.body.len() - rest.len(), text)),
+        }
+    }
+
+    fn push(&mut self, range: Range<usize>) -> Result<(), Failure> {
+        if self.len() == ITEMS_MAX {
+            let text = format!("the body has too many items: at most {ITEMS_MAX} are allowed");
+            return Err(Failure::refusal(StatusCode::PAYLOAD_TOO_LARGE, Rejection::Malformed, text));
+        }
+        self.ranges.push(range);
+        Ok(())
+    }
+
+    /// The body up to the end of an item, with spaces in place of all that is before the item.
+    fn alone(&self, range: Range<usize>) -> Vec<u8> {
+        let before = self.body[..range.start].iter().map(|byte| if *byte == b'\n' { b'\n' } else { b' ' });
+        before.chain(self.body[range].iter().copied()).collect()
+    }
+
+    fn malformed(&self, at: usize, what: &str) -> Failure {
+        let (line, column) = self.line_and_column(at);
+        let text = format!("invalid JSON: {what} at line {line} column {column}");
+        Failure::refusal(StatusCode::BAD_REQUEST, Rejection::Malformed, text)
+            .with("line", line)
+            .with("column", column)
+    }
+
+    /// Both count from 1.
+    fn line_and_column(&self, at: usize) -> (usize, usize) {
+        let lines = self.body[..at].split(|byte| *byte == b'\n');
+        lines.fold((0, 0), |(count, _), line| (count + 1, line.len() + 1))
+    }
+}
+
+/// The length of the string with which `json` begins, or else 1. A string without an end takes all the rest.
+fn token_length(json: &[u8]) -> usize {
+    if json[0] != b'"' {
+        return 1;
+    }
+    let mut at = 1;
+    while let Some(byte) = json.get(at) {
+        match byte {
+            b'"' => return at + 1,
+            b'\\' => at += 2,
+            _ => at += 1,
+        }
+    }
+    json.len()
+}
+
+const FNV_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+
+/// Continues a hash by FNV-1a.
+fn fnv(hash: u64, bytes: &[u8]) -> u64 {
+    bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+}
+
+/// The last step of SplitMix64. Without it, two fields could swap their values and keep their sum.
+fn mix(hash: u64) -> u64 {
+    let hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let hash = (hash ^ hash >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    hash ^ hash >> 31
+}
