@@ -112,6 +112,19 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
+    /// Keeps the leaders in this [zone](Self::zone), which should be the one nearest to the callers. This applies to the first state
+    /// machine, and to each group that has a replica there. Give all nodes the same value: it has no effect while they differ.
+    ///
+    /// If the zone fails, other nodes lead. A leadership returns to a node in the zone after that node has run for ten election
+    /// timeouts without any trouble. An operator's transfer outranks the preference until the chosen node fails or restarts.
+    ///
+    /// A node with this setting refuses to start without a zone of its own. It warns if no voter is in the preferred zone.
+    #[doc(alias("preferred_leader", "lease_preference", "affinity"))]
+    pub fn leader_zone(mut self, zone: impl Into<String>) -> Self {
+        self.settings.config.leader_zone = Some(zone.into());
+        self
+    }
+
     /// Sets the limits with which the cluster creates a name. Later, only an operator changes them, with `lovebird groups limit`.
     pub fn group_limits(mut self, name: impl Into<String>, limits: GroupLimits) -> Self {
         self.settings.groups.limits.insert(name.into(), limits);

@@ -58,6 +58,8 @@ pub struct Config {
     pub admits_nodes: bool,
     /// The name of the nodes that may fail together with this one.
     pub zone: Option<String>,
+    /// The zone in which the leaders should be.
+    pub leader_zone: Option<String>,
     /// Whether leases are short, so that a dead leader is replaced sooner.
     pub has_fast_failover: bool,
     /// The limits of the log that grow with a large state.
@@ -78,6 +80,16 @@ impl Config {
         if let Some(zone) = &self.zone {
             check_name(zone, 1, None)
                 .map_err(|error| StartError::Config(format!("the zone has an {error}")))?;
+        }
+        if let Some(preferred) = &self.leader_zone {
+            check_name(preferred, 1, None)
+                .map_err(|error| StartError::Config(format!("the leaders' zone has an {error}")))?;
+            if self.zone.is_none() {
+                return Err(StartError::Config(format!(
+                    "node {id} prefers zone {preferred} for the leaders, but has no zone itself: give each node its zone \
+                     with --zone (`NodeBuilder::zone`)"
+                )));
+            }
         }
         if self.joins() && self.members.keys().any(|member| *member != id) {
             return Err(StartError::Config(

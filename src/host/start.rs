@@ -211,6 +211,7 @@ impl Host {
             expects_keys: config.expects_keys,
             admits_nodes: config.admits_nodes,
             zone: config.zone.clone(),
+            leader_zone: config.leader_zone.clone(),
             has_fast_failover: config.has_fast_failover,
             scaling: config.scaling,
             tenants: config.tenants.clone(),

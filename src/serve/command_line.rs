@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
-use super::flags::{GroupFlags, NodeFlags, RecommendedFlag, ZoneFlag};
+use super::flags::{GroupFlags, LeaderZoneFlag, NodeFlags, RecommendedFlag, ZoneFlag};
 use super::init::{AutoJoinFlag, InitFlags};
 use super::kafka::KafkaFlags;
 use super::launcher::Launcher;
@@ -79,8 +79,10 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Com
     let has_kafka = !overlap(&own(Command::new(name)), &KafkaFlags::augment_args(Command::new(name)));
     let further = |command| own(if has_kafka { KafkaFlags::augment_args(command) } else { command });
     let kafka = |matches: &ArgMatches| if has_kafka { flags(matches) } else { KafkaFlags::default() };
-    // The same goes for `--auto-join`, for `--zone`, for `--trusted-origin`, for `--recommended`, and for the flags of `reshape`.
+    // The same goes for `--auto-join`, `--zone`, `--leader-zone`, `--trusted-origin`, `--recommended`, and the flags of `reshape`.
     let has_zone = !overlap(&own(Command::new(name)), &ZoneFlag::augment_args(Command::new(name)));
+    let has_leader_zone =
+        !overlap(&own(Command::new(name)), &LeaderZoneFlag::augment_args(Command::new(name)));
     let has_origins = !overlap(&own(Command::new(name)), &OriginFlag::augment_args(Command::new(name)));
     let has_recommended =
         !overlap(&own(Command::new(name)), &RecommendedFlag::augment_args(Command::new(name)));
@@ -100,6 +102,7 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Com
         .about("Lets nodes that run with --auto-join form a new cluster. Run it once, on the first node");
     let node = with_shared(NodeFlags::augment_args(Command::new("node")));
     let node = if has_zone { ZoneFlag::augment_args(node) } else { node };
+    let node = if has_leader_zone { LeaderZoneFlag::augment_args(node) } else { node };
     let node = further(if has_auto_join { AutoJoinFlag::augment_args(node) } else { node })
         .mut_arg("cluster", |flag| flag.default_value(name))
         .about("Runs one node")
@@ -152,6 +155,8 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Com
         node.is_recommended = has_recommended && flags::<RecommendedFlag>(&matches).recommended;
         node.has_key_expiry = matches.value_source("key_expiry_ms") == Some(ValueSource::CommandLine);
         node.zone_name = has_zone.then(|| flags::<ZoneFlag>(&matches).zone).flatten();
+        node.leader_zone_name =
+            has_leader_zone.then(|| flags::<LeaderZoneFlag>(&matches).leader_zone).flatten();
         if has_origins {
             node.origins = flags::<OriginFlag>(&matches).trusted_origin;
         }

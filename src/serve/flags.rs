@@ -149,6 +149,8 @@ pub(super) struct NodeFlags {
     #[arg(skip)]
     pub(super) zone_name: Option<String>,
     #[arg(skip)]
+    pub(super) leader_zone_name: Option<String>,
+    #[arg(skip)]
     pub(super) origins: Vec<String>,
 }
 
@@ -170,6 +172,14 @@ pub(super) struct ZoneFlag {
     /// each shard over the zones. Give this option to all nodes.
     #[arg(long, value_name = "NAME")]
     pub(super) zone: Option<String>,
+}
+
+#[derive(Args)]
+pub(super) struct LeaderZoneFlag {
+    /// Keep the leaders in this zone while it has healthy nodes. Choose the zone nearest to the callers. Give all
+    /// nodes the same value, and each its own --zone.
+    #[arg(long, value_name = "NAME")]
+    pub(super) leader_zone: Option<String>,
 }
 
 #[derive(Args)]
@@ -307,6 +317,9 @@ impl NodeFlags {
         }
         if let Some(zone) = &self.zone_name {
             builder = builder.zone(zone);
+        }
+        if let Some(zone) = &self.leader_zone_name {
+            builder = builder.leader_zone(zone);
         }
         if let Some(count) = self.groups.replicas {
             builder = builder.replicas(count);

@@ -114,6 +114,14 @@ impl<S: Service> Cluster<S> {
         self
     }
 
+    /// Lets each node that starts from now on [prefer this zone](crate::NodeBuilder::leader_zone) for the leaders. The nodes also
+    /// need [zones of their own](Self::with_zones).
+    #[must_use]
+    pub fn with_leader_zone(mut self, zone: impl Into<String>) -> Self {
+        self.leader_zone = Some(zone.into());
+        self
+    }
+
     /// Creates a client for the groups of `name`, whose service is `G`. The client's timeout is one minute.
     pub async fn groups<G: Service>(&self, name: &str) -> GroupClient<G> {
         self.untyped.groups(name).await.retyped()

@@ -11,7 +11,7 @@ use crate::client::Client;
 use crate::format::directory::{
     Arrangement, Directory, GroupLimits, LimitChange, Placement, check_name, deleted_reason, is_on_disk,
 };
-use crate::format::identity::{GroupId, RaftId, Standing};
+use crate::format::identity::{GroupId, NodeId, RaftId, Standing};
 use crate::ports::runtime::join_all;
 use crate::ports::transport::{ArrangeReply, Status, calls};
 use crate::raft::Refusal;
@@ -90,13 +90,27 @@ impl Groups {
             }
             Arrangement::Limit { name, limits } => limit(&directory, name, limits)?,
             Arrangement::Rebalance { at_once } => Command::Rebalance { at_once },
-            Arrangement::Lead { group, node } => Command::Lead { group, node },
+            Arrangement::Lead { group, node } => {
+                self.tell_choice(&directory, group, node).await?;
+                Command::Lead { group, node }
+            }
             Arrangement::Recreate { group } => match self.recreation(&directory, group).await? {
                 Some(recreation) => Command::Recreate(recreation),
                 None => return Ok(directory.index),
             },
         };
         self.propose(command).await
+    }
+
+    /// Tells a node that an operator wants it to lead a group. This must come before the change of the directory, which the steward would
+    /// otherwise undo for the preferred zone.
+    async fn tell_choice(&self, directory: &Directory, group: GroupId, node: NodeId) -> Result<(), Refusal> {
+        let Some(preference) = self.preference() else { return Ok(()) };
+        // The directory refuses any other node, and says why.
+        let votes = directory.placements.get(&group).is_some_and(|at| at.voting_nodes().contains(&node));
+        let Some(chosen) = directory.nodes.get(&node).filter(|_| votes) else { return Ok(()) };
+        let (peers, membership) = (&self.first().peers, self.first().consensus.membership());
+        preference.tell_choice(peers, &membership, chosen.disk, group, 0).await.map_err(Refusal::temporary)
     }
 
     /// Chooses new nodes for a group that cannot recover. `None` if the group is being founded already.

@@ -1,5 +1,5 @@
 //! The duties of a further group's leader: it makes the members match the directory, returns the leadership to the node that the
-//! directory names, and measures the state.
+//! directory names or else to the preferred zone, and measures the state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use crate::format::directory::{DIRECTORY_GROUP, Directory, Name};
 use crate::format::identity::{GroupId, RaftId};
 use crate::instance::Instance;
 use crate::members::placement::WantedMembers;
+use crate::peers::preference::Preference;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::Role;
 
@@ -25,7 +26,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const STABLE_ELECTIONS: u32 = 2;
 
 /// If a group must return to the same run of a node again, it first waits this many election timeouts. The pause doubles each time.
-const RETURN_ELECTIONS: u32 = 10;
+pub(crate) const RETURN_ELECTIONS: u32 = 10;
+
+/// Takes the place of the run if a leadership returns for a zone's sake. So the attempts also slow down for a zone that keeps failing.
+pub(crate) const ANY_RUN: u64 = 0;
 
 /// Longest pause between two attempts to return a leadership. After twice this time without an attempt, the pause is short again.
 const RETURN_PAUSE_MAX: Duration = Duration::from_secs(600);
@@ -35,7 +39,7 @@ const MEASURE_DIVISOR: u64 = 8;
 
 /// Slows down the attempts to return a leadership to a node that does not keep it, for example because its disk is slow.
 #[derive(Debug, Default)]
-pub(super) struct ReturnPace {
+pub(crate) struct ReturnPace {
     /// The run of the node to which the leadership should return.
     run: u64,
     attempts: u32,
@@ -46,7 +50,7 @@ pub(super) struct ReturnPace {
 
 impl ReturnPace {
     /// Whether this leader should try now. The pause begins at the first call after an attempt, which is when this node leads again.
-    fn begins_attempt(&mut self, run: u64, now: Instant, first_pause: Duration) -> bool {
+    pub(crate) fn begins_attempt(&mut self, run: u64, now: Instant, first_pause: Duration) -> bool {
         if run != self.run || self.last_attempt.is_some_and(|last| last.until(now) > RETURN_PAUSE_MAX * 2) {
             *self = ReturnPace { run, ..ReturnPace::default() };
         }
@@ -227,16 +231,29 @@ impl Groups {
         if !placement.is_settled || !hosted.instance.leads() {
             return None;
         }
-        let successor = *placement.voters.iter().find(|voter| voter.node == placement.leader)?;
-        let is_stable =
-            liveness.up_since(successor, group)?.until(now) >= self.parts.options.election * STABLE_ELECTIONS;
-        let stays = !directory.nodes.get(&successor.node)?.is_leaving();
-        let run = liveness.with_pulse(successor, |pulse| {
-            (pulse.takes_leaders && !pulse.declined.contains(&group)).then_some(pulse.run)
-        })??;
-        let first_pause = self.parts.options.election * RETURN_ELECTIONS;
-        (is_stable && stays && lock(&hosted.returns).begins_attempt(run, now, first_pause))
-            .then_some(successor)
+        let intended = *placement.voters.iter().find(|voter| voter.node == placement.leader)?;
+        let election = self.parts.options.election;
+        let zone = self.preference().and_then(Preference::in_force).unwrap_or_default();
+        // Returns the run by which the attempts are paced, if the voter can take the group now.
+        let takes_group = |voter: RaftId| {
+            let is_stable = liveness.up_since(voter, group)?.until(now) >= election * STABLE_ELECTIONS;
+            let stays = !directory.nodes.get(&voter.node)?.is_leaving();
+            let run = liveness.with_pulse(voter, |pulse| {
+                (pulse.takes_leaders && !pulse.declined.contains(&group)).then_some(pulse.run)
+            })??;
+            if !is_stable || !stays {
+                return None;
+            }
+            let is_for_zone = zone.nodes.contains(&voter.node) && !zone.chosen.contains(&(voter.node, group));
+            if is_for_zone { zone.steady.contains(&voter.node).then_some(ANY_RUN) } else { Some(run) }
+        };
+        // While the intended leader cannot take the group, any voter in the preferred zone is better than a leader outside it.
+        let is_outside = !zone.nodes.contains(&self.disk().node);
+        let substitutes =
+            placement.voters.iter().copied().filter(|voter| is_outside && zone.steady.contains(&voter.node));
+        let (successor, run) =
+            [intended].into_iter().chain(substitutes).find_map(|voter| Some((voter, takes_group(voter)?)))?;
+        lock(&hosted.returns).begins_attempt(run, now, election * RETURN_ELECTIONS).then_some(successor)
     }
 }
 

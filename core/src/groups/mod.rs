@@ -76,6 +76,7 @@ use crate::format::directory::{DIRECTORY_GROUP, Directory, GROUPS_MAX, check_nam
 use crate::format::identity::{GroupId, RaftId};
 use crate::instance::{Instance, Servers, Tasks, spawn_critical};
 use crate::peers::metadata::NodeMetadata;
+use crate::peers::preference::Preference;
 use crate::ports::group_stores::GroupStores;
 use crate::ports::runtime::Signal;
 use crate::ports::transport::Transport;
@@ -83,6 +84,7 @@ pub use definition::{Group, GroupDefinition, LibraryGroup};
 pub use directory::read_directory;
 use directory::{DirectoryMachine, LocalDirectory, Settled};
 pub(crate) use hosted::SharedParts;
+pub(crate) use leading::{ANY_RUN, RETURN_ELECTIONS, ReturnPace};
 use readiness::FoundingWait;
 use replicas::Replicas;
 pub(crate) use stores::OpenStores;
@@ -247,6 +249,11 @@ impl Groups {
 
     fn first(&self) -> &Instance {
         &self.parts.first
+    }
+
+    /// This node's preference for the zone of the leaders, if it has one.
+    fn preference(&self) -> Option<&Preference> {
+        self.first().history.node.preference.as_deref()
     }
 
     /// The id of this node's data directory.

@@ -18,7 +18,7 @@ use std::time::Duration;
 use super::agreement::all_agree;
 use super::directory::{Command, DirectoryMachine};
 use super::leading::wanted;
-use super::planner::{Availability, Planner};
+use super::planner::{Availability, Leaders, Planner};
 use super::{GroupDefinition, Groups};
 use crate::client::Client;
 use crate::collections::{CollectMap, SharedSort};
@@ -101,7 +101,11 @@ impl Groups {
     pub(super) fn availability(&self, directory: &Directory) -> Availability {
         let mut zones = self.first().history.node.zones.known();
         zones.retain(|_, zone| !zone.is_empty());
-        let mut up = Availability { zones, ..Availability::default() };
+        let leaders = match self.preference() {
+            None => Leaders::Anywhere,
+            Some(preference) => preference.in_force().map_or(Leaders::Undecided, Leaders::In),
+        };
+        let mut up = Availability { zones, leaders, ..Availability::default() };
         for (id, node) in directory.nodes.iter().filter(|(_, node)| self.parts.liveness.is_node_up(node.disk))
         {
             let stopped = self.parts.liveness.with_pulse(node.disk, |pulse| pulse.stopped.clone());
@@ -123,6 +127,13 @@ impl Groups {
             let is_up = |disk| self.parts.liveness.is_node_up(disk);
             zones.refresh(&first.peers, &first.consensus.membership(), is_up).await;
         }
+    }
+
+    /// Asks the running nodes for their preferences, unless this node has none. Returns `false` if an answer is missing.
+    async fn learn_preferences(&self) -> bool {
+        let (Some(preference), first) = (self.preference(), self.first()) else { return true };
+        let is_up = |disk| self.parts.liveness.is_node_up(disk);
+        preference.refresh(&first.peers, &first.consensus.membership(), is_up).await
     }
 
     /// Writes the first entry of the directory, if the rule in the module documentation allows it.
@@ -214,12 +225,19 @@ impl Groups {
             return Ok(());
         }
         self.learn_zones().await;
-        let up = self.availability(&directory);
+        // These answers are newer than the directory, so they tell of each leader in it that an operator has chosen.
+        let knows_choices = self.learn_preferences().await;
+        let mut up = self.availability(&directory);
+        if !knows_choices {
+            up.leaders = Leaders::Undecided;
+        }
         let rebalance = directory.rebalance.or(self.rebalances.then_some(MOVES_AT_ONCE));
         let moves = Planner::new(&directory, &up).next_moves(rebalance);
         if !moves.is_empty() {
             crate::sometimes!("the directory moves groups");
             self.propose(Command::Move(moves)).await?;
+        } else if !knows_choices {
+            return Err(Refusal::temporary("a running node has not told its preference"));
         } else if directory.rebalance.is_some() && directory.unsettled().next().is_none() {
             self.propose(Command::Rebalance { at_once: 0 }).await?;
         }
@@ -311,6 +329,7 @@ impl Groups {
             return Err(Refusal::temporary("the directory does not know the nodes yet"));
         }
         self.learn_zones().await;
+        self.learn_preferences().await;
         let first = directory.next_group();
         let choices = Planner::new(directory, &self.availability(directory)).place(first, count, replicas);
         let (name, machine) = (name.to_owned(), machine.to_owned());

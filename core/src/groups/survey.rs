@@ -18,7 +18,6 @@ use crate::monitoring::keys::KeyGauges;
 use crate::monitoring::metrics;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{GroupsReport, GroupsRequest, ReplicaActivity, ReplicaStatus, Role};
-use crate::raft::OnDemand;
 use crate::service::panics::contain;
 
 /// Shortest time between two surveys.
@@ -42,8 +41,7 @@ impl Groups {
             let queued = replicas.iter().map(|hosted| hosted.instance.queued_commands()).sum();
             self.first().replica.telemetry().load.further_queued_commands.store(queued, Ordering::Relaxed);
             let declining = replicas.iter().filter(|hosted| {
-                hosted.instance.replica.is_suspended()
-                    || hosted.instance.consensus.on_demand().is_some_and(OnDemand::declines)
+                hosted.instance.replica.is_suspended() || hosted.instance.changer.hand_over.declines()
             });
             *lock(&self.declined) = declining.map(|hosted| hosted.instance.group).collect();
             if let Some(directory) = self.directory() {

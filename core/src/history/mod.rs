@@ -61,6 +61,7 @@ use crate::format::entry::{Entry, EntryId};
 use crate::format::fork::ForkRecord;
 use crate::format::identity::{ClusterId, GroupId};
 use crate::format::skip::RecordId;
+use crate::peers::preference::Preference;
 use crate::peers::zones::Zones;
 use crate::ports::budget::Account;
 use crate::ports::extension::Extension;
@@ -127,6 +128,8 @@ pub(crate) struct NodeHistory {
     pub(crate) failed_records: Option<FailedRecords>,
     pub(crate) migrations: Arc<Migrations>,
     pub(crate) zones: Zones,
+    /// `None` unless the node prefers a zone for the leaders.
+    pub(crate) preference: Option<Arc<Preference>>,
     pub(crate) has_fast_failover: bool,
     pub(crate) scaling: Scaling,
     pub(crate) fork: Option<ForkRecord>,

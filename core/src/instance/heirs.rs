@@ -50,9 +50,7 @@ async fn decide(instance: &Instance, shortfall: Shortfall, election: Duration) {
             .filter(|(_, first, _)| *first <= better)
             .min();
         if let Some((_, _, heir)) = best {
-            if let Some(on_demand) = consensus.on_demand() {
-                on_demand.decline_for(election * DECLINE_ELECTIONS);
-            }
+            changer.hand_over.decline_for(election * DECLINE_ELECTIONS);
             if changer.hand_over.run(Some(BTreeSet::from([heir]))).await.is_ok() {
                 crate::sometimes!("a leader hands over to a voter with a longer history");
                 return;

@@ -93,7 +93,7 @@ const TOLERANCE_MAX: u32 = 64;
 /// Time after the last handover because of a stuck service. When this time has passed, the tolerance is 1 again.
 const TOLERANCE_RESET: Duration = Duration::from_secs(600);
 
-/// After such a handover, a further group stays away from this node for this many election timeouts, times [`Progress::tolerance`].
+/// After such a handover, the group stays away from this node for this many election timeouts, times [`Progress::tolerance`].
 const DECLINE_ELECTION_TIMEOUTS: u32 = 20;
 
 /// The replica's progress, and this node's tolerance for a stuck replica.
@@ -223,9 +223,10 @@ impl Supervisor {
             warn,
             "the state machine is stuck in a query, a command or a request: handing leadership over to another node"
         );
-        if let Some(on_demand) = self.instance.consensus.on_demand() {
-            on_demand.decline_for(self.election * DECLINE_ELECTION_TIMEOUTS * progress.tolerance);
-        }
+        self.instance
+            .changer
+            .hand_over
+            .decline_for(self.election * DECLINE_ELECTION_TIMEOUTS * progress.tolerance);
         match self.instance.changer.hand_over.run(None).await {
             Ok(successor) => {
                 crate::sometimes!("a stuck leader hands over");

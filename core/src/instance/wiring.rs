@@ -390,6 +390,8 @@ impl Foundation {
             log: self.log.clone(),
             pause: Arc::default(),
             election,
+            preference: self.shared_history.preference.clone().filter(|_| !self.is_further()),
+            declines_until: Mutex::default(),
         };
         Changer {
             model: self.identity.model,

@@ -160,7 +160,7 @@ impl Changer {
     }
 
     /// Whether no change is in progress on this node.
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         lock(&self.current_change).is_none()
     }
 

@@ -12,8 +12,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::future::pending;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -21,9 +21,10 @@ use tokio::sync::Notify;
 use super::catch_up::{LearnerProgress, Rounds};
 use crate::format::identity::{NodeId, RaftId};
 use crate::peers::Peers;
+use crate::peers::preference::Preference;
 use crate::peers::shortage::Shortage;
 use crate::ports::log_store::LogStore;
-use crate::ports::runtime::{self, Instant, join_all};
+use crate::ports::runtime::{self, Instant, join_all, lock};
 use crate::ports::transport::{Confirm, HandOverReply, HandOverRequest, Role, Standing};
 use crate::raft::Refusal;
 use crate::raft::{Consensus, STOPPED};
@@ -86,9 +87,30 @@ pub(crate) struct HandOver {
     pub(crate) log: Arc<dyn LogStore>,
     pub(crate) pause: Arc<ProposalPause>,
     pub(crate) election: Duration,
+    /// The node's preference for a zone. Always `None` in a further group, whose leader the directory names.
+    pub(crate) preference: Option<Arc<Preference>>,
+    /// Until this time, the group should not return to this node.
+    pub(crate) declines_until: Mutex<Option<Instant>>,
+}
+
+/// Who wants a handover.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Initiator {
+    /// An operator's choice outranks the preference for a zone.
+    Operator,
+    Node,
 }
 
 impl HandOver {
+    /// Asks the other nodes not to return the group to this node for some time.
+    pub(crate) fn decline_for(&self, time: Duration) {
+        *lock(&self.declines_until) = Some(Instant::now() + time);
+    }
+
+    pub(crate) fn declines(&self) -> bool {
+        lock(&self.declines_until).is_some_and(|until| Instant::now() < until)
+    }
+
     /// The present election timeout.
     fn election(&self) -> Duration {
         self.peers.patience().stretch(self.election)
@@ -125,8 +147,13 @@ impl HandOver {
         let now = self.consensus.leadership();
         if now.role == Role::Leader {
             return match request.to {
-                Some(to) if to == self.peers.local().node => self.confirm_leadership().await.map(|()| to),
-                to => self.run(self.voter(to)?).await.map(|successor| successor.node),
+                Some(to) if to == self.peers.local().node => {
+                    self.tell_choice(self.peers.local(), now.term).await?;
+                    self.confirm_leadership().await.map(|()| to)
+                }
+                to => {
+                    self.run_for(Initiator::Operator, self.voter(to)?).await.map(|successor| successor.node)
+                }
             };
         }
         if request.forwarded {
@@ -161,6 +188,15 @@ impl HandOver {
         }
     }
 
+    /// Tells a voter that an operator wants it to lead in `term`. Without this, it would hand over to the preferred zone.
+    async fn tell_choice(&self, chosen: RaftId, term: u64) -> Result<(), Refusal> {
+        let Some(preference) = &self.preference else { return Ok(()) };
+        let membership = self.consensus.membership();
+        Box::pin(preference.tell_choice(&self.peers, &membership, chosen, 0, term))
+            .await
+            .map_err(Refusal::temporary)
+    }
+
     /// The voter with the node id `to`.
     fn voter(&self, to: Option<NodeId>) -> Result<Option<BTreeSet<RaftId>>, Refusal> {
         let Some(to) = to else { return Ok(None) };
@@ -178,6 +214,14 @@ impl HandOver {
 
     /// Hands over to the best of `successors`. If `successors` is `None`, chooses among all voters. Waits until the new leader leads.
     pub(crate) async fn run(&self, successors: Option<BTreeSet<RaftId>>) -> Result<RaftId, Refusal> {
+        self.run_for(Initiator::Node, successors).await
+    }
+
+    async fn run_for(
+        &self,
+        initiator: Initiator,
+        successors: Option<BTreeSet<RaftId>>,
+    ) -> Result<RaftId, Refusal> {
         // Such a successor would refuse all commands until it had handed the leadership back.
         if let Some(named) = &successors
             && let Some(first) = named.first()
@@ -189,17 +233,18 @@ impl HandOver {
                 first.node
             )));
         }
-        self.run_within(successors, self.election() * 4).await
+        self.run_within(initiator, successors, self.election() * 4).await
     }
 
     /// Like [`HandOver::run`], but with shorter timeouts. Used when a node shuts down. They grow less than others, because
     /// the process will soon be killed.
     pub(crate) async fn run_briefly(&self) -> Result<RaftId, Refusal> {
-        self.run_within(None, self.election().min(self.election * 8)).await
+        self.run_within(Initiator::Node, None, self.election().min(self.election * 8)).await
     }
 
     async fn run_within(
         &self,
+        initiator: Initiator,
         successors: Option<BTreeSet<RaftId>>,
         timeout: Duration,
     ) -> Result<RaftId, Refusal> {
@@ -221,6 +266,9 @@ impl HandOver {
                 successor.node
             )));
         }
+        if initiator == Initiator::Operator {
+            self.tell_choice(successor, begun.term + 1).await?;
+        }
         let holding = self.pause.pause();
         // If the successor has not caught up after half an election timeout, the transfer begins anyway. openraft then waits a little
         // longer for the successor.
@@ -230,6 +278,9 @@ impl HandOver {
         let (_, membership) = self.consensus.membership_now().await.map_err(Refusal::permanent)?;
         if membership.standing(successor) != Standing::Voter {
             return Err(Refusal::temporary(format!("node {} is no longer a voter", successor.node)));
+        }
+        if let Some(preference) = &self.preference {
+            preference.note_hand_over();
         }
         let mut watch = self.consensus.watch();
         if !self.consensus.transfer_to(successor).await {
@@ -241,7 +292,7 @@ impl HandOver {
                 if now.term > begun.term
                     && let Some(leader) = now.leader
                 {
-                    return leader;
+                    return (leader, now.term);
                 }
                 if !watch.changed().await {
                     return pending().await;
@@ -251,11 +302,15 @@ impl HandOver {
         let leader = runtime::timeout(timeout, taken_over).await;
         drop(holding);
         match leader {
-            Ok(leader) if leader == successor => {
+            Ok((leader, term)) if leader == successor => {
                 crate::sometimes!("a leader hands over");
+                // The successor may have needed more than one election.
+                if initiator == Initiator::Operator && term > begun.term + 1 {
+                    self.tell_choice(successor, term).await?;
+                }
                 Ok(leader)
             }
-            Ok(other) => Err(Refusal::permanent(format!(
+            Ok((other, _)) => Err(Refusal::permanent(format!(
                 "node {} did not take over; node {} leads now",
                 successor.node, other.node
             ))),

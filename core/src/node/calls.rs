@@ -24,7 +24,7 @@ use crate::ports::access::Action;
 use crate::ports::extension::{Backlog, Extension};
 use crate::ports::runtime::{self, lock};
 use crate::ports::transport::backups::{BackupHold, Cut, End, Entries, Life, NodeEnds, Round};
-use crate::ports::transport::calls::{LogEnd, Retained, encode, unknown_call};
+use crate::ports::transport::calls::{LogEnd, Retained, ZoneWish, encode, unknown_call};
 use crate::ports::transport::skips::{FailedRecord, Inquiry, Testimony};
 use crate::ports::transport::{Health, Probe, Replies, Route, TransportError, TransportResult};
 use crate::session::{KeyBudgets, KeyUsage};

@@ -36,6 +36,8 @@ pub struct Extras {
     pub admits_nodes: bool,
     /// The name of the nodes that may fail together with this one.
     pub zone: Option<String>,
+    /// The zone in which the leaders should be. It counts only together with `zone`.
+    pub leader_zone: Option<String>,
     /// Whether leases are short, so that a dead leader is replaced sooner.
     pub has_fast_failover: bool,
     /// The limits of the log that grow with a large state.

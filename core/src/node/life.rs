@@ -117,6 +117,9 @@ impl UntypedNode {
     /// Hands over the leadership of all groups. The node serves as before.
     fn hand_over_all(&self) -> BoxFuture<'_, ()> {
         let handing_over = async move {
+            if let Some(preference) = &self.first.history.node.preference {
+                preference.leave();
+            }
             // The first group comes last, because it keeps this node in the cluster.
             if let Some(groups) = &self.groups {
                 groups.replicas.hand_over_all().await;

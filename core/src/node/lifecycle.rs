@@ -26,7 +26,7 @@ use super::monitor::Monitor;
 use super::pacer::Pacer;
 use super::router::Router;
 use super::scrub::Scrub;
-use super::{Options, Parts, receipts};
+use super::{Options, Parts, leader_zone, receipts};
 use crate::audit::Auditor;
 use crate::client::{ClientOptions, NameClients};
 use crate::error::{GroupsError, StartError, Stopped};
@@ -38,6 +38,7 @@ use crate::instance::{Foundation, GroupKind, Instance, Lifecycle, Servers};
 use crate::members::replace_lost_disk::replace_lost_disk;
 use crate::monitoring::{NodeState, metrics};
 use crate::peers::metadata::NodeMetadata;
+use crate::peers::preference::Preference;
 use crate::peers::zones::Zones;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
@@ -246,6 +247,7 @@ async fn open(
         expects_keys,
         admits_nodes,
         zone,
+        leader_zone,
         has_fast_failover,
         scaling,
         tenants,
@@ -278,6 +280,9 @@ async fn open(
         (Arc::new(ReplayPool::new(options.replays)), Bookmarks::load(metadata.clone()).await);
     let listing = metadata.clone();
     let held_groups = Box::new(move || Vec::from_iter(listing.get().replicas.keys().copied()));
+    let preference = zone.clone().zip(leader_zone);
+    let preference =
+        preference.map(|(own, preferred)| Arc::new(Preference::new(own, preferred, options.election)));
     let shared_history = Arc::new(NodeHistory {
         replays,
         bookmarks,
@@ -290,6 +295,7 @@ async fn open(
         failed_records,
         migrations: Arc::new(Migrations::new(options.build, held_groups)),
         zones: Zones::new(zone),
+        preference: preference.clone(),
         has_fast_failover,
         scaling,
         fork,
@@ -354,6 +360,13 @@ async fn open(
         open_groups.get_or_init(|| node.groups.as_ref().map(Arc::downgrade).unwrap_or_default()).clone();
     if !clock_jump_max.is_zero() {
         node.life.tasks.add(runtime::spawn(clock_jumps::follow(node.first.clone(), groups, clock_jump_max)));
+    }
+    if let Some(preference) = preference {
+        node.life.tasks.add(runtime::spawn(leader_zone::follow(
+            node.first.clone(),
+            preference,
+            options.election,
+        )));
     }
     node.watch_room();
     node.watch_history(metadata, &options);

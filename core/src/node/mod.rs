@@ -28,6 +28,7 @@ mod history;
 mod permissions;
 mod local_state;
 mod leader;
+mod leader_zone;
 #[doc(hidden)]
 pub mod access;
 
@@ -389,7 +390,7 @@ impl<S: Service> Node<S> {
     }
 
     /// Hands leadership over to the node `to`, or to the most suitable node if `to` is `None`. Returns the new leader. Clients notice only
-    /// a short delay. If you drop the future, the handover may still happen.
+    /// a short delay. If you drop the future, the handover may still happen. The new leader stays even if the cluster prefers another zone.
     ///
     /// # Errors
     /// Returns an error if this node does not lead, or if no other node could take over. The error is a sentence with the reason.

@@ -11,7 +11,7 @@
 //!
 //! [`cluster`] checks whether another node belongs to this cluster. [`metadata`] holds the facts that this node stores outside its log.
 //! [`liveness`] says which nodes run, and [`pace`] how long to wait for them. [`shortage`] says which lack room,
-//! and [`zones`] where they are.
+//! [`zones`] where they are, and [`preference`] in which zone they want their leaders.
 //! [`shares`] and [`pipeline`] hold the limits that the groups of a name have in common.
 //!
 //! The memberships of a node's further groups contain no addresses. These groups use the addresses and connections of the first group.
@@ -21,6 +21,7 @@ pub(crate) mod liveness;
 pub(crate) mod metadata;
 pub(crate) mod pace;
 pub(crate) mod pipeline;
+pub(crate) mod preference;
 pub(crate) mod shares;
 pub(crate) mod shortage;
 pub(crate) mod zones;

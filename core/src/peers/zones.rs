@@ -13,7 +13,7 @@ use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{TransportError, calls};
 
 /// Timeout for the answer of another member.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// See the module.
 #[derive(Default)]

@@ -33,8 +33,6 @@ pub(crate) struct OnDemand {
     lease: Mutex<Option<(u64, Instant)>>,
     /// Number of [`Busy`] values without heartbeats.
     jobs: AtomicU32,
-    /// Until this time, the group should not return to this node.
-    declines_until: Mutex<Option<Instant>>,
     /// The last term in which this node has begun to transfer its leadership. It then serves nothing until an election.
     pub(super) transfers_in: AtomicU64,
 }
@@ -66,15 +64,6 @@ impl OnDemand {
     /// Whether the leader is planning an entry. A primary may be stuck in this step.
     pub(crate) fn is_busy(&self) -> bool {
         self.jobs.load(Ordering::SeqCst) > 0
-    }
-
-    /// Asks the other nodes not to return the group to this node for some time.
-    pub(crate) fn decline_for(&self, time: Duration) {
-        *lock(&self.declines_until) = Some(Instant::now() + time);
-    }
-
-    pub(crate) fn declines(&self) -> bool {
-        lock(&self.declines_until).is_some_and(|until| Instant::now() < until)
     }
 
     /// Whether somebody needs regular heartbeats.

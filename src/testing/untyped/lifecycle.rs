@@ -162,6 +162,7 @@ impl UntypedCluster {
                 .joins_automatically
                 .then(|| AutoJoin { candidates: Vec::new(), initial_nodes: self.initial_members.len() }),
             zone: self.zone_of.as_ref().map(|zone_of| zone_of(id)),
+            leader_zone: self.leader_zone.clone(),
             ..Config::default()
         };
         // An initial member names the initial members. A node that joins has all others as its contacts.

@@ -63,6 +63,8 @@ pub struct UntypedCluster {
     pub(super) replicas: Option<u32>,
     /// Returns the zone of a node, if the nodes have any.
     pub(super) zone_of: Option<Box<dyn Fn(NodeId) -> String + Send + Sync>>,
+    /// The zone in which the nodes want the leaders.
+    pub leader_zone: Option<String>,
     pub(super) repairs: bool,
     /// What the nodes that start from now on do at a record that fails.
     pub failed_records: Option<FailedRecords>,
@@ -105,6 +107,7 @@ impl UntypedCluster {
             make,
             replicas: None,
             zone_of: None,
+            leader_zone: None,
             repairs: false,
             failed_records: None,
             has_fast_failover: false,

@@ -69,7 +69,10 @@ impl UntypedCluster {
             let handed_over = async {
                 loop {
                     let leader = self.leader().await;
-                    if leader == id {
+                    // With a preferred zone, even a node that leads already must learn that it is the chosen one.
+                    if leader == id
+                        && (self.leader_zone.is_none() || self.node(id).hand_over(Some(id)).await.is_ok())
+                    {
                         return;
                     }
                     if self.node(leader).hand_over(Some(id)).await.is_err() {

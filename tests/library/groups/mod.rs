@@ -8,6 +8,7 @@ mod clients;
 mod deletion;
 mod empty_disks;
 mod founding;
+mod leader_zone;
 mod limits;
 mod moves;
 mod neighbours;

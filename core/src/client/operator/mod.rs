@@ -242,7 +242,7 @@ impl Operator {
     /// Makes the leader hand over leadership to the node `to`. If `to` is `None`, the leader chooses the best successor. Returns the new
     /// leader.
     ///
-    /// If you drop the future, the leader may still hand over.
+    /// If you drop the future, the leader may still hand over. In group 0, the new leader stays even if the cluster prefers another zone.
     ///
     /// # Errors
     /// - [`OperatorError::Refused`]: the node `to` cannot lead now. If `to` is `None`, no other node can lead now. The text has the reason.

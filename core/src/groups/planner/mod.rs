@@ -3,6 +3,8 @@
 //! - A *repair* is necessary if a group has a replica on a lost disk or on a node that leaves, or if it has too few replicas.
 //!   It is also necessary if its replicas could be spread over the zones more evenly.
 //! - A *rebalance* is optional. It moves groups, and then leaders, from the nodes that have most to those that have least.
+//! - If the nodes [prefer a zone](crate::peers::preference), each group that has a voter there gets its leader there, unless an operator
+//!   has chosen another one. No replica moves for that.
 //!
 //! Each name is spread by itself, because the names may have very different loads. The total of all names breaks ties.
 
@@ -15,6 +17,7 @@ use super::directory::{Choice, Move};
 use crate::collections::{SharedSort, SmallMap};
 use crate::format::directory::{Directory, MOVES_AT_ONCE, Name, Placement, is_on_disk, replica_id};
 use crate::format::identity::{GroupId, NodeId, RaftId};
+use crate::peers::preference::PreferredZone;
 
 /// Counts replicas or leaders on each node.
 #[derive(Clone, Debug, Default)]
@@ -48,6 +51,17 @@ pub(super) struct Availability {
     pub(super) stopped: BTreeSet<(NodeId, GroupId)>,
     /// A node that is missing here counts as a zone of its own.
     pub(super) zones: BTreeMap<NodeId, String>,
+    pub(super) leaders: Leaders,
+}
+
+/// Where the leaders should be.
+#[derive(Clone, Debug, Default)]
+pub(super) enum Leaders {
+    #[default]
+    Anywhere,
+    /// The nodes' preferences differ, as in a rolling change. The leaders stay where they are, because any move might soon be undone.
+    Undecided,
+    In(PreferredZone),
 }
 
 /// Plans changes of one directory.
@@ -118,12 +132,26 @@ impl<'a> Planner<'a> {
         let learns = |id: &&NodeId| {
             replicas.is_none() && !self.voters.contains(id) && !self.directory.nodes[id].is_leaving()
         };
-        let leader =
-            best.iter().min_by_key(|node| (**node != now.leader, self.leaders.get(name, **node), **node));
+        let leader = best.iter().min_by_key(|node| {
+            (**node != now.leader, !self.is_preferred(**node), self.leaders.get(name, **node), **node)
+        });
         Choice {
             leader: leader.copied().unwrap_or_default(),
             voters: best.into_iter().collect(),
             learners: self.directory.nodes.keys().filter(learns).copied().collect(),
+        }
+    }
+
+    fn is_preferred(&self, node: NodeId) -> bool {
+        matches!(&self.up.leaders, Leaders::In(zone) if zone.nodes.contains(&node))
+    }
+
+    /// Whether a group must keep the leader that it has. Only a rebalance that an operator has asked for undoes an operator's choice.
+    fn keeps_leader(&self, group: GroupId, leader: NodeId) -> bool {
+        match &self.up.leaders {
+            Leaders::Anywhere => false,
+            Leaders::Undecided => true,
+            Leaders::In(zone) => zone.chosen.contains(&(leader, group)) && self.directory.rebalance.is_none(),
         }
     }
 
@@ -193,6 +221,9 @@ impl<'a> Planner<'a> {
                 moves = self.spread(usize::MAX, Planner::better_leader);
             }
         }
+        if moves.is_empty() && matches!(self.up.leaders, Leaders::In(_)) {
+            moves = self.spread(usize::MAX, Planner::leader_in_zone);
+        }
         moves
     }
 
@@ -205,7 +236,11 @@ impl<'a> Planner<'a> {
     }
 
     /// Moves each settled group at most once, and at most `room` groups.
-    fn spread(&mut self, room: usize, better: fn(&Self, &Name, Choice) -> Option<Choice>) -> Vec<Move> {
+    fn spread(
+        &mut self,
+        room: usize,
+        better: fn(&Self, &Name, GroupId, Choice) -> Option<Choice>,
+    ) -> Vec<Move> {
         let mut moves = Vec::new();
         for (name, group, placement) in groups(self.directory) {
             let is_free = placement.is_settled
@@ -213,7 +248,7 @@ impl<'a> Planner<'a> {
                 && self.repair_of(name, placement).is_none();
             if moves.len() < room
                 && is_free
-                && let Some(to) = better(self, name, choice_of(placement))
+                && let Some(to) = better(self, name, group, choice_of(placement))
             {
                 moves.push(self.take(name, group, to));
             }
@@ -223,7 +258,7 @@ impl<'a> Planner<'a> {
 
     /// Replaces the voter that has most by the node that has least. No other node of its zone may have more than that voter:
     /// this keeps the number of moves low.
-    fn better_voters(&self, name: &Name, mut choice: Choice) -> Option<Choice> {
+    fn better_voters(&self, name: &Name, _: GroupId, mut choice: Choice) -> Option<Choice> {
         let load = |node: &NodeId| self.replicas.get(name.first, *node);
         let available = || self.voters.iter().copied().filter(|node| self.up.nodes.contains(node));
         let mut voters: Vec<NodeId> = available().filter(|node| choice.voters.contains(node)).collect();
@@ -244,10 +279,26 @@ impl<'a> Planner<'a> {
         Some(Choice { leader: if choice.leader == from { to } else { choice.leader }, ..choice })
     }
 
-    fn better_leader(&self, name: &Name, choice: Choice) -> Option<Choice> {
-        let available = choice.voters.iter().copied().filter(|node| self.up.nodes.contains(node));
+    /// Moves the leader to the voter that leads least. If the group has voters in the preferred zone, only those count.
+    fn better_leader(&self, name: &Name, group: GroupId, choice: Choice) -> Option<Choice> {
+        let has_preferred = choice.voters.iter().any(|node| self.is_preferred(*node));
+        let may_lead =
+            |node: &NodeId| self.up.nodes.contains(node) && self.is_preferred(*node) == has_preferred;
+        let available = choice.voters.iter().copied().filter(may_lead);
         let leader = available.min_by_key(|node| self.leaders.get(name.first, *node))?;
-        self.leaders.improves(name.first, choice.leader, leader).then_some(Choice { leader, ..choice })
+        (self.leaders.improves(name.first, choice.leader, leader) && !self.keeps_leader(group, choice.leader))
+            .then_some(Choice { leader, ..choice })
+    }
+
+    /// Moves a leader from outside the preferred zone to the voter there that leads least. That node may be down or in trouble: the
+    /// group's leader waits with the handover, so the plan need not change with the zone's health.
+    fn leader_in_zone(&self, name: &Name, group: GroupId, choice: Choice) -> Option<Choice> {
+        if self.is_preferred(choice.leader) || self.keeps_leader(group, choice.leader) {
+            return None;
+        }
+        let preferred = choice.voters.iter().copied().filter(|node| self.is_preferred(*node));
+        let leader = preferred.min_by_key(|node| self.leaders.get(name.first, *node))?;
+        Some(Choice { leader, ..choice })
     }
 }
 

@@ -16,6 +16,7 @@ struct World {
     down: BTreeSet<NodeId>,
     stopped: BTreeSet<(NodeId, GroupId)>,
     zones: BTreeMap<NodeId, String>,
+    leaders: Leaders,
     /// Number of replicas that have moved.
     moved: usize,
 }
@@ -49,7 +50,12 @@ impl World {
 
     fn up(&self) -> Availability {
         let nodes = self.directory.nodes.keys().copied().filter(|node| !self.down.contains(node)).collect();
-        Availability { nodes, stopped: self.stopped.clone(), zones: self.zones.clone() }
+        Availability {
+            nodes,
+            stopped: self.stopped.clone(),
+            zones: self.zones.clone(),
+            leaders: self.leaders.clone(),
+        }
     }
 
     fn create(&mut self, count: u32, replicas: Option<u32>) {
@@ -337,4 +343,64 @@ proptest! {
             prop_assert!(one.1 != other.1 || load(one.0) <= load(other.0) + 1);
         }
     }
+}
+
+/// Six nodes in three zones, with twelve groups.
+fn zoned_world(replicas: Option<u32>) -> World {
+    let mut world = World::with_nodes(6);
+    world.zones = (1..=6).map(|node| (node, format!("zone-{}", (node - 1) / 2))).collect();
+    world.create(12, replicas);
+    world
+}
+
+fn preferring(nodes: [NodeId; 2], chosen: &[(NodeId, GroupId)]) -> Leaders {
+    let chosen = chosen.iter().copied().collect();
+    Leaders::In(PreferredZone { nodes: nodes.into(), chosen, ..PreferredZone::default() })
+}
+
+/// The number of groups that each of the six nodes should lead.
+fn led_counts(world: &World) -> [usize; 6] {
+    [1, 2, 3, 4, 5, 6].map(|node| world.directory.placements.values().filter(|at| at.leader == node).count())
+}
+
+#[test]
+fn leaders_spread_within_the_preferred_zone_and_no_replica_moves() {
+    for (replicas, rebalance, expected) in [
+        (None, None, [0, 0, 6, 6, 0, 0]),
+        (None, Some(4), [0, 0, 6, 6, 0, 0]),
+        (Some(3), None, [0, 0, 6, 6, 0, 0]),
+        (Some(3), Some(4), [0, 0, 6, 6, 0, 0]),
+        (Some(1), Some(4), [2; 6]),
+    ] {
+        let mut world = zoned_world(replicas);
+        world.leaders = preferring([3, 4], &[]);
+        world.run(rebalance);
+        assert_eq!((led_counts(&world), world.moved), (expected, 0), "{replicas:?}, {rebalance:?}");
+
+        // Neither an outage of the zone nor a rolling change of the setting moves anything.
+        world.down = [3, 4].into();
+        assert!(!world.step(None));
+        (world.down, world.leaders) = (BTreeSet::new(), Leaders::Undecided);
+        assert!(!world.step(Some(4)));
+    }
+}
+
+#[test]
+fn new_groups_begin_with_their_leaders_in_the_preferred_zone() {
+    let mut world = World::with_nodes(6);
+    world.leaders = preferring([5, 6], &[]);
+    world.create(12, None);
+    assert_eq!(led_counts(&world), [0, 0, 0, 0, 6, 6]);
+}
+
+#[test]
+fn only_an_operators_rebalance_takes_a_chosen_leader_into_the_zone() {
+    let mut world = zoned_world(None);
+    world.apply(Command::Lead { group: 2, node: 6 });
+    world.leaders = preferring([3, 4], &[(6, 2)]);
+    world.run(Some(4));
+    assert_eq!((world.directory.placements[&2].leader, led_counts(&world)[5]), (6, 1));
+    world.apply(Command::Rebalance { at_once: 4 });
+    world.run(Some(4));
+    assert_eq!(led_counts(&world), [0, 0, 6, 6, 0, 0]);
 }

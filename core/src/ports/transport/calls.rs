@@ -170,6 +170,12 @@ macro_rules! table_of_calls {
                 /// The zones of all members, as far as this node knows them. An empty text stands for a member without one.
                 zones(first: GroupId) -> Reply<Vec<(NodeId, String)>>,
                     Status, REPEATABLE, "zones";
+                /// The zone in which a member wants the leaders, if it has a preference.
+                zone_wish(route: Route) -> Reply<Option<ZoneWish>>,
+                    Replicate, REPEATABLE, "zone wish";
+                /// Tells a member that an operator wants it to lead `group`, in whichever zone. `term` counts only for the first group.
+                choose_leader(route: Route, group: GroupId, term: u64) -> Reply<()>,
+                    Replicate, ONCE, "choose leader";
                 /// Asks the leader to put version 6 of the library's rules into force as soon as it may.
                 need_survival_version(route: Route) -> Reply<()>,
                     Replicate, REPEATABLE, "need version";
@@ -327,6 +333,19 @@ pub struct LogEnd {
     pub(crate) last: (u64, u64),
     pub(crate) last_index: u64,
     pub(crate) membership: Membership,
+}
+
+/// A node's preference for the zone of the leaders.
+#[doc(hidden)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+pub struct ZoneWish {
+    /// The node's own zone.
+    pub(crate) zone: String,
+    pub(crate) preferred: String,
+    /// The node's run, and the number of its handovers in that run. `None` while it has a trouble, or shuts down.
+    pub(crate) well_in: Option<(u64, u64)>,
+    /// The further groups that an operator has given to the node during this run.
+    pub(crate) chosen_groups: Vec<GroupId>,
 }
 
 const REPEATABLE: bool = true;

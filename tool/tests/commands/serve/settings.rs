@@ -55,6 +55,16 @@ fn a_variable_is_understood_or_named_in_a_warning() {
 }
 
 #[test]
+fn a_preferred_zone_that_cannot_work_is_explained() {
+    let mut cluster = Cluster::stopped_shared(1, &["--leader-zone=east"]);
+    let refusal = cluster.node(1).refusal();
+    assert!(refusal.contains("prefers zone east for the leaders, but has no zone itself"), "{refusal}");
+
+    start_with(&mut cluster, &["LOVEBIRD_DATA=volume", "LOVEBIRD_ZONE=west", "LOVEBIRD_LEADER_ZONE=east"]);
+    cluster.node(1).wait_for_line("the preferred zone east has no effect, because no voter is in it");
+}
+
+#[test]
 fn fresh_empties_a_volume_and_keeps_it() {
     let mut cluster = Cluster::stopped_shared(1, &["--fresh"]);
     let of_file_system = cluster.node(1).data.join("lost+found");
