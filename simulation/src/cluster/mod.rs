@@ -18,6 +18,7 @@ mod older_copy;
 mod forged_vote;
 mod voter_restart;
 pub(crate) mod groups;
+mod leader_zone;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -81,6 +82,7 @@ struct Environment {
     groups: Option<Groups>,
     /// The nodes of each zone.
     zones: Vec<Vec<u64>>,
+    leader_zone: Option<leader_zone::LeaderZone>,
     feeds: Option<Setup>,
     checker: Checker,
     has_script: bool,
@@ -160,6 +162,7 @@ impl Cluster {
             removes_members: plan.steps.iter().any(|step| removes_a_member(&step.fault)),
             groups: plan.groups,
             zones: plan.zones(),
+            leader_zone: leader_zone::LeaderZone::of(plan),
             feeds,
             checker,
             has_script: script.is_some(),

@@ -28,7 +28,8 @@ pub(super) fn config(env: &Environment, state: &NodeState, run: u64) -> Config {
     let mut config = Config {
         options: options(env, state.id, run),
         rebalances: env.groups.is_some_and(|groups| groups.rebalances),
-        zone: env.zones.iter().position(|zone| zone.contains(&state.id)).map(|zone| format!("zone-{zone}")),
+        zone: env.zone_of(state.id).map(zone_name),
+        leader_zone: env.leader_zone_of(state.id, run).map(zone_name),
         has_fast_failover: has_fast_failover(env.seed, state.id, run),
         ..state.machine.config()
     };
@@ -54,6 +55,10 @@ pub(super) fn config(env: &Environment, state: &NodeState, run: u64) -> Config {
     }
     super::features::apply(&mut config, env, state, run);
     config
+}
+
+fn zone_name(zone: usize) -> String {
+    format!("zone-{zone}")
 }
 
 /// A third of the clusters have fast failover, but some of their starts lack it.

@@ -1,9 +1,9 @@
-//! Keeps the faults at marks, the zones and the script within a [`Plan`].
+//! Keeps the faults at marks, the zones, the preferred zone and the script within a [`Plan`].
 //!
 //! Programs construct plans, steps and saved plans field by field, and match all faults. So none of these types can
-//! grow. A list beside the plan would get lost in a program that reads a saved plan and runs it. So all three are
+//! grow. A list beside the plan would get lost in a program that reads a saved plan and runs it. So all four are
 //! encoded in [`Plan::scenario`], behind the name. Only this file knows that: in JSON, they are the fields `at_marks`,
-//! `zones` and `script`.
+//! `zones`, `leader_zone` and `script`.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -20,22 +20,28 @@ struct Fields {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     zones: Vec<Vec<u64>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    leader_zone: Option<usize>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     script: Option<Script>,
 }
 
 impl Fields {
     fn decode(text: &str) -> serde_json::Result<Fields> {
-        let (scenario, lists) = text.split_once(SEPARATOR).unwrap_or((text, "[[], [], null]"));
-        let (at_marks, zones, script) = serde_json::from_str(lists)?;
-        Ok(Fields { scenario: scenario.to_owned(), at_marks, zones, script })
+        let (scenario, lists) = text.split_once(SEPARATOR).unwrap_or((text, "[[], [], null, null]"));
+        let (at_marks, zones, leader_zone, script) = serde_json::from_str(lists)?;
+        Ok(Fields { scenario: scenario.to_owned(), at_marks, zones, leader_zone, script })
     }
 
     fn encode(self) -> String {
-        if self.at_marks.is_empty() && self.zones.is_empty() && self.script.is_none() {
+        if self.at_marks.is_empty()
+            && self.zones.is_empty()
+            && self.leader_zone.is_none()
+            && self.script.is_none()
+        {
             return self.scenario;
         }
-        let lists =
-            serde_json::to_string(&(self.at_marks, self.zones, self.script)).expect("they are plain data");
+        let lists = serde_json::to_string(&(self.at_marks, self.zones, self.leader_zone, self.script))
+            .expect("they are plain data");
         format!("{}{SEPARATOR}{lists}", self.scenario)
     }
 }
@@ -48,6 +54,9 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
     let fields = Fields::deserialize(deserializer)?;
     if fields.scenario.contains(SEPARATOR) {
         return Err(serde::de::Error::custom("the name of the scenario contains a null character"));
+    }
+    if fields.leader_zone.is_some_and(|zone| zone >= fields.zones.len()) {
+        return Err(serde::de::Error::custom("`leader_zone` must be a position in `zones`, counted from 0"));
     }
     Ok(fields.encode())
 }
@@ -74,8 +83,27 @@ impl Plan {
     }
 
     /// Puts the nodes into zones. After the faults, the run then checks that all groups serve without any one zone.
+    /// Ends the preference for a zone that no longer exists.
     pub fn set_zones(&mut self, zones: Vec<Vec<u64>>) {
-        self.scenario = Fields { zones, ..self.fields() }.encode();
+        let leader_zone = self.leader_zone().filter(|zone| *zone < zones.len());
+        self.scenario = Fields { zones, leader_zone, ..self.fields() }.encode();
+    }
+
+    /// The position in [`Plan::zones`] of the zone that the nodes prefer for their leaders.
+    ///
+    /// # Panics
+    /// If the part of [`Plan::scenario`] that holds the zones was edited.
+    pub fn leader_zone(&self) -> Option<usize> {
+        self.fields().leader_zone
+    }
+
+    /// Lets the nodes prefer a zone for their leaders. After the faults, the run then checks that the leaders settle there.
+    ///
+    /// # Panics
+    /// If `leader_zone` is no position in [`Plan::zones`].
+    pub fn set_leader_zone(&mut self, leader_zone: Option<usize>) {
+        assert!(leader_zone.is_none_or(|zone| zone < self.zones().len()), "the plan has no such zone");
+        self.scenario = Fields { leader_zone, ..self.fields() }.encode();
     }
 
     /// Replaces the faults at marks. If several of them wait for the same mark, each visit triggers the next one.

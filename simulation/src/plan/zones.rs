@@ -10,7 +10,7 @@ const ZONES: [[u64; 2]; 3] = [[1, 2], [3, 4], [5, 6]];
 
 impl Plan {
     /// Generates the plan of a seed for six nodes in three zones, with three replicas of each group. Beside the usual
-    /// faults, whole zones lose their power, or their links to the others.
+    /// faults, whole zones lose their power, or their links to the others. Half of these clusters prefer a zone for their leaders.
     pub fn with_zones(seed: u64, scenario: &str) -> Plan {
         let mut rng = Rng::new(seed, 31);
         let groups =
@@ -19,6 +19,7 @@ impl Plan {
         let omitted = [Class::Members, Class::Damage, Class::OlderCopy, Class::RestartedVoters];
         let mut plan = Plan { groups: Some(groups), ..Plan::generate(seed, scenario, Some(NODES), &omitted) };
         plan.set_zones(ZONES.map(Vec::from).into());
+        plan.set_leader_zone(Plan::draw_leader_zone(seed, 2));
         plan.spread_clients(groups, &mut rng);
         plan.spread_leader_faults(groups, &mut rng);
         if rng.coin_flip() {
@@ -33,6 +34,12 @@ impl Plan {
         }
         plan.steps.sort_by_key(|step| step.at_ms);
         plan
+    }
+
+    /// For one seed in `rarity`, chooses one of three zones for the leaders. This has a stream of its own, so it changes no other draw.
+    pub(crate) fn draw_leader_zone(seed: u64, rarity: u64) -> Option<usize> {
+        let mut rng = Rng::new(seed, 60);
+        rng.once_in(rarity).then(|| rng.below(ZONES.len() as u64) as usize)
     }
 
     fn fail_zone(&mut self, during: std::ops::Range<u64>, rng: &mut Rng) {

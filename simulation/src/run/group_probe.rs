@@ -116,6 +116,11 @@ impl GroupProbe {
         }
     }
 
+    /// Waits until the leaders are in the preferred zone, if the plan has one.
+    pub(super) async fn check_leader_zone(&mut self, since: &str) {
+        self.wait(REST_TIMEOUT + self.faults, since, Cluster::leaders_in_zone).await;
+    }
+
     /// Lets a sleeping leader receive nothing, while its node still sends pulses. Only a request can make its group replace it.
     pub(super) async fn check_deaf_leader(&mut self) {
         let Some((position, node)) = self.sleeping_leader().await else { return };
@@ -199,7 +204,8 @@ fn directory_at_rest(cluster: &Cluster) -> Result<Directory, Missing> {
         return Err((DIRECTORY_GROUP, "the rebalance has not ended".to_owned()));
     }
     for (group, placement) in &directory.placements {
-        if cluster.leader_of(*group).is_none_or(|leader| leader.id != placement.leader) {
+        let may_lead = |node: u64| node == placement.leader || cluster.is_passed_over(placement.leader);
+        if cluster.leader_of(*group).is_none_or(|leader| !may_lead(leader.id)) {
             return Err((*group, format!("the intended leader, node {}, does not lead", placement.leader)));
         }
     }

@@ -169,6 +169,7 @@ async fn simulate(plan: Plan, subject: &'static dyn AnySubject, checker: Checker
     subscribers.catch_up();
     probe.check_serving("all nodes lost power").await;
     groups.check_serving("all nodes lost power").await;
+    groups.check_leader_zone("all nodes lost power").await;
     probe.check_timers().await;
     groups.check_timers().await;
     if let Some(feeds) = &feeds {
@@ -178,6 +179,7 @@ async fn simulate(plan: Plan, subject: &'static dyn AnySubject, checker: Checker
     groups.check_failover().await;
     groups.check_deaf_leader().await;
     groups.check_zone_losses().await;
+    groups.check_leader_zone("the last zone returned").await;
     groups.check_convergence().await;
     probe.check_convergence().await;
     if let Some(feeds) = &feeds {

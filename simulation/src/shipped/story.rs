@@ -27,7 +27,7 @@ use crate::cluster::observer::{observe, observe_links, observe_nodes};
 use crate::cluster::steps::PLAN_DELAY;
 use crate::cluster::{Cluster, Software};
 use crate::mixed::check::archive;
-use crate::mixed::check::recovery::check_serving;
+use crate::mixed::check::recovery::{check_leader_zone, check_serving};
 use crate::mixed::faults::restore;
 use crate::mixed::inject_faults;
 use crate::mixed::scene::Scene;
@@ -232,6 +232,7 @@ impl Story<'_> {
             cluster.inject(&Fault::PowerLoss { nodes: cluster.ids(), unsynced: UnsyncedData::Nothing });
             cluster.heal();
             check_serving(scene).await?;
+            check_leader_zone(scene).await?;
             come_to_rest().await
         };
         match &self.companion {

@@ -30,6 +30,15 @@ pub(crate) async fn check_serving(scene: &Scene) -> Result<(), Broken> {
     .await
 }
 
+/// Waits until the leaders are in the preferred zone, if the plan has one. All nodes must have restarted since the faults.
+pub(crate) async fn check_leader_zone(scene: &Scene) -> Result<(), Broken> {
+    until(async || {
+        let settled = scene.cluster.leaders_in_zone();
+        settled.map_err(|(group, lack)| Broken::from(format!("group {group}: {lack}")))
+    })
+    .await
+}
+
 /// Like [`check_serving`], and each replica must then answer a linearizable read. The clients may go on.
 pub(crate) async fn check_recovery(scene: &Scene) -> Result<(), Broken> {
     check_serving(scene).await?;

@@ -113,6 +113,7 @@ fn draw_cluster(preset: &Preset, seed: u64, rng: &mut Rng) -> Plan {
     plan.clients.iter_mut().for_each(|client| client.callers.clear());
     plan.subscribers.truncate(usize::from(!preset.is_drill));
 
+    let zones: Vec<Vec<u64>> = (1..=3).map(|zone| (zone..=nodes).step_by(3).collect()).collect();
     if rng.once_in(if nodes == 3 { 3 } else { 2 }) {
         let replicas = *rng.one_of(&[None, Some(1), Some(2), Some(3), Some(3), Some(3), Some(3)]);
         let replicas = replicas.filter(|_| !preset.is_drill);
@@ -123,8 +124,15 @@ fn draw_cluster(preset: &Preset, seed: u64, rng: &mut Rng) -> Plan {
             plan.arrange(groups, rng);
         }
         if rng.once_in(4) {
-            plan.set_zones((1..=3).map(|zone| (zone..=nodes).step_by(3).collect()).collect());
+            plan.set_zones(zones.clone());
         }
+    }
+    // A cluster without shards has zones only for the sake of its leader. A drill measures elections, so its leader must stay.
+    let has_zones = !plan.zones().is_empty();
+    let leader_zone = Plan::draw_leader_zone(seed, if has_zones { 2 } else { 8 });
+    if leader_zone.is_some() && !preset.is_drill && (has_zones || plan.groups.is_none()) {
+        plan.set_zones(zones);
+        plan.set_leader_zone(leader_zone);
     }
     plan.steps.sort_by_key(|step| step.at_ms);
     plan
