@@ -98,6 +98,12 @@ impl Reshape {
         }
     }
 
+    /// Tests put the temporary folder and the new data directory on a simulated disk.
+    #[doc(hidden)]
+    pub fn with_disk(self, disk: Arc<dyn Disk>) -> Reshape {
+        Reshape { disk, ..self }
+    }
+
     /// Moves the service of the old cluster's first state machine into the groups of `name`. The first state machine then
     /// refuses all calls, so that no old client writes to it. This has no effect if the old cluster has that name already.
     pub fn first_into(self, name: impl Into<String>) -> Reshape {

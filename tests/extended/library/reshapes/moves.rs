@@ -1,5 +1,8 @@
 //! What comes along: states, keys, timers, links, sinks and jobs.
 
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use lovebird::directory::FEEDS_NAME;
@@ -8,6 +11,8 @@ use lovebird::tables::{DiskTable, Table, TableClient};
 use lovebird::{NodeBuilder, OnDisk, OnceKey, Read, Service};
 use lovebird_redb::RedbStore;
 use lovebird_sqlite::SqliteStore;
+use lovebird_storage::disk::read_exact_at;
+use lovebird_storage::{Disk, MemoryDisk};
 use lovebird_tests::in_memory::LONG;
 use wallet::AnyWallet;
 use wallet::{Balance, Command, Payment, WALLETS, in_memory, on_sqlite};
@@ -164,6 +169,54 @@ async fn a_subscriber_cannot_continue_in_a_group_that_was_split() {
     for number in 0..2 {
         let event = new.group(number).subscribe_after(position).next().await;
         assert!(event.is_err(), "group {number} continues the old position");
+    }
+    site.stop().await;
+}
+
+/// Copies a folder or a file to the same path on the real disk.
+fn copy_out(disk: &MemoryDisk, path: &Path) {
+    if let Ok(names) = disk.list(path) {
+        std::fs::create_dir_all(path).unwrap();
+        return names.iter().for_each(|name| copy_out(disk, &path.join(name)));
+    }
+    let file = disk.open(path).unwrap();
+    let mut bytes = vec![0; file.len().unwrap() as usize];
+    read_exact_at(&*file, 0, &mut bytes).unwrap();
+    std::fs::write(path, bytes).unwrap();
+}
+
+#[tokio::test]
+async fn siblings_share_their_parent_on_a_simulated_disk_and_their_data_outlasts_a_power_loss() {
+    let site = Site::new(wallets(on_disk, 2), 2).await;
+    let old = site.groups::<OnDisk<on_sqlite::Wallet>>(WALLETS).await;
+    for name in NAMES {
+        done(&old, deposit(name, 7)).await;
+    }
+
+    let (successor, disk) = (Successor::new(wallets(on_disk, 8)), MemoryDisk::new());
+    let folder = successor.folder.path().to_owned();
+    disk.create_dir(&folder).unwrap();
+    let (watched, new, kept) =
+        (disk.mount(), folder.join("lovebird-reshape/new"), Arc::new(AtomicU32::new(0)));
+    let counter = kept.clone();
+    let count_kept_parents = move |line: &str| {
+        if line.starts_with("Converted")
+            && watched.list(&new).unwrap().iter().any(|name| name.starts_with("parent-"))
+        {
+            counter.fetch_add(1, Ordering::Relaxed);
+        }
+    };
+    let reshape = successor.reshape().with_disk(Arc::new(disk.mount())).on_progress(count_kept_parents);
+    reshape.run([&site.address]).await.unwrap();
+    assert_eq!(kept.load(Ordering::Relaxed), 8);
+    site.stop().await;
+
+    disk.crash();
+    copy_out(&disk.mount(), &folder.join("data"));
+    let site = successor.start().await;
+    let new = site.groups::<OnDisk<on_sqlite::Wallet>>(WALLETS).await;
+    for name in NAMES {
+        assert_eq!(balance(&new, name).await.unwrap().cents, 7);
     }
     site.stop().await;
 }
