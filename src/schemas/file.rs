@@ -88,6 +88,7 @@ pub(super) fn check(document: &Value, path: &Path, mode: &Mode) -> Result<(), Fa
     let state = match read(path)? {
         None => "does not exist",
         Some(old) if essence(&old) == essence(&new) => return Ok(()),
+        Some(old) if essence(&old) == essence(&without_batches(&new, &old)) => return Ok(()),
         Some(old) => {
             refuse_breaks(compare::breaks(&old, &new), path, mode)?;
             // If an addition stayed out of the file, nothing would notice its later removal.
@@ -183,4 +184,24 @@ fn essence(document: &Value) -> Value {
     }
     super::spelling::respell(&mut essence);
     essence
+}
+
+/// The document as a Lovebird without the routes for batches would have written it. Those routes only repeat the types of other
+/// routes, so a file that lacks them still guards everything.
+fn without_batches(new: &Value, old: &Value) -> Value {
+    let is_batch = |route: &Value| {
+        let parameters = route["post"]["parameters"].as_array();
+        parameters.into_iter().flatten().any(|it| it["$ref"] == "#/components/parameters/keep-replies")
+    };
+    let mut document = new.clone();
+    if let Some(Value::Object(routes)) = document.get_mut("paths") {
+        routes.retain(|_, route| !is_batch(route));
+    }
+    // Any other new component also changes the route or the schema that refers to it.
+    for kind in ["schemas", "parameters"] {
+        if let Some(Value::Object(components)) = document.pointer_mut(&format!("/components/{kind}")) {
+            components.retain(|name, _| old["components"][kind].get(name).is_some());
+        }
+    }
+    document
 }

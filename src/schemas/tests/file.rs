@@ -79,3 +79,19 @@ fn an_update_does_not_replace_a_damaged_file() {
         assert_eq!(fs::read(&file).unwrap(), bytes);
     }
 }
+
+#[test]
+fn a_file_from_before_the_batches_stays_valid_until_something_else_changes() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let old = json!({"paths": {"/commands": {"post": {}}}, "components": {"schemas": {}, "parameters": {}}});
+    fs::write(&file, old.to_string()).unwrap();
+    let mut new = old;
+    new["paths"]["/batch"] =
+        json!({"post": {"parameters": [{"$ref": "#/components/parameters/keep-replies"}]}});
+    new["components"]["parameters"]["keep-replies"] = json!({"name": "keep-replies", "in": "query"});
+    new["components"]["schemas"]["service.Batch"] = json!({"type": "object"});
+    check(&new, file.path(), &Mode::Compare).unwrap();
+
+    new["paths"]["/own/batch"] = json!({"post": {}});
+    assert!(check(&new, file.path(), &Mode::Compare).unwrap_err().to_string().contains("out of date"));
+}
