@@ -119,6 +119,11 @@ pub(super) async fn attend(instance: &Instance, provenance: &Provenance, index: 
                     if obstacle != Obstacle::Overdue && !gate.has_passed(index) {
                         take_received_snapshot(instance, index).await;
                     }
+                    if obstacle == Obstacle::Failed(FailureKind::Space) && has_much_more_room(instance).await
+                    {
+                        crate::sometimes!("a parked replica has more room, and runs its record again");
+                        gate.try_again(index);
+                    }
                 }
             }
         }
@@ -126,4 +131,12 @@ pub(super) async fn attend(instance: &Instance, provenance: &Provenance, index: 
         let _ = runtime::timeout(pause, gate.changes.after(changes)).await;
         pause = (pause * 2).min(RETRY_PAUSE);
     }
+}
+
+/// Whether a command would now get more than twice the disk space of the last attempt. So a record that never fits runs only a few times.
+async fn has_much_more_room(instance: &Instance) -> bool {
+    let (room, before) = (instance.room.clone(), instance.replica.gate().allowance.disk_bytes());
+    let now = runtime::blocking(move || room.command_bytes()).await;
+    // A disk that does not tell its free space gives no reason to try again.
+    now != u64::MAX && now / 2 > before
 }

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::gate::{Gate, Obstacle, State};
+use super::gate::{Gate, Obstacle, Stall, State};
 use crate::format::identity::RaftId;
 use crate::format::skip::{FailureKind, Ledger, RecordId, Verdict, Verdicts};
 use crate::format::versions::SURVIVAL_VERSION;
@@ -119,6 +119,14 @@ impl Gate {
             self.set_stall(&mut state, None);
         }
         Ok(())
+    }
+
+    /// Lets the replica run a record again that has lacked room. The limits stay, and so does a promise.
+    pub(crate) fn try_again(&self, index: u64) {
+        let mut state = lock(&self.state);
+        if state.stall == Some(Stall { index, obstacle: Obstacle::Failed(FailureKind::Space) }) {
+            self.set_stall(&mut state, None);
+        }
     }
 
     /// A log index, and all verdicts up to there.
