@@ -30,8 +30,8 @@ struct Load {
 
 /// A lone caller never waits for a lock, so a hot account makes no difference to it.
 const LOADS: [Load; 3] = [
-    Load { label: "1 caller", callers: 1, is_hot: false, rate_goal: Some(0.8), earlier_bytes: Some(31e3) },
-    Load { label: "64 callers", callers: 64, is_hot: false, rate_goal: Some(2.0), earlier_bytes: Some(11e3) },
+    Load { label: "1 caller", callers: 1, is_hot: false, rate_goal: Some(1.0), earlier_bytes: Some(31e3) },
+    Load { label: "64 callers", callers: 64, is_hot: false, rate_goal: Some(2.2), earlier_bytes: Some(11e3) },
     Load {
         label: "64 callers, one hot account",
         callers: 64,
