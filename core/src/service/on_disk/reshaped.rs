@@ -27,6 +27,7 @@ pub(crate) enum Origin<'a> {
 
 /// The folders in which the store of a child is built.
 #[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
 pub struct Folders<'a> {
     /// Takes the store that is unpacked from the parent's image.
     pub parent: &'a Path,
@@ -38,6 +39,7 @@ pub struct Folders<'a> {
 
 /// How the state of a child was built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
 pub enum Way {
     /// The service's methods have changed a whole state.
     InPlace,
