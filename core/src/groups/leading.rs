@@ -31,6 +31,9 @@ pub(crate) const RETURN_ELECTIONS: u32 = 10;
 /// Takes the place of the run if a leadership returns for a zone's sake. So the attempts also slow down for a zone that keeps failing.
 pub(crate) const ANY_RUN: u64 = 0;
 
+/// A zone that is ready for a leadership again only after this many first pauses has not flapped. So the pauses begin anew.
+const STAY_PAUSES: u32 = 12;
+
 /// Longest pause between two attempts to return a leadership. After twice this time without an attempt, the pause is short again.
 const RETURN_PAUSE_MAX: Duration = Duration::from_secs(600);
 
@@ -51,7 +54,9 @@ pub(crate) struct ReturnPace {
 impl ReturnPace {
     /// Whether this leader should try now. The pause begins at the first call after an attempt, which is when this node leads again.
     pub(crate) fn begins_attempt(&mut self, run: u64, now: Instant, first_pause: Duration) -> bool {
-        if run != self.run || self.last_attempt.is_some_and(|last| last.until(now) > RETURN_PAUSE_MAX * 2) {
+        let has_passed = |time| self.last_attempt.is_some_and(|last| last.until(now) > time);
+        let has_stayed = run == ANY_RUN && self.due.is_none() && has_passed(first_pause * STAY_PAUSES);
+        if run != self.run || has_stayed || has_passed(RETURN_PAUSE_MAX * 2) {
             *self = ReturnPace { run, ..ReturnPace::default() };
         }
         let pause = self
@@ -219,6 +224,9 @@ impl Groups {
                     }
                 }
             }
+            if let Some(preference) = self.preference() {
+                preference.end_lost_choices(|group| terms.get(&group).is_some());
+            }
         }
     }
 
@@ -295,5 +303,14 @@ mod tests {
         };
         assert_eq!((0..50).filter(|second| is_due(1, *second)).collect::<Vec<_>>(), [0, 6, 17, 38]);
         assert!(is_due(2, 50));
+    }
+
+    #[test]
+    fn a_zone_waits_only_if_it_has_lost_the_leadership_soon() {
+        let (mut pace, start) = (ReturnPace::default(), Instant::now());
+        let mut is_due = |second| {
+            pace.begins_attempt(ANY_RUN, start + Duration::from_secs(second), Duration::from_secs(5))
+        };
+        assert_eq!([0, 20, 25, 100, 200, 220].map(&mut is_due), [true, false, true, true, true, false]);
     }
 }

@@ -103,7 +103,12 @@ impl Groups {
         zones.retain(|_, zone| !zone.is_empty());
         let leaders = match self.preference() {
             None => Leaders::Anywhere,
-            Some(preference) => preference.in_force().map_or(Leaders::Undecided, Leaders::In),
+            Some(preference) => match preference.in_force() {
+                Some(zone) => Leaders::In(zone),
+                // An operator's rebalance does not wait for the settings to agree.
+                None if directory.rebalance.is_some() => Leaders::Anywhere,
+                None => Leaders::Undecided,
+            },
         };
         let mut up = Availability { zones, leaders, ..Availability::default() };
         for (id, node) in directory.nodes.iter().filter(|(_, node)| self.parts.liveness.is_node_up(node.disk))

@@ -24,11 +24,12 @@ const ALARM_ELECTIONS: u32 = 1000;
 impl Handler {
     pub(super) async fn zone_wish(&self, _: Route) -> TransportResult<Option<ZoneWish>> {
         let first = &self.instance;
-        // Only a leader reports a lost peer, and that is the other node's trouble.
-        let is_well = || {
-            first.troubles_of_node().iter().all(|trouble| matches!(trouble, Trouble::LostPeer(_)))
-                && !first.changer.hand_over.declines()
+        // The failure of another node causes these troubles.
+        let is_foreign = |trouble: &Trouble| {
+            matches!(trouble, Trouble::LostPeer(_) | Trouble::NoLeader | Trouble::LeaderlessGroups)
         };
+        let is_well =
+            || first.troubles_of_node().iter().all(is_foreign) && !first.changer.hand_over.declines();
         Ok(first.history.node.preference.as_ref().map(|preference| preference.wish(&first.peers, is_well())))
     }
 

@@ -11,7 +11,7 @@
 //! # An operator's choice
 //!
 //! Before an operator's transfer, the chosen node is told of it. The preference then leaves that leadership alone. Like the zones, a
-//! choice is not stored, so it ends when the chosen node restarts.
+//! choice is not stored, so it ends when the chosen node restarts. It also ends when that node loses the leadership.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -43,7 +43,8 @@ struct Own {
     is_leaving: bool,
     /// The term in which an operator wants this node to lead the first group.
     chosen_term: Option<u64>,
-    chosen_groups: BTreeSet<GroupId>,
+    /// The further groups that an operator has given to this node, and whether it has led each since then.
+    chosen_groups: SmallMap<GroupId, bool>,
 }
 
 /// What one member has said.
@@ -81,7 +82,7 @@ impl Preference {
             zone: self.own_zone.clone(),
             preferred: self.preferred.clone(),
             well_in: (is_well && !own.is_leaving).then_some((run, own.hand_overs)),
-            chosen_groups: own.chosen_groups.iter().copied().collect(),
+            chosen_groups: own.chosen_groups.keys().copied().collect(),
         }
     }
 
@@ -100,8 +101,16 @@ impl Preference {
         let mut own = lock(&self.own);
         match group {
             0 => own.chosen_term = own.chosen_term.max(Some(term)),
-            _ => _ = own.chosen_groups.insert(group),
+            _ => _ = own.chosen_groups.insert(group, false),
         }
+    }
+
+    /// Ends the choices of the further groups that this node has led, and leads no longer.
+    pub(crate) fn end_lost_choices(&self, leads: impl Fn(GroupId) -> bool) {
+        lock(&self.own).chosen_groups.retain(|group, has_led| {
+            let had_led = std::mem::replace(has_led, leads(*group));
+            *has_led || !had_led
+        });
     }
 
     /// Whether an operator has made this node the leader of the first group in this term.

@@ -245,6 +245,33 @@ async fn a_transferred_shard_returns_only_after_a_rebalance_or_a_restart_of_its_
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_old_transfer_gives_no_shard_to_a_node_in_trouble() {
+    let cluster = settled(3, GROUPS).await;
+    for node in [1, 3] {
+        cluster.operator().arrange(Arrangement::Lead { group: FIRST, node }).await.unwrap();
+        cluster.until("the node leads the shard", || cluster.leaders().get(&FIRST) == Some(&node)).await;
+        sleep(Duration::from_secs(2)).await;
+    }
+    cluster.node(3).set_free_disk_bytes(Some(5 << 20));
+    cluster.isolate(3);
+    until_led(&cluster, "the other zones lead", |node| node != 3).await;
+    sleep(Duration::from_secs(3)).await;
+    cluster.rejoin(3);
+    assert_calm(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebalance_spreads_the_leaders_while_the_settings_differ() {
+    let mut cluster = settled(3, GROUPS).await.with_leader_zone("a");
+    restart(&mut cluster, 1).await;
+    cluster.until_in_place().await;
+    assert_calm(&cluster).await;
+    cluster.operator().arrange(Arrangement::Rebalance { at_once: 1 }).await.unwrap();
+    let all_lead = || (1..=3).all(|node| cluster.leaders().values().any(|leader| *leader == node));
+    cluster.until("each node leads a shard", all_lead).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn leaders_move_only_at_the_end_of_a_rolling_change() {
     for shards in SHARDS {
         let mut cluster = zoned(3, shards).in_place().await;
