@@ -40,6 +40,9 @@ const LINES_TYPES: [&str; 5] = [
 #[derive(Clone, Copy)]
 pub(super) struct BodyLimit(pub(super) usize);
 
+/// The spellings of a batch's parameter.
+const KEEP_REPLIES: [&str; 2] = ["keep-replies", "keep_replies"];
+
 /// A request's body, its `Idempotency-Key`, and the parameters that `/commands` and `/queries` take. Make it the last argument of a
 /// handler, and pass it to [`App`](super::App).
 #[derive(Clone, Debug)]
@@ -189,10 +192,7 @@ impl Call {
 
     /// The parameter `keep-replies` of a batch.
     pub(super) fn keeps_replies(&self) -> Result<bool, Failure> {
-        let given = self
-            .parameters
-            .iter()
-            .find(|(name, _)| ["keep-replies", "keep_replies"].contains(&name.as_str()));
+        let given = self.parameters.iter().find(|(name, _)| KEEP_REPLIES.contains(&name.as_str()));
         given.map_or(Ok(true), |(_, value)| {
             value.parse().map_err(|_| Failure::invalid("invalid keep-replies: expected true or false"))
         })
@@ -209,7 +209,9 @@ impl Call {
             let text = "invalid Idempotency-Key: a batch takes only a plain key, so put NAME/NUMBER in double quotes";
             return Err(Failure::invalid(text));
         }
-        let request = format!("{}{}{}", serde_json::json!(self.parameters), self.target, digest());
+        let others = self.parameters.iter().filter(|(name, _)| !KEEP_REPLIES.contains(&name.as_str()));
+        let others = serde_json::json!(Vec::from_iter(others));
+        let request = format!("{others}{keeps_replies}{}{}", self.target, digest());
         let of_shards = BatchKey::new(text, self.scope, request.as_bytes(), keeps_replies);
         Ok(Some((of_shards, OnceKey::plain(text).within(self.scope).for_request(request))))
     }

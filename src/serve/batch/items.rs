@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use axum::http::StatusCode;
 use lovebird_core::ports::access::Rejection;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::serve::{Failure, json};
 
@@ -15,20 +15,23 @@ pub(in crate::serve) const ITEMS_MAX: usize = 10_000;
 pub(super) struct Items<'a> {
     body: &'a [u8],
     ranges: Vec<Range<usize>>,
+    is_array: bool,
 }
 
 impl<'a> Items<'a> {
     /// A body that begins with `[` is an array, unless the request says that it `has_lines`.
     pub(super) fn of(body: &'a [u8], has_lines: bool) -> Result<Self, Failure> {
         let body = json::without_mark(body);
-        let mut items = Items { body, ranges: Vec::new() };
         let start = body.len() - body.trim_ascii_start().len();
+        // A NUL after the bracket shows UTF-16. The error of the first line names that cause.
+        let is_array = !has_lines && body.get(start) == Some(&b'[') && body.get(start + 1) != Some(&0);
+        let mut items = Items { body, ranges: Vec::new(), is_array };
         match body.get(start) {
             None => {
                 let text = "the body is empty: send a JSON array, or one item in each line";
                 return Err(Failure::refusal(StatusCode::BAD_REQUEST, Rejection::Malformed, text));
             }
-            Some(b'[') if !has_lines => items.split_array(start + 1)?,
+            Some(_) if is_array => items.split_array(start + 1)?,
             Some(_) => items.split_lines()?,
         }
         Ok(items)
@@ -41,7 +44,15 @@ impl<'a> Items<'a> {
     /// Reads one item. The failure has the line and the column within the whole body.
     pub(super) fn read<T: DeserializeOwned>(&self, place: usize) -> Result<T, Failure> {
         let range = self.ranges[place].clone();
-        json::read(&self.body[range.clone()]).or_else(|_| json::read(&self.alone(range)))
+        let item = &self.body[range.clone()];
+        json::read(item).or_else(|_| json::read(&self.alone(range))).map_err(|failure| {
+            if self.is_array || is_one_value(item) {
+                return failure;
+            }
+            let reason = failure.field("error").as_str().unwrap_or_default();
+            let text = format!("{reason}. Each line must have one whole item, unless the body is one array");
+            failure.with("error", text)
+        })
     }
 
     /// Says to which item a failure belongs.
@@ -53,8 +64,8 @@ impl<'a> Items<'a> {
         failure.with("line", self.line_and_column(self.ranges[place].start).0)
     }
 
-    /// A hash of all items. It is the same for an array and for lines, with any spaces and any order of an object's fields.
-    /// The items must be valid JSON. Stored keys depend on this hash, so never change it.
+    /// A hash of all items. It is the same for an array and for lines, with any spaces, any escapes and any order of an object's
+    /// fields. The items must be valid JSON. Stored keys depend on this hash, so never change it.
     pub(super) fn digest(&self) -> u64 {
         let mut hash = FNV_BASIS;
         // For each open object: the hash of what came before it, and the sum of its fields' hashes. `None` for an array.
@@ -66,6 +77,9 @@ impl<'a> Items<'a> {
                 (token, rest) = rest.split_at(token_length(rest));
                 hash = match (token[0], open.last_mut()) {
                     (byte, _) if byte.is_ascii_whitespace() => hash,
+                    (b'"', _) if token.contains(&b'\\') => {
+                        fnv(hash, respelled(token).as_deref().unwrap_or(token))
+                    }
                     (b'{', _) => {
                         open.push(Some((hash, 0)));
                         FNV_BASIS
@@ -169,6 +183,10 @@ impl<'a> Items<'a> {
     }
 }
 
+fn is_one_value(json: &[u8]) -> bool {
+    serde_json::from_slice::<IgnoredAny>(json).is_ok()
+}
+
 /// The length of the string with which `json` begins, or else 1. A string without an end takes all the rest.
 fn token_length(json: &[u8]) -> usize {
     if json[0] != b'"' {
@@ -183,6 +201,11 @@ fn token_length(json: &[u8]) -> usize {
         }
     }
     json.len()
+}
+
+/// A JSON string with only those escapes that JSON requires.
+fn respelled(string: &[u8]) -> Option<Vec<u8>> {
+    serde_json::to_vec(&serde_json::from_slice::<String>(string).ok()?).ok()
 }
 
 const FNV_BASIS: u64 = 0xcbf2_9ce4_8422_2325;

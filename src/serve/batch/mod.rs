@@ -86,17 +86,25 @@ async fn open_all<S: Service>(
     call: &Call,
     clients: &[Client<S>],
     key: &BatchKey,
-) -> Result<Vec<Option<BatchSession>>, ProposeError> {
+) -> Result<Vec<Option<BatchSession>>, Failure> {
     let mut opening = Vec::with_capacity(clients.len());
     for client in clients {
         let client = client.with_timeout(call.time_left() / 2);
         opening.push(async move { client.open_batch(key).await });
     }
-    let sessions = join_all(opening).await.into_iter().map(|opened| match opened {
-        Err(error @ ProposeError::NotCommitted { cause: Cause::KeyReused, .. }) => Err(error),
-        opened => Ok(opened.ok()),
-    });
-    sessions.collect()
+    let opened = join_all(opening).await;
+    let is_reuse =
+        |error: &&ProposeError| matches!(error, ProposeError::NotCommitted { cause: Cause::KeyReused, .. });
+    let reuses: Vec<_> = opened.iter().filter_map(|opened| opened.as_ref().err()).filter(is_reuse).collect();
+    let Some(&reuse) = reuses.first() else { return Ok(opened.into_iter().map(Result::ok).collect()) };
+    let failure = Failure::from(reuse.clone());
+    if reuses.len() == opened.len() {
+        return Err(failure);
+    }
+    // The other request may be the later one, and have reached only groups that an earlier attempt of this one has missed.
+    let text = "the key was used for another request in some shards. This attempt has applied nothing, but an earlier attempt of \
+                the same request may have taken effect in the other shards";
+    Err(failure.with("error", text).with("outcome", "unknown"))
 }
 
 /// Proposes the commands of one group. `session` is set if the group has stored the key already.

@@ -76,12 +76,14 @@ fn a_body_is_read_as_people_save_it_and_a_bad_item_is_named() {
     }
 
     // Each with the item, the line and the column of its mistake.
-    let bad: [(&[u8], Value, &str); 11] = [
+    let bad: [(&[u8], Value, &str); 13] = [
         (b"", json!([null, null, null]), "the body is empty"),
         (b"\r\n\n", json!([null, null, null]), "the body is empty"),
         (b"[\"x\",\n 7]", json!([1, 2, 2]), "expected a string"),
         (b"\"x\"\r\n\r\n7\r\n", json!([1, 3, 1]), "at line 3"),
         (b"\"x\"\"y\"", json!([0, 1, 4]), "trailing characters"),
+        (b"\"x\"\r\"y\"", json!([0, 1, 5]), "Each line must have one whole item"),
+        (b"[\0\"\0x\0\"\0]\0", json!([0, 1, 2]), "UTF-16"),
         (b"[\"x\",]", json!([1, 1, 6]), "expected a value"),
         (b"[,\"x\"]", json!([0, 1, 2]), "expected a value"),
         (b"[\"x\", \"y\\", json!([1, 1, 7]), "the body ends"),
@@ -131,6 +133,8 @@ fn a_key_belongs_to_the_items_and_not_to_their_spelling() {
         append("{\"b\":3, \"a\":[1, 2], \"count\":1, \"item\":\"tea\"}\r\n{\"count\":2,\"item\":\"a b\"}\n"),
         first
     );
+    let escaped = r#"[{"item":"t\u0065a","count":1,"a":[1,2],"b":3},{"item":"a b","count":2}]"#;
+    assert_eq!(post(&cluster, 1, "/topics/orders/batch?keep_replies=true", "one", escaped), first);
     for other in [
         r#"[{"item":"tea","count":1,"a":[2,1],"b":3},{"item":"a b","count":2}]"#,
         r#"[{"item":"tea","count":3,"a":[1,2],"b":1},{"item":"a b","count":2}]"#,
@@ -146,6 +150,8 @@ fn a_key_belongs_to_the_items_and_not_to_their_spelling() {
     assert_eq!(post(&cluster, 1, "/topics/orders/batch", "two", &orders(1).to_string()).0, 200);
     let (status, answer) = post(&cluster, 1, "/topics/orders/batch", "two", &orders(7).to_string());
     assert_eq!((status, &answer["results"]), (422, &Value::Null), "{answer}");
+    // The first request could as well be the wrong one, so the answer must not invite a new key.
+    assert_eq!(answer["outcome"], "unknown");
 
     let without_replies = || post(&cluster, 1, "/batch?keep-replies=false", "three", r#"["x","x"]"#);
     assert_eq!(each(&without_replies().1, "reply"), json!([1, 2]));
