@@ -88,7 +88,8 @@ impl Store for ModelStore {
     }
 
     fn bytes(&self) -> io::Result<u64> {
-        Ok(lock(&self.committed).tables.bytes() as u64)
+        let content = lock(&self.committed);
+        Ok((content.tables.bytes() + content.notes.values().map(Bytes::len).sum::<usize>()) as u64)
     }
 
     fn export(&self, view: Arc<Content>, out: &mut dyn Write) -> io::Result<()> {
