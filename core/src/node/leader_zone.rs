@@ -25,7 +25,7 @@ impl Handler {
     pub(super) async fn zone_wish(&self, _: Route) -> TransportResult<Option<ZoneWish>> {
         let first = &self.instance;
         // The failure of another node causes these troubles.
-        let is_foreign = |trouble: &Trouble| {
+        let is_foreign = |trouble: Trouble| {
             matches!(trouble, Trouble::LostPeer(_) | Trouble::NoLeader | Trouble::LeaderlessGroups)
         };
         let is_well =
