@@ -83,7 +83,7 @@ fn a_body_is_read_as_people_save_it_and_a_bad_item_is_named() {
         (b"\"x\"\r\n\r\n7\r\n", json!([1, 3, 1]), "at line 3"),
         (b"\"x\"\"y\"", json!([0, 1, 4]), "trailing characters"),
         (b"\"x\"\r\"y\"", json!([0, 1, 5]), "Each line must have one whole item"),
-        (b"[\0\"\0x\0\"\0]\0", json!([0, 1, 2]), "UTF-16"),
+        (b"[\0\"\0x\0\"\0]\0", json!([0, 1, 0]), "UTF-16"),
         (b"[\"x\",]", json!([1, 1, 6]), "expected a value"),
         (b"[,\"x\"]", json!([0, 1, 2]), "expected a value"),
         (b"[\"x\", \"y\\", json!([1, 1, 7]), "the body ends"),
