@@ -20,6 +20,8 @@
 //!
 //! A quiet log has no late entry. So under a retention, the node also estimates each age once by the cluster's present log time. That
 //! estimate never ends a stretch sooner than after the same short time.
+//!
+//! These estimates depend on the limit. So when a program changes the limit, the node estimates all ages again, as after a start.
 
 mod for_backups;
 
@@ -125,7 +127,7 @@ pub(crate) struct KeepSettings {
     pub(crate) label: String,
     /// `None` if the node keeps no history on purpose.
     pub(crate) keep: Option<Keep>,
-    /// With a retention, `keep` is `None`.
+    /// The retention of the definition. With one, `keep` is `None`.
     pub(crate) retention: Option<Retention>,
     /// A further limit, for the log alone. It does not shorten a retention.
     pub(crate) log_bytes: u64,
@@ -134,6 +136,12 @@ pub(crate) struct KeepSettings {
     /// Number of records after which a regular snapshot is due, unless the state is large.
     pub(crate) snapshot_records: u64,
     pub(crate) wall_clock: fn() -> u64,
+}
+
+impl KeepSettings {
+    fn name(&self) -> &str {
+        self.label.split('/').next().unwrap_or_default()
+    }
 }
 
 /// The history that one replica keeps.
@@ -149,6 +157,8 @@ pub(crate) struct Keeper {
 struct State {
     /// For each snapshot, a moment and its age at that moment.
     ages: SmallMap<EntryId, (Instant, Duration)>,
+    /// The limit for time under which those ages were estimated.
+    limit: Option<Duration>,
     /// The raft index of the first entry of the oldest stretch that stays.
     first_entry: u64,
     /// Whether the store keeps more than its newest two snapshots for the sake of feeds or a retention alone.
@@ -162,26 +172,37 @@ struct State {
 impl Keeper {
     /// Call this before consensus starts.
     pub(super) fn new(past: Arc<LivePast>, node: Arc<NodeHistory>, settings: KeepSettings) -> Self {
-        let mut state = State::default();
-        if let Some(time) =
-            settings.keep.map(|keep| keep.time).or(settings.retention.map(|limits| limits.time))
-        {
-            let (files, last) = (past.snapshots.list(), past.log.state().last);
-            let in_log =
-                last.and_then(|last| past.log.numbering_at(last.raft_index)).map(|numbering| numbering.time);
-            let last_time = in_log.max(files.last().map(|file| file.time)).unwrap_or(0);
-            let taken: Vec<u64> = files.iter().map(|file| file.time).collect();
-            let ages =
-                ages_at_start(&taken, time, |taken| age_at_start(taken, (settings.wall_clock)(), last_time));
-            let known = |(file, age): (&Base, Duration)| Some((file.last?, (Instant::now(), age)));
-            state.ages = files.iter().zip(ages).filter_map(known).collect();
-        }
-        let keeper = Keeper { past, stamps: Arc::default(), node, settings, state: Mutex::new(state) };
+        let keeper = Keeper { past, stamps: Arc::default(), node, settings, state: Mutex::default() };
+        keeper.follow_limit();
         if keeper.keeps_old_snapshots() {
             lock(&keeper.state).is_holding = !keeper.is_on();
             keeper.past.snapshots.keep_from(0);
         }
         keeper
+    }
+
+    /// Estimates the ages of all snapshots, at the start and after each change of the limit for time.
+    fn follow_limit(&self) {
+        let limit = self.settings.keep.map(|keep| keep.time).or(self.retention().map(|limits| limits.time));
+        let Some(time) = limit.filter(|_| lock(&self.state).limit != limit) else { return };
+        let (files, last) = (self.past.snapshots.list(), self.past.log.state().last);
+        let in_log =
+            last.and_then(|last| self.past.log.numbering_at(last.raft_index)).map(|numbering| numbering.time);
+        let last_time = in_log.max(files.last().map(|file| file.time)).unwrap_or(0);
+        let taken: Vec<u64> = files.iter().map(|file| file.time).collect();
+        let ages =
+            ages_at_start(&taken, time, |taken| age_at_start(taken, (self.settings.wall_clock)(), last_time));
+        let known = |(file, age): (&Base, Duration)| Some((file.last?, (Instant::now(), age)));
+        let mut state = lock(&self.state);
+        state.ages = files.iter().zip(ages).filter_map(known).collect();
+        state.limit = limit;
+        state.estimated = None;
+    }
+
+    /// The retention that counts now.
+    fn retention(&self) -> Option<Retention> {
+        let defined = self.settings.retention?;
+        Some(lock(&self.node.retentions).get(self.settings.name()).copied().unwrap_or(defined))
     }
 
     /// Whether the node keeps history now, for its own limits or for feeds.
@@ -196,7 +217,7 @@ impl Keeper {
 
     /// Whether the retention still keeps a record of this age, if the log has `log_bytes` from there on.
     pub(crate) fn retains_record(&self, age: Duration, log_bytes: u64) -> bool {
-        self.settings.retention.is_some_and(|retention| !retention.is_filled_by(age, log_bytes))
+        self.retention().is_some_and(|retention| !retention.is_filled_by(age, log_bytes))
     }
 
     /// Size of the applied entries after a base. The later ones may never be committed, so they must not push older ones out.
@@ -222,7 +243,7 @@ impl Keeper {
 
     /// Whether the retention needs a snapshot, so that the newest records can go in their time.
     pub(crate) fn wants_snapshot(&self) -> bool {
-        let newest = self.settings.retention.and_then(|limits| Some((limits, self.stretches().pop()?)));
+        let newest = self.retention().and_then(|limits| Some((limits, self.stretches().pop()?)));
         newest.is_some_and(|(retention, newest)| {
             self.past.last_index() > newest.base.index
                 && retention.is_full(newest, self.applied_bytes(&newest.base))
@@ -231,7 +252,7 @@ impl Keeper {
 
     /// Estimates the ages of new snapshots by the present log time; see the module.
     pub(crate) fn estimate_ages(&self, clocks: impl FnOnce() -> ClockReading) {
-        let Some(Retention { time, .. }) = self.settings.retention else { return };
+        let Some(Retention { time, .. }) = self.retention() else { return };
         let ClockReading { wall_ns, log_time_ns: Some(log_time_ns) } = clocks() else { return };
         for Stretch { base, age } in self.stretches() {
             let mut state = lock(&self.state);
@@ -258,7 +279,7 @@ impl Keeper {
 
     /// Without any stretch, a snapshot is just replacing the log. The initial state then stands for "purge nothing".
     fn promised_bases(&self) -> Vec<(Holder, Base)> {
-        let KeepSettings { keep, retention, log_bytes, label, .. } = &self.settings;
+        let KeepSettings { keep, log_bytes, .. } = &self.settings;
         let mut held = Vec::new();
         if let Some(keep) = *keep {
             held.push((
@@ -266,9 +287,8 @@ impl Keeper {
                 self.oldest(keep, *log_bytes, &self.stretches()).unwrap_or_default(),
             ));
         }
-        if let Some(retention) = *retention {
-            let name = label.split('/').next().unwrap_or_default();
-            held.push((Holder::Retention(name.to_owned()), self.retained(retention)));
+        if let Some(retention) = self.retention() {
+            held.push((Holder::Retention(self.settings.name().to_owned()), self.retained(retention)));
         }
         let holds = self.named_holds();
         let stretches = if holds.is_empty() { Vec::new() } else { self.stretches() };
@@ -298,7 +318,7 @@ impl Keeper {
         let measured = self.stretches().into_iter().find(|stretch| stretch.base.last == base.last);
         let by_clock = Duration::from_nanos(log_time.saturating_sub(base.time));
         let age = measured.map_or(by_clock, |stretch| stretch.age.max(by_clock));
-        if self.settings.retention.is_some_and(|retention| !retention.is_filled_by(age, log_bytes))
+        if self.retention().is_some_and(|retention| !retention.is_filled_by(age, log_bytes))
             || self.would_keep_more(base, age)
         {
             return Some(earlier);
@@ -325,6 +345,7 @@ impl Keeper {
     }
 
     fn stretches(&self) -> Vec<Stretch> {
+        self.follow_limit();
         let (bases, now) = (self.past.bases(), Instant::now());
         let State { ages, first_entry, .. } = &mut *lock(&self.state);
         ages.retain(|last, _| last.raft_index + 1 >= *first_entry);
@@ -352,7 +373,7 @@ impl Keeper {
     pub(crate) async fn join_stretches(&self) {
         self.stamps.update(&self.past);
         self.warn_of_subscribers();
-        if let Some(retention) = self.settings.retention {
+        if let Some(retention) = self.retention() {
             let needless = retention.needless(&self.stretches(), |base| self.applied_bytes(base));
             self.discard(needless.iter().filter_map(|base| base.last).collect()).await;
         } else if self.keeps_old_snapshots() || self.needed_by_backups().is_some() {
@@ -411,7 +432,7 @@ impl Keeper {
 
     /// The time after which a part of the history may go, even without a new snapshot.
     pub(crate) fn next_trim(&self) -> Option<Duration> {
-        if let Some(retention) = self.settings.retention {
+        if let Some(retention) = self.retention() {
             let applied = self.past.last_index();
             let mut state = lock(&self.state);
             let (_, since) =
@@ -434,7 +455,7 @@ impl Keeper {
 
     /// The log index of the last record that the node will soon delete: at its next snapshot, or when the last quarter of a limit is used.
     fn last_endangered(&self) -> u64 {
-        if let Some(retention) = self.settings.retention {
+        if let Some(retention) = self.retention() {
             return self.retained(retention.three_quarters()).index;
         }
         let applied = self.past.last_index();

@@ -56,6 +56,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::collections::SmallMap;
 use crate::format::directory::mix;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::fork::ForkRecord;
@@ -85,7 +86,7 @@ pub use pool::ReplayLimits;
 pub(crate) use pool::{ReplayPool, Seat, WAIT_MAX};
 pub(crate) use replay::ReplayError;
 use replay::Source;
-pub use retention::Retention;
+pub use retention::{NoRetention, Retention};
 use shortfall::Shortfalls;
 
 /// Creates a service in its initial state.
@@ -122,6 +123,8 @@ pub(crate) struct NodeHistory {
     pub(crate) readers: WorkerPool,
     /// Whether the named groups use most of their budget for the log.
     pub(crate) is_log_crowded: AtomicBool,
+    /// The retentions that the program has set since the start, by name. They replace those of the definitions.
+    pub(crate) retentions: Mutex<SmallMap<String, Retention>>,
     /// The node's feeds.
     pub(crate) extension: Option<Arc<dyn Extension>>,
     pub(crate) expects_keys: bool,

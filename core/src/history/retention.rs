@@ -25,6 +25,11 @@ pub struct Retention {
     bytes: u64,
 }
 
+/// The groups of a name have no [`Retention`] that could be changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} has no retention to change: give its state machine one with `NodeBuilder::retention`")]
+pub struct NoRetention(pub(crate) String);
+
 impl Default for Retention {
     fn default() -> Self {
         Retention::forever()

@@ -17,10 +17,11 @@ use crate::client::{Client, ClientOptions, GroupClient, Nodes};
 use crate::format::directory::Directory;
 use crate::format::identity::{GroupId, NodeId};
 use crate::groups::Groups;
+use crate::history::{NoRetention, Retention};
 use crate::instance::Instance;
 use crate::monitoring::metrics::Metric;
 use crate::ports::extension::Backlog;
-use crate::ports::runtime::{Task, join_all};
+use crate::ports::runtime::{Task, join_all, lock};
 use crate::ports::tenants::Tenants;
 use crate::ports::transport::{Endpoint, Health, TransportResult, calls};
 use crate::service::Service;
@@ -144,6 +145,22 @@ impl NodeAccess {
     /// Describes this node's log of a group.
     pub fn backlog(&self, group: GroupId, after: u64) -> Option<Backlog> {
         Some(self.instance(group)?.backlog(after))
+    }
+
+    /// See [`Node::set_retention`](super::Node::set_retention).
+    pub fn set_retention(&self, name: &str, retention: Retention) -> Result<(), NoRetention> {
+        let groups = self.directory().and_then(|directory| Some(directory.names.get(name)?.groups()));
+        let replica = groups.into_iter().flatten().find_map(|group| self.instance(group));
+        if name.is_empty() || replica.is_some_and(|replica| !replica.history.keeper.retains()) {
+            return Err(NoRetention(name.to_owned()));
+        }
+        lock(&self.inner().handler.instance.history.node.retentions).insert(name.to_owned(), retention);
+        Ok(())
+    }
+
+    /// The value of the last [`NodeAccess::set_retention`] for this name.
+    pub fn changed_retention(&self, name: &str) -> Option<Retention> {
+        lock(&self.inner().handler.instance.history.node.retentions).get(name).copied()
     }
 
     /// Creates a reader of this node's replica, which never wakes the group.

@@ -284,6 +284,7 @@ async fn open(
     let preference =
         preference.map(|(own, preferred)| Arc::new(Preference::new(own, preferred, options.election)));
     let shared_history = Arc::new(NodeHistory {
+        retentions: Default::default(),
         replays,
         bookmarks,
         readers: runtime::WorkerPool::new("lovebird-query"),

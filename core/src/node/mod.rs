@@ -45,6 +45,7 @@ use crate::format::identity::{GroupId, Identity, NodeId};
 use crate::format::versions::SURVIVAL_VERSION;
 use crate::formation::IfEmpty;
 use crate::groups::Hosting;
+use crate::history::{NoRetention, Retention};
 pub use crate::instance::Options;
 use crate::instance::Servers;
 use crate::monitoring::NodeWatch;
@@ -287,6 +288,18 @@ impl<S: Service> Node<S> {
         let alone = || GroupsReport { node: self.inner.first.identity.id.node, ..GroupsReport::default() };
         let request = GroupsRequest { with_replicas: true, ..GroupsRequest::default() };
         self.inner.groups.as_ref().map_or_else(alone, |groups| groups.report(request))
+    }
+
+    /// Changes how long this node keeps the records of a name, until the next call or the next start. The name need not exist yet.
+    /// The node applies a new value within 30 seconds. A longer retention brings no record back.
+    ///
+    /// Make the same call on all nodes, for example by storing the value in a state machine that each node follows. A node starts
+    /// with the retention of the name's definition, so define the longest one that you will ever set.
+    ///
+    /// # Errors
+    /// If this node has a replica of the name, and its state machine is no topic and was defined without a retention.
+    pub fn set_retention(&self, name: &str, retention: Retention) -> Result<(), NoRetention> {
+        self.access().set_retention(name, retention)
     }
 
     /// Aborts `task` when the node shuts down. If the node has already shut down, aborts the task at once. [`Node::shutdown`] waits until

@@ -23,7 +23,7 @@ impl Keeper {
     pub(crate) fn needed_past(&self, needs_all: bool) -> NeededPast {
         let kept_after = self.stretches().first().map_or(u64::MAX, |oldest| oldest.base.index);
         let kept_after = kept_after.max(self.past.outputs_after());
-        let retained_after = self.settings.retention.map(|retention| self.retained(retention).index);
+        let retained_after = self.retention().map(|retention| self.retained(retention).index);
         let mut needs: Vec<u64> = self.holds().iter().map(|hold| hold.after).collect();
         needs.extend(retained_after);
         needs
