@@ -195,14 +195,15 @@ pub(crate) struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    pub(crate) fn topic(self, name: &str) -> Result<(&'a Arc<Topic>, Range<GroupId>), Code> {
+    pub(crate) fn topic(self, name: &str) -> Result<(Arc<Topic>, Range<GroupId>), Code> {
         self.may_read.then_some(()).ok_or(Code::TopicAuthorizationFailed)?;
-        let topic = self.broker.settings.topics.get(name).ok_or(Code::UnknownTopicOrPartition)?;
+        let topic = self.broker.settings.find(name)?;
         if let Some(tenants) = self.broker.node.tenants() {
             let verdict = tenants.check_groups(self.caller, Action::Subscribe, &topic.groups);
             verdict.map_err(|_| Code::TopicAuthorizationFailed)?;
         }
-        Ok((topic, self.broker.groups(&topic.groups)?))
+        let groups = self.broker.groups(&topic.groups)?;
+        Ok((topic, groups))
     }
 
     /// Checks that the caller may use a `group.id`. The error has a sentence.
@@ -238,7 +239,7 @@ impl<'a> View<'a> {
         // Not all clients retry a fetch after `LeaderNotAvailable`.
         let retried = |code| if code == Code::LeaderNotAvailable { Code::NotLeaderOrFollower } else { code };
         let (topic, _) = self.topic(name).map_err(retried)?;
-        self.broker.partition(topic, number).await
+        self.broker.partition(&topic, number).await
     }
 
     /// Runs `work` for each partition that exists, for some at once. Keeps their order, but no partition waits for an earlier one.

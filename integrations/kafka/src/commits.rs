@@ -117,6 +117,10 @@ pub(crate) async fn look_up(view: View<'_>, id: &str, asked: Option<Each<'_, ()>
     let term = stored.term;
     let check = |partition: Partition, at: Option<Committed>| async move {
         let Some(mut at) = at else { return Ok(None) };
+        // The client's first fetch will tell it that this offset is out of range.
+        if partition.topic.is_of_earlier_log(at.offset) {
+            return Ok(Some((at, None)));
+        }
         // The topic has got another number of offsets for each record. The client gets its last record again.
         if partition.topic.index_of(at.offset.saturating_sub(1)) != at.after.index() {
             at.offset = partition.topic.offset_of(at.after.index());

@@ -50,7 +50,8 @@ fn of_topic(view: View<'_>, name: &str) -> Result<Settings, Code> {
         ("message.timestamp.type", "LogAppendTime".to_owned()),
         ("lovebird.offsets.per.record", topic.stride.to_string()),
     ];
-    if let Some(keep) = view.broker.settings.retentions.get(&topic.groups) {
+    let changed = view.broker.node.changed_retention(&topic.groups).map(|retention| retention.as_keep());
+    if let Some(keep) = changed.or(view.broker.settings.retentions.get(&topic.groups).copied()) {
         // For Kafka, -1 means "no limit".
         let limit = |value: u128| i64::try_from(value).unwrap_or(-1).to_string();
         let age = limit(keep.time.as_millis());

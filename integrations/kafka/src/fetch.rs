@@ -164,6 +164,7 @@ impl Open {
         if broker.drain.has_begun() {
             return Err(Code::NotLeaderOrFollower);
         }
+        let known = known.filter(|open| open.cursor.partition.group == partition.group);
         // A leader that has caught up once stays ahead. It need not ask the others for each long poll, which would keep the group awake.
         let leads =
             broker.has_leader() && broker.node.replica(partition.group).is_some_and(|replica| replica.leads);
@@ -181,7 +182,7 @@ impl Open {
         }
         (cursor.end, cursor.bytes_max) = (cursor.end.max(end), limit);
         cursor.epoch = cursor.epoch.max(epoch);
-        if !(0..=cursor.end).contains(&offset) {
+        if !(0..=cursor.end).contains(&offset) || cursor.partition.topic.is_of_earlier_log(offset) {
             return Err(Code::OffsetOutOfRange);
         }
         Ok(Open { cursor, held, used: Instant::now(), start: start.min(offset.max(1)), has_led: leads })

@@ -16,7 +16,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `topic`, `port` | what a program declares |
+//! | `topic`, `live`, `port` | what a program declares |
 //! | `listener`, `connection` | callers, limits, and the loop over one connection's requests |
 //! | `drain` | sends the clients to other nodes during a shutdown |
 //! | `wire` | the bytes of requests, responses and messages |
@@ -39,6 +39,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod topic;
+mod live;
 mod port;
 mod listener;
 mod connection;
@@ -60,6 +61,7 @@ mod refusals;
 mod cursor;
 mod offsets;
 
+pub use live::LiveTopics;
 pub use offsets::Offsets;
 pub use port::{BoundPort, Port};
 pub use topic::{Messages, commands, events, table};

@@ -22,10 +22,14 @@ pub(crate) fn versions(code: Code, out: &mut Response) {
 
 pub(crate) async fn topics<'a>(view: View<'a>, asked: Option<BTreeSet<&'a str>>, out: &mut Response) {
     let broker = view.broker;
-    let declared = broker.settings.topics.keys().map(|name| &**name);
+    view.wait_for_groups(&Vec::from_iter(asked.iter().flatten().copied())).await;
+    let declared = broker.settings.names();
+    let all = || declared.iter().map(String::as_str);
     let wanted: Vec<&str> =
-        declared.filter(|name| asked.as_ref().is_none_or(|asked| asked.contains(name))).collect();
-    view.wait_for_groups(&wanted).await;
+        all().filter(|name| asked.as_ref().is_none_or(|asked| asked.contains(name))).collect();
+    if asked.is_none() {
+        view.wait_for_groups(&wanted).await;
+    }
     let (peers, epochs) = tokio::join!(broker.peers(), broker.epochs.refresh(view, &wanted));
     let directory = broker.node.directory();
     let status = broker.endpoint.status(0).await;
@@ -39,8 +43,7 @@ pub(crate) async fn topics<'a>(view: View<'a>, asked: Option<BTreeSet<&'a str>>,
     let controller = broker_id(leader(broker, &peers, 0, None));
     out.since(2, |out| out.text(&cluster)).since(1, |out| out.i32(controller));
 
-    let all = broker.settings.topics.keys().map(String::as_str);
-    let names = asked.unwrap_or_else(|| all.filter(|name| view.topic(name).is_ok()).collect());
+    let names = asked.unwrap_or_else(|| all().filter(|name| view.topic(name).is_ok()).collect());
     out.count(names.len());
     for name in names {
         let (found, is_internal) = (view.topic(name).map(|(_, groups)| groups), 0);

@@ -1,6 +1,6 @@
 //! The settings of a port, and its start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::{fmt, io};
@@ -19,7 +19,8 @@ use tokio::net::TcpListener;
 
 use crate::broker::Broker;
 use crate::topic::{Messages, Topic};
-use crate::{connection, groups, listener};
+use crate::wire::Code;
+use crate::{LiveTopics, connection, groups, listener};
 
 /// Configures the port of one node. Give all nodes the same topics. If the node has TLS or rules, give them to the port, too.
 ///
@@ -29,6 +30,7 @@ use crate::{connection, groups, listener};
 #[must_use = "nothing listens before `bind`"]
 pub struct Port {
     pub(crate) topics: BTreeMap<String, Arc<Topic>>,
+    live: LiveTopics,
     pub(crate) tls: Option<Tls>,
     pub(crate) is_insecure: bool,
     pub(crate) connections: usize,
@@ -43,6 +45,7 @@ impl Default for Port {
         let (topics, rules) = (BTreeMap::new(), Arc::new(default_rules));
         Port {
             topics,
+            live: LiveTopics::new(),
             tls: None,
             is_insecure: false,
             connections: 256,
@@ -64,6 +67,22 @@ impl Port {
         let topic = messages.erase();
         self.topics.insert(topic.name.clone(), Arc::new(topic));
         self
+    }
+
+    /// Also shows these topics, which may change while the port is open.
+    pub fn live_topics(self, live: LiveTopics) -> Self {
+        Port { live, ..self }
+    }
+
+    pub(crate) fn find(&self, name: &str) -> Result<Arc<Topic>, Code> {
+        // In the other order, a topic could arrive between the two questions, and be called unknown.
+        let missing =
+            if self.live.is_loading() { Code::LeaderNotAvailable } else { Code::UnknownTopicOrPartition };
+        self.topics.get(name).cloned().or_else(|| self.live.get(name)).ok_or(missing)
+    }
+
+    pub(crate) fn names(&self) -> BTreeSet<String> {
+        self.topics.keys().cloned().chain(self.live.names()).collect()
     }
 
     /// Sets the `HOST:PORT` at which clients reach this port. The default is the address of [`Port::bind`]. If that stands for all
@@ -113,12 +132,7 @@ impl Port {
     /// If the address is in use, or if an address or the name of a topic is invalid. An address beyond loopback without [`Port::tls`] or
     /// [`Port::insecure`] gives [`io::ErrorKind::PermissionDenied`].
     pub async fn bind(self, address: &str) -> io::Result<BoundPort> {
-        if let Some(topic) = self.topics.values().find(|topic| !topic.has_valid_name()) {
-            let name = &topic.name;
-            return Err(invalid(format!(
-                "invalid topic {name:?}: call `named` with 1 to 249 letters, digits, `.`, `_` and `-`"
-            )));
-        }
+        self.topics.values().try_for_each(|topic| topic.check_name())?;
         for topic in self.topics.values().filter(|topic| topic.is_compacted) {
             if self.retentions.get(&topic.groups).is_some_and(|keep| keep.time.is_zero()) {
                 tracing::warn!(

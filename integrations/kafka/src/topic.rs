@@ -1,6 +1,6 @@
 //! Says which log a topic shows, and how its records become messages.
 
-use std::fmt;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use lovebird_core::client::Keyed;
@@ -11,6 +11,7 @@ use lovebird_core::format::reply::{Reply, replies};
 use lovebird_core::service::Service;
 use lovebird_core::service::encoding::Values;
 use lovebird_feeds::table::{AnyTable, Change};
+use serde::Serialize;
 use serde_json::Value;
 
 /// By default, in a topic of events, each record has this many offsets. Clients store offsets, so it never changes.
@@ -22,6 +23,7 @@ const OFFSETS_PER_STEP: i64 = 10_000;
 /// Kafka's own limit.
 const NAME_BYTES_MAX: usize = 249;
 
+type Write<T> = Box<dyn Fn(&T, &mut Message) -> serde_json::Result<()> + Send + Sync>;
 type WriteKey<T> = Box<dyn Fn(&T, &mut Vec<u8>) + Send + Sync>;
 type Render = Box<dyn Fn(Reply, &mut Message) -> Result<(), CodecError> + Send + Sync>;
 
@@ -33,7 +35,8 @@ pub struct Messages<T> {
     has_events: bool,
     is_compacted: bool,
     stride: i64,
-    write: fn(&T, &mut Message) -> serde_json::Result<()>,
+    base: u64,
+    write: Write<T>,
     decode: fn(Reply) -> Result<T, CodecError>,
     key: Option<WriteKey<T>>,
 }
@@ -53,7 +56,8 @@ pub fn commands<S: Service>(name: impl Into<String>) -> Messages<S::Command> {
         has_events: false,
         is_compacted: false,
         stride: 1,
-        write: write_json,
+        base: 0,
+        write: Box::new(write_json),
         decode,
         key: None,
     }
@@ -70,7 +74,8 @@ pub fn events<S: Service, E: Data>(name: impl Into<String>) -> Messages<E> {
         has_events: true,
         is_compacted: false,
         stride: OFFSETS_PER_RECORD,
-        write: write_json,
+        base: 0,
+        write: Box::new(write_json),
         decode: Values::<S>::decode_reply,
         key: None,
     }
@@ -85,12 +90,12 @@ pub fn table<T: AnyTable>(name: impl Into<String>) -> Messages<Change<T::Key, T:
     Messages {
         is_compacted: true,
         stride: OFFSETS_PER_STEP,
-        write: write_row,
+        write: Box::new(write_row),
         ..events::<T, _>(&name).named(name)
     }
 }
 
-fn write_json<T: Data>(value: &T, message: &mut Message) -> serde_json::Result<()> {
+fn write_json<T: Serialize>(value: &T, message: &mut Message) -> serde_json::Result<()> {
     serde_json::to_writer(&mut message.value, value)
 }
 
@@ -112,6 +117,24 @@ impl<T: Data> Messages<T> {
         Messages { stride: i64::from(count).clamp(1, OFFSETS_PER_RECORD), ..self }
     }
 
+    /// Gives out offsets as if so many records had come before the log's first one.
+    ///
+    /// Use this when a topic's name passes to a new log, with a number that the old log has never reached. All offsets of the old
+    /// log are then out of range, also the committed ones. So its consumers follow their `auto.offset.reset`, and none goes on in
+    /// the middle of the new log.
+    pub fn offsets_after(self, records: u64) -> Self {
+        Messages { base: records, ..self }
+    }
+
+    /// Makes this part of each command or event the message's value, in place of the whole.
+    ///
+    /// # Panics
+    /// If the messages are those of a [`table`].
+    pub fn value<V: Serialize + 'static>(self, part: fn(&T) -> &V) -> Self {
+        assert!(!self.is_compacted, "the messages of a table have the values of its rows");
+        Messages { write: Box::new(move |whole, message| write_json(part(whole), message)), ..self }
+    }
+
     /// Sets the name of the topic: up to 249 letters, digits, `.`, `_` and `-`.
     pub fn named(self, topic: impl Into<String>) -> Self {
         Messages { name: topic.into(), ..self }
@@ -131,7 +154,7 @@ impl<T: Data> Messages<T> {
     }
 
     pub(crate) fn erase(self) -> Topic {
-        let Messages { name, groups, has_events, is_compacted, stride, write, decode, key } = self;
+        let Messages { name, groups, has_events, is_compacted, stride, base, write, decode, key } = self;
         let render = move |item, message: &mut Message| {
             let value = decode(item)?;
             message.value.clear();
@@ -143,7 +166,7 @@ impl<T: Data> Messages<T> {
             }
             Ok(())
         };
-        Topic { name, groups, has_events, is_compacted, stride, render: Box::new(render) }
+        Topic { name, groups, has_events, is_compacted, stride, base, render: Box::new(render) }
     }
 }
 
@@ -170,23 +193,37 @@ pub(crate) struct Topic {
     pub(crate) is_compacted: bool,
     /// The offsets of each record.
     pub(crate) stride: i64,
+    /// The number of records that count as being before the first one.
+    base: u64,
     pub(crate) render: Render,
 }
 
 impl Topic {
-    pub(crate) fn has_valid_name(&self) -> bool {
-        (1..=NAME_BYTES_MAX).contains(&self.name.len())
-            && self.name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+    pub(crate) fn check_name(&self) -> io::Result<()> {
+        let name = &self.name;
+        if (1..=NAME_BYTES_MAX).contains(&name.len())
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+        {
+            return Ok(());
+        }
+        let text =
+            format!("invalid topic {name:?}: call `named` with 1 to 249 letters, digits, `.`, `_` and `-`");
+        Err(io::Error::new(io::ErrorKind::InvalidInput, text))
+    }
+
+    /// Whether an offset belongs to a log that had this name before. Offset 0 stands for the beginning of any log.
+    pub(crate) fn is_of_earlier_log(&self, offset: i64) -> bool {
+        (1..self.offset_of(0)).contains(&offset)
     }
 
     /// The first offset of a record.
     pub(crate) fn offset_of(&self, index: u64) -> i64 {
-        i64::try_from(index).unwrap_or(i64::MAX).saturating_mul(self.stride)
+        i64::try_from(index.saturating_add(self.base)).unwrap_or(i64::MAX).saturating_mul(self.stride)
     }
 
     /// The record to which an offset belongs.
     pub(crate) fn index_of(&self, offset: i64) -> u64 {
-        u64::try_from(offset / self.stride).unwrap_or(0)
+        u64::try_from(offset / self.stride).unwrap_or(0).saturating_sub(self.base)
     }
 
     /// The values of a record's messages, still encoded.

@@ -73,8 +73,11 @@ async fn measure(broker: &Broker, ends: &mut BTreeMap<GroupId, u64>) -> Option<B
     let mut asked = BTreeSet::new();
     for id in Offsets::ids(&offsets, Read::Stale).await? {
         for ((name, number), committed) in offsets.query(id.clone(), Read::Stale).await.ok()?.answer {
-            let Some(topic) = broker.settings.topics.get(&name) else { continue };
-            let Ok(partition) = broker.partition(topic, number).await else { continue };
+            let Ok(topic) = broker.settings.find(&name) else { continue };
+            let Ok(partition) = broker.partition(&topic, number).await else { continue };
+            if topic.is_of_earlier_log(committed.offset) {
+                continue;
+            }
             if asked.insert(partition.group)
                 && let Ok(Ok(log)) = timeout(LOOK_UP_TIMEOUT, partition.backlog(0, false)).await
             {
