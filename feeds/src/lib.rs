@@ -46,6 +46,7 @@ pub use delivery::status::{FeedStatus, GroupProgress};
 pub use delivery::view::{View, ViewBehind};
 #[doc(hidden)]
 pub use lovebird_core::service::Service;
+pub use operations::live::LiveFeeds;
 pub use operations::operators::FeedOperator;
 #[doc(hidden)]
 pub use operations::{offline, reshape};

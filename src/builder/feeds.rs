@@ -2,7 +2,7 @@
 
 use lovebird_core::node::Leader;
 use lovebird_core::service::Service;
-use lovebird_feeds::Feed;
+use lovebird_feeds::{Feed, LiveFeeds};
 
 use super::NodeBuilder;
 use crate::StateMachine;
@@ -23,6 +23,13 @@ impl<S: Service> NodeBuilder<S> {
     /// The first source has the consequences of a feed, and also adds the group `lovebird.sources` to the cluster.
     pub fn source(mut self, source: SourceFeed) -> Self {
         self.settings.program.feeds.add_source(source);
+        self
+    }
+
+    /// Runs the feeds and sources that you add to `live`, also after the node has started. They may use names that an operator
+    /// creates. Call this on all nodes. It has the consequences of a source, even while `live` is empty.
+    pub fn live_feeds(mut self, live: LiveFeeds) -> Self {
+        self.settings.program.feeds.add_live(live);
         self
     }
 

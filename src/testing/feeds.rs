@@ -6,9 +6,9 @@ use lovebird_core::client::operator::Operator;
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::node::Leader;
 use lovebird_core::service::Service;
-use lovebird_feeds::Feed;
 use lovebird_feeds::runner::Plan;
 use lovebird_feeds::sources::SourceFeed;
+use lovebird_feeds::{Feed, LiveFeeds};
 
 use super::Cluster;
 
@@ -26,6 +26,12 @@ impl<S: Service> Cluster<S> {
     pub fn with_source(mut self, source: SourceFeed) -> Self {
         self.untyped.sources.push(source.clone());
         self.with_plan(move |_, plan| plan.add_source(source.clone()))
+    }
+
+    /// Like [`NodeBuilder::live_feeds`](crate::NodeBuilder::live_feeds). All nodes share `live`, also across their restarts.
+    #[must_use]
+    pub fn with_live_feeds(self, live: LiveFeeds) -> Self {
+        self.with_plan(move |_, plan| plan.add_live(live.clone()))
     }
 
     /// Like [`NodeBuilder::on_one_node`](crate::NodeBuilder::on_one_node). `work` gets the node's id and the fencing token.

@@ -98,6 +98,24 @@ impl<T> Batch<T> {
         Box::new(move || has_advanced.store(true, Ordering::Relaxed))
     }
 
+    /// The same batch, with other items in place of its own.
+    #[doc(hidden)]
+    pub fn map<U>(self, convert: impl Fn(T) -> U) -> Batch<U> {
+        let Batch {
+            source,
+            group_count,
+            cluster,
+            after,
+            cursor,
+            is_beginning,
+            follows_gap,
+            items,
+            has_advanced,
+        } = self;
+        let items = items.into_iter().map(|(id, item)| (id, convert(item))).collect();
+        Batch { source, group_count, cluster, after, cursor, is_beginning, follows_gap, items, has_advanced }
+    }
+
     /// For a sink that cannot delete what it has.
     ///
     /// # Errors

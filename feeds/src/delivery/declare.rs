@@ -29,6 +29,7 @@ pub struct Source<S, T> {
     pub(crate) name: String,
     only_group: Option<u32>,
     start: Start,
+    begins_at_oldest: bool,
     pub(crate) decoder: Decoder<T>,
     rows: Option<ReadRows>,
     store: Option<ReadStore>,
@@ -85,6 +86,7 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
             name,
             only_group: None,
             start: Start::First,
+            begins_at_oldest: false,
             decoder,
             rows: None,
             store: None,
@@ -106,9 +108,10 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
         from_log: fn(W) -> U,
         from_item: fn(T) -> U,
     ) -> Source<S, U> {
-        let Source { name, only_group, start, decoder, rows, store, dead_letters, service } = self;
+        let Source { name, only_group, start, begins_at_oldest, decoder, rows, store, dead_letters, service } =
+            self;
         let decoder = decoder.decoded_as::<S, W, U>(from_log, from_item);
-        Source { name, only_group, start, decoder, rows, store, dead_letters, service }
+        Source { name, only_group, start, begins_at_oldest, decoder, rows, store, dead_letters, service }
     }
 
     /// If this source has [`link_replies`], decodes them as `C` and `R`, and passes them through `convert`.
@@ -126,6 +129,12 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
     /// cluster, it leaves out none. By default, a new feed begins with the first record.
     pub fn starting_now(self) -> Self {
         Source { start: Start::Now, ..self }
+    }
+
+    /// Begins with the oldest record that each group still has, such as the oldest one that a topic retains. So does a reset to the
+    /// first record. By default, a new feed is lost if the first record is gone. Once it has begun, the feed leaves nothing out.
+    pub fn starting_with_oldest(self) -> Self {
+        Source { start: Start::First, begins_at_oldest: true, ..self }
     }
 
     /// Begins with each group's present state, which `items` turns into one batch. The records after that state follow. If the feed
@@ -222,11 +231,22 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
         kind: Kind,
         outlet: impl FnOnce(Decoder<T>) -> Arc<dyn Outlet>,
     ) -> Feed {
-        let Source { name: source, only_group, start, decoder, rows, store, dead_letters, .. } = self;
+        let Source {
+            name: source,
+            only_group,
+            start,
+            begins_at_oldest,
+            decoder,
+            rows,
+            store,
+            dead_letters,
+            ..
+        } = self;
         let dead_letters = dead_letters.map(DeadLetters::for_feed);
         let reads_link_replies = decoder.reads_link_replies;
         let definition = Definition { source, only_group, reads_events: decoder.reads_events, kind };
         Feed {
+            begins_at_oldest: begins_at_oldest && start == Start::First,
             rows,
             store,
             dead_letters,

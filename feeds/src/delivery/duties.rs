@@ -64,7 +64,7 @@ impl Running {
     }
 }
 
-pub(super) async fn supervise(feed: Arc<Feed>, place: Arc<Place>, board: Arc<Board>) {
+pub(crate) async fn supervise(feed: Arc<Feed>, place: Arc<Place>, board: Arc<Board>) {
     let (threads, began) = (Arc::<Threads>::default(), Instant::now());
     let (mut pumps, mut has_complained) = (SmallMap::<u32, Running>::new(), false);
     loop {

@@ -31,6 +31,8 @@ pub struct Feed {
     pub(crate) new_name: Option<String>,
     pub(crate) definition: Definition,
     pub(crate) start: Start,
+    /// Whether [`Start::First`] means the first record that the log still has.
+    pub(crate) begins_at_oldest: bool,
     pub(crate) outlet: Arc<dyn Outlet>,
     pub(crate) hold_bytes: u64,
     pub(crate) batch_records: usize,
@@ -58,6 +60,7 @@ impl Feed {
             new_name: None,
             definition,
             start,
+            begins_at_oldest: false,
             outlet,
             hold_bytes: HOLD_BYTES,
             batch_records,

@@ -18,7 +18,7 @@ pub(crate) mod view;
 pub(crate) mod registry;
 pub(crate) mod beginnings;
 pub(crate) mod runner;
-mod duties;
+pub(crate) mod duties;
 pub(crate) mod board;
 pub(crate) mod place;
 pub(crate) mod pump;

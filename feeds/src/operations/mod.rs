@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `plan`, `validation` | collect and check what a program has declared |
+//! | `live` | takes the feeds and sources that a program adds later |
 //! | `node`, `outside`, `offline` | run that within a node, in another process, or without a cluster for `lovebird::check` |
 //! | `operators` | their questions and orders |
 //! | `old_backups` | answers the tool of release 0.2.1 |
@@ -10,6 +11,7 @@
 
 pub(crate) mod plan;
 mod validation;
+pub(crate) mod live;
 pub(crate) mod node;
 mod outside;
 #[doc(hidden)]

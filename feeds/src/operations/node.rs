@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::join;
+use futures_util::future::join3;
 use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::groups::{GroupDefinition, Hosting};
 use lovebird_core::node::Parts;
@@ -125,10 +125,15 @@ impl Runner {
         let has_registry = self.plan.meets_registry(place);
         let figures = async {
             if has_registry || !feeds.is_empty() {
-                operators::publish_figures(node, place, &self.board, feeds).await;
+                operators::publish_figures(node, place, &self.board, &self.plan).await;
             }
         };
-        join(runner::run(feeds, place, &self.board, has_registry), figures).await;
+        let added = async {
+            if let Some(live) = &self.plan.live {
+                live.run(place, &self.board).await;
+            }
+        };
+        join3(runner::run(feeds, place, &self.board, has_registry), figures, added).await;
     }
 
     fn host(&self) -> Result<Host, String> {
@@ -151,7 +156,7 @@ impl Extension for Runner {
     fn holds(&self, label: &str) -> Vec<(Holder, Hold)> {
         let has_registry = self.plan.has_registry() || self.has_registry.load(Ordering::Relaxed);
         if has_registry || !self.plan.feeds.is_empty() {
-            self.board.holds(label, &self.plan.feeds, has_registry)
+            self.board.holds(label, &self.plan.now().feeds, has_registry)
         } else {
             Vec::new()
         }
@@ -165,13 +170,13 @@ impl Extension for Runner {
         if question == job_operator::PREFIX {
             return job_operator::answer(self.host()?).await;
         }
-        operators::answer(&*self.place()?, &self.board, &self.plan, &question).await
+        operators::answer(&*self.place()?, &self.board, &self.plan.now(), &question).await
     }
 
     async fn change(&self, change: Bytes) -> Result<Bytes, String> {
         match change.strip_prefix(job_operator::PREFIX) {
             Some(request) => job_operator::obey(self.host()?, request).await,
-            None => operators::obey(&*self.place()?, &self.plan, &change).await,
+            None => operators::obey(&*self.place()?, &self.plan.now(), &change).await,
         }
     }
 
@@ -181,8 +186,9 @@ impl Extension for Runner {
 
     async fn reason_to_keep(&self, name: &str) -> Result<Option<String>, String> {
         let host = self.host()?;
-        match sources::operators::reason_to_keep(&host.place, &self.plan.sources, name).await {
-            None => operators::reason_to_keep(&host, &self.plan.feeds, name).await,
+        let plan = self.plan.now();
+        match sources::operators::reason_to_keep(&host.place, &plan.sources, name).await {
+            None => operators::reason_to_keep(&host, &plan.feeds, name).await,
             reason => Ok(reason),
         }
     }

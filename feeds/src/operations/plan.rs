@@ -1,5 +1,6 @@
 //! The feeds, sources and jobs that a program has declared, and the groups of the library that they need.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::node::Turn;
 use lovebird_core::service::state_machine::StateMachine;
 
+use super::live::LiveFeeds;
 use crate::Feed;
 use crate::delivery::beginnings::BEGINNINGS_NAME;
 use crate::delivery::board::Board;
@@ -29,6 +31,7 @@ pub struct Plan {
     pub(super) tasks: OnOneNode,
     pub(crate) sources: Vec<SourceFeed>,
     pub(crate) jobs: Vec<Arc<Declared>>,
+    pub(super) live: Option<LiveFeeds>,
     pub(super) allows_others: bool,
     pub(super) has_catalog: bool,
     keeps_registry: bool,
@@ -56,6 +59,18 @@ impl Plan {
         self.has_staging = true;
         // So a source has the same consequences for a cluster as any feed.
         self.keeps_registry = true;
+    }
+
+    /// Lets the program add feeds and sources later. The groups that they need must exist from the start.
+    pub fn add_live(&mut self, live: LiveFeeds) {
+        self.live = Some(live);
+        self.allows_others = true;
+        self.has_staging = true;
+    }
+
+    /// This plan, with the feeds and sources that the program has added since its start.
+    pub(crate) fn now(&self) -> Cow<'_, Plan> {
+        self.live.as_ref().map_or(Cow::Borrowed(self), |live| Cow::Owned(live.added_to(self)))
     }
 
     /// Adds a task that runs on one node.
@@ -113,7 +128,9 @@ impl Plan {
     /// The state of a process that begins to run this plan.
     pub(super) fn new_board(&self) -> (Arc<Board>, Arc<Jobs>) {
         let jobs = Arc::new(Jobs::new(self.jobs.clone()));
-        let sources = Sources { declared: self.sources.clone(), has_staging: self.has_staging };
+        let plan = self.clone();
+        let all = Box::new(move || plan.now().sources.clone());
+        let sources = Sources { declared: self.sources.clone(), all, has_staging: self.has_staging };
         let plugins: Vec<Arc<dyn Plugin>> =
             vec![jobs.clone(), Arc::new(self.tasks.clone()), Arc::new(sources)];
         (Arc::new(Board::new(plugins)), jobs)

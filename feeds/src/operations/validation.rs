@@ -48,6 +48,10 @@ pub(super) enum InvalidPlan {
     NoAddress,
     #[error("the feed {0} cannot begin with a state in this process: give it to the nodes")]
     NeedsNode(String),
+    #[error(
+        "the link {0} begins with a state, which needs a group of its own: declare it before the node starts"
+    )]
+    LateLink(String),
 }
 
 impl InvalidPlan {
@@ -59,7 +63,8 @@ impl InvalidPlan {
 impl Plan {
     /// Checks the plan against a node's groups.
     pub fn check_on_node(&self, definitions: &[GroupDefinition]) -> Result<(), StartError> {
-        self.check().and_then(|()| self.check_groups(definitions)).map_err(InvalidPlan::into_start_error)
+        let checked = self.live.as_ref().map_or_else(|| self.check(), |live| live.reserve_names(self));
+        checked.and_then(|()| self.check_groups(definitions)).map_err(InvalidPlan::into_start_error)
     }
 
     pub(super) fn check_outside(&self, addresses: &[String]) -> Result<(), InvalidPlan> {
@@ -72,7 +77,7 @@ impl Plan {
     }
 
     /// Checks what holds in any process.
-    fn check(&self) -> Result<(), InvalidPlan> {
+    pub(super) fn check(&self) -> Result<(), InvalidPlan> {
         self.jobs.iter().try_for_each(|job| job.check(&self.jobs)).map_err(InvalidPlan::Declaration)?;
         // Operators see sources and feeds in one list, and a renamed feed still owns its first name.
         let mut names = BTreeSet::new();

@@ -247,6 +247,9 @@ impl Pump {
         self.state = None;
         self.note_end_of_scan().await?;
         let mut reader = self.task.feed.definition.follow(self.task.reader().await?, after);
+        if after.is_none() && self.task.feed.begins_at_oldest {
+            reader = reader.at_oldest();
+        }
         let Some(connected) = self.task.unless_stopped(reader.connect()).await else { return Ok(()) };
         connected?;
         if after.is_some_and(|position| reader.is_from_before_restore(position)) {

@@ -19,7 +19,7 @@ use crate::delivery::place::Place;
 use crate::delivery::registry::{Definition, Lane, Query, Registry};
 use crate::delivery::status::{FeedStatus, GroupProgress};
 use crate::operations::plan::Plan;
-use crate::{Feed, Mode, sources};
+use crate::{Feed, Mode, Start, sources};
 
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -74,7 +74,14 @@ fn list(place: &Place, board: &Board, registry: &Registry, own: &[Arc<Feed>]) ->
             let lane = |number| of_view(number).unwrap_or(Lane { start: feed.start, ..Lane::default() });
             listed(&feed.name, &feed.definition, Mode::Running, feed.hold_bytes, &lane)
         });
-    registered.chain(others).collect()
+    let mut feeds: Vec<Listed> = registered.chain(others).collect();
+    // Until it has begun, such a feed needs no particular record, and so no purge can have lost it.
+    let takes_any =
+        |feed: &Listed| own.iter().any(|own| own.shown_name() == feed.status.name && own.begins_at_oldest);
+    for (_, lane) in feeds.iter_mut().filter(|feed| takes_any(feed)).flat_map(|feed| &mut feed.lanes) {
+        lane.start = Start::Now;
+    }
+    feeds
 }
 
 /// A group that has slept since a restart does not know its log time.
@@ -146,8 +153,9 @@ async fn statuses(
 }
 
 /// Each node answers for the groups that it leads, and for its views. So the sum over the nodes counts each group once.
-pub(crate) async fn publish_figures(node: &NodeAccess, place: &Place, board: &Board, own: &[Arc<Feed>]) {
+pub(crate) async fn publish_figures(node: &NodeAccess, place: &Place, board: &Board, plan: &Plan) {
     loop {
+        let own = &plan.now().feeds.clone();
         for Listed { status, lanes } in list(place, board, &board.registry(), own) {
             let first = place.ids(&status.source).map_or(0, |ids| ids.start);
             let trouble =

@@ -42,6 +42,7 @@ pub(crate) async fn obey(place: &Place, plan: &Plan, change: &[u8]) -> Result<By
     let registry = place.registry().await?;
     // Such a reset would destroy the cursors, and leave the feed lost.
     if let Order::Reset { group, start: Start::First } = order
+        && own.is_none_or(|own| !own.begins_at_oldest)
         && let Some((group, _)) = logs(place, &feed, group).await?.iter().find(|(_, log)| log.is_purged)
     {
         return refuse(&format!(

@@ -108,9 +108,13 @@ fn progress(entry: Entry, retained_bytes: u64) -> Option<GroupProgress> {
 }
 
 /// Only the node that runs the sources shows their figures. So the sum over the nodes counts each source once.
-pub(crate) async fn publish_figures(node: &NodeAccess, place: &Place, own: &[SourceFeed]) {
+pub(crate) async fn publish_figures(
+    node: &NodeAccess,
+    place: &Place,
+    own: &(dyn Fn() -> Vec<SourceFeed> + Sync),
+) {
     loop {
-        for FeedStatus { name, error, mut groups, .. } in list(place, own, false).await {
+        for FeedStatus { name, error, mut groups, .. } in list(place, &own(), false).await {
             let mut figures = FeedFigures::default();
             let mut retained_bytes = 0;
             if let Some(progress) = groups.pop().filter(|_| node.leading_term().is_some()) {
