@@ -18,6 +18,9 @@ pub struct Layout {
     pub(crate) columns: Vec<(String, Kind)>,
     key: Option<KeyShape>,
     value: Shape,
+    /// Whether the records are JSON that anybody may have written. A valid one can have a value that its column cannot hold,
+    /// such as a UUID in capitals, and no new build would correct that.
+    pub(crate) is_json: bool,
 }
 
 #[derive(Debug, PartialEq)]
@@ -57,8 +60,30 @@ impl Layout {
         Layout::new(Some(Schema::root(&document_of::<K>())), Schema::root(&document_of::<V>()))
     }
 
+    /// For JSON values with a text as their key, and with a schema that a person has written. Each property of an object gets a column,
+    /// and its other fields go into `_extra`. Any other value goes into `_value`.
+    pub fn of_json(schema: Option<&serde_json::Value>, has_row_for_each_key: bool) -> Layout {
+        let key = has_row_for_each_key.then_some(KeyShape::Whole);
+        let columns = vec![(KEY.to_owned(), Kind::Text)];
+        let mut layout = Layout { columns, key, value: Shape::Whole, is_json: true };
+        let mut fields = Fields { is_open: true, ..Fields::default() };
+        let branches = schema.map(|schema| Schema::root(schema).branches()).unwrap_or_default();
+        for (field, property) in branches.iter().flat_map(|branch| branch.properties()) {
+            fields.known.insert(field.to_owned());
+            layout.add(names::of_field(field.to_owned()), Some(property.kind_of_json()));
+        }
+        if fields.known.is_empty() || !branches.iter().all(|branch| branch.is_object()) {
+            layout.add(VALUE.to_owned(), Some(Kind::Json));
+        }
+        if !fields.known.is_empty() {
+            layout.add(EXTRA.to_owned(), Some(Kind::Json));
+            layout.value = Shape::Struct(fields);
+        }
+        layout
+    }
+
     fn new(key: Option<Schema<'_>>, value: Schema<'_>) -> Layout {
-        let mut layout = Layout { columns: Vec::new(), key: None, value: Shape::Whole };
+        let mut layout = Layout { columns: Vec::new(), key: None, value: Shape::Whole, is_json: false };
         layout.key = key.map(|key| layout.add_key(key));
         layout.value = layout.add_value(value);
         layout

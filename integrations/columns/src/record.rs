@@ -17,6 +17,8 @@ pub type Item = Result<Record, CodecError>;
 #[derive(Debug)]
 pub struct Record {
     pub(crate) key: Option<Key>,
+    /// The key of a topic's item. It gets a column, but does not identify the row.
+    pub(crate) shard_key: Option<String>,
     /// `None` for a delete.
     pub(crate) value: Option<Value>,
 }
@@ -30,7 +32,17 @@ pub(crate) struct Key {
 
 impl Record {
     fn new(value: Value) -> Record {
-        Record { key: None, value: Some(value) }
+        Record { key: None, shard_key: None, value: Some(value) }
+    }
+
+    /// An item for a [`Layout::of_json`](crate::Layout::of_json) that has a row for each item.
+    pub fn of_json(key: String, value: &serde_json::Value) -> Item {
+        Ok(Record { shard_key: Some(key), ..Record::of(value)? })
+    }
+
+    /// The same for a layout that has a row for each key.
+    pub fn of_json_change(key: &impl TableKey, value: Option<&serde_json::Value>) -> Item {
+        Record::change(key, value.map(Value::of).transpose()?)
     }
 
     pub(crate) fn of(item: &impl Serialize) -> Item {
@@ -43,7 +55,7 @@ impl Record {
         if row.len() >= Sha256::output_size() {
             row = Sha256::digest(&row).to_vec();
         }
-        Ok(Record { key: Some(Key { row, value: Value::of(key)? }), value })
+        Ok(Record { key: Some(Key { row, value: Value::of(key)? }), shard_key: None, value })
     }
 }
 

@@ -8,7 +8,7 @@ use lovebird_feeds::{Batch, ItemId};
 use crate::kind::{Fit, Kind};
 use crate::layout::Parts;
 use crate::limit::Limit;
-use crate::names::{EXACT, FEED, INDEX, ITEM, ROW, SHARD, TIME};
+use crate::names::{EXACT, FEED, INDEX, ITEM, KEY, ROW, SHARD, TIME, VALUE};
 use crate::proof::Last;
 use crate::value::Value;
 use crate::{Cell, Column, Dialect, Item, Misfit, Proof, Record, Table};
@@ -161,6 +161,11 @@ impl<'a> Builder<'a> {
         if matches!(value, Value::Null | Value::Some(_)) {
             return Ok(());
         }
+        if self.table.layout.is_json && name == VALUE && self.table.layout.kind_of(name).is_none() {
+            // Not every writer checks the schema, which promises an object.
+            self.exact.push((name.to_owned(), value));
+            return Ok(());
+        }
         let position = self.slot_for(name, &value)?;
         let cell = self.convert(name, position, value)?;
         let cells = &mut self.slots[position].cells;
@@ -196,6 +201,11 @@ impl<'a> Builder<'a> {
                 self.exact.push((name.to_owned(), Value::Text(text)));
                 Ok(Cell::Null)
             }
+            // The column is the one that the schema asks for, so no other would be better.
+            Fit::Refused(value) if self.table.layout.is_json && kind == self.table.layout.kind_of(name) => {
+                self.exact.push((name.to_owned(), value));
+                Ok(Cell::Null)
+            }
             Fit::Refused(value) => Err(self.misfit(name, column, value)),
         }
     }
@@ -229,6 +239,7 @@ impl<'a> Builder<'a> {
             self.put(ROW, Value::Bytes(key.row))?;
             self.table.layout.split_key(key.value, &mut parts);
         }
+        parts.extend(record.shard_key.map(|key| (KEY.to_owned(), Value::Text(key))));
         self.table.layout.split_value(value, |name| self.position(name).is_some(), &mut parts);
         for (name, mut value) in parts {
             if self.table.dialect == Dialect::Postgres {

@@ -1,4 +1,4 @@
-//! Reads the JSON Schemas that schemars writes.
+//! Reads the JSON Schemas that schemars writes, and those that people write.
 
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
@@ -56,7 +56,7 @@ impl<'a> Schema<'a> {
         seen.push(self.json);
         let listed = ["allOf", "oneOf", "anyOf"].into_iter().flat_map(|keyword| self.list(keyword));
         let inner: Vec<_> = listed.chain(self.referenced()).collect();
-        if inner.is_empty() || self.json.get("type").is_some() {
+        if inner.is_empty() || self.json.get("type").or(self.json.get("properties")).is_some() {
             branches.push(self);
         }
         for schema in inner {
@@ -85,7 +85,7 @@ impl<'a> Schema<'a> {
     /// Whether each value is an object with named fields.
     pub(crate) fn has_fields(self) -> bool {
         let branches = self.branches();
-        let is_object = |schema: &Schema<'_>| schema.type_name() == Some("object");
+        let is_object = |schema: &Schema<'_>| schema.is_object();
         let is_map = branches.iter().any(|it| it.is_open())
             && branches.iter().all(|it| it.properties().next().is_none());
         // A struct with a flattened enum is an object, whatever the branches of that enum say.
@@ -128,6 +128,30 @@ impl<'a> Schema<'a> {
     /// `None` if the only value is null.
     pub(crate) fn kind(self) -> Option<Kind> {
         self.branches().into_iter().map(Schema::kind_of_branch).reduce(Kind::or)
+    }
+
+    pub(crate) fn is_object(self) -> bool {
+        self.type_name() == Some("object")
+    }
+
+    /// Like [`Schema::kind`], for values that are written as JSON, and do not come from a Rust type.
+    pub(crate) fn kind_of_json(self) -> Kind {
+        let of_branch = |branch: Schema<'_>| match branch.kind_of_branch() {
+            // Only `numeric` holds each integer and each fraction.
+            Kind::WideInteger => Kind::Decimal,
+            Kind::F64 if branch.json["format"] != "double" => Kind::Decimal,
+            Kind::F32 => Kind::F64,
+            Kind::Bytes => Kind::Json,
+            Kind::Json if branch.has_only_names() => Kind::Text,
+            kind => kind,
+        };
+        self.branches().into_iter().map(of_branch).reduce(Kind::or).unwrap_or(Kind::Json)
+    }
+
+    /// Whether this branch lists its values, and all of them are strings or null.
+    fn has_only_names(self) -> bool {
+        let mut values = self.list("enum").map(|value| value.json).chain(self.json.get("const")).peekable();
+        values.peek().is_some() && values.all(|value| value.is_string() || value.is_null())
     }
 
     fn kind_of_branch(self) -> Kind {

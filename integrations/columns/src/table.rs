@@ -39,6 +39,11 @@ impl Table {
         Table { dialect, layout, name: path.join(".") }
     }
 
+    /// The same table, with the columns of another layout.
+    pub fn with_layout(&self, layout: Layout) -> Table {
+        Table { name: self.name.clone(), ..Table::new(self.dialect, None, String::new(), layout) }
+    }
+
     /// The name in SQL, with quotes.
     pub fn name(&self) -> &str {
         &self.name

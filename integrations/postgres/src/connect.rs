@@ -45,6 +45,17 @@ pub(crate) struct Connection {
     task: AbortHandle,
 }
 
+/// Checks a connection string without connecting, and returns the name of its database. The error never shows the password.
+///
+/// # Errors
+/// If a sink or a source could never connect with this string.
+pub fn database_name(config: &str) -> Result<String, SinkError> {
+    let Database { config, .. } = Database::parse(config)?;
+    Endpoint::all_of(&config)?;
+    // PostgreSQL's default for the database is the user's name.
+    Ok(config.get_dbname().or(config.get_user()).unwrap_or_default().to_owned())
+}
+
 impl Database {
     pub(crate) fn parse(config: &str) -> Result<Database, SinkError> {
         let read = connection_string::parse(config).and_then(settings::read);

@@ -19,6 +19,7 @@ mod load;
 mod source;
 mod tls;
 
+pub use connect::database_name;
 #[cfg(feature = "schemas")]
 pub use load::Load;
 pub use sink::{Params, Postgres, Writes};

@@ -1,11 +1,11 @@
 //! The sink of a load: it extends the table, checks that the table can be trusted, and writes a batch.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::try_join;
-use lovebird_columns::{Column, Identity, Item, Proof, Table};
+use lovebird_columns::{Column, Identity, Item, Layout, Proof, Table};
 use lovebird_core::ports::runtime::Instant;
 use lovebird_feeds::{Batch, Cursor, Sink, SinkError, SinkFailure, SourceId};
 use tokio_postgres::error::SqlState;
@@ -56,9 +56,9 @@ const NAMESAKES: &str =
     WHERE NOT starts_with(other.source, $1) AND strpos(':' || other.source, ':' || $2 || '/') > 0";
 
 pub(super) struct LoadSink {
-    sink: Postgres<()>,
+    sink: Arc<Postgres<()>>,
     table: Table,
-    warnings: Mutex<Warnings>,
+    warnings: Arc<Mutex<Warnings>>,
 }
 
 #[derive(Default)]
@@ -176,7 +176,16 @@ impl Sink<Item> for LoadSink {
 impl LoadSink {
     pub(super) fn new(mut sink: Postgres<()>, table: Table) -> LoadSink {
         sink.cursors.table = Some(table.name().to_owned());
-        LoadSink { sink, table, warnings: Mutex::default() }
+        LoadSink { sink: Arc::new(sink), table, warnings: Arc::default() }
+    }
+
+    /// A sink for the same table, which shares the connections of this one.
+    pub(super) fn with_layout(&self, layout: Layout) -> LoadSink {
+        LoadSink {
+            sink: self.sink.clone(),
+            table: self.table.with_layout(layout),
+            warnings: self.warnings.clone(),
+        }
     }
 
     async fn target(&self, client: &Client) -> Result<Target, SinkError> {

@@ -3,6 +3,7 @@
 mod hazards;
 mod statements;
 mod delivery;
+mod json;
 
 use lovebird_columns::{Dialect, JsonSchema, Layout, Table};
 use lovebird_core::format::codec::Data;
