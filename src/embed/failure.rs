@@ -90,8 +90,8 @@ impl Failure {
         self.with("error", error).with("item", place)
     }
 
-    /// This attempt had no effect, but an earlier one with the same key may have had one.
-    pub(crate) fn under_key(mut self) -> Self {
+    /// The request may have had an effect, through another of its items, or through an earlier attempt with the same key.
+    pub(crate) fn after_some_effect(mut self) -> Self {
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
             self.status = StatusCode::GATEWAY_TIMEOUT;
         }

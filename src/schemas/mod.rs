@@ -39,6 +39,8 @@ pub(crate) mod spelling;
 mod tests;
 
 #[cfg(not(madsim))]
+pub use compare::breaks_for_readers;
+#[cfg(not(madsim))]
 pub use document::Schemas;
 #[cfg(not(madsim))]
 pub use file::Failure;

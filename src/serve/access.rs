@@ -18,6 +18,8 @@ pub(super) struct Access {
     pub(super) origins: Origins,
     /// The name of the server's own service.
     pub(super) service: String,
+    /// Whether that service has no routes. The program's routes then apply the rules for tenants themselves.
+    pub(super) is_hidden: bool,
     /// The path and the name of each further service that has routes.
     pub(super) mounts: Vec<(String, String)>,
     pub(super) query_paths: Vec<&'static str>,
@@ -80,6 +82,7 @@ impl Access {
             Some(_) if caller.role == CallerRole::Node => {
                 Err(Denied::new(format!("{caller} may not {action}: this needs a client certificate")))
             }
+            Some(_) if self.is_hidden && service == self.service => Ok(()),
             Some(tenants) => tenants.check(caller, action, Target::Service(service)),
             None => Ok(()),
         }

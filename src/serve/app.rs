@@ -10,7 +10,7 @@ use lovebird_core::client::group_of_command;
 use lovebird_core::format::versions::SURVIVAL_VERSION;
 use lovebird_core::ports::access::Rejection;
 use lovebird_core::ports::runtime::{self, Instant};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 
 use super::call::{AnyKey, Binding};
 use super::{Call, Failure};
@@ -197,8 +197,11 @@ impl<S: Service> App<S> {
         }
     }
 
-    /// Streams never end by themselves, so they get only half of the connections.
-    pub(super) fn place_for_stream(&self) -> Result<OwnedSemaphorePermit, Failure> {
+    /// Reserves a connection for a response that may never end. Keep the result until the response is dropped.
+    ///
+    /// # Errors
+    /// With the status 503, if such responses have half of `--http-connections`.
+    pub fn place_for_stream(&self) -> Result<impl Send + Sync + use<S>, Failure> {
         let text = "streams have taken their half of --http-connections: use another node";
         self.0
             .streams
@@ -277,7 +280,7 @@ impl<S: Service> App<S> {
         group: Option<u32>,
     ) -> Result<Client<S>, Failure> {
         let client = self.client_of(call, group).await;
-        client.map_err(|failure| if call.key.is_some() { failure.under_key() } else { failure })
+        client.map_err(|failure| call.of_any_attempt(failure))
     }
 
     /// Stores a key in the one group that sees all of them. Exactly-once does not depend on this. So it fails only if

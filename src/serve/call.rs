@@ -48,6 +48,7 @@ const KEEP_REPLIES: [&str; 2] = ["keep-replies", "keep_replies"];
 #[derive(Clone, Debug)]
 pub struct Call {
     body: Vec<u8>,
+    timeout: Duration,
     deadline: Instant,
     read: Read,
     pub(super) key: Option<(String, Option<u64>)>,
@@ -149,6 +150,25 @@ impl Call {
         call
     }
 
+    /// The call for one part of an import. It has a key and a timeout of its own, and no body.
+    pub(super) fn part(&self, number: usize) -> Call {
+        let call = Call {
+            body: Vec::new(),
+            deadline: Instant::now() + self.timeout,
+            key: self.key.clone(),
+            target: self.target.clone(),
+            parameters: self.parameters.clone(),
+            group_key: self.group_key.clone(),
+            ..*self
+        };
+        call.step(number)
+    }
+
+    /// Turns the failure of an attempt that had no effect into that of the request. Under a key, an earlier attempt may have had one.
+    pub(super) fn of_any_attempt(&self, failure: Failure) -> Failure {
+        if self.key.is_some() { failure.after_some_effect() } else { failure }
+    }
+
     /// Whether a parameter needs [`Binding::Request`]. The choice of the group is a part of each binding.
     pub(super) fn has_own_parameters(&self) -> bool {
         self.parameters.iter().any(|(name, _)| !["group", "key"].contains(&name.as_str()))
@@ -241,6 +261,7 @@ impl Call {
             Ok(Call {
                 body,
                 scope,
+                timeout: Duration::from_millis(timeout_ms),
                 deadline: Instant::now() + Duration::from_millis(timeout_ms),
                 read: parameters.read().map_err(Failure::invalid)?,
                 key: key.map_err(|expected| {

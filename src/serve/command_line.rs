@@ -33,10 +33,14 @@ pub(super) enum Mode {
 
 impl Mode {
     pub(super) fn groups(&self) -> Option<u32> {
+        self.group_flags().groups
+    }
+
+    fn group_flags(&self) -> GroupFlags {
         match self {
-            Mode::Launcher(launcher) => launcher.groups.groups,
-            Mode::Node(flags) => flags.groups.groups,
-            Mode::Reshape(flags) => flags.groups.groups,
+            Mode::Launcher(launcher) => launcher.groups,
+            Mode::Node(flags) => flags.groups,
+            Mode::Reshape(flags) => flags.groups,
         }
     }
 }
@@ -48,6 +52,23 @@ impl CommandLine {
     /// their variables.
     pub fn parse<F: Args>(name: &str) -> (CommandLine, F) {
         CommandLine::parse_with_port(name, 7001)
+    }
+
+    /// Like [`CommandLine::parse`], with other defaults for some flags of a node, such as `("body-bytes", "8388608")`.
+    ///
+    /// # Panics
+    /// If a node has no such flag.
+    pub fn parse_with_defaults<F: Args>(
+        name: &str,
+        defaults: &[(&'static str, &'static str)],
+    ) -> (CommandLine, F) {
+        let (command_line, matches) = read(name.to_owned().leak(), 7001, F::augment_args, defaults);
+        (command_line, flags(&matches))
+    }
+
+    /// The value of `--replicas`.
+    pub fn replicas(&self) -> Option<u32> {
+        self.mode.group_flags().replicas
     }
 
     /// The value of `--groups`.
@@ -65,7 +86,7 @@ impl CommandLine {
     }
 
     pub(super) fn parse_with_port<F: Args>(name: &str, raft_port: u16) -> (CommandLine, F) {
-        let (command_line, matches) = read(name.to_owned().leak(), raft_port, F::augment_args);
+        let (command_line, matches) = read(name.to_owned().leak(), raft_port, F::augment_args, &[]);
         (command_line, flags(&matches))
     }
 }
@@ -74,7 +95,12 @@ fn flags<F: FromArgMatches>(matches: &ArgMatches) -> F {
     F::from_arg_matches(matches).unwrap_or_else(|error| error.exit())
 }
 
-fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (CommandLine, ArgMatches) {
+fn read(
+    name: &'static str,
+    raft_port: u16,
+    own: fn(Command) -> Command,
+    defaults: &[(&'static str, &'static str)],
+) -> (CommandLine, ArgMatches) {
     // A program that has one of these flags for a purpose of its own keeps it, and gets no Kafka port.
     let has_kafka = !overlap(&own(Command::new(name)), &KafkaFlags::augment_args(Command::new(name)));
     let further = |command| own(if has_kafka { KafkaFlags::augment_args(command) } else { command });
@@ -107,6 +133,11 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Com
         .mut_arg("cluster", |flag| flag.default_value(name))
         .about("Runs one node")
         .after_help(VARIABLES);
+    let node = defaults.iter().fold(node, |node, (long, value)| {
+        let flag = node.get_arguments().find(|flag| flag.get_long() == Some(long));
+        let id = flag.unwrap_or_else(|| panic!("a node has no flag --{long}")).get_id().clone();
+        node.mut_arg(id, |flag| flag.default_value(value))
+    });
     let whole = further(with_shared(Launcher::augment_args(Command::new(name))))
         .mut_arg("raft_port", |flag| flag.default_value(&*raft_port.to_string().leak()))
         .about("A replicated service. Without a command, starts three nodes on this machine")

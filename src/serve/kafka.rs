@@ -6,7 +6,7 @@ use std::io;
 use clap::{Args, value_parser};
 use lovebird_core::ports::access::Authorizer;
 use lovebird_kafka::{BoundPort, Port};
-pub use lovebird_kafka::{Messages, commands, events, table};
+pub use lovebird_kafka::{LiveTopics, Messages, commands, events, table};
 
 use super::{Outcome, Server};
 use crate::feeds::FIRST;
@@ -118,6 +118,11 @@ impl<S: Service> Server<S> {
 
     /// The service's own topics, and then those of the program, which may replace them.
     pub(super) fn kafka_port(&mut self) -> Port {
+        let port = if self.is_hidden { Port::new() } else { self.own_kafka_topics() };
+        self.kafka_topics.drain(..).fold(port, |port, add| add(port))
+    }
+
+    fn own_kafka_topics(&self) -> Port {
         let groups = self.routing.groups().unwrap_or(FIRST);
         let name = if self.is_compatible { &self.name } else { &self.routing.name };
         let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !".-".contains(c), "_");
@@ -131,7 +136,7 @@ impl<S: Service> Server<S> {
         if let Some(add) = self.kafka_events {
             port = add(port, groups, format!("{name}.events"));
         }
-        self.kafka_topics.drain(..).fold(port, |port, add| add(port))
+        port
     }
 }
 

@@ -58,7 +58,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use axum::Router;
 use axum::routing::{MethodRouter, get};
 use futures_util::FutureExt;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use lovebird_core::service::encoding::Values;
 use lovebird_kafka::Port;
 
@@ -71,6 +71,7 @@ use crate::topics::{Retention, Topic};
 use crate::{Data, Group, Keyed, Node, NodeBuilder, Service, StateMachine};
 pub use app::App;
 use app::Routing;
+pub use batch::Imported;
 pub use call::Call;
 pub use command_line::CommandLine;
 use command_line::Mode;
@@ -83,6 +84,7 @@ pub use {axum, clap};
 
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 type Setting<S> = Box<dyn FnOnce(NodeBuilder<S>) -> NodeBuilder<S>>;
+type Task<S> = Box<dyn FnOnce(App<S>) -> BoxFuture<'static, ()>>;
 
 /// The whole `main` of a server. Short for `Server::new(make).main()`.
 pub fn main<S: Service>(make: impl Fn() -> S + Send + Sync + 'static) -> ExitCode {
@@ -99,6 +101,9 @@ pub struct Server<S: Service> {
     /// The further names that the cluster creates.
     other_names: Vec<String>,
     routes: Router<App<S>>,
+    /// Whether callers reach the service only through `routes`.
+    is_hidden: bool,
+    tasks: Vec<Task<S>>,
     query_paths: Vec<&'static str>,
     probe_paths: Vec<&'static str>,
     declared: Vec<Declared>,
@@ -133,6 +138,8 @@ impl<S: Service> Server<S> {
             settings: Vec::new(),
             other_names: Vec::new(),
             routes: Router::new(),
+            is_hidden: false,
+            tasks: Vec::new(),
             query_paths: Vec::new(),
             probe_paths: Vec::new(),
             declared: Vec::new(),
@@ -218,6 +225,12 @@ impl<S: Service> Server<S> {
         self
     }
 
+    /// Also shows these topics on the port of `--kafka`. The program may change them at any time.
+    pub fn live_kafka_topics(mut self, topics: kafka::LiveTopics) -> Self {
+        self.kafka_topics.push(Box::new(|port| port.live_topics(topics)));
+        self
+    }
+
     /// Names the type of the service's events, for `GET /events` and `--kafka`. You need this with bincode, and for events with bytes, with
     /// integers beyond 64 bits, or with maps whose keys are no texts.
     pub fn events<E: Data>(self) -> Self {
@@ -273,6 +286,22 @@ impl<S: Service> Server<S> {
     /// of a [batch](crate::guide::server#many-commands-in-one-request), yours answers there.
     pub fn routes(self, routes: Router<App<S>>) -> Self {
         Server { routes: self.routes.merge(routes), ..self }
+    }
+
+    /// Leaves out `/commands`, `/batch`, `/queries` and `/events`, and the service's own Kafka topics. The rules for
+    /// [tenants](Server::tenants) then do not judge your routes as uses of this service, so each route must call [`Tenants::check`].
+    /// Rust clients can still reach the service, unless those rules deny that.
+    pub fn only_own_routes(self) -> Self {
+        Server { is_hidden: true, ..self }
+    }
+
+    /// Runs the future that `work` returns on each node, from the node's start to its end. If the future panics, the node stops.
+    pub fn on_each_node<F: Future<Output = ()> + Send + 'static>(
+        mut self,
+        work: impl FnOnce(App<S>) -> F + 'static,
+    ) -> Self {
+        self.tasks.push(Box::new(|app| work(app).boxed()));
+        self
     }
 
     /// Says that all methods of your route at exactly this path only read. So its `POST` needs just the right to query.

@@ -1,10 +1,13 @@
 //! Runs one node with its HTTP server, from the flags to a clean shutdown.
 
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use axum::Router;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use lovebird_core::node::access::NodeAccess;
+use lovebird_core::ports::runtime;
 use lovebird_storage::{DataDirectory, RealDisk};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -62,7 +65,7 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     }
     #[cfg(feature = "schemas")]
     let document = server.published_document();
-    let router = routes::all(server.routes, server.events);
+    let router = if server.is_hidden { server.routes } else { routes::all(server.routes, server.events) };
     let metrics = Metrics::install();
     // This future exists before the node starts, so a signal can also interrupt the start.
     let mut stop_request = shutdown_signal(flags.until_stdin_ends)?.boxed();
@@ -86,6 +89,7 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
         origins,
         tenants: node.access().tenants().cloned(),
         service: server.routing.groups().unwrap_or(FIRST).to_owned(),
+        is_hidden: server.is_hidden,
         mounts: server.mounts.iter().map(|mount| (mount.path.clone(), mount.name.clone())).collect(),
         query_paths: server.query_paths,
         probe_paths: server.probe_paths,
@@ -106,7 +110,13 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     }
     listener.report_to(node.endpoint());
     node.access().announce_url(listener.url(&node.access().address())?);
-    let mut batches = vec![(batch::PATH.to_owned(), batch::route(app.clone()))];
+    for task in server.tasks {
+        attach(node.access(), task(app.clone()));
+    }
+    let mut batches = Vec::new();
+    if !server.is_hidden {
+        batches.push((batch::PATH.to_owned(), batch::route(app.clone())));
+    }
     let mut router = router.with_state(app);
     for (mount, count) in server.mounts.iter().zip(counts) {
         let (routes, batch) = mount.routes(count, &common);
@@ -120,6 +130,15 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
         .run(stop_request, |closing| serve(listener, router, closing))
         .await
         .inspect_err(removal::note_if_removed)?)
+}
+
+/// A node that has lost its task would go on serving, but not as the program intends.
+fn attach(node: NodeAccess, task: BoxFuture<'static, ()>) {
+    node.clone().attach(runtime::spawn(async move {
+        if AssertUnwindSafe(task).catch_unwind().await.is_err() {
+            node.fail("the task of `Server::on_each_node` has panicked".to_owned());
+        }
+    }));
 }
 
 fn origins(mut trusted: Option<Vec<String>>, flags: &NodeFlags) -> Outcome<Origins> {

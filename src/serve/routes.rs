@@ -40,6 +40,12 @@ pub(super) fn guarded(
     let batches = batches.into_iter().filter(|(path, _)| !is_opened(path));
     let batches = batches.fold(Router::new(), |router, (path, route)| router.route(&path, route));
     let mounts: String = access.mounts.iter().map(|(path, _)| format!(", and routes at {path}")).collect();
+    let paths = match access.is_hidden {
+        true => "beside its own routes, this server has GET /status, /metrics, /health and /ready",
+        false => {
+            "beside its own routes, this server has POST /commands, /batch and /queries, and GET /events, /status, /metrics, /health and /ready"
+        }
+    };
     let access = Arc::new(access);
     let guard = move |ConnectInfo(visitor): ConnectInfo<Visitor>, mut request: Request, next: Next| {
         let open = visitor.usage.open_request();
@@ -65,7 +71,6 @@ pub(super) fn guarded(
             response.map(|body| open.respond(body))
         }
     };
-    let paths = "beside its own routes, this server has POST /commands, /batch and /queries, and GET /events, /status, /metrics, /health and /ready";
     let refuse = |status, what| {
         let failure = Failure::new(status, format!("{what}: {paths}{mounts}"));
         move || std::future::ready(failure)

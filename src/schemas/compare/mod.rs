@@ -4,6 +4,7 @@
 //! accepts. For an output it is the other way round. In doubt, a change counts as a break.
 
 mod routes;
+mod records;
 mod values;
 mod objects;
 mod limits;
@@ -11,6 +12,7 @@ mod schema;
 
 use serde_json::Value;
 
+pub use records::breaks_for_readers;
 pub(super) use routes::{breaks, has_routes};
 
 /// The members of a document that hold named schemas outside of any route. OpenAPI allows extensions with this prefix.

@@ -23,6 +23,7 @@ pub(super) const ANNOTATIONS: &[&str] = &[
     "$comment",
     "$schema",
     "$defs",
+    "definitions",
 ];
 
 /// Keywords that are used up when a schema is split into variants.

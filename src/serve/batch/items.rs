@@ -16,16 +16,17 @@ pub(super) struct Items<'a> {
     body: &'a [u8],
     ranges: Vec<Range<usize>>,
     is_array: bool,
+    count_max: usize,
 }
 
 impl<'a> Items<'a> {
     /// A body that begins with `[` is an array, unless the request says that it `has_lines`.
-    pub(super) fn of(body: &'a [u8], has_lines: bool) -> Result<Self, Failure> {
+    pub(super) fn of(body: &'a [u8], has_lines: bool, count_max: usize) -> Result<Self, Failure> {
         let body = json::without_mark(body);
         let start = body.len() - body.trim_ascii_start().len();
         // A NUL after the bracket shows UTF-16. The error of the first line names that cause.
         let is_array = !has_lines && body.get(start) == Some(&b'[') && body.get(start + 1) != Some(&0);
-        let mut items = Items { body, ranges: Vec::new(), is_array };
+        let mut items = Items { body, ranges: Vec::new(), is_array, count_max };
         match body.get(start) {
             None => {
                 let text = "the body is empty: send a JSON array, or one item in each line";
@@ -39,6 +40,11 @@ impl<'a> Items<'a> {
 
     pub(super) fn len(&self) -> usize {
         self.ranges.len()
+    }
+
+    /// The size of one item's JSON.
+    pub(super) fn bytes(&self, place: usize) -> usize {
+        self.ranges[place].len()
     }
 
     /// Reads one item. The failure has the line and the column within the whole body.
@@ -154,8 +160,8 @@ impl<'a> Items<'a> {
     }
 
     fn push(&mut self, range: Range<usize>) -> Result<(), Failure> {
-        if self.len() == ITEMS_MAX {
-            let text = format!("the body has too many items: at most {ITEMS_MAX} are allowed");
+        if self.len() == self.count_max {
+            let text = format!("the body has too many items: at most {} are allowed", self.count_max);
             return Err(Failure::refusal(StatusCode::PAYLOAD_TOO_LARGE, Rejection::Malformed, text));
         }
         self.ranges.push(range);

@@ -1,9 +1,10 @@
 //! `POST /batch`: many commands in one request.
 //!
 //! The route reads and checks all [`items`] first, so a bad one leaves no trace. It then gives each group its commands in
-//! their order, and collects their outcomes in one [`answer`].
+//! their order, and collects their outcomes in one [`answer`]. An [`import`] does the same for a larger file, in parts.
 
 mod answer;
+mod import;
 mod items;
 
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ use lovebird_core::client::{BatchKey, BatchSession};
 use super::{App, Call, Failure};
 use crate::{Cause, Client, Committed, ProposeError, Service};
 use answer::Answer;
-#[cfg(feature = "schemas")]
+pub use import::Imported;
 pub(super) use items::ITEMS_MAX;
 use items::Items;
 
@@ -35,7 +36,7 @@ pub(super) fn route<S: Service>(app: App<S>) -> MethodRouter {
 async fn propose<S: Service>(State(app): State<App<S>>, call: Call) -> Result<Answer, Failure> {
     call.check_for_command()?;
     let keeps_replies = call.keeps_replies()?;
-    let items = Items::of(call.body(), call.has_lines)?;
+    let items = Items::of(call.body(), call.has_lines, ITEMS_MAX)?;
 
     // Find the group of each item.
     let mut groups = Vec::with_capacity(items.len());
