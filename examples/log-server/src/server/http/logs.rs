@@ -1,0 +1,182 @@
+//! Creates, changes, lists and deletes topics and tables.
+
+use std::sync::Arc;
+
+use futures_util::future::try_join_all;
+use lovebird::Read;
+use lovebird::security::Caller;
+use lovebird::serve::axum::extract::State;
+use lovebird::serve::axum::http::{StatusCode, Uri};
+use lovebird::serve::axum::{Extension, Json};
+use lovebird::serve::{App, Call, Failure};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+use tokio::task::block_in_place;
+
+use super::{Named, parameters, read};
+use crate::catalog::{Catalog, Command, Kind, Limits, Log, Refusal};
+use crate::server::{Shared, schema, shards};
+
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+/// A table keeps its rows for ever. Its retention says how long a reader can be away without missing a delete.
+const TABLE_RETENTION: Limits = Limits { seconds: Some(7 * 24 * 3600), bytes: None };
+
+/// The limits of a retention. A smaller one is more likely a mistake, such as -1 or 0 for "no limit", than a wish.
+const SECONDS: std::ops::RangeInclusive<u64> = 1..=100 * 365 * 24 * 3600;
+const BYTES: std::ops::RangeInclusive<u64> = 64 << 10..=1 << 50;
+
+/// The body of a `PUT`. What it leaves out stays as it is.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with shards, retention or schema")]
+struct Settings {
+    shards: Option<u32>,
+    retention: Option<Limits>,
+    schema: Option<Value>,
+}
+
+pub async fn put(named: Named, uri: Uri, call: Call) -> Result<(StatusCode, Json<Value>), Failure> {
+    parameters::<IgnoredAny>(&uri, &[])?;
+    let settings = Settings::of(&call)?;
+    let schema =
+        settings.schema.as_ref().map(|schema| block_in_place(|| schema::accept(schema))).transpose()?;
+    let node = named.app.node();
+    let catalog = node.client().with_timeout(call.time_left());
+
+    let mut status = StatusCode::OK;
+    if named.find(&call).await?.is_none() {
+        let usual = if named.kind == Kind::Table { TABLE_RETENTION } else { Limits::default() };
+        let create = Command::Create {
+            kind: named.kind,
+            name: named.name.clone(),
+            shards: settings.shards.unwrap_or(1),
+            retention: settings.retention.unwrap_or(usual),
+            schema: schema.clone(),
+        };
+        match catalog.propose(create).await?.reply {
+            Ok(()) => status = StatusCode::CREATED,
+            // Another request was faster, so this one is a change.
+            Err(Refusal::Exists) => {}
+            Err(refusal) => return Err(refusal.into()),
+        }
+    }
+    let mut log = named.log(&call).await?;
+    if let Some(change) = settings.change_of(&log, schema)? {
+        catalog.propose(change).await?.reply?;
+        log = named.log(&call).await?;
+    }
+
+    // The caller may write at once. A repeated request also completes a creation that has timed out.
+    shards::create(node, &log.id, log.shards, named.shared.replicas).await?;
+    let ends = (0..log.shards).map(|shard| read::last_index(&named, &log, shard, shards::CHANGE_TIME));
+    try_join_all(ends).await.map_err(|_| {
+        let text = "the settings are stored, but not all shards answer yet: repeat the request, or see `lovebird groups`";
+        Failure::new(StatusCode::GATEWAY_TIMEOUT, text)
+    })?;
+    Ok((status, Json(describe(&log)?)))
+}
+
+impl Settings {
+    fn of(call: &Call) -> Result<Settings, Failure> {
+        if call.body().len() > BODY_BYTES_MAX {
+            let text = format!("the settings may have {BODY_BYTES_MAX} bytes");
+            return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, text));
+        }
+        let settings: Settings = call.json::<Option<_>>()?.unwrap_or_default();
+        let Limits { seconds, bytes } = settings.retention.unwrap_or_default();
+        for (name, limit, allowed) in [("seconds", seconds, SECONDS), ("bytes", bytes, BYTES)] {
+            if limit.is_some_and(|limit| !allowed.contains(&limit)) {
+                return Err(Failure::invalid(format!(
+                    "invalid retention: {name} must be from {} to {}. Leave it out for no limit",
+                    allowed.start(),
+                    allowed.end()
+                )));
+            }
+        }
+        Ok(settings)
+    }
+
+    /// `text` is the new schema as it would be stored.
+    fn change_of(&self, log: &Log, text: Option<String>) -> Result<Option<Command>, Failure> {
+        let refuse = |text: String| Err(Failure::new(StatusCode::CONFLICT, text));
+        if self.shards.is_some_and(|shards| shards != log.shards) {
+            return refuse(format!(
+                "it has {} shards, and that cannot change, because keys would move",
+                log.shards
+            ));
+        }
+        let schema = match (log.schema.clone(), self.schema.as_ref().zip(text)) {
+            (old, Some((_, text))) if old.as_ref() == Some(&text) => None,
+            (Some(old), Some((new, text))) => {
+                block_in_place(|| schema::check_change(&schema::parse(&old)?, new))?;
+                Some((old, text))
+            }
+            (None, Some(_)) => {
+                return refuse(
+                    "it was created without a schema, so its records need not fit one: delete it first, or use a new name"
+                        .to_owned(),
+                );
+            }
+            (_, None) => None,
+        };
+        let retention = self.retention.filter(|retention| *retention != log.retention);
+        Ok((schema.is_some() || retention.is_some()).then(|| Command::Change {
+            id: log.id.clone(),
+            retention,
+            schema,
+        }))
+    }
+}
+
+pub async fn show(named: Named, call: Call) -> Result<Json<Value>, Failure> {
+    describe(&named.log(&call).await?).map(Json)
+}
+
+pub async fn list(
+    State(app): State<App<Catalog>>,
+    Extension(kind): Extension<Kind>,
+    Extension(shared): Extension<Arc<Shared>>,
+    Extension(caller): Extension<Caller>,
+    call: Call,
+) -> Result<Json<Value>, Failure> {
+    let logs =
+        app.node().client().with_timeout(call.time_left()).query(None, Read::Linearizable).await?.answer;
+    let shown = logs.iter().filter(|log| log.id.kind == kind && shared.allows(&caller, &log.id.name));
+    let described = shown.map(describe).collect::<Result<Vec<_>, _>>()?;
+    Ok(Json(json!({ format!("{}s", kind.noun()): described })))
+}
+
+/// With `generation`, a late or repeated request cannot delete a later log of the same name.
+#[derive(Deserialize)]
+struct Deletion {
+    generation: Option<u32>,
+}
+
+pub async fn delete(named: Named, uri: Uri, call: Call) -> Result<Json<Value>, Failure> {
+    let Deletion { generation } = parameters(&uri, &["generation"])?;
+    let log = named.log(&call).await?;
+    if generation.is_some_and(|generation| generation != log.id.generation) {
+        let text = format!("nothing was deleted: {} has the generation {}", log.id.name, log.id.generation);
+        return Err(Failure::new(StatusCode::CONFLICT, text));
+    }
+    // Only shards that exist can be deleted, and a creation may still be under way. If they are deleted already, this fails.
+    let node = named.app.node();
+    let _ = shards::create(node, &log.id, log.shards, named.shared.replicas).await;
+    shards::delete(node, &log.id).await?;
+    Ok(Json(json!({ "deleted": log.id.name, "generation": log.id.generation })))
+}
+
+fn describe(log: &Log) -> Result<Value, Failure> {
+    let mut described = json!({
+        "name": log.id.name,
+        "generation": log.id.generation,
+        "shards": log.shards,
+        "retention": log.retention,
+        "schema": log.schema.as_deref().map(schema::parse).transpose()?,
+    });
+    if let Some(source) = &log.source {
+        described["source"] = source.clone().into();
+    }
+    Ok(described)
+}

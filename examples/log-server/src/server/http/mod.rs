@@ -1,0 +1,128 @@
+//! The routes, and how each finds its topic or table.
+
+mod logs;
+mod pipelines;
+mod read;
+mod rows;
+mod write;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use lovebird::security::Caller;
+use lovebird::serve::axum::extract::{FromRequestParts, Path, Query};
+use lovebird::serve::axum::http::request::Parts;
+use lovebird::serve::axum::http::{StatusCode, Uri};
+use lovebird::serve::axum::routing::get;
+use lovebird::serve::axum::{Extension, Router};
+use lovebird::serve::{App, Call, Failure};
+use lovebird::{GroupClient, Read, Service};
+use serde::de::DeserializeOwned;
+
+use super::{Shared, tenants};
+use crate::catalog::{Catalog, Kind, Log, Refusal, check_name};
+
+pub(super) fn routes(shared: Arc<Shared>) -> Router<App<Catalog>> {
+    let of_kind = |kind: Kind| {
+        let path = |rest: &str| format!("/{}s{rest}", kind.noun());
+        Router::new()
+            .route(&path(""), get(logs::list))
+            .route(&path("/{name}"), get(logs::show).put(logs::put).delete(logs::delete))
+            .route(&path("/{name}/records"), get(read::read).post(write::write))
+    };
+    let tables = of_kind(Kind::Table)
+        .route("/tables/{name}/rows", get(rows::page))
+        .route("/tables/{name}/rows/{*key}", get(rows::one));
+    Router::new()
+        .merge(of_kind(Kind::Topic).layer(Extension(Kind::Topic)))
+        .merge(tables.layer(Extension(Kind::Table)))
+        .route("/pipelines", get(pipelines::list))
+        .layer(Extension(shared))
+}
+
+impl Shared {
+    fn allows(&self, caller: &Caller, name: &str) -> bool {
+        !self.has_tenants || tenants::owns(caller, name)
+    }
+}
+
+/// The topic or table in a request's path. Its name is valid, and the caller may use it.
+struct Named {
+    app: App<Catalog>,
+    shared: Arc<Shared>,
+    kind: Kind,
+    name: String,
+    /// The key of a row, if the path has one.
+    key: Option<String>,
+}
+
+impl FromRequestParts<App<Catalog>> for Named {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, app: &App<Catalog>) -> Result<Named, Failure> {
+        let path = Path::<BTreeMap<String, String>>::from_request_parts(parts, app).await;
+        let Path(mut path) = path.map_err(|rejection| Failure::invalid(rejection.body_text()))?;
+        let name = path.remove("name").unwrap_or_default();
+        check_name(&name)?;
+        let shared: &Arc<Shared> = parts.extensions.get().expect("the router adds it");
+        let caller: &Caller = parts.extensions.get().expect("the server adds it");
+        if !shared.allows(caller, &name) {
+            let text = format!(
+                "{caller} may not use {name}: a client uses its own name, and those that begin with it and a dot"
+            );
+            return Err(Failure::new(StatusCode::FORBIDDEN, text));
+        }
+        let kind = *parts.extensions.get().expect("the router adds it");
+        Ok(Named { app: app.clone(), shared: shared.clone(), kind, name, key: path.remove("key") })
+    }
+}
+
+impl Named {
+    /// The read is linearizable. So no request uses a schema that was replaced, or a log that was deleted, before it began.
+    async fn find(&self, call: &Call) -> Result<Option<Log>, Failure> {
+        let catalog = self.app.node().client().with_timeout(call.time_left());
+        match catalog.query(Some(self.name.clone()), Read::Linearizable).await?.answer.pop() {
+            Some(log) if log.id.kind != self.kind => {
+                let text = format!("{0} is a {1}: it is at /{1}s/{0}", self.name, log.id.kind.noun());
+                Err(Failure::new(StatusCode::CONFLICT, text))
+            }
+            found => Ok(found),
+        }
+    }
+
+    async fn log(&self, call: &Call) -> Result<Log, Failure> {
+        self.find(call).await?.ok_or_else(|| {
+            let text =
+                format!("there is no {0} {1}: create it with PUT /{0}s/{1}", self.kind.noun(), self.name);
+            Failure::new(StatusCode::NOT_FOUND, text)
+        })
+    }
+
+    async fn shards<S: Service>(&self, log: &Log, call: &Call) -> Result<GroupClient<S>, Failure> {
+        let shards = self.app.node().lazy_groups::<S>(&log.id.groups()).with_timeout(call.time_left());
+        Ok(shards.connected().await?.with_timeout(call.time_left()))
+    }
+}
+
+/// Reads the parameters of a URL. A misspelled one is refused, because the request would otherwise do something else.
+fn parameters<T: DeserializeOwned>(uri: &Uri, known: &[&str]) -> Result<T, Failure> {
+    let invalid = |reason: String| {
+        Failure::invalid(reason.replace("Failed to deserialize query string", "invalid parameter"))
+    };
+    let Query(all) =
+        Query::<Vec<(String, String)>>::try_from_uri(uri).map_err(|it| invalid(it.body_text()))?;
+    if let Some((name, _)) =
+        all.iter().find(|(name, _)| name != "timeout_ms" && !known.contains(&name.as_str()))
+    {
+        let known = [known, &["timeout_ms"]].concat().join(", ");
+        return Err(Failure::invalid(format!("unknown parameter {name:.50?}: this route takes {known}")));
+    }
+    Query::try_from_uri(uri).map(|Query(parameters)| parameters).map_err(|it| invalid(it.body_text()))
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Failure {
+        let is_invalid = matches!(refusal, Refusal::InvalidName | Refusal::InvalidShards);
+        Failure::new(if is_invalid { StatusCode::BAD_REQUEST } else { StatusCode::CONFLICT }, refusal)
+    }
+}

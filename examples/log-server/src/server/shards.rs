@@ -1,0 +1,63 @@
+//! Creates and deletes the shards of a log.
+//!
+//! A log enters the catalog before it gets its shards, and leaves it after it has lost them. So after a crash between two steps, the
+//! catalog still names the log, and any node can [complete](complete_all) the change. Each step is safe to repeat.
+
+use std::time::Duration;
+
+use lovebird::operations::OperatorError;
+use lovebird::serve::Failure;
+use lovebird::serve::axum::http::StatusCode;
+use lovebird::shards::{Arrangement, GroupLimits};
+use lovebird::{Node, Read};
+
+use crate::catalog::{Catalog, Command, LogId};
+
+/// A new log has this time to get its shards and their leaders.
+pub const CHANGE_TIME: Duration = Duration::from_secs(20);
+
+pub async fn create(
+    node: &Node<Catalog>,
+    id: &LogId,
+    count: u32,
+    replicas: Option<u32>,
+) -> Result<(), Failure> {
+    let machine = id.kind.noun().to_owned();
+    let creation =
+        Arrangement::Create { name: id.groups(), machine, count, replicas, limits: GroupLimits::default() };
+    node.operator().with_timeout(CHANGE_TIME).arrange(creation).await.map(drop).map_err(failure_of)
+}
+
+/// Lovebird refuses this while a pipeline uses the log.
+pub async fn delete(node: &Node<Catalog>, id: &LogId) -> Result<(), Failure> {
+    node.operator().with_timeout(CHANGE_TIME).delete_groups(&id.groups()).await.map_err(failure_of)?;
+    forget(node, id).await
+}
+
+async fn forget(node: &Node<Catalog>, id: &LogId) -> Result<(), Failure> {
+    // The catalog never refuses this.
+    let _ = node.client().propose(Command::Forget(id.clone())).await?;
+    Ok(())
+}
+
+/// Creates the shards that are missing, and forgets the logs whose shards are deleted, perhaps by an operator.
+pub async fn complete_all(node: &Node<Catalog>, replicas: Option<u32>) -> Result<(), Failure> {
+    let Some(directory) = node.groups_report().directory else { return Ok(()) };
+    let logs = node.read(Read::Stale, |catalog, _| {
+        Vec::from_iter(catalog.logs.values().map(|log| (log.id.clone(), log.shards)))
+    });
+    let mut outcome = Ok(());
+    for (id, count) in logs.await?.answer {
+        if directory.is_deleted(&id.groups()) {
+            outcome = outcome.and(forget(node, &id).await);
+        } else if !directory.names.contains_key(&id.groups()) {
+            outcome = outcome.and(create(node, &id, count, replicas).await);
+        }
+    }
+    outcome
+}
+
+pub fn failure_of(error: OperatorError) -> Failure {
+    // After a timeout, the change may still happen. So that is no 503, which promises that nothing has.
+    Failure::new(if error.is_retryable() { StatusCode::GATEWAY_TIMEOUT } else { StatusCode::CONFLICT }, error)
+}
