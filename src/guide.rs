@@ -76,6 +76,7 @@ macro_rules! page {
             "[simulation]: crate::guide#other-pages\n",
             "[sizing]: crate::guide#other-pages\n",
             "[tool]: crate::guide#other-pages\n",
+            "[upgrade-notes]: crate::guide#other-pages\n",
             "[watching]: crate::guide#other-pages\n",
             "\n",
             include_str!(concat!("../docs/guide/", $file)),
