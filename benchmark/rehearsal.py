@@ -1,4 +1,4 @@
-"""Measures the rehearsal of an upgrade beside a node's own replay. `docs/benchmarks.md` has the method.
+"""Measures the rehearsal of an upgrade beside a node's own replay. `METHOD.md` has the method.
 
 Needs Python 3.11 and Linux.
 """

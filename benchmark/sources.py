@@ -1,4 +1,4 @@
-"""Measures the source for PostgreSQL, and the memory of a job on disk. `docs/benchmarks.md` has the method.
+"""Measures the source for PostgreSQL, and the memory of a job on disk. `METHOD.md` has the method.
 
 Needs Python 3.11, Linux, Debian's package postgresql, and about 15 GB of disk.
 """
