@@ -1,0 +1,1 @@
+"""Tests the example `log-server`. `test_postgres` needs Debian's packages postgresql, kcat and curl."""
