@@ -188,6 +188,7 @@ impl Run<'_> {
             PartName::Round => parts::round::measure(dir, scale).boxed_local(),
             PartName::Nodes => parts::nodes::measure(dir, scale).boxed_local(),
             PartName::Log => parts::log::measure(dir, scale).boxed_local(),
+            PartName::LogServer => parts::log_server::measure(dir, scale, options).boxed_local(),
             PartName::Trace => parts::trace::measure(dir, scale).boxed_local(),
             PartName::Tls => parts::tls::measure(dir, scale).boxed_local(),
             PartName::Failover => parts::failover::measure(dir, scale).boxed_local(),

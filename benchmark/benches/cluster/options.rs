@@ -36,6 +36,8 @@ pub(crate) enum PartName {
     Nodes,
     /// Appends batches of records to the log and to a topic, and reads them back. One reader needs `kcat`.
     Log,
+    /// The example `log-server`: appends beside NATS, a Kafka consumer, and memory. Needs 6 GB of free disk space.
+    LogServer,
     /// The time of each hop on the way of a write and of a read.
     Trace,
     /// Writes with and without TLS.
@@ -179,7 +181,8 @@ impl Options {
         self.systems.is_empty() || self.systems.iter().any(|wanted| is_named(name, wanted))
     }
 
-    /// Whether to build and measure another library. It is a program of its own, so `--systems` can name it even without the feature `peers`.
+    /// Whether to measure another library, or the peer of the log server. `--systems` can name one even in a smoke run. A library is a
+    /// program of its own, so it then needs no feature `peers`.
     pub(crate) fn wants_library(&self, name: &str) -> bool {
         if self.systems.is_empty() { cfg!(feature = "peers") && !self.smoke } else { self.wants_system(name) }
     }

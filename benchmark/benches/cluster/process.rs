@@ -197,10 +197,33 @@ impl Work {
     }
 }
 
+/// The memory of a process at the moment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Memory {
+    pub(crate) resident_bytes: u64,
+    /// The part of the resident memory that belongs to no file.
+    pub(crate) anonymous_bytes: u64,
+    /// The highest resident memory so far.
+    pub(crate) peak_bytes: u64,
+}
+
+impl Memory {
+    pub(crate) fn of(process: u32) -> Outcome<Memory> {
+        let status = fs::read_to_string(format!("/proc/{process}/status"))?;
+        let bytes = |name| {
+            field(&status, name).map(|kib| kib << 10).ok_or_else(|| format!("process {process} has ended"))
+        };
+        Ok(Memory {
+            resident_bytes: bytes("VmRSS:")?,
+            anonymous_bytes: bytes("RssAnon:")?,
+            peak_bytes: bytes("VmHWM:")?,
+        })
+    }
+}
+
 /// The highest resident memory of a process since its start.
 pub(crate) fn peak_bytes(process: u32) -> Outcome<u64> {
-    let status = fs::read_to_string(format!("/proc/{process}/status"))?;
-    Ok(field(&status, "VmHWM:").ok_or_else(|| format!("process {process} has ended"))? << 10)
+    Ok(Memory::of(process)?.peak_bytes)
 }
 
 /// Bytes written so far to the device that holds `dir`, by any process. `None` if the system does not report them. The kernel also counts

@@ -65,6 +65,20 @@ pub(crate) struct Scale {
     pub(crate) slice: Duration,
     pub(crate) on_disk: DiskScale,
     pub(crate) archive: ArchiveScale,
+    pub(crate) log_server: LogServerScale,
+}
+
+/// The sizes of the part `log-server`.
+#[derive(Clone, Debug)]
+pub(crate) struct LogServerScale {
+    /// Number of records that the log server takes or serves in a turn.
+    pub(crate) records: u64,
+    /// Number of records that NATS takes in a turn. It has ten turns in each round.
+    pub(crate) nats_records: u64,
+    /// The two sizes of the retained values at which the memory is compared, the smaller first.
+    pub(crate) retained_mb: [u64; 2],
+    /// Time between the last append and a reading of the memory.
+    pub(crate) rest: Duration,
 }
 
 /// The sizes of the part `archive`.
@@ -143,6 +157,12 @@ impl Scale {
                 large_mib: 1024,
                 records: 10_000,
             },
+            log_server: LogServerScale {
+                records: 500_000,
+                nats_records: 64_000,
+                retained_mb: [100, 1_000],
+                rest: Duration::from_millis(500),
+            },
             on_disk: DiskScale {
                 sizes_mb: vec![100, 1_000],
                 tail_rows: 5_000,
@@ -195,6 +215,12 @@ impl Scale {
                 small_mib: 1,
                 large_mib: 2,
                 records: 100,
+            },
+            log_server: LogServerScale {
+                records: 2_500,
+                nats_records: 2_500,
+                retained_mb: [1, 2],
+                rest: Duration::from_millis(20),
             },
             on_disk: DiskScale {
                 sizes_mb: vec![1],

@@ -49,10 +49,6 @@ pub(crate) enum Target {
     /// The leader, or any node if the system has no leader.
     Leader,
     /// The node with this number. Numbers start at 0. In a system of three nodes, number 3 means the first node again.
-    #[cfg_attr(
-        not(feature = "peers"),
-        expect(dead_code, reason = "only the start of a peer tries each node")
-    )]
     Node(usize),
 }
 

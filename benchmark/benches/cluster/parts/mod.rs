@@ -14,6 +14,7 @@ pub(crate) mod ledger;
 pub(crate) mod libraries;
 pub(crate) mod loads;
 pub(crate) mod log;
+pub(crate) mod log_server;
 pub(crate) mod nodes;
 pub(crate) mod on_disk;
 pub(crate) mod reads;

@@ -2,10 +2,12 @@
 
 mod lovebird;
 mod groups;
+mod kcat;
 mod relay;
 pub(crate) mod batches;
 pub(crate) mod ledger;
 pub(crate) mod loads;
+pub(crate) mod log_server;
 pub(crate) mod on_disk;
 pub(crate) mod postgres;
 pub(crate) mod rows;

@@ -24,7 +24,7 @@ const WRITES_MAX: usize = 1 << 14;
 pub(crate) struct Nats {
     nodes: Nodes,
     /// Addresses for clients.
-    addresses: [String; 3],
+    pub(super) addresses: [String; 3],
     version: String,
 }
 
@@ -60,15 +60,15 @@ impl Nats {
     }
 
     /// Connects only to the server at this position. The client ignores the other servers that this server announces.
-    async fn context(&self, place: usize) -> Outcome<Context> {
+    pub(super) async fn context(&self, place: usize) -> Outcome<Context> {
         let options = ConnectOptions::new().ignore_discovered_servers().request_timeout(Some(CALL_MAX));
         let client = bounded(options.connect(&self.addresses[place])).await?;
         Ok(ContextBuilder::new().timeout(CALL_MAX).max_ack_inflight(WRITES_MAX).build(client))
     }
 
-    /// Position of the server that leads the stream.
-    async fn leader(&self) -> Outcome<usize> {
-        let stream = self.context(0).await?.get_stream(STREAM).await?;
+    /// Position of the server that leads this stream.
+    pub(super) async fn leader(&self, stream: &str) -> Outcome<usize> {
+        let stream = self.context(0).await?.get_stream(stream).await?;
         let leader = stream.cached_info().cluster.as_ref().and_then(|cluster| cluster.leader.as_ref());
         let place = (0..self.addresses.len()).find(|place| leader == Some(&name(*place)));
         Ok(place.ok_or("no server of NATS leads the stream")?)
@@ -116,7 +116,7 @@ impl System for Nats {
     }
 
     async fn connect(&self, place: Target) -> Outcome<Handle> {
-        let place = place.among(self.addresses.len(), self.leader()).await?;
+        let place = place.among(self.addresses.len(), self.leader(STREAM)).await?;
         let context = self.context(place).await?;
         let stream = context.get_stream_no_info(STREAM).await?;
         Ok(Handle(Arc::new(Connection { context, stream })))

@@ -35,6 +35,9 @@ pub(super) const ACCOUNTS: &str = "accounts";
 /// The name of a cluster with a topic, and of that topic.
 pub(super) const NOTES: &str = "notes";
 
+/// The name of the example `log-server`.
+pub(super) const LOG_SERVER: &str = "log-server";
+
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Stores a text under a key.
@@ -93,6 +96,7 @@ pub(crate) fn run_if_asked() -> Option<ExitCode> {
             .name(NOTES)
             .topic::<Note>(NOTES, 1, Retention::forever())
             .main(),
+        LOG_SERVER => log_server::server::main(),
         _ => Server::new(Texts::default).name(NAME).main(),
     })
 }

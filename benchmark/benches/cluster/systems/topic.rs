@@ -1,9 +1,7 @@
 //! Three built-in servers with a topic that retains all its records, and kcat as a reader of their Kafka port.
 
-use std::io::ErrorKind;
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use lovebird::Keyed;
@@ -11,6 +9,7 @@ use lovebird::topics::Topic;
 use serde::{Deserialize, Serialize};
 
 use super::groups::WAIT_MAX;
+use super::kcat;
 use super::server::{NOTES, Servers};
 use crate::load::Value;
 use crate::process::free_ports;
@@ -50,36 +49,9 @@ impl RetainedTopic {
         Ok(RetainedTopic { client, kafka_address: kafka[0].clone(), _servers: servers })
     }
 
-    /// Reads the first `records` records with kcat's default settings, and checks their offsets and sizes. Returns the number of records
-    /// per second, with the start of the program. `None` if kcat is not installed.
+    /// Reads the first `records` records. Returns the number of records per second, or `None` if kcat is not installed.
     pub(crate) async fn read_with_kcat(&self, records: u64) -> Outcome<Option<f64>> {
-        let mut kcat = Command::new("kcat");
-        kcat.args([
-            "-C",
-            "-q",
-            "-e",
-            "-b",
-            &self.kafka_address,
-            "-t",
-            NOTES,
-            "-o",
-            "beginning",
-            "-f",
-            "%o %S\n",
-        ]);
-        // Without a file of settings, kcat would read the user's.
-        kcat.args(["-F", "/dev/null", "-c", &records.to_string()]).stdin(Stdio::null());
-        let begun = Instant::now();
-        let output = match tokio::task::spawn_blocking(move || kcat.output()).await? {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            output => output?,
-        };
-        let took = begun.elapsed();
         // A value is a text in JSON, with its two quotes.
-        let expected = (1..=records).map(|offset| format!("{offset} 102"));
-        if !String::from_utf8_lossy(&output.stdout).lines().eq(expected) {
-            return Err(format!("kcat has read other records: {}", output.stderr.escape_ascii()).into());
-        }
-        Ok(Some(records as f64 / took.as_secs_f64()))
+        kcat::read(&self.kafka_address, NOTES, records, 102).await
     }
 }
