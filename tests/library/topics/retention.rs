@@ -1,8 +1,9 @@
 //! Records go when their retention allows it, and no other setting lets them go earlier.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use lovebird::feeds::{FeedOperator, commands};
+use lovebird::feeds::{FeedOperator, LiveFeeds, commands};
 use lovebird::{Keep, SubscribeError};
 use lovebird_storage::Disk;
 use lovebird_tests::in_memory::restart_all;
@@ -141,4 +142,53 @@ async fn a_name_with_a_state_keeps_its_records_through_a_repair_that_takes_its_s
     pass(7).await;
     assert_eq!(firsts(&cluster).await, [7; 3]);
     assert_eq!(sums.propose(0).await.unwrap().reply, 12);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retention_that_is_set_at_run_time_counts_until_the_next_start() {
+    let mut cluster = nodes(1, EIGHT_SECONDS).with_groups("sums", 1, Sum::for_group).in_place().await;
+    assert!(cluster.node(1).set_retention("sums", EIGHT_SECONDS).is_err());
+    append(&cluster, 1..50).await;
+    cluster.node(1).set_retention(NAME, Retention::forever()).unwrap();
+    pass(60).await;
+    assert_eq!(firsts(&cluster).await, [1]);
+
+    cluster.node(1).set_retention(NAME, Retention::bytes(30_000)).unwrap();
+    pass(31).await;
+    let first = read_up_to(&cluster, 49).await;
+    assert!((2..=32).contains(&first), "{first}");
+
+    restart_all(&mut cluster).await;
+    pass(20).await;
+    assert_eq!(firsts(&cluster).await, [50]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_feed_that_is_added_at_run_time_begins_with_the_oldest_record_and_then_skips_nothing() {
+    let live = LiveFeeds::new();
+    let mut cluster = nodes(1, Retention::forever()).with_live_feeds(live.clone()).in_place().await;
+    append(&cluster, 1..30).await;
+    cluster.node(1).set_retention(NAME, Retention::bytes(0)).unwrap();
+    pass(31).await;
+    cluster.node(1).set_retention(NAME, Retention::forever()).unwrap();
+    append(&cluster, 30..35).await;
+
+    let seen = Arc::new(Mutex::new(BTreeSet::new()));
+    let sink = seen.clone();
+    let feed = commands::<Lines>(NAME).starting_with_oldest().at_least_once("late", move |_, line| {
+        sink.lock().unwrap().insert(line);
+        async { Ok(()) }
+    });
+    live.add(feed.clone()).unwrap();
+    assert!(live.add(feed).unwrap_err().to_string().contains("two feeds have the name late"));
+    cluster.until("the feed delivers", || seen.lock().unwrap().len() == 5).await;
+
+    FeedOperator::new(&cluster.operator()).pause("late").await.unwrap();
+    restart_all(&mut cluster).await;
+    cluster.node(1).set_retention(NAME, Retention::bytes(0)).unwrap();
+    append(&cluster, 35..70).await;
+    pass(31).await;
+    FeedOperator::new(&cluster.operator()).resume("late").await.unwrap();
+    cluster.feeds_delivered().await;
+    assert_eq!(*seen.lock().unwrap(), BTreeSet::from_iter((30..70).map(line)));
 }

@@ -25,7 +25,8 @@ pub(crate) enum FeedsCommand {
         group: u32,
     },
     /// Restarts a feed from a new position. Depending on that position, the destination receives some records
-    /// twice or misses some. A source restarts only as a whole, with `--from first`, and copies all rows again.
+    /// twice or misses some. A source can restart only from its beginning, with `--from first`, and then copies
+    /// all rows again.
     Reset {
         /// The feed's name.
         feed: String,
