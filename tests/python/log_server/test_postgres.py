@@ -50,7 +50,7 @@ class Base(unittest.TestCase):
 class Readme(Base):
     def test_ten_commands_reach_the_second_database_and_a_kafka_consumer(self):
         [block] = re.findall(
-            r"<!-- ten commands -->\n```sh\n(.*?)```", (EXAMPLE / "README.md").read_text(), re.S
+            r"<!-- ten commands -->\n```sh\n(.*?)```", (EXAMPLE / "README.md").read_text(), re.DOTALL
         )
         ports = self.enterContext(Ports())
         http, raft, kafka = (port_of(ports.reserve_consecutive(3)[0]) for _ in range(3))
