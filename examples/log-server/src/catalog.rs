@@ -312,7 +312,8 @@ impl fmt::Display for Refusal {
             }
             Refusal::OtherRoute(route) => write!(
                 f,
-                "its name stands for the pipeline {route}, and keeps that meaning: undo the change, or choose a new name"
+                "its name stands for the pipeline {route}, and keeps that meaning. Undo the change. Or choose a new name, and end the \
+                 old pipeline with `lovebird feeds remove`"
             ),
             Refusal::Doubles(other) => write!(
                 f,

@@ -72,6 +72,7 @@ fn each_mistake_in_a_file_is_named_with_its_line_and_without_a_secret() {
         (LOAD.replace("from = \"clicks\"", "from = clicks"), 2, "must be quoted"),
         (LOAD.replace("from = \"clicks\"", "from = \"my clicks\""), 2, "invalid name"),
         (LOAD.replace("${URL}", "$URL"), 3, "with braces"),
+        (format!("{WEBHOOK}headers = {{ Token = \"Bearer $URL\" }}"), 4, "with braces"),
         (LOAD.replace("${URL}", "${URL"), 3, "`}` after"),
         (LOAD.replace("${URL}", "${MISSING}"), 3, "MISSING is not set"),
         (LOAD.replace("${URL}", "${BROKEN}"), 3, "port"),
@@ -110,18 +111,18 @@ fn a_schema_beyond_a_limit_is_refused() {
         let next = json!({"$ref": format!("#/$defs/{}", level + 1)});
         (level.to_string(), if level < 39 { json!({"items": next, "contains": next}) } else { json!({}) })
     });
-    let either = json!({"anyOf": [{"type": "string"}, {"type": "null"}]});
+    let rechecked =
+        (0..5).fold(json!({}), |inner, _| json!({"allOf": [inner], "unevaluatedProperties": false}));
     let cases = [
         (json!("object"), "as an object"),
         (json!({"description": "x".repeat(1 << 16)}), "65536 bytes"),
         (
-            json!({"properties": Value::from_iter((0..1001).map(|it| (it.to_string(), true)))}),
-            "1000 properties",
+            json!({"properties": Value::from_iter((0..301).map(|it| (it.to_string(), true)))}),
+            "300 properties",
         ),
         (json!({"$ref": "#/$defs/20", "$defs": Value::from_iter(doubling)}), "5000 JSON values"),
         (json!({"items": {"$ref": "#"}}), "contains itself"),
-        (json!({"allOf": vec![either; 6]}), "32 combinations"),
-        (json!({"enum": Vec::from_iter(0..1001)}), "1000 together with `enum`"),
+        (rechecked, "4 levels with `unevaluatedProperties`"),
         (json!({"$ref": "other.json"}), "nothing is fetched"),
         (json!({"items": {"$id": "other"}}), "`$id` is not supported"),
         (json!({"$dynamicRef": "#meta"}), "`$dynamicRef` is not supported"),
@@ -142,6 +143,12 @@ fn a_schema_changes_only_if_old_and_new_readers_accept_all_records() {
     });
     let cases = [
         ("", "title", json!("A click"), true),
+        ("", "$id", json!("urn:clicks:2"), true),
+        ("", "additionalProperties", json!({}), true),
+        ("/properties/page", "x-private", json!(true), true),
+        ("/properties/page", "default", json!(1), true),
+        ("/properties/page", "type", json!(["integer"]), true),
+        ("/properties/page", "format", json!("int64"), false),
         ("/properties", "device", json!({"type": "string"}), true),
         ("/properties/level", "enum", json!(["high", "low"]), true),
         ("", "required", json!([]), false),
@@ -160,8 +167,43 @@ fn a_schema_changes_only_if_old_and_new_readers_accept_all_records() {
         let mut new = old.clone();
         new.pointer_mut(place).unwrap()[keyword] = value;
         assert_eq!(schema::check_change(&old, &new).is_ok(), is_safe, "{new}");
+        assert!(is_safe || keyword == "properties" || schema::check_change(&new, &old).is_err(), "{new}");
     }
-    let closed =
-        |properties| json!({"type": "object", "properties": properties, "additionalProperties": false});
-    assert!(schema::check_change(&closed(json!({})), &closed(json!({"new": {}}))).is_err());
+}
+
+#[test]
+fn a_field_can_be_added_only_where_it_was_free() {
+    let tagged = |tag: &str| json!({"properties": {"kind": {"const": tag}}, "required": ["kind"]});
+    let cases = [
+        (json!({}), "", true),
+        (json!({"additionalProperties": true}), "", true),
+        (json!({"items": {"$ref": "#/$defs/item"}, "$defs": {"item": {}}}), "/$defs/item", true),
+        (json!({"additionalProperties": {}}), "/additionalProperties", true),
+        (json!({"anyOf": [{}, {"type": "null"}]}), "/anyOf/0", true),
+        (json!({"oneOf": [tagged("a"), tagged("b")]}), "/oneOf/1", true),
+        (json!({"if": tagged("a"), "then": {}}), "/then", true),
+        (json!({"additionalProperties": false}), "", false),
+        (json!({"additionalProperties": {"type": "string"}}), "", false),
+        (json!({"patternProperties": {"^n": {"type": "string"}}}), "", false),
+        (json!({"required": ["new"]}), "", false),
+        (json!({"allOf": [{}], "unevaluatedProperties": false}), "/allOf/0", false),
+        (json!({"oneOf": [tagged("a"), tagged("a")]}), "/oneOf/1", false),
+        (json!({"if": {}, "else": {}}), "/if", false),
+        (json!({"not": {"$ref": "#/$defs/item"}, "$defs": {"item": {}}}), "/$defs/item", false),
+        (
+            json!({"dependentSchemas": {"a": {"$ref": "#/$defs/item"}}, "$defs": {"item": {}}}),
+            "/$defs/item",
+            false,
+        ),
+    ];
+    for (old, place, is_safe) in cases {
+        let mut new = old.clone();
+        new.pointer_mut(place).unwrap()["properties"]["new"] = json!({"type": "integer"});
+        assert!(schema::check_change(&old, &old).is_ok(), "{old}");
+        assert_eq!(schema::check_change(&old, &new).is_ok(), is_safe, "{new}");
+    }
+    let branches = json!([{"type": "integer"}, {"type": "number"}]);
+    assert!(schema::check_change(&json!({"oneOf": branches}), &json!({"anyOf": branches})).is_err());
+    let moved = json!({"items": {"$ref": "#/$defs/item"}, "$defs": {"item": {"type": "null"}}});
+    assert!(schema::check_change(&json!({"items": {"type": "null"}}), &moved).is_ok());
 }

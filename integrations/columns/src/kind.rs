@@ -132,6 +132,21 @@ impl Kind {
         };
         cell.map_or(Fit::Refused(value), Fit::Exact)
     }
+
+    /// The cell for a value that JSON Schema allows in another spelling than the column's.
+    pub(crate) fn fit_respelled(self, value: &Value) -> Option<Cell> {
+        let usual = match (self, value) {
+            (Kind::Uuid, Value::Text(text)) => Value::Text(text.to_ascii_lowercase()),
+            (Kind::Timestamp, Value::Text(text)) => Value::Text(text.to_ascii_uppercase()),
+            (Kind::Decimal, Value::Text(text)) => Value::Text(text.strip_prefix('+')?.to_owned()),
+            (_, Value::F64(number)) if number.fract() == 0.0 => Value::Integer(*number as i128),
+            _ => return None,
+        };
+        match self.fit(usual) {
+            Fit::Exact(cell) | Fit::Rounded { cell, .. } => Some(cell),
+            Fit::Refused(_) => None,
+        }
+    }
 }
 
 fn integer<T: TryFrom<i128> + Into<i64>>(number: i128) -> Option<Cell> {

@@ -33,6 +33,11 @@ pub enum Misfit {
     )]
     Shared { table: String },
     #[error(
+        "the table {table} exists, and was not made for a load of JSON, so nothing was changed in it. Give the load another table. \
+         If you mean this one, run `{remedy}`"
+    )]
+    Foreign { table: String, remedy: String },
+    #[error(
         "the field {field:?} has no column, and this build does not know its type. The feed goes on once a build that \
          knows it has delivered. If none will, check the guessed type, and run `{remedy}`"
     )]

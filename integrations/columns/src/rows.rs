@@ -203,8 +203,9 @@ impl<'a> Builder<'a> {
             }
             // The column is the one that the schema asks for, so no other would be better.
             Fit::Refused(value) if self.table.layout.is_json && kind == self.table.layout.kind_of(name) => {
+                let cell = kind.and_then(|kind| kind.fit_respelled(&value));
                 self.exact.push((name.to_owned(), value));
-                Ok(Cell::Null)
+                Ok(cell.filter(|cell| limit.is_none_or(|limit| limit.allows(cell))).unwrap_or(Cell::Null))
             }
             Fit::Refused(value) => Err(self.misfit(name, column, value)),
         }

@@ -90,6 +90,15 @@ impl Table {
         if [FEED, foreign].iter().all(|name| taken.iter().any(|it| it == name)) {
             return Err(Misfit::Shared { table: self.name.clone() });
         }
+        // The name comes from a file, and a slip there must not alter a table of the application.
+        if self.layout.is_json
+            && is_start
+            && !taken.is_empty()
+            && !taken.iter().any(|name| name == names::KEY)
+        {
+            let remedy = self.add_column(names::KEY, Kind::Text, false);
+            return Err(Misfit::Foreign { table: self.name.clone(), remedy });
+        }
         // The remedy gives the table no identity, so that all sources accept it.
         let feed_default = if is_start { identity::new_default() } else { String::new() };
         let mut statements = Vec::from_iter(self.create_or_adopt(&taken, &feed_default));

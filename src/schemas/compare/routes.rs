@@ -119,7 +119,7 @@ fn own_breaks<'a>(old: &Element<'a>, new: &Element<'a>) -> Vec<Break> {
     comparison.breaks
 }
 
-pub(super) fn line(place: &[&str], path: &str, what: &str) -> String {
+fn line(place: &[&str], path: &str, what: &str) -> String {
     // Nearly every body is JSON, so that is named only if the line is about the body as a whole.
     let place = match place {
         [] => "the document".to_owned(),

@@ -23,7 +23,6 @@ pub(super) const ANNOTATIONS: &[&str] = &[
     "$comment",
     "$schema",
     "$defs",
-    "definitions",
 ];
 
 /// Keywords that are used up when a schema is split into variants.

@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use futures_util::future::join_all;
 use lovebird_core::client::group_of_command;
 use serde::de::DeserializeOwned;
+use tokio::task::block_in_place;
 
 use super::items::{ITEMS_MAX, Items};
 use super::{Commands, open_all, propose_part};
@@ -20,9 +21,6 @@ const ITEM_BYTES_MAX: usize = 1 << 20;
 
 /// A part ends with the item that reaches this size. Even if its encoding makes it grow, it then fits into one message.
 const PART_BYTES: usize = 4 << 20;
-
-/// Reading more JSON than this would hold up the other tasks of its thread, such as heartbeats.
-const BRIEF_BYTES: usize = 256 << 10;
 
 /// The result of [`App::import`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,10 +51,10 @@ impl<S: Service> App<S> {
         call.check_for_command()?;
         let groups = self.node().lazy_groups::<G>(name).with_timeout(call.time_left());
         let groups = groups.connected().await.map_err(|error| call.of_any_attempt(error.into()))?;
-        let is_long = call.body().len() > BRIEF_BYTES;
 
-        // Check all parts, but keep only the commands of the first. Those of a whole file could take gigabytes.
-        let (items, parts, digest, mut first) = compute(is_long, || {
+        // Check all parts, but keep only the commands of the first. Those of a whole file could take gigabytes. Even for a
+        // short body, `convert` may take long, and must not hold up the other tasks of this thread.
+        let (items, parts, digest, mut first) = block_in_place(|| {
             let items = Items::of(call.body(), call.has_lines, FILE_ITEMS_MAX)?;
             let parts = parts_of(&items)?;
             let mut first = None;
@@ -70,7 +68,7 @@ impl<S: Service> App<S> {
         let mut imported = Imported { count: 0, last_indexes: vec![None; groups.count() as usize] };
         for (number, part) in parts.into_iter().enumerate() {
             let read = || read_part::<G, T>(&items, part.clone(), groups.count(), &convert);
-            let commands = first.take().map_or_else(|| compute(true, read), Ok)?;
+            let commands = first.take().map_or_else(|| block_in_place(read), Ok)?;
             // Other spaces in a retry can move the end of a part. Its key must not pass for that of other items then.
             let request = digest.wrapping_add(part.end as u64);
             let proposed = propose(&call.part(number), request, &groups, commands, &mut imported).await;
@@ -79,10 +77,6 @@ impl<S: Service> App<S> {
         }
         Ok(imported)
     }
-}
-
-fn compute<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
-    if is_long { tokio::task::block_in_place(work) } else { work() }
 }
 
 /// The places of each part's items.

@@ -60,6 +60,8 @@ class Inputs(unittest.TestCase):
             (json.dumps({"key": "a", "value": {"page": 1, "deep": nested(64)}}), 400, "64 levels"),
             (json.dumps({"key": "a", "value": {"page": 1, "text": "x" * (1 << 20)}}), 413, "too large"),
             ('{"key":"a","value":{"page":1', 400, "invalid JSON"),
+            ('{"key":"a","value":{"page":1}}' * 2, 400, "--data-binary"),
+            ('{"key":"a","value":{"page":1,"x":{"$serde_json::private::RawValue":"1"}}}', 400, "reserved"),
         ]
         for path in ("/topics/checked-topic", "/tables/checked-table"):
             self.cluster.create(path, schema=CLICK)
@@ -119,7 +121,7 @@ class Inputs(unittest.TestCase):
         refused = cluster.call(
             "/topics/evolving", {"schema": wider | {"required": ["device"]}}, method="PUT", status=409
         )
-        self.assertEqual(len(refused["breaks"]), 2, refused)
+        self.assertEqual(len(refused["breaks"]), 1, refused)
         self.assertEqual(cluster.create("/topics/evolving", schema=wider)["schema"], wider)
         record = {"key": "a", "value": {"page": 1, "device": 5}}
         self.assertEqual(cluster.call("/topics/evolving/records", record, status=400)["field"], "/device")

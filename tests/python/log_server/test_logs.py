@@ -124,7 +124,8 @@ class Life(Base):
 
         with http.stream(cluster.http[3], "/topics/again/records?follow=true&from=now") as following:
             cluster.call("/topics/again", method="DELETE")
-            self.assertIn("deleted", json.loads(following.read().strip())["error"])
+            last = json.loads(following.read().strip())
+            self.assertEqual((last["status"], last["error"]), (410, "the topic or table was deleted"))
         cluster.create("/topics/again")
         cluster.append("/topics/again", lines(("new", number) for number in range(5)))
 

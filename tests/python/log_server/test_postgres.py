@@ -134,6 +134,7 @@ class Columns(Base):
         self.assertEqual((first["_key"], first["_exact"], first["_extra"]), ("'); --", None, None))
         self.assertEqual({name: first[name] for name in usual if name != "at"} | {"at": usual["at"]}, usual)
         self.assertEqual((second["count"], second["share"], second["small"]), (2, (1 << 64) - 1, None))
+        self.assertEqual(second["id"], capitals.lower())
         self.assertEqual(second["_exact"], {"small": 1 << 63, "id": capitals})
         self.assertEqual(second["_extra"], {"other": "nul \ufdd00"})
 
@@ -143,6 +144,40 @@ class Columns(Base):
         )
         cluster.append("/topics/clicks", lines([("later", {"new": "column"})]))
         self.soon("SELECT _key, new, _extra FROM clicks WHERE _index = 3", "later|column|")
+
+    def test_a_source_takes_any_row_and_rounds_nothing(self):
+        deep = "[" * 200 + "]" * 200
+        self.shop.sql(
+            "CREATE TABLE customers (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (id * 2) STORED, more json, list jsonb[]);"
+            """INSERT INTO customers (id, more, list) VALUES (1, '[1e400, 0.5]', '{0.12345678901234567890123}')"""
+        )
+        cluster = self.cluster().start().ready()
+        cluster.create("/tables/customers")
+        self.soon("SELECT count(*) FROM customers", "1")
+        self.shop.sql(f"INSERT INTO customers (id, more) VALUES (2, '{deep}'), (3, '{'[' * 63 + ']' * 63}')")
+        self.soon("SELECT count(*) FROM customers", "3")
+        values = [it["value"] for it in cluster.read("/tables/customers")]
+        self.assertEqual([it["more"] for it in values[:2]], [["1e400", 0.5], deep])
+        self.assertEqual(values[0]["list"], ["0.12345678901234567890123"])
+
+    def test_a_load_leaves_a_table_of_the_application_alone(self):
+        self.reports.sql("CREATE TABLE clicks (id int PRIMARY KEY)")
+        cluster = self.cluster().start().ready()
+        properties = {f"p{number}": {"type": "string"} for number in range(300)}
+        cluster.create("/topics/clicks", schema={"type": "object", "properties": properties})
+        cluster.append(
+            "/topics/clicks", lines([("k" * 1024, {name: os.urandom(12).hex()[1:] for name in properties})])
+        )
+        error = cluster.pipeline("clicks-out", "failing")["error"]
+        self.assertIn("was not made for a load", error)
+        self.assertEqual(
+            self.reports.sql(
+                "SELECT count(*) FROM pg_attribute WHERE attrelid = 'clicks'::regclass AND attnum > 0"
+            ),
+            "1",
+        )
+        self.reports.sql(f"ALTER TABLE clicks DROP id; ALTER TABLE clicks ADD own int; {error.split('`')[1]}")
+        self.soon("SELECT count(*) FROM clicks", "1")
 
     def test_a_table_with_two_key_columns_and_large_values_is_mirrored(self):
         self.shop.sql(

@@ -15,11 +15,12 @@ const BYTES_MAX: usize = 64 << 10;
 // A short schema can refer to its own parts so often that no check of it ends. These limits count each part at each use.
 const VALUES_MAX: usize = 5000;
 const DEPTH_MAX: usize = 64;
-const BRANCHES_MAX: usize = 32;
-const CASES_MAX: usize = 1000;
 
-/// PostgreSQL allows 1,600 columns.
-const FIELDS_MAX: usize = 1000;
+/// An `unevaluated` keyword has all that is below it checked again, so each such level more than doubles the time.
+const RECHECKS_MAX: usize = 4;
+
+/// A row in PostgreSQL has 8,160 bytes, and a column can take 24 of them.
+const FIELDS_MAX: usize = 300;
 
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
@@ -36,7 +37,7 @@ pub fn accept(schema: &Value) -> Result<String, Failure> {
     if text.len() > BYTES_MAX {
         return Err(invalid(format!("it may have {BYTES_MAX} bytes, not {}", text.len())));
     }
-    Size { root: schema, values: 0, fields: 0 }.add(schema, 0)?;
+    Size { root: schema, values: 0, fields: 0 }.add(schema, 0, 0)?;
     compile(schema)?;
     Ok(text)
 }
@@ -98,39 +99,20 @@ struct Size<'a> {
     fields: usize,
 }
 
-/// The number of ways in which a value can fit a schema.
-#[derive(Clone, Copy)]
-struct Ways {
-    /// By `anyOf` and `oneOf`.
-    branches: usize,
-    /// Also by `enum`.
-    cases: usize,
-}
-
-impl Ways {
-    const ONE: Ways = Ways { branches: 1, cases: 1 };
-
-    fn or(self, other: Ways) -> Ways {
-        Ways { branches: self.branches + other.branches, cases: self.cases + other.cases }
-    }
-
-    fn and(self, other: Ways) -> Result<Ways, Failure> {
-        let both = Ways { branches: self.branches * other.branches, cases: self.cases * other.cases };
-        if both.branches > BRANCHES_MAX || both.cases > CASES_MAX {
-            return Err(invalid(format!(
-                "one value may have {BRANCHES_MAX} combinations of `anyOf` and `oneOf`, and {CASES_MAX} together with `enum`"
-            )));
-        }
-        Ok(both)
-    }
-}
-
-impl Size<'_> {
-    fn add(&mut self, value: &Value, depth: usize) -> Result<Ways, Failure> {
+impl<'a> Size<'a> {
+    /// `rechecks` counts the schemas around this value that have an `unevaluated` keyword.
+    fn add(&mut self, value: &'a Value, depth: usize, mut rechecks: usize) -> Result<(), Failure> {
         self.values += 1;
         self.fields += value["properties"].as_object().map_or(0, |fields| fields.len());
+        rechecks +=
+            usize::from(value.get("unevaluatedProperties").or(value.get("unevaluatedItems")).is_some());
         if depth > DEPTH_MAX {
             return Err(invalid(format!("it contains itself, or has more than {DEPTH_MAX} levels")));
+        }
+        if rechecks > RECHECKS_MAX {
+            return Err(invalid(format!(
+                "it may have {RECHECKS_MAX} levels with `unevaluatedProperties` or `unevaluatedItems`"
+            )));
         }
         if self.values > VALUES_MAX || self.fields > FIELDS_MAX {
             return Err(invalid(format!(
@@ -138,44 +120,35 @@ impl Size<'_> {
             )));
         }
         for item in value.as_array().into_iter().flatten() {
-            self.add(item, depth + 1)?;
+            self.add(item, depth + 1, rechecks)?;
         }
-        let mut ways = Ways::ONE;
         for (keyword, member) in value.as_object().into_iter().flatten() {
-            let more = self.add_member(keyword, member, depth)?;
-            ways = ways.and(more)?;
+            self.add(self.meaning_of(keyword, member, depth)?, depth + 1, rechecks)?;
         }
-        Ok(ways)
+        Ok(())
     }
 
-    fn add_member(&mut self, keyword: &str, member: &Value, depth: usize) -> Result<Ways, Failure> {
-        let mut each = |parts: &[Value]| {
-            parts.iter().map(|part| self.add(part, depth + 1)).collect::<Result<Vec<Ways>, Failure>>()
-        };
+    /// The target of a reference, or else the member itself.
+    fn meaning_of(&self, keyword: &str, member: &'a Value, depth: usize) -> Result<&'a Value, Failure> {
         match (keyword, member) {
-            ("anyOf" | "oneOf", Value::Array(parts)) => {
-                Ok(each(parts)?.into_iter().reduce(Ways::or).unwrap_or(Ways::ONE))
-            }
-            ("allOf", Value::Array(parts)) => each(parts)?.into_iter().try_fold(Ways::ONE, Ways::and),
-            ("enum", Value::Array(values)) => Ok(Ways { branches: 1, cases: each(values)?.len().max(1) }),
             ("$ref", Value::String(reference)) => {
                 let pointer = reference.strip_prefix('#').map(percent_encoding::percent_decode_str);
-                let target = pointer.and_then(|pointer| self.root.pointer(&pointer.decode_utf8_lossy()));
-                let unknown = || {
+                pointer.and_then(|pointer| self.root.pointer(&pointer.decode_utf8_lossy())).ok_or_else(|| {
                     let reference = shortened(member);
                     invalid(format!(
                         "nothing is fetched, so {reference} must name a part of it, such as \"#/$defs/address\""
                     ))
-                };
-                self.add(target.ok_or_else(unknown)?, depth + 1)
+                })
             }
+            // Generators for draft 7 give each part such an id, which changes no reference.
+            ("$id", Value::String(id)) if id.starts_with('#') => Ok(member),
             // These would give a reference another target than the one that was counted.
             ("$dynamicRef" | "$recursiveRef" | "$id" | "id", Value::String(_))
                 if keyword.ends_with("Ref") || (depth > 0 && self.has_ids_named(keyword)) =>
             {
                 Err(invalid(format!("`{keyword}` is not supported within a schema: use `$ref` and `$defs`")))
             }
-            _ => self.add(member, depth + 1).map(|_| Ways::ONE),
+            _ => Ok(member),
         }
     }
 

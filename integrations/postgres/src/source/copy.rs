@@ -55,7 +55,7 @@ impl Copy {
         table: &Table,
         position: &TablePosition,
     ) -> Result<Option<Copy>, SourceError> {
-        let layout = Layout::new::<T>(server, table, &table.columns, settings.row_memory).await?;
+        let layout = Layout::new::<T>(server, table, &table.columns, settings.decoding).await?;
         let (mut wire, process) = login::for_queries(server).await?;
         // The lock comes before the snapshot, because an older snapshot sees a truncated or rewritten table as empty.
         // After it, no statement has a timeout, because that would include the time for which its rows travel.

@@ -8,7 +8,7 @@ use lovebird_feeds::sources::{Lost, SourceError};
 
 use super::batch::{Batch, Item};
 use super::decode::{self, Message, RowEdit, SentColumn, TableChange, Transaction};
-use super::layout::Layout;
+use super::layout::{Decoding, Layout};
 use super::position::{Copied, Key, Lsn, TablePosition, restored};
 use super::replication::Replication;
 use super::server::Server;
@@ -27,7 +27,7 @@ const COMPARED_MAX: usize = 500;
 pub(super) struct Follow {
     stream: Replication,
     drain: Drain,
-    row_memory: usize,
+    decoding: Decoding,
     /// For the OID of each leaf.
     layouts: BTreeMap<u32, Arc<Layout>>,
     /// The OID and the columns of a leaf that may be newer than our knowledge of the catalog.
@@ -63,7 +63,7 @@ impl Follow {
         Ok(Follow {
             stream,
             drain,
-            row_memory: settings.row_memory,
+            decoding: settings.decoding,
             layouts: BTreeMap::new(),
             unexplained: None,
             awaited: position.transaction,
@@ -94,8 +94,7 @@ impl Follow {
         self.drain.check(server, &mut self.stream, &batch.position).await?;
         self.stream.confirm(batch.position.needed_from()).await?;
         if let Some((oid, columns)) = self.unexplained.take() {
-            self.layouts
-                .insert(oid, Arc::new(layout_of::<T>(server, table, &columns, self.row_memory).await?));
+            self.layouts.insert(oid, Arc::new(layout_of::<T>(server, table, &columns, self.decoding).await?));
         }
         let start = batch.position.clone();
         while !batch.is_full() && !self.needs_catalog() {
@@ -148,7 +147,7 @@ impl Follow {
             Message::Begin(transaction) => self.begin_transaction(transaction, &mut batch.position)?,
             Message::Logical(content) => batch.position.pass_message(content),
             Message::Columns(oid, columns) => {
-                let layout = Box::pin(layout_of::<T>(server, table, &columns, self.row_memory)).await?;
+                let layout = Box::pin(layout_of::<T>(server, table, &columns, self.decoding)).await?;
                 if is_known(oid, table, &batch.position)
                     && layout.has_old_keys
                     && layout.missing_column.is_none()
@@ -282,9 +281,9 @@ async fn layout_of<T: Item>(
     server: &Server,
     table: &Table,
     sent: &[SentColumn],
-    row_memory: usize,
+    decoding: Decoding,
 ) -> Result<Layout, SourceError> {
-    let mut layout = Layout::new::<T>(server, table, sent, row_memory).await?;
+    let mut layout = Layout::new::<T>(server, table, sent, decoding).await?;
     layout.missing_column = columns::missing::<T>(table, sent);
     Ok(layout)
 }

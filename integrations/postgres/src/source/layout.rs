@@ -26,6 +26,14 @@ const OLD_ROW_SHARE: usize = 6;
 
 const OR_CORRECT: &str = "or correct the row and reset the source";
 
+/// How a source reads its rows.
+#[derive(Clone, Copy)]
+pub(super) struct Decoding {
+    pub(super) row_memory: usize,
+    /// See [`Mirror::with_any_row`](crate::Mirror::with_any_row).
+    pub(super) takes_any_row: bool,
+}
+
 pub(super) struct Layout {
     pub(super) table: String,
     columns: Vec<Column>,
@@ -47,13 +55,16 @@ impl Layout {
         server: &Server,
         table: &Table,
         sent: &[SentColumn],
-        row_memory: usize,
+        Decoding { row_memory, takes_any_row }: Decoding,
     ) -> Result<Layout, SourceError> {
         let kinds = try_join_all(sent.iter().map(|column| kind_of(server, column.type_oid))).await?;
+        let kinds = kinds.into_iter().map(|kind| if takes_any_row { kind.for_any_value() } else { kind });
         let mut columns: Vec<Column> =
             sent.iter().zip(kinds).map(|(column, kind)| Column { name: column.name.clone(), kind }).collect();
         let unsent = table.generated.iter().filter(|name| sent.iter().all(|column| column.name != **name));
-        columns.extend(unsent.map(|name| Column { name: name.clone(), kind: Kind::Generated }));
+        if !takes_any_row {
+            columns.extend(unsent.map(|name| Column { name: name.clone(), kind: Kind::Generated }));
+        }
         let key = table.places_of_key(sent);
         let has_old_keys =
             key.as_ref().is_some_and(|key| key.iter().all(|place| sent[*place].is_in_identity));

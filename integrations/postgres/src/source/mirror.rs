@@ -46,7 +46,7 @@ impl<R: Data> Mirror<R> {
     /// `R` reads may take a quarter of it. An update or a delete may take a sixth more, because it also has the old row.
     /// The source stops at a change that needs more, and names its row.
     pub fn with_row_memory(mut self, bytes: usize) -> Self {
-        self.settings.row_memory = bytes;
+        self.settings.decoding.row_memory = bytes;
         self
     }
 
@@ -59,6 +59,17 @@ impl<R: Data> Mirror<R> {
         self.settings
             .declare(|reader| KeyedRows::<T::Key, R> { reader, items: PhantomData })
             .into_mirror::<T>(table)
+    }
+}
+
+impl Mirror<serde_json::Value> {
+    /// Takes each row, whatever it holds, for a program that does not know the table.
+    ///
+    /// A generated column that PostgreSQL does not send is left out. Within `json` and `jsonb`, a number that a `Value` would
+    /// round becomes a string. A document with more than 63 levels, or that a `Value` cannot hold, becomes one string of JSON.
+    pub fn with_any_row(mut self) -> Self {
+        self.settings.decoding.takes_any_row = true;
+        self
     }
 }
 

@@ -81,7 +81,7 @@ struct Settings {
     table: String,
     publication: Publication,
     identity: Identity,
-    row_memory: usize,
+    decoding: layout::Decoding,
 }
 
 impl Settings {
@@ -92,7 +92,7 @@ impl Settings {
             config,
             table,
             identity,
-            row_memory: ROW_MEMORY,
+            decoding: layout::Decoding { row_memory: ROW_MEMORY, takes_any_row: false },
         }
     }
 

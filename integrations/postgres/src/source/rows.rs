@@ -37,7 +37,7 @@ pub fn rows_with_memory<R: DeserializeOwned + Send + 'static>(
     bytes: usize,
 ) -> Incoming<TableRows<R>> {
     let mut settings = Settings::new(name.into(), config.into(), table.into(), Identity::WholeRow);
-    settings.row_memory = bytes;
+    settings.decoding.row_memory = bytes;
     settings.declare(|reader| TableRows { reader, rows: PhantomData })
 }
 

@@ -10,9 +10,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lovebird::security::Caller;
+use lovebird::serve::axum::body::{Body, to_bytes};
 use lovebird::serve::axum::extract::{FromRequestParts, Path, Query};
+use lovebird::serve::axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use lovebird::serve::axum::http::request::Parts;
 use lovebird::serve::axum::http::{StatusCode, Uri};
+use lovebird::serve::axum::middleware::map_response;
+use lovebird::serve::axum::response::Response;
 use lovebird::serve::axum::routing::get;
 use lovebird::serve::axum::{Extension, Router};
 use lovebird::serve::{App, Call, Failure};
@@ -38,6 +42,26 @@ pub(super) fn routes(shared: Arc<Shared>) -> Router<App<Catalog>> {
         .merge(tables.layer(Extension(Kind::Table)))
         .route("/pipelines", get(pipelines::list))
         .layer(Extension(shared))
+        .layer(map_response(with_line_break))
+}
+
+/// In a terminal, the next prompt would otherwise follow a JSON answer in the same line.
+async fn with_line_break(response: Response) -> Response {
+    if response.headers().get(CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
+        return response;
+    }
+    let (mut head, body) = response.into_parts();
+    head.headers.remove(CONTENT_LENGTH);
+    let json = to_bytes(body, usize::MAX).await.expect("a JSON answer is in memory");
+    Response::from_parts(head, Body::from([&json, &b"\n"[..]].concat()))
+}
+
+/// A node's own client has all rights. So if its shards deny it, they were deleted after the request had found them.
+fn or_deleted(failure: Failure) -> Failure {
+    match failure.status() {
+        StatusCode::FORBIDDEN => Failure::new(StatusCode::GONE, "the topic or table was deleted"),
+        _ => failure,
+    }
 }
 
 impl Shared {
@@ -68,7 +92,7 @@ impl FromRequestParts<App<Catalog>> for Named {
         let caller: &Caller = parts.extensions.get().expect("the server adds it");
         if !shared.allows(caller, &name) {
             let text = format!(
-                "{caller} may not use {name}: a client uses its own name, and those that begin with it and a dot"
+                "{caller} may not use {name}: a client uses its own name, and those that begin with it and a dot. Its own name must have no dot"
             );
             return Err(Failure::new(StatusCode::FORBIDDEN, text));
         }

@@ -9,13 +9,16 @@ use lovebird::{Keyed, Service};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Named, parameters};
+use super::{Named, or_deleted, parameters};
 use crate::catalog::{Kind, Log};
 use crate::server::record::{Key, Record, Table, Topic};
 use crate::server::schema;
 
 const KEY_BYTES_MAX: usize = 1024;
 const DEPTH_MAX: usize = 64;
+
+/// serde_json would replace an object that has this key by the key's value.
+const RESERVED_TEXT: &str = r#""$serde_json::private::RawValue""#;
 
 #[derive(Deserialize)]
 struct Parameters {
@@ -48,13 +51,16 @@ pub async fn write(named: Named, uri: Uri, call: Call) -> Result<Json<Value>, Fa
         let text = format!("only the pipeline {source} writes this table: change the row in PostgreSQL");
         return Err(Failure::new(StatusCode::CONFLICT, text));
     }
+    refuse_reserved_text(call.body())?;
     let validator =
         log.schema.as_ref().map(|text| named.shared.schemas.validator(&named.name, text)).transpose()?;
     let intake = Intake { named: &named, log: &log, validator: validator.as_deref(), key_field };
     let imported = match log.id.kind {
-        Kind::Topic => intake.import::<Topic>(&call, |record| record).await?,
-        Kind::Table => intake.import::<Table>(&call, step_of).await?,
+        Kind::Topic => intake.import::<Topic>(&call, |record| record).await,
+        Kind::Table => intake.import::<Table>(&call, step_of).await,
     };
+    let imported =
+        imported.map_err(or_deleted).map_err(|failure| with_hint(failure, intake.key_field.is_some()))?;
     let offsets = imported.last_indexes.iter().map(|index| index.map(|index| log.id.offset_base() + index));
     Ok(Json(json!({ "records": imported.count, "last_offsets": Vec::from_iter(offsets) })))
 }
@@ -74,7 +80,7 @@ impl Intake<'_> {
         let groups = self.log.id.groups();
         let Some(field) = &self.key_field else {
             let convert = |Line { key, value }| self.record(key, value).map(command);
-            return app.import::<S, _>(call, &groups, convert).await.map_err(with_hint);
+            return app.import::<S, _>(call, &groups, convert).await;
         };
         let convert = |value: Value| {
             let missing =
@@ -117,13 +123,22 @@ fn is_deeper(value: &Value, levels: usize) -> bool {
     }
 }
 
-/// Most files have plain values in their lines, and serde can only say which field it has not expected.
-fn with_hint(failure: Failure) -> Failure {
+fn refuse_reserved_text(body: &[u8]) -> Result<(), Failure> {
+    let Some(at) = memchr::memmem::find(body, RESERVED_TEXT.as_bytes()) else { return Ok(()) };
+    let failure = Failure::invalid(format!("the text {RESERVED_TEXT} is reserved"));
+    Err(failure.with("line", body[..at].split(|byte| *byte == b'\n').count()))
+}
+
+/// Names the usual causes of two errors. The parser can only say what it has not expected.
+fn with_hint(failure: Failure, has_key_field: bool) -> Failure {
     let body = json!(failure);
     let error = body["error"].as_str().unwrap_or_default();
-    if !["`key`", "`value`"].iter().any(|field| error.contains(field)) {
+    let hint = if error.contains("trailing characters") {
+        "Write one record in each line, and send a file with `curl --data-binary`, because `-d` removes its line breaks"
+    } else if !has_key_field && ["`key`", "`value`"].iter().any(|field| error.contains(field)) {
+        r#"Write each line as {"key":…,"value":…}, or add ?key-field=NAME if each line is a value that has its key in a field"#
+    } else {
         return failure;
-    }
-    let hint = r#"Write each line as {"key":…,"value":…}, or add ?key-field=NAME if each line is a value that has its key in a field"#;
+    };
     failure.with("error", format!("{error}. {hint}"))
 }

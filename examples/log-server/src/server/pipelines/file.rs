@@ -205,17 +205,20 @@ fn sql_name(name: Text) -> Result<String, Mistake> {
 
 /// Replaces each `${NAME}` by the value of that variable.
 fn expand(text: &Text, environment: Environment<'_>) -> Result<String, Mistake> {
-    if text.get_ref().starts_with('$') && !text.get_ref().starts_with("${") {
+    let is_letter = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    // A password may have a `$`, so only the name of a variable that exists shows a slip.
+    let mut words = text.get_ref().split('$').skip(1).filter_map(|rest| rest.split(|c| !is_letter(c)).next());
+    if words.any(|word| {
+        !word.is_empty() && (text.get_ref().starts_with(&format!("${word}")) || environment(word).is_some())
+    }) {
         return Err(mistake(text, "write a variable with braces, as in ${NAME}"));
     }
     let mut pieces = text.get_ref().split("${");
     let mut expanded = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
-        let is_name =
-            |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         let (name, rest) = piece
             .split_once('}')
-            .filter(|(name, _)| is_name(name))
+            .filter(|(name, _)| !name.is_empty() && name.chars().all(is_letter))
             .ok_or_else(|| mistake(text, "expected the name of a variable and `}` after `${`"))?;
         // A file of secrets often ends with a line break.
         let value = environment(name).map(|value| value.trim_end_matches(['\r', '\n']).to_owned());

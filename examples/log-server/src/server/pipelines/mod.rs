@@ -59,7 +59,8 @@ impl Pipeline {
         let id = log.clone();
         match (&self.outside, self.webhook.clone()) {
             (Outside::Source { table, .. }, _) => {
-                feeds.add_source(mirror::<Value>(name, &self.url, table).into_table::<Table>(log.groups()))
+                let rows = mirror::<Value>(name, &self.url, table).with_any_row();
+                feeds.add_source(rows.into_table::<Table>(log.groups()))
             }
             (Outside::Load { schema, table, .. }, _) => {
                 let load =

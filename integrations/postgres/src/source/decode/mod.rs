@@ -6,9 +6,11 @@
 //! | `budget`, `forecast` | bound the memory of a decoded row |
 //! | `row`, `key`, `value` | a row, its primary key and a single value for serde |
 //! | `stored`, `tape` | the values that PostgreSQL has left out, from the stored row |
+//! | `exact` | JSON that a `serde_json::Value` holds without a loss |
 //! | `text` | PostgreSQL's text for arrays, bytes and timestamps |
 
 mod budget;
+mod exact;
 mod forecast;
 mod key;
 mod pgoutput;

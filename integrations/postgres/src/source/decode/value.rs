@@ -11,6 +11,7 @@ use serde_json::de::IoRead;
 use tokio_postgres::types::Type;
 
 use super::budget::Budget;
+use super::exact;
 use super::forecast::{self, Shadow};
 use super::row::Unfit;
 use super::text::{self, Element, Elements};
@@ -26,6 +27,8 @@ pub enum Kind {
     Float,
     /// `json` or `jsonb`.
     Json,
+    /// The same, but what a `serde_json::Value` would change or refuse is a string.
+    AnyJson,
     /// `bytea`.
     Bytes,
     /// A timestamp with or without a zone.
@@ -54,6 +57,17 @@ impl Kind {
             Some(Type::BYTEA) => Kind::Bytes,
             Some(Type::TIMESTAMP | Type::TIMESTAMPTZ) => Kind::Timestamp,
             _ => Kind::Text,
+        }
+    }
+
+    /// The kind for a row type that must take any value.
+    pub fn for_any_value(self) -> Kind {
+        match self {
+            Kind::Json => Kind::AnyJson,
+            Kind::Array { element, delimiter } => {
+                Kind::Array { element: Box::new(element.for_any_value()), delimiter }
+            }
+            kind => kind,
         }
     }
 }
@@ -166,6 +180,12 @@ impl<'de> Deserializer<'de> for Value<'_> {
             // JSON would turn NaN and the infinities into null.
             Kind::Float if self.number::<f64>()?.is_finite() => visitor.visit_f64(self.number()?),
             Kind::Json => self.json(|json| json.deserialize_any(visitor)),
+            Kind::AnyJson => match exact::respelled(self.text()?) {
+                Some(text) => {
+                    Value { kind: &Kind::Json, text: Some(&text), budget: None }.deserialize_any(visitor)
+                }
+                None => visitor.visit_str(self.text()?),
+            },
             Kind::Array { element, delimiter } => self.array(element, *delimiter, visitor),
             _ => self.deserialize_str(visitor),
         }

@@ -18,7 +18,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::{Named, parameters};
+use super::{Named, or_deleted, parameters};
 use crate::catalog::{Kind, Log};
 use crate::server::record::{Table, Topic};
 use shard::ShardReader;
@@ -61,7 +61,8 @@ pub async fn read(named: Named, uri: Uri, call: Call) -> Result<Response, Failur
     let opening = shards
         .zip(starts)
         .map(|(shard, start)| ShardReader::open(&named, &log, shard, start, follows, &call));
-    let readers = try_join_all(opening).await?.into_iter().map(|reader| reader.lines().boxed());
+    let readers =
+        try_join_all(opening).await.map_err(or_deleted)?.into_iter().map(|reader| reader.lines().boxed());
     let mut lines = stream::select_all(readers).take(limit.unwrap_or(usize::MAX)).fuse();
     let first = timeout(FIRST_WAIT, lines.next()).await.ok().flatten().transpose()?;
 

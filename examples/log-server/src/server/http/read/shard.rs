@@ -18,6 +18,7 @@ use serde_json::Value;
 use super::start::{Start, next_after};
 use super::{Named, last_index};
 use crate::catalog::{Kind, Log};
+use crate::server::http::or_deleted;
 use crate::server::record::{Key, Table, Topic};
 
 /// A reader that follows is told to use another node after this time without a quorum.
@@ -85,7 +86,7 @@ impl ShardReader {
     pub fn lines(self) -> impl Stream<Item = Result<Vec<u8>, Failure>> {
         stream::try_unfold(self, |mut reader| async move {
             while reader.ready.is_empty() && (reader.follows || reader.next <= reader.last) {
-                reader.advance().await.map_err(|failure| failure.with("shard", reader.shard))?;
+                reader.advance().await.map_err(|failure| or_deleted(failure).with("shard", reader.shard))?;
             }
             Ok(reader.ready.pop_front().map(|line| (line, reader)))
         })
