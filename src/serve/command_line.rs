@@ -66,6 +66,11 @@ impl CommandLine {
         (command_line, flags(&matches))
     }
 
+    /// Whether the flags start one node with TLS.
+    pub fn has_tls(&self) -> bool {
+        matches!(&self.mode, Mode::Node(flags) if flags.tls_ca.is_some())
+    }
+
     /// The value of `--replicas`.
     pub fn replicas(&self) -> Option<u32> {
         self.mode.group_flags().replicas

@@ -53,7 +53,7 @@ pub(super) struct NodeFlags {
     pub(super) failures: FailedRecordFlags,
     /// PEM file with the CAs that this node trusts.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
-    tls_ca: Option<PathBuf>,
+    pub(super) tls_ca: Option<PathBuf>,
     /// PEM file with this node's certificate. In this path and in that of --tls-key, {id} is replaced by the
     /// node's id. On SIGHUP, the node reloads the CAs, the certificate and the key.
     #[arg(long, value_name = "FILE", requires = "tls_key")]

@@ -373,7 +373,7 @@ impl fmt::Display for Arrangement {
 }
 
 /// The sentence for a caller who uses a deleted name.
-pub(crate) fn deleted_reason(name: &str) -> String {
+pub fn deleted_reason(name: &str) -> String {
     format!("{name} was deleted with all its groups, and cannot be used again: use another name")
 }
 

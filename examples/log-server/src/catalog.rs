@@ -68,7 +68,7 @@ pub struct Limits {
 pub struct Route {
     pub log: LogId,
     pub outside: Outside,
-    /// A hash of the URL as the first file had it. It only tells two servers apart, so a pipeline's URL may change.
+    /// A hash of the database's hosts or the webhook's URL, as the first file had them. It only tells two servers apart, so a pipeline's URL may change.
     pub address: u64,
 }
 

@@ -84,6 +84,12 @@ fn each_mistake_in_a_file_is_named_with_its_line_and_without_a_secret() {
         (LOAD.repeat(2), 5, "duplicate key"),
         (LOAD.to_owned() + &WEBHOOK.replace(".hook", ".out"), 5, "the same name"),
         (LOAD.to_owned() + &LOAD.replace(".out", ".again"), 5, "each record would arrive twice"),
+        (
+            LOAD.to_owned()
+                + &LOAD.replace(".out", ".again").replace("${URL}", "postgres://bob@127.0.0.1:5432/shop"),
+            5,
+            "twice",
+        ),
         (SOURCE.to_owned() + &SOURCE.replace(".in", ".again"), 5, "only one source"),
         (many.collect(), 301, "100 pipelines"),
         ("#".repeat(2 << 20), 1, "1048576 bytes"),

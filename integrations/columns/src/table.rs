@@ -54,6 +54,11 @@ impl Table {
         self.layout.has_key()
     }
 
+    /// Whether the rows of another feed would double the keys of this one. Programs in Rust choose that knowingly.
+    pub fn is_for_one_feed(&self) -> bool {
+        self.layout.is_json && self.is_mirror()
+    }
+
     /// Whether a table with these columns can have had rows of a load.
     pub fn is_set_up(existing: &[Column]) -> bool {
         existing.iter().any(|column| column.name == FEED)

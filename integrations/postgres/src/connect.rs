@@ -45,15 +45,28 @@ pub(crate) struct Connection {
     task: AbortHandle,
 }
 
-/// Checks a connection string without connecting, and returns the name of its database. The error never shows the password.
+/// Where a connection string leads. This has no secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Destination {
+    /// The hosts with their ports, in the order of the string.
+    pub servers: Vec<String>,
+    /// The name of the database.
+    pub database: String,
+}
+
+/// Checks a connection string without connecting. The error never shows the password.
 ///
 /// # Errors
 /// If a sink or a source could never connect with this string.
-pub fn database_name(config: &str) -> Result<String, SinkError> {
+pub fn destination_of(config: &str) -> Result<Destination, SinkError> {
     let Database { config, .. } = Database::parse(config)?;
-    Endpoint::all_of(&config)?;
+    let servers = Endpoint::all_of(&config)?.iter().map(Endpoint::to_string).collect();
     // PostgreSQL's default for the database is the user's name.
-    Ok(config.get_dbname().or(config.get_user()).unwrap_or_default().to_owned())
+    Ok(Destination {
+        servers,
+        database: config.get_dbname().or(config.get_user()).unwrap_or_default().to_owned(),
+    })
 }
 
 impl Database {

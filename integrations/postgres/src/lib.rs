@@ -19,7 +19,7 @@ mod load;
 mod source;
 mod tls;
 
-pub use connect::database_name;
+pub use connect::{Destination, destination_of};
 #[cfg(feature = "schemas")]
 pub use load::Load;
 pub use sink::{Params, Postgres, Writes};

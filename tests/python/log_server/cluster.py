@@ -5,6 +5,7 @@ import uuid
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from threading import Thread
 from typing import Any
 
@@ -67,6 +68,12 @@ class LogServers(Cluster):
             return shown
 
         return eventually(once, self.patience, (NotYet,))
+
+    def back_up(self) -> Path:
+        backups = self.folder / "backups"
+        backups.mkdir()
+        self.tool("export", f"--out={backups}")
+        return next(path for path in backups.iterdir() if path.is_dir())
 
     def restart_one_by_one(self, after_each: Callable[[], object] = lambda: None) -> None:
         for node in self.nodes:

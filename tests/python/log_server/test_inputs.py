@@ -129,6 +129,10 @@ class Inputs(unittest.TestCase):
         cluster.create("/topics/plain")
         cluster.call("/topics/plain", {"schema": CLICK}, method="PUT", status=409)
 
+    def test_tenants_without_tls_are_refused(self):
+        error = run(self.cluster.program, "--tenant-secret-file=secret", cwd=self.cluster.folder, fails=True)
+        self.assertIn("--tls-ca", error)
+
     def test_a_mistake_in_the_file_stops_the_program_before_anything_starts(self):
         folder = self.cluster.folder / "mistake"
         folder.mkdir()

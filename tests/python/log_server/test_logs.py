@@ -66,6 +66,18 @@ class Life(Base):
         self.cluster.tool("groups", "delete", "doomed.1", "--destroy-data")
         self.cluster.until("it is gone", lambda: self.cluster.ask("/topics/doomed").status == 404)
 
+    def test_a_backup_succeeds_while_topics_are_deleted(self):
+        cluster = self.cluster
+        paths = [f"/topics/brief-{number}" for number in range(8)]
+        for path in paths:
+            cluster.create(path)
+        (cluster.folder / "backups").mkdir()
+        with ThreadPoolExecutor(1) as thread:
+            deleting = thread.submit(lambda: [cluster.call(path, method="DELETE") for path in paths])
+            while not deleting.done():
+                cluster.tool_once("export", f"--out={cluster.folder}/backups")
+            deleting.result()
+
     def test_a_reader_resumes_on_another_node_and_follows(self):
         cluster = self.cluster
         cluster.create("/topics/followed", shards=2)
@@ -169,6 +181,29 @@ class Faults(Base):
         for key in range(10):
             numbers = [it["value"][0] for it in records if it["key"] == f"k{key}"]
             self.assertEqual(numbers, list(range(key, count, 10)))
+
+    def test_a_reader_resumes_among_rows_whose_log_has_expired_and_notices_a_restore(self):
+        cluster = self.enterContext(LogServers(size=1)).start().ready()
+        cluster.create("/tables/old", retention={"seconds": 1})
+        cluster.append("/tables/old", lines([("a", 1), ("b", 2), ("c", 3), ("d", 4), ("d", None)]))
+        cluster.until("the log expires", lambda: cluster.ask("/tables/old/records?from=5").status == 410)
+        cluster.create("/tables/old", retention={})
+        [first] = cluster.read("/tables/old", "?limit=1")
+        rest = cluster.read("/tables/old", f"?from={first['next']}")
+        self.assertEqual([it["key"] for it in rest], ["b", "c"])
+        self.assertEqual(cluster.read("/tables/old", f"?from={rest[-1]['next']}"), [])
+        cluster.append("/tables/old", lines([("b", 5), ("a", None)]))
+        rest = cluster.read("/tables/old", f"?from={first['next']}")
+        self.assertEqual([(it["key"], it["value"]) for it in rest], [("c", 3), ("b", 5), ("a", None)])
+
+        backup = cluster.back_up()
+        cluster.append("/tables/old", lines([("undone", 1)]))
+        last = cluster.read("/tables/old")[-1]
+        cluster.restore(backup).start().ready()
+        cluster.append("/tables/old", lines([("new", 1), ("newer", 2)]))
+        self.assertIn(
+            "restore", cluster.call(f"/tables/old/records?from={last['next']}", status=410)["error"]
+        )
 
     def test_a_retention_changes_at_run_time_and_a_node_that_was_away_does_not_use_the_old_one(self):
         cluster = self.enterContext(LogServers()).start().ready()

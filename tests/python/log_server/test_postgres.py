@@ -179,6 +179,22 @@ class Columns(Base):
         self.reports.sql(f"ALTER TABLE clicks DROP id; ALTER TABLE clicks ADD own int; {error.split('`')[1]}")
         self.soon("SELECT count(*) FROM clicks", "1")
 
+    def test_the_load_of_a_table_does_not_double_the_keys_of_its_predecessor(self):
+        cluster = self.cluster()
+        load = '[load.{}]\nfrom = "prices"\npostgres = "${{REPORTS_URL}}"\ntable = "prices"'
+        cluster.pipelines = load.format("old")
+        cluster.start().ready().create("/tables/prices")
+        cluster.append("/tables/prices", lines([("tea", 1), ("gone", 2)]))
+        self.soon("SELECT count(*) FROM prices", "2")
+        cluster.tool("feeds", "remove", "old")
+        cluster.call("/tables/prices", method="DELETE")
+        cluster.create("/tables/prices")
+        cluster.append("/tables/prices", lines([("tea", 3)]))
+        cluster.pipelines = load.format("new")
+        cluster.restart_one_by_one()
+        self.reports.sql(cluster.pipeline("new", "failing")["error"].split("`")[1])
+        self.soon("SELECT _key, _value FROM prices", "tea|3")
+
     def test_a_table_with_two_key_columns_and_large_values_is_mirrored(self):
         self.shop.sql(
             "CREATE TABLE customers (region text, id int, price numeric, notes text, more jsonb, PRIMARY KEY (region, id));"
@@ -278,10 +294,7 @@ class Faults(Base):
         self.has_clicks()
         for name in ("hook", "clicks-out", "customers-out", "customers-in"):
             self.servers.pipeline(name, "running", lag=0)
-        backups = self.servers.folder / "backups"
-        backups.mkdir()
-        self.servers.tool("export", f"--out={backups}")
-        return next(path for path in backups.iterdir() if path.is_dir())
+        return self.servers.back_up()
 
     def test_after_a_restore_of_the_latest_state_each_pipeline_goes_on(self):
         self.servers.restore(self.back_up()).start().ready()

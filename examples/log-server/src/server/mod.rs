@@ -77,6 +77,9 @@ fn server(command_line: &CommandLine, flags: Flags) -> Result<Server<Catalog>, B
     if command_line.groups().is_some() || std::env::args_os().nth(1).is_some_and(|it| it == "reshape") {
         return Err("this server has no --groups and no reshape: each topic and table gets its shards when you create it".into());
     }
+    if flags.tenant_secret_file.is_some() && !command_line.has_tls() {
+        return Err("a tenant is known by its certificate, so --tenant-secret-file needs `log-server node` with --tls-ca".into());
+    }
     let shared = Arc::new(Shared {
         pipelines: flags.pipelines.as_deref().map(pipelines::file::read).transpose()?.unwrap_or_default(),
         has_tenants: flags.tenant_secret_file.is_some(),

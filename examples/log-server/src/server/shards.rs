@@ -34,6 +34,10 @@ pub async fn delete(node: &Node<Catalog>, id: &LogId) -> Result<(), Failure> {
     forget(node, id).await
 }
 
+pub fn are_deleted(node: &Node<Catalog>, id: &LogId) -> bool {
+    node.groups_report().directory.is_some_and(|directory| directory.is_deleted(&id.groups()))
+}
+
 async fn forget(node: &Node<Catalog>, id: &LogId) -> Result<(), Failure> {
     // The catalog never refuses this.
     let _ = node.client().propose(Command::Forget(id.clone())).await?;

@@ -52,7 +52,8 @@ pub(crate) trait Outlet: Any + Send + Sync {
     fn describe_loss(&self, reason: &str, reset: &str) -> String {
         format!(
             "the feed is lost: {reason}; {reset} (or `state`) begins it again, and gives up the records that it has not delivered. \
-             After a restore or a rescue, `--from fork` keeps those that were written since"
+             After a restore or a rescue, `--from fork` keeps those that were written since, and so does \
+             `--from first` if the whole log is newer"
         )
     }
 }

@@ -38,7 +38,10 @@ pub(crate) async fn reason_to_keep(
         .collect();
     let advice = match is_version {
         true => "delete a version of a job with `lovebird jobs delete`",
-        false => "first end them with `lovebird feeds remove`, and take views out of the program",
+        false if own.iter().any(|feed| feed.view.is_some()) => {
+            "first end them with `lovebird feeds remove`, and take views out of the program"
+        }
+        false => "first end them with `lovebird feeds remove`",
     };
     Ok((!users.is_empty()).then(|| format!("these feeds still read or write {name}: {users:?}; {advice}")))
 }

@@ -127,6 +127,7 @@ impl Sink<Item> for LoadSink {
         let ((), identities) = try_join(begin, query(client, Identity::NOTED, &parameters)).await?;
         if batch.after.is_none() {
             self.refuse_namesake(client, &batch.source, &identity, &target).await?;
+            self.refuse_rows_of_other_feeds(client, &batch.source).await?;
         }
         let noted_identity: Option<&str> = identities.first().and_then(|row| row.get(0));
         if let Some(note) = identity.check(noted_identity, is_start).map_err(of_server)? {
@@ -274,6 +275,22 @@ impl LoadSink {
              this load another table. If that cluster is gone, run `DELETE FROM lovebird_cursors WHERE \
              starts_with(source, '{}')`",
             self.table.name(),
+            other.replace('\'', "''")
+        )))
+    }
+
+    async fn refuse_rows_of_other_feeds(&self, client: &Client, source: &SourceId) -> Result<(), SinkError> {
+        if !self.table.is_for_one_feed() {
+            return Ok(());
+        }
+        let table = self.table.name();
+        let others =
+            query(client, &format!("SELECT _feed FROM {table} WHERE _feed <> $1 LIMIT 1"), &[source.feed()])
+                .await?;
+        let Some(other) = others.first().map(|row| row.get::<_, &str>(0)) else { return Ok(()) };
+        Err(of_server(format!(
+            "the table {table} has rows of the load {other}, so a key could have two rows. Give this load another table. Or \
+             remove that load, and run `DELETE FROM {table} WHERE _feed = '{}'`",
             other.replace('\'', "''")
         )))
     }

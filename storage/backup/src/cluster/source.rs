@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use lovebird_core::client::operator::{Operator, OperatorError};
+use lovebird_core::format::directory::deleted_reason;
 use lovebird_core::format::entry::decode_entries;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime;
@@ -90,7 +91,12 @@ impl<'a> Source<'a> {
     /// One node of an older release is no reason to give up, because the cut has found enough others.
     fn failed(&self, mut errors: Vec<Error>) -> Error {
         errors.retain(|error| !matches!(error, Error::OlderNodes(_)));
+        let name = self.group.label.split('/').next().unwrap_or_default();
         match most_telling(errors) {
+            // The next cut lacks a deleted group, so another attempt succeeds.
+            Error::Refused(reason) if reason.contains(&deleted_reason(name)) => {
+                Error::Unavailable(format!("{name} was deleted during the copy"))
+            }
             Error::Unavailable(reason) => {
                 Error::Unavailable(format!("cannot copy {}: {reason}", self.group.label))
             }

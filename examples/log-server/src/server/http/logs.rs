@@ -61,20 +61,27 @@ pub async fn put(named: Named, uri: Uri, call: Call) -> Result<(StatusCode, Json
             Err(refusal) => return Err(refusal.into()),
         }
     }
-    let mut log = named.log(&call).await?;
+    let mut log = named.find(&call).await?.ok_or(Refusal::Outdated)?;
     if let Some(change) = settings.change_of(&log, schema)? {
         catalog.propose(change).await?.reply?;
-        log = named.log(&call).await?;
+        log = named.find(&call).await?.ok_or(Refusal::Outdated)?;
     }
 
-    // The caller may write at once. A repeated request also completes a creation that has timed out.
-    shards::create(node, &log.id, log.shards, named.shared.replicas).await?;
-    let ends = (0..log.shards).map(|shard| read::last_index(&named, &log, shard, shards::CHANGE_TIME));
-    try_join_all(ends).await.map_err(|_| {
+    match until_writable(&named, &log).await {
+        Ok(()) => Ok((status, Json(describe(&log)?))),
+        Err(_) if shards::are_deleted(node, &log.id) => Err(Refusal::Outdated.into()),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// The caller may write at once. A repeated request also completes a creation that has timed out.
+async fn until_writable(named: &Named, log: &Log) -> Result<(), Failure> {
+    shards::create(named.app.node(), &log.id, log.shards, named.shared.replicas).await?;
+    let ends = (0..log.shards).map(|shard| read::last_index(named, log, shard, shards::CHANGE_TIME));
+    try_join_all(ends).await.map(drop).map_err(|_| {
         let text = "the settings are stored, but not all shards answer yet: repeat the request, or see `lovebird groups`";
         Failure::new(StatusCode::GATEWAY_TIMEOUT, text)
-    })?;
-    Ok((status, Json(describe(&log)?)))
+    })
 }
 
 impl Settings {

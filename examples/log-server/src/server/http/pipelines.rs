@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lovebird::Read;
-use lovebird::feeds::{FeedOperator, FeedStatus, Mode};
+use lovebird::feeds::{FeedOperator, FeedStatus, GroupProgress, Mode};
 use lovebird::security::Caller;
 use lovebird::serve::axum::extract::State;
 use lovebird::serve::axum::{Extension, Json};
@@ -30,13 +30,13 @@ pub async fn list(
     for (name, route) in catalog.pipelines.iter().filter(|(_, route)| shared.allows(&caller, &route.log.name))
     {
         let feed = feeds.iter().find(|feed| feed.name == *name);
-        let (state, error) = match feed {
-            _ if !catalog.has(&route.log) => {
+        let (state, error) = match feed.map(state_of) {
+            // A source may still have to drop its replication slot.
+            None | Some(("removed", _)) if !catalog.has(&route.log) => {
                 let text = "its topic or table was deleted: for a new one of that name, give the pipeline a new name";
                 ("removed", Some(text.to_owned()))
             }
-            Some(feed) => state_of(feed),
-            None => ("waiting", None),
+            known => known.unwrap_or(("waiting", None)),
         };
         let lag =
             feed.and_then(|feed| feed.groups.iter().map(|shard| shard.lag_records).sum::<Option<u64>>());
@@ -67,6 +67,8 @@ pub async fn list(
 fn state_of(feed: &FeedStatus) -> (&'static str, Option<String>) {
     let lost = feed.groups.iter().find(|shard| shard.is_lost);
     let stopped = feed.groups.iter().find(|shard| shard.is_stopped);
+    let is_silent =
+        |shard: &&GroupProgress| shard.node.is_none() || (shard.lag_records.is_none() && !feed.is_source());
     match (feed.mode, lost, stopped) {
         // Only a source has progress after its removal, until it has dropped its replication slot.
         (Mode::Removed, ..) => match feed.groups.first() {
@@ -77,9 +79,10 @@ fn state_of(feed: &FeedStatus) -> (&'static str, Option<String>) {
         (Mode::Paused, ..) => ("paused", None),
         (_, _, Some(shard)) => ("failing", shard.last_error.clone()),
         _ if feed.error.is_some() => ("failing", feed.error.clone()),
-        _ if feed.groups.is_empty() || feed.groups.iter().any(|shard| shard.node.is_none()) => {
-            ("waiting", None)
-        }
-        _ => ("running", None),
+        _ if feed.groups.is_empty() => ("waiting", None),
+        _ => match feed.groups.iter().find(is_silent) {
+            Some(shard) => ("waiting", Some(format!("the shard {} has not begun, or is down", shard.group))),
+            None => ("running", None),
+        },
     }
 }

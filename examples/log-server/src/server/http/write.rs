@@ -48,7 +48,9 @@ pub async fn write(named: Named, uri: Uri, call: Call) -> Result<Json<Value>, Fa
     let Parameters { key_field } = parameters(&uri, &["key-field"])?;
     let log = named.log(&call).await?;
     if let Some(source) = &log.source {
-        let text = format!("only the pipeline {source} writes this table: change the row in PostgreSQL");
+        let text = format!(
+            "the table belongs to the source {source}, even if that is removed: change the row in PostgreSQL, or use another table"
+        );
         return Err(Failure::new(StatusCode::CONFLICT, text));
     }
     refuse_reserved_text(call.body())?;

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use lovebird_postgres::database_name;
+use lovebird_postgres::{Destination, destination_of};
 use lovebird_webhook::Webhook;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
@@ -103,18 +103,18 @@ fn pipelines(bytes: &[u8], environment: Environment<'_>) -> Result<Vec<Pipeline>
 
     let mut all = Vec::new();
     for (name, SourceSection { postgres, table, into }) in sections.source {
-        let (url, database) = connection(&postgres, environment)?;
+        let (url, Destination { servers, database, .. }) = connection(&postgres, environment)?;
         if table.get_ref().trim().is_empty() || table.get_ref().len() > 4 * SQL_NAME_BYTES_MAX {
             return Err(mistake(&table, "expected the name of a table as in SQL, such as shop.customers"));
         }
         let outside = Outside::Source { database, table: table.into_inner() };
-        all.push((pipeline(&name, &into, outside, &postgres, url)?, name));
+        all.push((pipeline(&name, &into, outside, &servers.join(","), url)?, name));
     }
     for (name, LoadSection { from, postgres, schema, table }) in sections.load {
-        let (url, database) = connection(&postgres, environment)?;
+        let (url, Destination { servers, database, .. }) = connection(&postgres, environment)?;
         let outside =
             Outside::Load { database, schema: schema.map(sql_name).transpose()?, table: sql_name(table)? };
-        all.push((pipeline(&name, &from, outside, &postgres, url)?, name));
+        all.push((pipeline(&name, &from, outside, &servers.join(","), url)?, name));
     }
     for (name, WebhookSection { from, url, headers }) in sections.webhook {
         let mut webhook = Webhook::new(&expand(&url, environment)?).map_err(|error| mistake(&url, error))?;
@@ -123,7 +123,7 @@ fn pipelines(bytes: &[u8], environment: Environment<'_>) -> Result<Vec<Pipeline>
                 .header(&header, &expand(&value, environment)?)
                 .map_err(|error| mistake(&value, error))?;
         }
-        let pipeline = pipeline(&name, &from, Outside::Webhook, &url, String::new())?;
+        let pipeline = pipeline(&name, &from, Outside::Webhook, url.get_ref(), String::new())?;
         all.push((Pipeline { webhook: Some(webhook), ..pipeline }, name));
     }
 
@@ -144,7 +144,7 @@ fn pipeline(
     name: &Text,
     log: &Text,
     outside: Outside,
-    address: &Text,
+    address: &str,
     url: String,
 ) -> Result<Pipeline, Mistake> {
     // The name of a source becomes a part of names in PostgreSQL.
@@ -156,8 +156,7 @@ fn pipeline(
         return Err(mistake(name, reason));
     }
     check_name(log.get_ref()).map_err(|refusal| mistake(log, refusal))?;
-    let address =
-        Sha256::digest(address.get_ref())[..8].iter().fold(0, |hash, byte| hash << 8 | u64::from(*byte));
+    let address = Sha256::digest(address)[..8].iter().fold(0, |hash, byte| hash << 8 | u64::from(*byte));
     Ok(Pipeline {
         name: name.get_ref().clone(),
         log: log.get_ref().clone(),
@@ -183,11 +182,11 @@ fn conflict(earlier: &Pipeline, later: &Pipeline) -> Option<String> {
     Some(format!("the pipeline {} {reason}", earlier.name))
 }
 
-/// The connection string, and the name of its database.
-fn connection(postgres: &Text, environment: Environment<'_>) -> Result<(String, String), Mistake> {
+/// The connection string, and where it leads.
+fn connection(postgres: &Text, environment: Environment<'_>) -> Result<(String, Destination), Mistake> {
     let url = expand(postgres, environment)?;
-    let database = database_name(&url).map_err(|error| mistake(postgres, error))?;
-    Ok((url, database))
+    let destination = destination_of(&url).map_err(|error| mistake(postgres, error))?;
+    Ok((url, destination))
 }
 
 fn sql_name(name: Text) -> Result<String, Mistake> {

@@ -1,7 +1,8 @@
 //! Reads one shard of a topic or a table.
 //!
 //! A new reader of a table first gets the rows that were last written up to some log index, in the order of those writes. It then gets
-//! the changes after that index. A row that is written meanwhile leaves the first list, and comes with the second.
+//! the changes after that index. A row that is written meanwhile leaves the first list, and comes with the second. The first list needs no
+//! log, so a reader can resume within it however old the rows are.
 
 use std::collections::VecDeque;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -39,7 +40,8 @@ pub struct ShardReader {
 enum Source {
     /// The client is there until the oldest record is found.
     Records(Subscription<Topic>, Option<Client<Topic>>),
-    Rows(Client<Table>),
+    /// The rows that were last written up to this position.
+    Rows(Client<Table>, Position),
     Changes(Outputs<Table, Change<Key, Value>>),
 }
 
@@ -62,7 +64,7 @@ impl ShardReader {
         follows: bool,
         call: &Call,
     ) -> Result<ShardReader, Failure> {
-        let last = last_index(named, log, shard, call.time_left()).await?;
+        let mut last = last_index(named, log, shard, call.time_left()).await?;
         let next = start.index(&log.id, last).map_err(|failure| failure.with("shard", shard))?;
         let after = if let Start::At(_, position) = start { position } else { None };
         let is_new = matches!(start, Start::Oldest);
@@ -76,7 +78,16 @@ impl ShardReader {
             Kind::Table => {
                 // Each page has the whole time, however long the reader takes.
                 let client = named.shards::<Table>(log, call).await?.group(shard).with_timeout(QUORUM_WAIT);
-                if is_new { Source::Rows(client) } else { Source::changes(&client, next, after) }
+                match after {
+                    _ if is_new => {
+                        let end =
+                            client.query_with_position(Query::changed(0, 0), Read::Linearizable).await?;
+                        last = end.position.index();
+                        Source::Rows(client, end.position)
+                    }
+                    Some(end) if end.index() >= next => Source::Rows(client, end),
+                    _ => Source::changes(&client, next, after),
+                }
             }
         };
         let offset_base = log.id.offset_base();
@@ -115,9 +126,9 @@ impl ShardReader {
                 }
                 (Err(error), _) => return Err(self.explain(error)),
             },
-            Source::Rows(client) => {
-                let client = client.clone();
-                self.advance_in_rows(&client).await?;
+            Source::Rows(client, end) => {
+                let (client, end) = (client.clone(), *end);
+                self.advance_in_rows(&client, end).await?;
             }
             Source::Changes(changes) => {
                 let output = changes.next().await;
@@ -132,19 +143,20 @@ impl ShardReader {
         Ok(())
     }
 
-    async fn advance_in_rows(&mut self, client: &Client<Table>) -> Result<(), Failure> {
-        let page = client.query(Query::changed(self.next - 1, self.last), Read::AtLeast(self.last)).await?;
+    async fn advance_in_rows(&mut self, client: &Client<Table>, end: Position) -> Result<(), Failure> {
+        let page =
+            client.query(Query::changed(self.next - 1, end.index()), Read::AtLeast(end.index())).await?;
         let rows =
             page.answer.rows().map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
         for row in rows {
-            self.push(row.version, None, &row.key.0, &row.value, None);
+            self.push(row.version, None, &row.key.0, &row.value, Some(end));
             self.next = row.version + 1;
         }
         if !page.answer.has_more() {
             // The rows that have left the list were written by now. Even a reader that does not follow must get them.
-            self.next = self.last + 1;
+            self.next = end.index() + 1;
             self.last = client.query(Query::changed(0, 0), Read::Linearizable).await?.index;
-            self.source = Source::changes(client, self.next, None);
+            self.source = Source::changes(client, self.next, Some(end));
         }
         Ok(())
     }

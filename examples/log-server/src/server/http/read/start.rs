@@ -1,16 +1,19 @@
 //! Where a reader begins in one shard.
 
+use std::cmp::Ordering;
+
 use lovebird::serve::Failure;
 use lovebird::serve::axum::http::StatusCode;
 use lovebird::subscriptions::Position;
 
-use crate::catalog::LogId;
+use crate::catalog::{Kind, LogId};
 
 #[derive(Clone, Copy)]
 pub enum Start {
     Oldest,
     Now,
-    /// An offset. The field `next` of a line also has the position of that line's record, by which Lovebird notices a restore.
+    /// An offset. The field `next` of a line also has the position after which the reader needs the log. By that, Lovebird notices a
+    /// restore. It is that of the line's record, or a later one while the reader is among the rows of a table.
     At(u64, Option<Position>),
 }
 
@@ -62,10 +65,18 @@ impl Start {
                 "the offset {offset} is beyond the end, {}. It belongs to another shard, or a restore has taken its records back",
                 log.offset_base() + last + 1
             )),
-            Start::At(offset, Some(position)) if position.index() != offset - log.offset_base() - 1 => {
-                Err(Failure::invalid("invalid from: pass the field `next` as it is"))
+            Start::At(_, Some(position)) if position.index() > last => gone(
+                "the rows that you have read belong to another shard, or a restore has taken them back"
+                    .to_owned(),
+            ),
+            Start::At(offset, position) => {
+                let index = offset - log.offset_base();
+                match position.map(|position| (position.index() + 1).cmp(&index)) {
+                    None | Some(Ordering::Equal) => Ok(index),
+                    Some(Ordering::Greater) if log.kind == Kind::Table => Ok(index),
+                    _ => Err(Failure::invalid("invalid from: pass the field `next` as it is")),
+                }
             }
-            Start::At(offset, _) => Ok(offset - log.offset_base()),
         }
     }
 }
