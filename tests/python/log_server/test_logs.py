@@ -187,7 +187,9 @@ class Faults(Base):
         cluster.create("/tables/old", retention={"seconds": 1})
         cluster.append("/tables/old", lines([("a", 1), ("b", 2), ("c", 3), ("d", 4), ("d", None)]))
         # A read would keep the changes in the node's memory.
-        cluster.until("the log expires", lambda: cluster.tool("status", "--group=old.1/0")["leader"]["first"] == 6)
+        cluster.until(
+            "the log expires", lambda: cluster.tool("status", "--group=old.1/0")["leader"]["first"] == 6
+        )
         cluster.create("/tables/old", retention={})
         [first] = cluster.read("/tables/old", "?limit=1")
         rest = cluster.read("/tables/old", f"?from={first['next']}")
