@@ -129,6 +129,8 @@ fn a_schema_beyond_a_limit_is_refused() {
         (json!({"$ref": "#/$defs/20", "$defs": Value::from_iter(doubling)}), "5000 JSON values"),
         (json!({"items": {"$ref": "#"}}), "contains itself"),
         (rechecked, "4 levels with `unevaluatedProperties`"),
+        (json!({"allOf": vec![json!({"pattern": "a"}); 101]}), "100 patterns"),
+        (json!({"allOf": vec![json!({"pattern": "\\p{L}{20}"}); 100]}), "regex"),
         (json!({"$ref": "other.json"}), "nothing is fetched"),
         (json!({"items": {"$id": "other"}}), "`$id` is not supported"),
         (json!({"$dynamicRef": "#meta"}), "`$dynamicRef` is not supported"),
@@ -149,6 +151,8 @@ fn a_schema_changes_only_if_old_and_new_readers_accept_all_records() {
     });
     let cases = [
         ("", "title", json!("A click"), true),
+        ("", "$schema", json!("https://json-schema.org/draft/2020-12/schema"), true),
+        ("", "$schema", json!("http://json-schema.org/draft-07/schema#"), false),
         ("", "$id", json!("urn:clicks:2"), true),
         ("", "additionalProperties", json!({}), true),
         ("/properties/page", "x-private", json!(true), true),
@@ -188,6 +192,15 @@ fn a_field_can_be_added_only_where_it_was_free() {
         (json!({"anyOf": [{}, {"type": "null"}]}), "/anyOf/0", true),
         (json!({"oneOf": [tagged("a"), tagged("b")]}), "/oneOf/1", true),
         (json!({"if": tagged("a"), "then": {}}), "/then", true),
+        (json!({"oneOf": [{"type": "object"}, {"type": "null"}]}), "/oneOf/0", true),
+        (json!({"patternProperties": {"^a": {}}}), "/patternProperties/^a", true),
+        (json!({"anyOf": [{}, {"properties": {"new": {"type": "integer"}}}]}), "/anyOf/0", true),
+        (
+            json!({"allOf": [{"$ref": "#/$defs/base"}], "$defs": {"base": {"properties": {"new": {}}}}}),
+            "",
+            false,
+        ),
+        (json!({"oneOf": [{"required": ["new"]}, {"type": "null"}]}), "", false),
         (json!({"additionalProperties": false}), "", false),
         (json!({"additionalProperties": {"type": "string"}}), "", false),
         (json!({"patternProperties": {"^n": {"type": "string"}}}), "", false),
@@ -197,7 +210,7 @@ fn a_field_can_be_added_only_where_it_was_free() {
         (json!({"if": {}, "else": {}}), "/if", false),
         (json!({"not": {"$ref": "#/$defs/item"}, "$defs": {"item": {}}}), "/$defs/item", false),
         (
-            json!({"dependentSchemas": {"a": {"$ref": "#/$defs/item"}}, "$defs": {"item": {}}}),
+            json!({"dependencies": {"a": {"$ref": "#/$defs/item"}}, "$defs": {"item": {}}}),
             "/$defs/item",
             false,
         ),

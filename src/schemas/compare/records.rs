@@ -8,8 +8,11 @@ use std::ptr;
 
 use serde_json::Value;
 
-use super::schema::{ANNOTATIONS, Schema, resolve};
+use super::schema::{ANNOTATIONS, resolve};
 use super::{items, members};
+
+/// The draft of a schema that names none.
+const DRAFT: &str = "https://json-schema.org/draft/2020-12/schema";
 
 /// Lists the changes from one JSON Schema to another that could break a reader of a log, as sentences. A log keeps records of both
 /// schemas, and has readers of both. So an old reader must accept each new record, and a new reader each old one.
@@ -21,10 +24,32 @@ use super::{items, members};
 /// - Other annotations, such as `description`, `default`, `$id` and `x-…`.
 /// - Another order within `type`, `enum` or `required`, and a `$ref` in place of its target.
 pub fn breaks_for_readers(old: &Value, new: &Value) -> Vec<String> {
-    let has_unevaluated = old.to_string().contains(r#""unevaluated"#);
+    let text = old.to_string();
+    let has_unevaluated =
+        [r#""unevaluatedProperties""#, r#""unevaluatedItems""#].iter().any(|it| text.contains(it));
     let mut walk = Walk { old, new, has_unevaluated, visited: BTreeSet::new(), breaks: Vec::new() };
-    walk.schemas("", old, new, !has_unevaluated);
+    walk.schemas(&Place { path: String::new(), whole: old, may_grow: !has_unevaluated }, old, new);
     walk.breaks
+}
+
+/// The value in a record that a part of the schema is about.
+#[derive(Clone)]
+struct Place<'a> {
+    path: String,
+    /// The outermost part of the old schema that is about this value.
+    whole: &'a Value,
+    /// False where a value that stops fitting this part can begin to fit the whole schema, as under `not`.
+    may_grow: bool,
+}
+
+impl<'a> Place<'a> {
+    fn inner(&self, step: &str, whole: &'a Value) -> Self {
+        Place { path: format!("{}{step}", self.path), whole, may_grow: self.may_grow }
+    }
+
+    fn growing_if(&self, may_grow: bool) -> Self {
+        Place { may_grow: self.may_grow && may_grow, ..self.clone() }
+    }
 }
 
 struct Walk<'a> {
@@ -33,98 +58,140 @@ struct Walk<'a> {
     /// With `unevaluatedProperties`, one part of a schema depends on which fields the others name.
     has_unevaluated: bool,
     /// This ends recursion.
-    visited: BTreeSet<(*const Value, *const Value, bool)>,
+    visited: BTreeSet<([*const Value; 3], bool)>,
     breaks: Vec<String>,
 }
 
 impl<'a> Walk<'a> {
-    fn report(&mut self, path: &str, what: &str) {
-        let place = path.strip_prefix('.').unwrap_or(path);
-        self.breaks.push(if place.is_empty() { what.to_owned() } else { format!("`{place}`: {what}") });
+    fn report(&mut self, place: &Place<'_>, what: &str) {
+        let path = place.path.strip_prefix('.').unwrap_or(&place.path);
+        self.breaks.push(if path.is_empty() { what.to_owned() } else { format!("`{path}`: {what}") });
     }
 
-    /// `may_grow` is false where a value that stops fitting this part can begin to fit the whole, as under `not`.
-    fn schemas(&mut self, path: &str, old: &'a Value, new: &'a Value, may_grow: bool) {
-        if !self.visited.insert((ptr::from_ref(old), ptr::from_ref(new), may_grow)) {
+    fn schemas(&mut self, place: &Place<'a>, old: &'a Value, new: &'a Value) {
+        if !self.visited.insert(([old, new, place.whole].map(ptr::from_ref), place.may_grow)) {
             return;
         }
         if let Some(target) = target_of_mere_reference(self.old, old) {
-            return self.schemas(path, target, new, may_grow);
+            return self.schemas(place, target, new);
         }
         if let Some(target) = target_of_mere_reference(self.new, new) {
-            return self.schemas(path, old, target, may_grow);
+            return self.schemas(place, old, target);
         }
         if (*old == false) != (*new == false) {
-            return self.report(path, if *new == false { "it is now refused" } else { "it is now allowed" });
+            return self.report(place, if *new == false { "it is now refused" } else { "it is now allowed" });
         }
         for keyword in &keywords(old) | &keywords(new) {
-            if !self.keyword(path, keyword, old, new, may_grow) {
+            if !self.keyword(place, keyword, old, new) {
                 let show = |part: &Value| part.get(keyword).map_or("not set".to_owned(), Value::to_string);
-                self.report(path, &format!("`{keyword}` was {}, and is now {}", show(old), show(new)));
+                self.report(place, &format!("`{keyword}` was {}, and is now {}", show(old), show(new)));
             }
         }
     }
 
     /// Reports the breaks below a keyword. Returns false if the keyword itself has changed.
-    fn keyword(&mut self, path: &str, keyword: &str, old: &'a Value, new: &'a Value, may_grow: bool) -> bool {
+    fn keyword(&mut self, place: &Place<'a>, keyword: &str, old: &'a Value, new: &'a Value) -> bool {
         let (before, after) = (&old[keyword], &new[keyword]);
         let has_both = !before.is_null() && !after.is_null();
         match keyword {
-            "properties" => self.fields(path, old, new, may_grow),
+            "properties" => self.fields(place, old, new),
             "required" => return same_members(before, after),
             "type" | "enum" => return has_both && same_members(before, after),
+            "$schema" => return before.as_str().unwrap_or(DRAFT) == after.as_str().unwrap_or(DRAFT),
             "additionalProperties" if !has_both => {
                 return !self.has_unevaluated && takes_any(before) && takes_any(after);
             }
             "$ref" => {
                 let targets = resolve(self.old, before).zip(resolve(self.new, after));
                 let Some((before, after)) = targets else { return false };
-                self.schemas(path, before, after, may_grow);
+                self.schemas(place, before, after);
             }
             "allOf" | "anyOf" | "oneOf" | "prefixItems" | "items" if before.is_array() => {
                 if items(before).len() != items(after).len() {
                     return false;
                 }
-                let may_grow = may_grow && (keyword != "oneOf" || has_tag(self.old, items(before)));
+                let place = place.growing_if(keyword != "oneOf" || are_apart(self.old, items(before)));
                 for (before, after) in items(before).iter().zip(items(after)) {
-                    self.schemas(path, before, after, may_grow);
+                    let place =
+                        if keyword.ends_with("Of") { place.clone() } else { place.inner("[]", before) };
+                    self.schemas(&place, before, after);
                 }
             }
-            "items" if has_both && !after.is_array() => {
-                self.schemas(&format!("{path}[]"), before, after, may_grow)
+            "patternProperties" | "dependentSchemas" => {
+                if members(before).count() != members(after).count() {
+                    return false;
+                }
+                for (name, before) in members(before) {
+                    let Some(after) = after.get(name) else { return false };
+                    let place =
+                        if keyword == "dependentSchemas" { place.clone() } else { place.inner(".*", before) };
+                    self.schemas(&place, before, after);
+                }
             }
-            "additionalProperties" => self.schemas(&format!("{path}.*"), before, after, may_grow),
-            "then" | "else" if has_both => self.schemas(path, before, after, may_grow),
-            "if" | "not" | "contains" if has_both => self.schemas(path, before, after, false),
-            _ => {
-                let meaning = |root, part| Schema { root, parts: vec![part] }.with_references(keyword);
-                return meaning(self.old, old) == meaning(self.new, new);
+            "items" | "unevaluatedItems" if has_both && !after.is_array() => {
+                self.schemas(&place.inner("[]", before), before, after)
             }
+            "additionalProperties" | "unevaluatedProperties" | "propertyNames" if has_both => {
+                self.schemas(&place.inner(".*", before), before, after)
+            }
+            "then" | "else" if has_both => self.schemas(place, before, after),
+            "if" | "not" | "contains" if has_both => self.schemas(&place.growing_if(false), before, after),
+            // The target of a reference in an unknown keyword may be any part that has changed.
+            _ if before.to_string().contains(r#""$ref""#) && self.old != self.new => {
+                self.report(place, &format!("`{keyword}` has a `$ref`, which this check cannot follow"))
+            }
+            _ => return old.get(keyword) == new.get(keyword),
         }
         true
     }
 
-    fn fields(&mut self, path: &str, old: &'a Value, new: &'a Value, may_grow: bool) {
+    fn fields(&mut self, place: &Place<'a>, old: &'a Value, new: &'a Value) {
         for (name, before) in members(&old["properties"]) {
+            let field = place.inner(&format!(".{name}"), before);
             match new["properties"].get(name) {
-                Some(after) => self.schemas(&format!("{path}.{name}"), before, after, may_grow),
-                None => self.report(&format!("{path}.{name}"), "the field was removed or renamed"),
+                Some(after) => self.schemas(&field, before, after),
+                None => self.report(&field, "the field was removed or renamed"),
             }
         }
-        for (name, _) in members(&new["properties"]).filter(|(name, _)| old["properties"].get(name).is_none())
+        for (name, after) in
+            members(&new["properties"]).filter(|(name, _)| old["properties"].get(name).is_none())
         {
-            let reason = if items(&old["required"]).iter().any(|required| required == name) {
-                "the field gets a schema, but old records have it with any value"
+            let reason = if is_used_otherwise(self.old, place.whole, name, after) {
+                "the field gets a schema, but old records have it with other values"
             } else if !takes_any(&old["additionalProperties"]) || old.get("patternProperties").is_some() {
                 "the field is new, but the old schema has a rule for unknown fields"
-            } else if !may_grow {
+            } else if !place.may_grow {
                 "the field is new, which is not safe with `unevaluatedProperties`, in a condition, or in a `oneOf` without a tag"
             } else {
                 continue;
             };
-            self.report(&format!("{path}.{name}"), reason);
+            self.report(&place.inner(&format!(".{name}"), after), reason);
         }
     }
+}
+
+/// Whether a part of an object's schema gives this field another schema, or requires it without any.
+fn is_used_otherwise(root: &Value, whole: &Value, name: &str, schema: &Value) -> bool {
+    let mut parts = vec![whole];
+    let mut next = 0;
+    while let Some(part) = parts.get(next).copied() {
+        let listed = ["allOf", "anyOf", "oneOf"].into_iter().flat_map(|keyword| items(&part[keyword]));
+        let conditional = ["then", "else"].into_iter().filter_map(|keyword| part.get(keyword));
+        let dependent = members(&part["dependentSchemas"]).map(|(_, inner)| inner);
+        for inner in listed.chain(conditional).chain(dependent).chain(resolve(root, &part["$ref"])) {
+            if !parts.iter().any(|known| ptr::eq(*known, inner)) {
+                parts.push(inner);
+            }
+        }
+        next += 1;
+    }
+    let described = Vec::from_iter(parts.iter().filter_map(|part| part["properties"].get(name)));
+    described.iter().any(|other| *other != schema)
+        || (described.is_empty() && parts.iter().any(|part| requires(part, name)))
+}
+
+fn requires(part: &Value, name: &str) -> bool {
+    items(&part["required"]).iter().any(|required| required == name)
 }
 
 /// The keywords that allow or forbid a value.
@@ -155,13 +222,20 @@ fn same_members(one: &Value, other: &Value) -> bool {
     set(one) == set(other)
 }
 
-/// Whether all branches require one field, each with a constant of its own. Then no object fits two of them.
-fn has_tag(root: &Value, branches: &[Value]) -> bool {
-    let branches = Vec::from_iter(branches.iter().map(|it| target_of_mere_reference(root, it).unwrap_or(it)));
-    let is_tag = |name: &str| {
-        let requiring = branches.iter().filter(|it| items(&it["required"]).iter().any(|field| field == name));
-        let values = requiring.filter_map(|branch| branch["properties"][name]["const"].as_str());
+/// Whether no value with fields fits two branches: only one takes such values, or all require a tag with a constant of their own.
+fn are_apart(root: &Value, branches: &[Value]) -> bool {
+    let is_scalar =
+        |branch: &Value| branch["type"].as_str().is_some_and(|name| !["object", "array"].contains(&name));
+    let branches = branches.iter().map(|it| target_of_mere_reference(root, it).unwrap_or(it));
+    let branches = Vec::from_iter(branches.filter(|branch| !is_scalar(branch)));
+    let [first, _, ..] = branches[..] else { return true };
+    members(&first["properties"]).any(|(name, _)| {
+        let tags =
+            branches.iter().filter(|branch| requires(branch, name)).map(|branch| &branch["properties"][name]);
+        let values = tags.filter_map(|tag| match items(&tag["enum"]) {
+            [only] => only.as_str(),
+            _ => tag["const"].as_str(),
+        });
         BTreeSet::from_iter(values).len() == branches.len()
-    };
-    branches.iter().take(1).flat_map(|first| members(&first["properties"])).any(|(name, _)| is_tag(name))
+    })
 }

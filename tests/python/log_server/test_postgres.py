@@ -182,10 +182,13 @@ class Columns(Base):
     def test_the_load_of_a_table_does_not_double_the_keys_of_its_predecessor(self):
         cluster = self.cluster()
         load = '[load.{}]\nfrom = "prices"\npostgres = "${{REPORTS_URL}}"\ntable = "prices"'
-        cluster.pipelines = load.format("old")
+        cluster.pipelines = load.format("old") + "\n" + load.format("second").replace("prices", "other", 1)
+        self.reports.sql("CREATE TABLE prices (_key text); INSERT INTO prices VALUES ('own')")
         cluster.start().ready().create("/tables/prices")
+        cluster.create("/tables/other")
+        self.assertIn("same SQL table", cluster.pipeline("second", "refused")["error"])
         cluster.append("/tables/prices", lines([("tea", 1), ("gone", 2)]))
-        self.soon("SELECT count(*) FROM prices", "2")
+        self.soon("SELECT count(*) FROM prices", "3")
         cluster.tool("feeds", "remove", "old")
         cluster.call("/tables/prices", method="DELETE")
         cluster.create("/tables/prices")
@@ -193,7 +196,7 @@ class Columns(Base):
         cluster.pipelines = load.format("new")
         cluster.restart_one_by_one()
         self.reports.sql(cluster.pipeline("new", "failing")["error"].split("`")[1])
-        self.soon("SELECT _key, _value FROM prices", "tea|3")
+        self.soon("SELECT _key, _value FROM prices ORDER BY 1", "own|\ntea|3")
 
     def test_a_table_with_two_key_columns_and_large_values_is_mirrored(self):
         self.shop.sql(

@@ -22,7 +22,11 @@ const RECHECKS_MAX: usize = 4;
 /// A row in PostgreSQL has 8,160 bytes, and a column can take 24 of them.
 const FIELDS_MAX: usize = 300;
 
+const PATTERNS_MAX: usize = 100;
+
+/// The memory for one compiled pattern, and for all of a schema.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
+const ALL_PATTERNS_BYTES_MAX: usize = 4 << 20;
 
 /// An error quotes at most so many characters, and lists at most so many breaks.
 const SHOWN_CHARS_MAX: usize = 300;
@@ -37,7 +41,6 @@ pub fn accept(schema: &Value) -> Result<String, Failure> {
     if text.len() > BYTES_MAX {
         return Err(invalid(format!("it may have {BYTES_MAX} bytes, not {}", text.len())));
     }
-    Size { root: schema, values: 0, fields: 0 }.add(schema, 0, 0)?;
     compile(schema)?;
     Ok(text)
 }
@@ -69,8 +72,11 @@ pub fn check_value(validator: &Validator, value: &Value) -> Result<(), Failure> 
 }
 
 pub fn compile(schema: &Value) -> Result<Validator, Failure> {
+    let mut size = Size { root: schema, values: 0, fields: 0, patterns: 0 };
+    size.add(schema, 0, 0)?;
+    let pattern_bytes = PATTERN_BYTES_MAX.min(ALL_PATTERNS_BYTES_MAX / size.patterns.max(1));
     // This engine needs no more time than the text has length, whatever the pattern.
-    let patterns = PatternOptions::regex().size_limit(PATTERN_BYTES_MAX);
+    let patterns = PatternOptions::regex().size_limit(pattern_bytes).dfa_size_limit(pattern_bytes);
     let options =
         jsonschema::options().offline().should_validate_formats(true).with_pattern_options(patterns);
     options
@@ -97,6 +103,7 @@ struct Size<'a> {
     root: &'a Value,
     values: usize,
     fields: usize,
+    patterns: usize,
 }
 
 impl<'a> Size<'a> {
@@ -106,6 +113,8 @@ impl<'a> Size<'a> {
         self.fields += value["properties"].as_object().map_or(0, |fields| fields.len());
         rechecks +=
             usize::from(value.get("unevaluatedProperties").or(value.get("unevaluatedItems")).is_some());
+        self.patterns += usize::from(value["pattern"].is_string());
+        self.patterns += value["patternProperties"].as_object().map_or(0, |patterns| patterns.len());
         if depth > DEPTH_MAX {
             return Err(invalid(format!("it contains itself, or has more than {DEPTH_MAX} levels")));
         }
@@ -114,9 +123,9 @@ impl<'a> Size<'a> {
                 "it may have {RECHECKS_MAX} levels with `unevaluatedProperties` or `unevaluatedItems`"
             )));
         }
-        if self.values > VALUES_MAX || self.fields > FIELDS_MAX {
+        if self.values > VALUES_MAX || self.fields > FIELDS_MAX || self.patterns > PATTERNS_MAX {
             return Err(invalid(format!(
-                "it may have {VALUES_MAX} JSON values and {FIELDS_MAX} properties, with each `$ref` counted as its target"
+                "it may have {VALUES_MAX} JSON values, {FIELDS_MAX} properties and {PATTERNS_MAX} patterns, with each `$ref` counted as its target"
             )));
         }
         for item in value.as_array().into_iter().flatten() {

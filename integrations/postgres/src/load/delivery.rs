@@ -284,9 +284,10 @@ impl LoadSink {
             return Ok(());
         }
         let table = self.table.name();
-        let others =
-            query(client, &format!("SELECT _feed FROM {table} WHERE _feed <> $1 LIMIT 1"), &[source.feed()])
-                .await?;
+        // The rows that the table had before any load have the column's default, which has a `~`. No feed's name has one.
+        let select =
+            format!("SELECT _feed FROM {table} WHERE _feed <> $1 AND strpos(_feed, '~') = 0 LIMIT 1");
+        let others = query(client, &select, &[source.feed()]).await?;
         let Some(other) = others.first().map(|row| row.get::<_, &str>(0)) else { return Ok(()) };
         Err(of_server(format!(
             "the table {table} has rows of the load {other}, so a key could have two rows. Give this load another table. Or \

@@ -137,7 +137,16 @@ fn pipelines(bytes: &[u8], environment: Environment<'_>) -> Result<Vec<Pipeline>
             return Err(mistake(name, reason));
         }
     }
-    Ok(all.into_iter().map(|(pipeline, _)| pipeline).collect())
+    let mut pipelines: Vec<Pipeline> = Vec::new();
+    for (pipeline, _) in all {
+        let shares_table = |earlier: &&Pipeline| {
+            matches!(earlier.outside, Outside::Load { .. })
+                && (&earlier.outside, earlier.address) == (&pipeline.outside, pipeline.address)
+        };
+        let neighbour = pipelines.iter().find(shares_table).map(|earlier| earlier.name.clone());
+        pipelines.push(Pipeline { neighbour, ..pipeline });
+    }
+    Ok(pipelines)
 }
 
 fn pipeline(
@@ -164,6 +173,7 @@ fn pipeline(
         address,
         url,
         webhook: None,
+        neighbour: None,
     })
 }
 

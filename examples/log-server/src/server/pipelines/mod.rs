@@ -25,6 +25,8 @@ pub struct Pipeline {
     /// The connection string of a source or a load. It may have a password.
     url: String,
     webhook: Option<Webhook>,
+    /// An earlier load in the file that writes the same SQL table.
+    neighbour: Option<String>,
 }
 
 /// What a node does with a pipeline of its file.
@@ -44,6 +46,11 @@ impl Pipeline {
         let Some(log) = bound.filter(|log| log.name == self.log).or(present) else {
             return Verdict::Wait(format!("there is no topic or table {} yet: create it", self.log));
         };
+        if let Some(other) = self.neighbour.as_ref().filter(|_| log.kind == Kind::Table) {
+            return Verdict::Refuse(format!(
+                "the load {other} writes the same SQL table, but the load of a table needs its own"
+            ));
+        }
         let route = Route { log: log.clone(), outside: self.outside.clone(), address: self.address };
         match catalog.check_route(&self.name, &route) {
             Ok(()) if bound.is_some() => Verdict::Run(route.log),

@@ -8,7 +8,7 @@ use super::forecast::Shadow;
 const DEPTH_MAX: usize = 63;
 
 /// serde_json takes an object with this key for a message to itself.
-const RESERVED_KEY: &str = "$serde_json::private::";
+const RESERVED_KEY: &str = "$serde_json::private::RawValue";
 
 /// Puts quotes around each number that would be rounded. Returns `None` if a `Value` cannot hold the text even then.
 pub(super) fn respelled(json: &str) -> Option<Cow<'_, str>> {
@@ -29,6 +29,9 @@ pub(super) fn respelled(json: &str) -> Option<Cow<'_, str>> {
                     at += if bytes[at] == b'\\' { 2 } else { 1 };
                 }
                 at += 1;
+                if is_reserved(&json[start..at]) {
+                    return None;
+                }
             }
             b'-' | b'0'..=b'9' => {
                 at +=
@@ -43,7 +46,14 @@ pub(super) fn respelled(json: &str) -> Option<Cow<'_, str>> {
     }
     let text = if copied == 0 { Cow::Borrowed(json) } else { Cow::Owned(changed + &json[copied..]) };
     // The type `json` also allows half of a surrogate pair.
-    (!json.contains(RESERVED_KEY) && serde_json::from_str::<Shadow>(&text).is_ok()).then_some(text)
+    serde_json::from_str::<Shadow>(&text).is_ok().then_some(text)
+}
+
+/// Each letter of the key may be an escape of six bytes.
+fn is_reserved(quoted: &str) -> bool {
+    (RESERVED_KEY.len()..=6 * RESERVED_KEY.len() + 2).contains(&quoted.len())
+        && quoted[1..].starts_with(['$', '\\'])
+        && serde_json::from_str::<String>(quoted).is_ok_and(|text| text == RESERVED_KEY)
 }
 
 /// Whether a number comes back with the same digits, apart from zeros at their ends.
@@ -78,7 +88,8 @@ mod tests {
     fn a_text_that_no_value_holds_is_refused() {
         let nested = |levels| "[".repeat(levels) + &"]".repeat(levels);
         assert!(respelled(&nested(63)).is_some());
-        for text in [&nested(64), r#""\ud800""#, r#"{"$serde_json::private::RawValue": "1"}"#, "\"open", "]"]
+        for text in
+            [&nested(64), r#""\ud800""#, r#"{"\u0024serde_json::private::RawValue": "1"}"#, "\"open", "]"]
         {
             assert_eq!(respelled(text), None, "{text}");
         }
