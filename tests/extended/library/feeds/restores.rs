@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use lovebird::feeds::{FIRST, FeedOperator, Start};
 use lovebird::{Event, Keyed, Node, NodeBuilder, Operator, Position, SubscribeError};
@@ -217,7 +218,11 @@ async fn a_link_goes_on_exactly_if_no_target_is_behind_its_checkpoint_or_beyond_
     const CHECKPOINT: usize = 1;
     let mut machine = RealNode::new("shop", Shop::default);
     let link = sales(FIRST).link::<Shop, _>("copy", "b", |number| [sell([number])]);
-    machine.set_program(move |builder| builder.groups("b", 2, |_| Shop::default()).feed(link.clone()));
+    let program =
+        move |builder: NodeBuilder<Shop>| builder.groups("b", 2, |_| Shop::default()).feed(link.clone());
+    // A registered reader does not keep the node from deleting the history that the link has passed.
+    let keeping = program.clone();
+    machine.set_program(move |builder| keeping(builder).keep(Duration::from_hours(1), u64::MAX, u64::MAX));
     let operator = machine.operator();
     // Each record has one number for each target.
     let numbers_of = |record: usize| {
@@ -246,6 +251,7 @@ async fn a_link_goes_on_exactly_if_no_target_is_behind_its_checkpoint_or_beyond_
         back_up(&cluster, &crate::backups::site::folder(&folder), |_, _| {}).await.unwrap();
     }
     machine.stop().await;
+    machine.set_program(program);
 
     for (source, first, second) in
         [1, 2].into_iter().flat_map(|source| (0..9).map(move |it| (source, it / 3, it % 3)))
