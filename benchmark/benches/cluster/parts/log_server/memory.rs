@@ -29,7 +29,8 @@ impl Filled {
     async fn start(dir: &Path, megabytes: u64, scale: &Scale) -> Outcome<Filled> {
         eprintln!("the log server, filling {megabytes} MB");
         let mut server = LogServer::start(dir).await?;
-        let (all, turn) = (records_in(megabytes), scale.log_server.records);
+        let all = records_in(megabytes);
+        let turn = scale.log_server.records;
         for done in (0..all).step_by(usize::try_from(turn)?) {
             server.append(turn.min(all - done), true).await?;
         }

@@ -84,7 +84,8 @@ impl Peer {
 }
 
 pub(super) async fn measure(dir: &Path, scale: &Scale, options: &Options) -> Outcome<Part> {
-    let (records, nats_records) = (scale.log_server.records, scale.log_server.nats_records);
+    let records = scale.log_server.records;
+    let nats_records = scale.log_server.nats_records;
     let mut server = LogServer::start(&dir.join("lovebird")).await?;
     server.append(records, true).await?;
     let mut nats = match options.wants_library("nats") {

@@ -111,7 +111,8 @@ impl NatsStream {
     /// Checks that the stream has exactly the acknowledged number of messages.
     pub(crate) async fn check(&self) -> Outcome<()> {
         let stream = self.nats.context(0).await?.get_stream(STREAM).await?;
-        let (stored, acknowledged) = (stream.cached_info().state.messages, self.acknowledged);
+        let stored = stream.cached_info().state.messages;
+        let acknowledged = self.acknowledged;
         if stored != acknowledged {
             return Err(format!("NATS has {stored} messages, but {acknowledged} were acknowledged").into());
         }

@@ -74,7 +74,8 @@ impl Publisher {
         window: u64,
         numbers: Range<u64>,
     ) -> Outcome<Publisher> {
-        let (mut wire, mut ends) = (String::new(), vec![0]);
+        let mut wire = String::new();
+        let mut ends = vec![0];
         for number in numbers.clone() {
             wire.extend([&head(subject, protocol, window, &numbers, number), &value(number), "\r\n"]);
             ends.push(wire.len());
@@ -95,7 +96,8 @@ impl Publisher {
 
     async fn send_all(mut self) -> Outcome<()> {
         let all = self.ends.len() as u64 - 1;
-        let (mut sent, mut acknowledged) = (0, 0);
+        let mut sent = 0;
+        let mut acknowledged = 0;
         while acknowledged < all {
             // The answers that have arrived together are read first, so that one write replaces all their messages.
             if self.socket.buffer().is_empty() || sent == acknowledged {
