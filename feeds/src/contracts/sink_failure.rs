@@ -10,11 +10,12 @@ use crate::SinkError;
 ///
 /// | constructor | the feed |
 /// |---|---|
-/// | [`try_later`](SinkFailure::try_later), [`try_after`](SinkFailure::try_after) | waits, and blames no record |
+/// | [`try_later`](SinkFailure::try_later), [`try_after`](SinkFailure::try_after) | waits, and blames no record. If the destination stays busy, it also tries smaller batches |
 /// | [`send_less`](SinkFailure::send_less) | searches for the largest batch that passes. A single record that is too large is bad |
 /// | [`bad_record`](SinkFailure::bad_record) | searches for that record. It stops there, unless it has a [topic for dead letters](crate::Source::dead_letters) |
 ///
-/// After any other error, the feed also searches for a record to blame. But it never leaves that record out.
+/// After any other error, a panic or a timeout, the feed also searches for a record to blame. But it never leaves that record out, even if
+/// it has a topic for dead letters.
 #[derive(Debug)]
 pub struct SinkFailure {
     pub(crate) advice: Advice,

@@ -80,6 +80,13 @@ type Clear = dyn Fn(&mut Writes, u32) + Send + Sync;
 /// The cursors are in the table `lovebird_cursors`, which the sink creates if it is missing. A batch is one transaction, whose statements
 /// are sent without waiting for each other. A sink uses up to four connections.
 /// It keeps nothing in a connection between two transactions, so it works behind a pool such as PgBouncer.
+///
+/// | error | counts as |
+/// |---|---|
+/// | no connection, a lock conflict, a full disk, a standby, a shutdown | [`try_later`](lovebird_feeds::SinkFailure::try_later) |
+/// | a limit of the server is exceeded (SQLSTATE class 54) | [`send_less`](lovebird_feeds::SinkFailure::send_less) |
+/// | invalid data, a violated constraint or check option (classes 22, 23 and 44) | [`bad_record`](lovebird_feeds::SinkFailure::bad_record) |
+/// | any other, such as a missing table | nothing certain: the feed names the failing record, and keeps trying |
 pub struct Postgres<T> {
     connect: Box<Connect>,
     schema: String,

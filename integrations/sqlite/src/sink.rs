@@ -24,6 +24,12 @@ type Apply<T> = dyn Fn(&Transaction<'_>, ItemId, T) -> rusqlite::Result<()> + Se
 /// synced. A file belongs to one machine. So use this sink in a *view*, or in a process that runs its feeds alone.
 ///
 /// The sink opens its file at the first use, and again after each error. Temporary files lie in the same folder.
+///
+/// | error | counts as |
+/// |---|---|
+/// | the file is locked, read-only or cannot be opened, or the disk is full or fails | [`try_later`](SinkFailure::try_later) |
+/// | a violated constraint, a wrong type, a value that is too large | [`bad_record`](SinkFailure::bad_record) |
+/// | any other, such as a missing table | nothing certain: the feed names the failing record, and keeps trying |
 pub struct Sqlite<T> {
     path: PathBuf,
     schema: String,

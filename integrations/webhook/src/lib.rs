@@ -9,6 +9,9 @@
 //! | 413 without `Retry-After` | send less |
 //! | 400, 422 | a record is bad |
 //! | any other, such as 500 | nothing certain: the feed names the failing record, and keeps trying |
+//!
+//! The feed obeys `Retry-After`, up to one hour. If a receiver limits the request rate with this header, each shard of the feed spaces its
+//! requests evenly, provided that this improves throughput.
 #![forbid(unsafe_code)]
 
 mod failures;
