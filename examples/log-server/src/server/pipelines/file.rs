@@ -8,7 +8,7 @@ use std::path::Path;
 
 use lovebird_postgres::{Destination, destination_of};
 use lovebird_webhook::Webhook;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de};
 use sha2::{Digest, Sha256};
 use toml::Spanned;
 
@@ -61,8 +61,14 @@ struct LoadSection {
 struct WebhookSection {
     from: Text,
     url: Text,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "headers")]
     headers: BTreeMap<String, Text>,
+}
+
+/// Replaces serde's error for a wrong type, because that error quotes the value, and a header often holds a secret.
+fn headers<'de, D: Deserializer<'de>>(value: D) -> Result<BTreeMap<String, Text>, D::Error> {
+    BTreeMap::deserialize(value)
+        .map_err(|_| de::Error::custom(r#"expected headers such as { Authorization = "Bearer ${TOKEN}" }"#))
 }
 
 /// What is wrong, and at which byte of the file.
