@@ -34,7 +34,7 @@ pub(crate) enum FeedsCommand {
         #[arg(long, value_enum)]
         from: Beginning,
         /// Reset the feed only for this source shard, such as 17 or orders/17. By default, all shards are
-        /// reset, including the healthy ones.
+        /// reset, including the healthy ones. Only `--from fork` leaves healthy shards alone.
         #[arg(long, value_name = "N", value_parser = group_number)]
         group: Option<u32>,
     },
