@@ -3,7 +3,8 @@
 //! The id of a message has the [`Position`] in each log of the stream, with commas between them. So it works on any node, and fails
 //! after a restore that has lost its records. Before a log's first message, its part is the log index after which it begins, or empty.
 //!
-//! A comment tells of a node or a group without a quorum. Readers that do not know it ignore it, like the comments that keep a stream alive.
+//! An SSE comment reports a node or a group without a quorum. Readers that do not know it ignore it, like the comments that keep a stream
+//! alive.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -60,7 +61,7 @@ struct Parameters {
 }
 
 /// The parts of the id at which the stream begins. A client that reconnects repeats its first URL, so its header counts first.
-/// `usual` stands for `from` in a request that says nothing.
+/// `usual` is the default for the parameter `from`.
 pub(crate) fn starts(
     uri: &Uri,
     headers: &HeaderMap,

@@ -22,7 +22,7 @@ use super::{AnyNode, FIRST_GROUP, Host};
 const INTERVAL: Duration = Duration::from_secs(2);
 
 impl Host {
-    /// The directory's record of its fork. A node with an empty log takes it from its `contacts`.
+    /// The data directory's record of the clusters that this one replaces. A node with an empty log takes it from its `contacts`.
     pub(super) async fn fork_record(
         &self,
         transport: &dyn Transport,
@@ -69,8 +69,8 @@ impl Host {
         answers.iter().any(|answer| record.replaces.contains(&answer.cluster))
     }
 
-    /// Starts the task that stops `node` when it meets its cluster's successor. A follower leaves that to its leader, and
-    /// loses that leader when it retires.
+    /// Starts the task that stops `node` when it meets the cluster that replaces its own. A follower leaves the search to its leader, and
+    /// searches itself once that leader has retired and is silent.
     pub(super) fn watch_for_successor(&self, node: &AnyNode, own: ClusterId) {
         let host = self.clone();
         let watched = node.access();

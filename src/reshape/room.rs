@@ -1,7 +1,7 @@
 //! Checks that the volume of the new data directory has room for the new cluster's first node. The errors are sentences.
 //!
-//! Step 1 knows only a sample of the data, so it refuses a volume that is clearly too small, before any command has to
-//! wait. Step 3 writes the data itself, and then checks that what is left lets the node start.
+//! Step 1 of a reshape knows only a sample of the data, so it refuses a volume that is clearly too small, before any command has to wait.
+//! Step 3 writes the data itself, and then checks that the space that is left lets the node start.
 
 use std::path::Path;
 
@@ -48,8 +48,8 @@ impl Need {
         Ok(need)
     }
 
-    /// A low estimate for the data directory and the node's start. `sample` has the first old group of each name, and
-    /// `tried` the first new one.
+    /// A low estimate for the data directory and the node's start. `sample` has the first old group of each sharded service, and `tried`
+    /// the first new one.
     pub(super) fn at_least(plan: &Plan, sample: &Snapshots, tried: &Snapshots) -> Result<Need, String> {
         let groups = 1 + plan.new.placements.len() as u64;
         let inodes = INODES_OF_NODE + groups * (INODES_OF_IMPORTED_GROUP + INODES_OF_RUNNING_GROUP);

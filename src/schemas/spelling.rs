@@ -1,6 +1,6 @@
 //! Spells the schemas of an OpenAPI document so that the clients of openapi-generator work. They still allow the same JSON.
 //!
-//! A second pass changes nothing. So the file of a test that an earlier release has written can be brought into the same spelling.
+//! A second pass changes nothing. So a document that a test has saved with an earlier release can be brought into the same spelling.
 
 use serde_json::{Map, Value, json};
 
@@ -36,7 +36,8 @@ fn respell_schema(schema: &mut Value) {
     }
 }
 
-/// The generator's parser shares equal schemas. If one of them stands beside `null`, it makes all of them optional.
+/// Turns an `anyOf` of a scalar and `null` into one schema with both types. The generator's parser shares equal schemas. If one of them
+/// stands beside `null`, it makes all of them optional.
 fn inline_optional(schema: &mut Map<String, Value>) {
     let Some([Value::Object(inner), null]) = schema.get("anyOf").and_then(Value::as_array).map(Vec::as_slice)
     else {
@@ -53,7 +54,8 @@ fn inline_optional(schema: &mut Map<String, Value>) {
     }
 }
 
-/// Java's client has 32 bits with a sign for each format but `int64`. The bounds still give the true range.
+/// Gives wide integers the format `int64`, because Java's client uses 32 bits with a sign for any other. The bounds still give the true
+/// range.
 fn widen_format(schema: &mut Map<String, Value>) {
     let is_bounded = schema.contains_key("minimum") && schema.contains_key("maximum");
     if is_bounded
@@ -64,7 +66,8 @@ fn widen_format(schema: &mut Map<String, Value>) {
     }
 }
 
-/// The generators take `null` for the name of a class that does not exist. It is the type of `()`.
+/// Replaces the type `null`, which is that of `()`, with `const: null`. The generators take that type for the name of a class that does not
+/// exist.
 fn replace_null_type(schema: &mut Map<String, Value>) {
     let are_all_null = |list: &Value| {
         list.as_array().is_some_and(|alternatives| alternatives.iter().all(|it| it["type"] == "null"))
@@ -79,8 +82,8 @@ fn replace_null_type(schema: &mut Map<String, Value>) {
     schema.insert("const".into(), Value::Null);
 }
 
-/// Each variant without fields has its own alternative if it has a comment. A client that ignores `const` finds that all of these
-/// match, and refuses the value.
+/// Merges the alternatives of a `oneOf` that are fixed strings into one `enum`. Each variant without fields has its own alternative if it
+/// has a comment. A client that ignores `const` finds that all of these match, and refuses the value.
 fn merge_strings(schema: &mut Map<String, Value>) {
     let Some(Value::Array(alternatives)) = schema.get_mut("oneOf") else { return };
     if alternatives.iter().filter_map(strings_of).count() < 2 {

@@ -1,4 +1,4 @@
-//! Tells the change of a table's row to `null` from a deletion.
+//! Lets a reader distinguish a table's row that was set to `null` from one that was deleted.
 //!
 //! The serde form of a [`Change`] has the value `null` for both. It cannot gain a field, because logs with a self-describing encoding
 //! store it. So only the stream of events adds one.
@@ -32,17 +32,19 @@ impl<E: Serialize> Serialize for Shown<E> {
     }
 }
 
-/// `Server::events` takes any type, and a `TypeId` cannot ignore a type's parameters.
+/// Whether `E` is a `Change`. This compares names, because `Server::events` takes any type, and a `TypeId` cannot ignore a type's
+/// parameters.
 pub(super) fn is_change<E>() -> bool {
     type_name::<E>().split('<').next() == type_name::<Change<(), ()>>().split('<').next()
 }
 
-/// Besides `None` and `()`, this holds for NaN and the infinities.
+/// Whether the JSON of a change has the value `null`. Besides `None` and `()`, this holds for NaN and the infinities.
 fn shows_null(change: &impl Serialize) -> bool {
     serde_json::to_string(change).is_ok_and(|json| json.ends_with(r#","value":null}"#))
 }
 
-/// In bincode, the parts of a change describe themselves. So they can be skipped without their types.
+/// Whether a change has a value, and so is no deletion. In bincode, its key and value describe themselves, so they can be skipped without
+/// their types.
 fn has_value(change: &impl Serialize) -> bool {
     Bincode::encode(change)
         .and_then(|bytes| Bincode::decode::<Change<IgnoredAny, IgnoredAny>>(&bytes))

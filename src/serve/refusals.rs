@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use lovebird_core::ports::access::Rejection;
 use lovebird_core::ports::transport::Endpoint;
 
-/// The port is opened before its node starts, so the node comes later. Clones report to the same node.
+/// The node that counts the refusals. It is set late, because the port is opened before the node starts. Clones report to the same node.
 #[derive(Clone, Default)]
 pub(super) struct Refusals(Arc<OnceLock<Arc<dyn Endpoint>>>);
 

@@ -22,7 +22,7 @@ pub(super) fn from_slice<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result
     deserializer.end().map(|()| value)
 }
 
-/// The integers of a text whose floats have other digits, by the bits of those floats.
+/// The integers of a JSON text that would lose digits as floats. The key is the bit pattern of the rounded float.
 struct Risks<'a>(HashMap<u64, Risk<'a>>);
 
 struct Risk<'a> {

@@ -20,7 +20,7 @@ const SETTINGS_FRAME: u8 = 4;
 const SETTING_BYTES: usize = 6;
 const MAX_CONCURRENT_STREAMS: [u8; 2] = [0, 3];
 
-/// Real servers send fewer than ten settings.
+/// A longer first frame is not read, and counts as naming no limit. Real servers send fewer than ten settings.
 const SETTINGS_BYTES_MAX: usize = 64 * SETTING_BYTES;
 
 /// The limit of the server at one address, as its latest connection has named it.
@@ -68,10 +68,10 @@ fn limit_in(first_bytes: &[u8]) -> Option<usize> {
     Some(limit.unwrap_or(usize::MAX))
 }
 
-/// A client's socket, whose first frame teaches a [`StreamLimit`].
+/// A client's socket, which sets a [`StreamLimit`] from the server's first frame.
 pub(crate) struct Observed<S> {
     socket: S,
-    /// `None` after that frame.
+    /// The bytes read so far, and the limit to set. `None` once the first frame is complete.
     first_bytes: Option<(Vec<u8>, Arc<StreamLimit>)>,
 }
 

@@ -5,7 +5,7 @@
 //! since divided the commands otherwise.
 //!
 //! Such a session keeps no order, but the message does. All commands that lack an outcome travel in one message, which a
-//! leader takes from front to back. If it puts off one command, for a quota or for any other reason that may pass, it also
+//! leader takes from front to back. If it puts off one command, for a quota or for any other temporary reason, it also
 //! puts off all new commands behind that one.
 
 use std::time::Duration;
@@ -40,10 +40,10 @@ pub struct BatchKey {
 }
 
 impl BatchKey {
-    /// Unless the key `keeps_replies`, a group remembers only its last command of the request. A retry then gets
-    /// [`ProposeError::KeyTooOld`] for the commands before that one.
+    /// Binds the key `text` to `request`. Without `keeps_replies`, a group remembers only its last command of the request. A retry then
+    /// gets [`ProposeError::KeyTooOld`] for the commands before that one.
     pub fn new(text: &str, scope: Option<KeyScope>, request: &[u8], keeps_replies: bool) -> BatchKey {
-        // The first word keeps the key of a tenant apart from any text of a caller without one.
+        // The prefix keeps a tenant's key from colliding with any key of a caller that has no tenant.
         let key =
             scope.map_or_else(|| format!("plain {text}"), |scope| format!("scoped {}", scope.name(text)));
         BatchKey { name: batch_name::of(&key, request), keeps_replies }
@@ -186,7 +186,7 @@ impl<S: Service> Client<S> {
     }
 }
 
-/// The one message of these commands.
+/// Packs these commands into one message.
 fn content_of(commands: &[Pending]) -> Content {
     let (mut records, mut version) = (BytesMut::new(), 1);
     for Pending { number, payload, .. } in commands {

@@ -18,6 +18,6 @@ pub struct Ancestry {
     pub cluster: ClusterId,
     /// Its name.
     pub name: String,
-    /// `None` unless it was forked.
+    /// `None` unless a restore, a rescue or a reshape has made the cluster.
     pub fork: Option<ForkRecord>,
 }

@@ -7,7 +7,8 @@
 //! | of a state in memory | the outline of the snapshot, and any bytes that the service writes beside it. In bincode, also all bytes in any order | the same |
 //! | of a store | its text | other rows, and another schema |
 //!
-//! A state also has the time of its next wake. None of them depends on the order of a `HashMap`. Each error of this module is a sentence about the service.
+//! The digest of a state also covers the time of its next wake. No digest depends on the order of a `HashMap`. Each error of this module is
+//! a sentence about the service.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -33,7 +34,7 @@ use crate::service::outline::{Outline, recording_events, recording_parts};
 use crate::service::panics::{UserValue, contain};
 use crate::service::text::state_text;
 
-/// A failed record shows this many of its events, each with this many characters.
+/// The most events that the text of a record shows, and the most characters of each.
 const EVENTS_SHOWN_MAX: usize = 20;
 const EVENT_CHARS_MAX: usize = 4 << 10;
 
@@ -51,7 +52,7 @@ pub struct Rehearsed {
     pub scratch: MakeScratch,
 }
 
-/// What one record was, and what it has caused.
+/// The digests of one record, and of what it has caused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordDigest {
     /// The record itself.
@@ -62,14 +63,14 @@ pub struct RecordDigest {
     pub events: u32,
 }
 
-/// A state. One log index can have two: before a migration, and after it.
+/// The digest of a state. One log index can have two states: before a migration, and after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateDigest {
     /// The log index of its last record.
     pub index: u64,
     /// The version of the service that is in force.
     pub version: u32,
-    /// Its content.
+    /// The hash of its content.
     pub digest: u64,
 }
 
@@ -150,7 +151,7 @@ impl Rehearsal {
         *events = emitted;
         let (input, reply, event_bytes, has_no_events) = stepped?;
         if has_no_events {
-            // A store has rolled them back.
+            // If the service has emitted events, its store has rolled them back.
             events.clear();
         }
         let events = events
@@ -223,7 +224,7 @@ impl Rehearsal {
     }
 
     /// Does what a node does when the newest version of this build comes into force. A store is migrated, and its folder then shows the
-    /// room that this takes. A state in memory is written and read back, and the result is the size of that snapshot.
+    /// disk space that this takes. A state in memory is written and read back, and the result is the size of that snapshot.
     pub fn migrate(mut self) -> Result<(Rehearsal, Option<u64>), String> {
         let (_, newest) = self.versions();
         let mut interpreter: Interpreter = *self.replay.interpreter();
@@ -250,7 +251,7 @@ impl Rehearsal {
     }
 }
 
-/// Equal for the same bytes in any order. So a `HashMap` has one digest, while a variant with another number has another.
+/// A hash that ignores the order of the bytes. So a `HashMap` has one digest, while a variant with another number has another.
 fn in_any_order(bytes: &[u8]) -> u64 {
     bytes.iter().map(|byte| mix(u64::from(*byte) + 1)).fold(0, u64::wrapping_add)
 }
@@ -262,7 +263,7 @@ fn encoding_of(bytes: &[u8]) -> Encoding {
 #[derive(Default)]
 struct Checksums {
     crc: u32,
-    /// Computed only if it is set at first.
+    /// The hash of `in_any_order`. It is computed only if this field starts as `Some`.
     in_any_order: Option<u64>,
     bytes: u64,
     /// Enough of the first bytes to tell the encoding.

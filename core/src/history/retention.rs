@@ -25,7 +25,7 @@ pub struct Retention {
     bytes: u64,
 }
 
-/// The groups of a name have no [`Retention`] that could be changed.
+/// The error of `Node::set_retention`: the name is empty, or its state machine was defined without a [`Retention`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} has no retention to change: give its state machine one with `NodeBuilder::retention`")]
 pub struct NoRetention(pub(crate) String);

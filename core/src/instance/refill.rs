@@ -13,7 +13,8 @@ use crate::raft::snapshots::Provenance;
 use crate::raft::snapshots::borrow::Use;
 use crate::repair::lenders::Lenders;
 
-/// The replica looks at its snapshots at this interval. It doubles up to [`PAUSE_MAX`] while nobody has an older one.
+/// The interval at which the replica checks whether it lacks an older snapshot. It doubles up to [`PAUSE_MAX`] while no other node can send
+/// one.
 const PAUSE: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
@@ -55,7 +56,7 @@ async fn refill(instance: &Instance, provenance: &Provenance) -> Result<(), Stri
     let mut own = snapshots.list().into_iter().filter_map(|base| base.last);
     let before = own.find(|own| *own > start).ok_or("the replica has no snapshot yet")?.raft_index;
 
-    // The oldest one is not enough. The log of a replica that is repaired later may begin behind it.
+    // Borrow all missing snapshots, not only the oldest. The log of a replica that is repaired later may begin after the oldest.
     let mut from = start.raft_index;
     loop {
         let borrowed = match lenders.snapshot(provenance, snapshots, Use::Refill { from, before }).await {

@@ -10,7 +10,7 @@ use crate::replica::guard::Obstacle;
 impl Instance {
     /// All that troubles this replica now. Asks no other node, and wakes no group.
     pub(crate) fn troubles(&self) -> Troubles {
-        // The further groups have no monitor. The pulses tell whether they have a leader.
+        // Only the first group has a monitor. For any other, the heartbeats between the nodes tell whether it has a leader.
         let lacks_leader = self.consensus.on_demand().is_some() && !self.seems_available();
         // The replica knows these for certain, so they need not wait for the monitor's next sample.
         let own = [
@@ -33,7 +33,7 @@ impl Instance {
         Arc::new(move || instance.upgrade().map(|instance| instance.troubles()).unwrap_or_default())
     }
 
-    /// Set while the replica waits before a record that has failed.
+    /// The trouble of a replica that is blocked at a record that has failed. `None` for any other replica.
     pub(crate) fn failed_record(&self) -> Option<Trouble> {
         let stall = self.replica.gate().stall().filter(|stall| stall.obstacle != Obstacle::Uncleared)?;
         Some(Trouble::FailedRecord(stall.index))

@@ -27,7 +27,7 @@ pub(crate) struct LogEnd {
 pub(crate) struct Freshness {
     /// A term, and the node's own clock minus the log time of that term's leader, in nanoseconds.
     offset: Option<(u64, i128)>,
-    /// The departures and raft indexes of the ends that the replica has not applied yet.
+    /// For each reported end of the log that the replica has not applied yet: when its message left, and its raft index.
     awaited: VecDeque<(Duration, u64)>,
     /// The latest time at which the leader held nothing that the replica lacks now.
     current_at: Option<Duration>,
@@ -55,12 +55,13 @@ impl Freshness {
         *self = Freshness { offset: self.offset, seems_late: self.seems_late, ..Freshness::default() };
     }
 
-    /// Whether the latest message has been on its way for long. If so, the node should ask the leader for its log time, and pass the answer to [`Freshness::compare_clocks`].
+    /// Whether the latest message seems to have taken long to arrive. If so, the node should ask the leader for its log time, and pass the
+    /// answer to [`Freshness::compare_clocks`].
     pub(crate) fn seems_late(&self) -> bool {
         self.seems_late
     }
 
-    /// The leader of `term` has read this log time at some moment after `asked`.
+    /// Corrects the offset between the clocks. The leader of `term` has read `log_time_ns` at some moment after `asked`.
     pub(crate) fn compare_clocks(&mut self, term: u64, asked: Duration, log_time_ns: u64) {
         if let Some((_, offset)) = self.offset.as_mut().filter(|(of_term, _)| *of_term == term) {
             *offset = (*offset).max(asked.as_nanos() as i128 - i128::from(log_time_ns));

@@ -32,7 +32,7 @@ pub(crate) struct Sample {
     pub(crate) hears_late: bool,
     pub(crate) is_replacing_disk: bool,
     pub(crate) waits_for_groups: bool,
-    /// The labels of the further groups that have no leader.
+    /// The labels of the groups that have no leader, apart from the first group.
     pub(crate) leaderless_groups: Vec<String>,
     /// Whether the node is not yet a member of a formed cluster.
     pub(crate) is_outsider: bool,
@@ -42,15 +42,16 @@ pub(crate) struct Sample {
     pub(crate) silences: SmallMap<NodeId, Duration>,
     /// A peer is lost after this silence.
     pub(crate) silence_max: Duration,
-    /// The reason of each peer whose last probe was denied.
+    /// For each peer whose last probe failed with `TransportError::Denied`, as with a refused certificate: the text of that error.
+    /// A later probe whose connection breaks leaves the entry as it is.
     pub(crate) denials: SmallMap<NodeId, String>,
     /// The longest recent wait for the disk.
     pub(crate) longest_sync: Duration,
     /// The age of the oldest write that is not durable yet.
     pub(crate) sync_wait: Duration,
-    /// Says what else stretches the timeouts.
+    /// A warning about the slow disk, processor or link that makes this node lengthen its timeouts.
     pub(crate) slowness: Option<String>,
-    /// `LowRoom` or `FullDisk`, and its sentence.
+    /// Set if disk space is short: `LowRoom` or `FullDisk`, and the sentence that describes it.
     pub(crate) room: Option<(Trouble, String)>,
     pub(crate) snapshot_fails: bool,
     pub(crate) clock_ahead_ms: i64,
@@ -68,7 +69,7 @@ impl Sample {
             Stage::Retired => add(Trouble::Retired, RETIRED),
         }
 
-        // The place in the cluster. Without a leader, the node cannot catch up in any way, so the rest would only distract.
+        // Leadership and membership. Without a leader, the node cannot catch up in any way, so the rest would only distract.
         if self.lacks_leader {
             add(Trouble::NoLeader, &self.describe_missing_leader());
         } else {
@@ -119,7 +120,7 @@ impl Sample {
             add(Trouble::NoSnapshot, "this node cannot take snapshots, so its log grows");
         }
 
-        // The clock and the calendar.
+        // The clock, and the expiry of the certificate.
         if self.clock_ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MS_MAX {
             let (direction, remedy) = match self.clock_ahead_ms > 0 {
                 true => ("ahead of", ". If they are right, run `lovebird correct-time`"),

@@ -1,5 +1,5 @@
 //! Follows the [preference](crate::peers::preference) for a zone: keeps it up to date, warns if it has no effect, and hands the first
-//! group to a node in the zone. The further groups get there through the directory (`groups::planner` and `groups::leading`).
+//! group to a node in the zone. The other groups' leaders move there through the directory (`groups::planner` and `groups::leading`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::service::panics::contain;
 
 const ALARM: &str = "leader zone";
 
-/// Each round renews or ends the alarm. This only has to be longer than a round.
+/// How long the alarm lasts, in election timeouts. Each round of `follow` renews or ends it, so this only has to exceed one round.
 const ALARM_ELECTIONS: u32 = 1000;
 
 impl Handler {
@@ -48,7 +48,7 @@ pub(super) async fn follow(first: Arc<Instance>, preference: Arc<Preference>, el
     while first.stop.get().is_none() {
         let term = led_term();
         runtime::sleep(election).await;
-        // A route tells an empty node that a cluster exists. So it is sent only if that is certain.
+        // These calls carry a `Route`, which tells an empty node that a cluster exists. So they are made only if that is certain.
         if !first.formation.takes_part() || first.consensus.committed().is_none() {
             continue;
         }
@@ -56,12 +56,12 @@ pub(super) async fn follow(first: Arc<Instance>, preference: Arc<Preference>, el
         preference.refresh(&first.peers, &membership, |_| true).await;
         let telemetry = first.replica.telemetry();
         match preference.obstacle(&membership) {
-            // The program's subscriber may panic. The monitor reports that.
+            // The program's `tracing` subscriber may panic. The monitor reports that.
             Some(text) => _ = contain(|| telemetry.raise_alarm(ALARM, text, election * ALARM_ELECTIONS)),
             None => telemetry.end_alarm(ALARM),
         }
 
-        // A new leader waits for one round. So its predecessor's answer is newer than the handover, and tells of it.
+        // A new leader waits for one round. So the previous leader's answer is newer than its handover, and counts that handover.
         let Some(term) = term.filter(|term| led_term() == Some(*term)) else { continue };
         let successors = successors(&first, &preference, term);
         if successors.is_empty() || !pace.begins_attempt(ANY_RUN, Instant::now(), election * RETURN_ELECTIONS)

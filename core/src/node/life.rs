@@ -1,4 +1,4 @@
-//! The life of an open node. It only moves down this table, and may leave out rows.
+//! The phases of an open node, from serving to its end. A node only moves down this table, and may leave out rows.
 //!
 //! | phase | what the node does | entered by |
 //! |---|---|---|
@@ -21,13 +21,14 @@ use super::lifecycle::UntypedNode;
 use crate::ports::runtime::{self, Instant, Signal, lock};
 use crate::ports::transport::Health;
 
-/// The other nodes elect leaders for the groups that are not handed over within this time.
+/// The longest wait for handovers. The other nodes elect leaders for the groups that are not handed over by then.
 const HAND_OVER_MAX: Duration = Duration::from_secs(8);
 
 /// The longest wait for the outcomes of commands. It exceeds the default timeout of a client.
 const DRAIN_MAX: Duration = Duration::from_secs(8);
 
-/// The phases `Leaving` and `Draining` together. Supervisors kill a process after 30 s, and its server needs time, too.
+/// The longest time for the phases `Leaving` and `Draining` together. Supervisors kill a process after 30 s, and its server needs time,
+/// too.
 const GOOD_ORDER_MAX: Duration = Duration::from_secs(13);
 
 /// The longest wait for answers to queries. Their callers can safely ask another node.
@@ -39,7 +40,7 @@ const LEADERLESS_TIMEOUTS_MAX: u32 = 4;
 /// The interval at which a drain looks for open calls.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The time in which the last outcomes get from the node to its sockets.
+/// The pause after a drain, in which the last outcomes get from the node to its sockets.
 const LINGER: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -185,7 +186,7 @@ impl UntypedNode {
     }
 }
 
-/// The one stop of a node. It ends the node even if its task is dropped.
+/// Carries out the shutdown of a node, which happens only once. It ends the node even if its task is dropped.
 struct Stop(Arc<UntypedNode>);
 
 impl Stop {
@@ -208,7 +209,8 @@ impl Drop for Stop {
     }
 }
 
-/// Lives in a task that never finishes. While the node serves, only the end of the runtime drops that task.
+/// Ends a serving node when its runtime ends. It lives in a task that never finishes, and while the node serves, only the end of the
+/// runtime drops that task.
 struct Sentinel(Weak<UntypedNode>);
 
 impl Drop for Sentinel {

@@ -18,7 +18,8 @@ pub(crate) struct Pace {
     pub(crate) warning: Mutex<Option<String>>,
     /// How long the disks of a majority of the voters take for a write.
     pub(crate) majority_disk_delay: Mutex<Duration>,
-    /// The reason of each node whose last probe was denied.
+    /// For each node whose last probe failed with `TransportError::Denied`, as with a refused certificate: the text of that error.
+    /// A later probe whose connection breaks leaves the entry as it is.
     pub(crate) denials: Mutex<SmallMap<NodeId, String>>,
     /// The number of probes that each node has answered since any node has probed this one.
     pub(crate) answers_since_probed: Mutex<SmallMap<NodeId, u32>>,

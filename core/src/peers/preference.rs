@@ -24,7 +24,7 @@ use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
 use crate::ports::runtime::{Instant, join_all, lock};
 use crate::ports::transport::calls::{self, ZoneWish};
 
-/// A node gets leaderships for its zone's sake after it has been well for this many election timeouts.
+/// A node in the preferred zone gets leaderships after it has had no trouble, restart or handover for this many election timeouts.
 const STEADY_ELECTIONS: u32 = 10;
 
 /// The preference of this node, and what it knows of the others. A node without the setting has no such value.
@@ -43,13 +43,13 @@ struct Own {
     is_leaving: bool,
     /// The term in which an operator wants this node to lead the first group.
     chosen_term: Option<u64>,
-    /// The further groups that an operator has given to this node, and whether it has led each since then.
+    /// The other groups that an operator wants this node to lead, and whether it has led each since then.
     chosen_groups: SmallMap<GroupId, bool>,
 }
 
 /// What one member has said.
 struct Heard {
-    /// The last answer, which is `None` if the member has no preference. A silent member keeps it.
+    /// The last answer, which is `None` if the member has no preference. It stays while the member is silent.
     wish: Option<ZoneWish>,
     /// When the latest question left, and whether it was answered.
     asked: Instant,
@@ -64,7 +64,7 @@ pub(crate) struct PreferredZone {
     pub(crate) nodes: BTreeSet<NodeId>,
     /// Those of them that may get leaderships now.
     pub(crate) steady: BTreeSet<NodeId>,
-    /// The further groups that an operator has given to a node which still answers. That node may be in any zone.
+    /// The leaders that an operator has chosen for groups other than the first, if they still answer. Such a node may be in any zone.
     pub(crate) chosen: BTreeSet<(NodeId, GroupId)>,
 }
 
@@ -74,7 +74,7 @@ impl Preference {
         Preference { own_zone, preferred, steady_time: election * STEADY_ELECTIONS, own, members }
     }
 
-    /// This node's answer to the others.
+    /// This node's answer to a member that asks for its preference.
     pub(crate) fn wish(&self, peers: &Peers, is_well: bool) -> ZoneWish {
         let run = peers.runs().last().map_or(0, |run| run.token);
         let own = lock(&self.own);
@@ -105,7 +105,7 @@ impl Preference {
         }
     }
 
-    /// Ends the choices of the further groups that this node has led, and leads no longer.
+    /// Forgets an operator's choice for each group other than the first that this node has led, and leads no longer.
     pub(crate) fn end_lost_choices(&self, leads: impl Fn(GroupId) -> bool) {
         lock(&self.own).chosen_groups.retain(|group, has_led| {
             let had_led = std::mem::replace(has_led, leads(*group));
@@ -141,7 +141,7 @@ impl Preference {
         }
     }
 
-    /// Asks the members of the first group that `may_answer`. Returns whether all of those have answered.
+    /// Asks the members of the first group that `may_answer` for their preferences. Returns whether all of those have answered.
     pub(crate) async fn refresh(
         &self,
         peers: &Peers,

@@ -94,7 +94,7 @@ pub trait Disk: Send + Sync + 'static {
         None
     }
 
-    /// All that the disk tells about the room for a directory. By default, that is the free space and the size.
+    /// All that the disk tells about the space for a directory. By default, that is the free space and the size.
     #[doc(hidden)]
     fn measure(&self, dir: &Path) -> Option<Measurement> {
         let free = self.free_bytes(dir)?;
@@ -127,7 +127,7 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Asks the system to read these bytes from the device next time, and not from its cache. Does nothing by default.
     fn forget_cached(&self, _offset: u64, _bytes: u64) {}
 
-    /// Promises that nobody else opens this file. So once it is removed and this handle is dropped, its room may be
+    /// Promises that nobody else opens this file. So once it is removed and this handle is dropped, its disk space may be
     /// freed in steps. Does nothing by default.
     fn mark_as_private(&self) {}
 

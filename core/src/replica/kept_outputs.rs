@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// An estimate is too high by at most one part in this many of all kept outputs, or by this many bytes.
+/// An estimate is too high by at most the size of all kept outputs divided by this number, or by this many bytes if that is more.
 const PRECISION: u64 = 256;
 
 #[derive(Debug, Default)]
@@ -11,7 +11,7 @@ pub(super) struct KeptOutputs {
     total: u64,
     /// The part of `total` whose entries are purged.
     purged: u64,
-    /// Some entries, each with the value that `total` had after it.
+    /// The raft indexes of some entries, each with the value that `total` had after it.
     marks: VecDeque<(u64, u64)>,
 }
 

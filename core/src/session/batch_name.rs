@@ -1,11 +1,12 @@
 //! The name of the session that holds the [key of a batch](crate::client::BatchKey).
 //!
-//! It is a mark, a hash of the key, and a hash of the request. To the log's rules, this is a name like any other. Only a
-//! leader looks inside, and refuses the same key with another request. Stored keys depend on this form, so never change it.
+//! It is a fixed prefix, a hash of the key, and a hash of the request. The replicas treat it like any other session's name. Only a leader
+//! looks inside, and refuses the same key with another request. Stored keys depend on this form, so never change it.
 
 use sha2::{Digest, Sha256};
 
-/// An HTTP header cannot contain the first character, so no numbered key from there has such a name.
+/// The prefix of each such name. An HTTP header cannot contain a newline, so no key of the form `NAME/NUMBER` from a header can collide
+/// with it.
 const MARK: &str = "\nbatch ";
 
 const KEY_DIGITS: usize = 32;

@@ -6,7 +6,7 @@ use lovebird_core::format::position::Position;
 
 use crate::delivery::place::AnyClient;
 
-/// A source's log, with all acknowledged commands.
+/// The log of a group that a feed reads. `end` lies after all commands that were acknowledged when this value was made.
 pub(crate) struct ForkedLog {
     source: AnyClient,
     end: Position,
@@ -52,7 +52,7 @@ impl ForkedLog {
             return Ok(Ok(fork));
         }
         if new.start == first {
-            // After a cut, no checkpoint is beyond the fork.
+            // If all logs were forked at the same instant, no checkpoint is beyond the fork.
             let is_certain = era::began_at_cut(self.term) && fork.index() <= checkpoint.index();
             return Ok(is_certain
                 .then_some(fork)

@@ -73,7 +73,7 @@ impl LiveFeeds {
         joined(&lists.declared, &lists.added).check()
     }
 
-    /// The declared plan, with all that was added so far.
+    /// The feeds and sources of `declared`, and all that were added so far.
     pub(super) fn added_to(&self, declared: &Plan) -> Plan {
         joined(declared, &lock(&self.0).added)
     }
@@ -102,7 +102,8 @@ impl LiveFeeds {
     }
 }
 
-/// The result refers to no [`LiveFeeds`], so one of them can store it.
+/// Adds the feeds and sources of `added` to a copy of `declared`. The result refers to no [`LiveFeeds`], so storing it in one makes no
+/// reference cycle.
 fn joined(declared: &Plan, added: &Plan) -> Plan {
     let mut plan = declared.clone();
     plan.live = None;

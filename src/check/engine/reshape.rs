@@ -13,7 +13,7 @@ use crate::OwnedKeys;
 use crate::check::Rng;
 use crate::check::reshaping::ROUNDING_MAX;
 
-/// So many queries compare a state before and after its move to disk.
+/// The number of queries that compare a state before and after its move to disk.
 const QUERIES: u64 = 32;
 
 impl Family {
@@ -121,7 +121,7 @@ impl Replica {
         converted.restarted_with(&converted.save()?)
     }
 
-    /// A group that moves to disk as a whole keeps its timer, and answers as before.
+    /// Checks that a group which moves to disk as a whole keeps its timer, and answers as before.
     fn check_move(&mut self, moved: &mut Replica) -> Result<(), Finding> {
         let headline = format!(
             "A move to disk (+) changes {} after record {}:",
@@ -183,7 +183,8 @@ impl Judge {
         self.watch_timers(false)
     }
 
-    /// The records that invariants see. Only one child shows those of its parent, so all groups together show each record once.
+    /// The records that invariants see. After a split, only one of the new groups shows the old group's records, so all groups together
+    /// show each record once.
     pub(super) fn shown_log(&self) -> &[Logged] {
         &self.log()[self.hidden_records..]
     }

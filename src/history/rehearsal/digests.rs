@@ -15,7 +15,7 @@ use lovebird_storage::{Disk, ReadOnlyDisk, RealDisk};
 
 use crate::GroupId;
 
-/// The number changes if the layout or any digest does.
+/// The first line of the file. Its number changes if the layout or any digest does.
 const TITLE: &[u8] = b"lovebird digests 1\n";
 const TITLE_OF_ANY_RELEASE: &[u8] = b"lovebird digests ";
 
@@ -78,7 +78,7 @@ fn title_of(file: &dyn DiskFile) -> io::Result<Option<Vec<u8>>> {
     Ok(title.starts_with(TITLE_OF_ANY_RELEASE).then_some(title))
 }
 
-/// The file gets its name only in [`DigestWriter::finish`]. So a run that fails leaves no digests.
+/// Writes the digests into a temporary file, which gets its name only in [`DigestWriter::finish`]. So a run that fails leaves no digests.
 pub(super) struct DigestWriter {
     pub(super) path: PathBuf,
     partial: PathBuf,
@@ -90,7 +90,7 @@ pub(super) struct DigestWriter {
 impl DigestWriter {
     pub(super) fn create(path: &Path) -> io::Result<DigestWriter> {
         let create = || {
-            // Two swapped arguments must not cost a backup.
+            // A user who swaps two arguments must not overwrite a backup.
             if RealDisk.exists(path)? && title_of(&*ReadOnlyDisk.open(path)?)?.is_none() {
                 return Err(io::Error::other("it exists, and holds something other than digests"));
             }
@@ -215,7 +215,8 @@ impl DigestReader {
         Ok(Some(block.records[(index - block.after - 1) as usize]))
     }
 
-    /// Call this before the first state of a stretch. Any other state is in the block of its record.
+    /// Loads the block in which the records after the log index `after` begin. Call this before you ask for the first state of a stretch.
+    /// Any other state is in the block of its record.
     pub(super) fn load(&mut self, group: GroupId, after: u64) -> io::Result<()> {
         let Some((key, offset)) = self.offsets.range((group, 0)..=(group, after)).next_back() else {
             return Ok(());

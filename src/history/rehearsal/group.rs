@@ -16,14 +16,14 @@ use super::{Digests, Run, Stop};
 use crate::GroupId;
 use crate::history::commands::{difference, record_lines};
 
-/// A finding shows this many lines of the difference between two states, each with this many characters.
+/// The most lines that a finding shows of the difference between two states, and the most characters of each.
 const DIFFERENCE_LINES_MAX: usize = 40;
 const LINE_CHARS_MAX: usize = 200;
 
-/// The work that a run may spend on states beyond its share, in hashed values. It takes about a second.
+/// The initial budget for hashing states, in hashed values. Hashing that many takes about a second.
 const FREE_VALUES: u64 = 8 << 20;
 
-/// Each record earns this much work. It is a small part of what the record itself takes, which is far more with a store.
+/// What each record adds to that budget. It is a small part of the work that the record itself takes, which is far more with a store.
 const VALUES_PER_RECORD: u64 = 2;
 const VALUES_PER_RECORD_ON_DISK: u64 = 50;
 
@@ -41,7 +41,7 @@ impl Budget {
         Budget { values: FREE_VALUES, each_state }
     }
 
-    /// Called after each record. `cost` is what the last state has taken.
+    /// Whether to hash the state after the record `index`. Call this after each record. `cost` is the work that the last hash has taken.
     fn allows(&mut self, index: u64, cost: u64, is_on_disk: bool) -> bool {
         let (earned, cost) = match is_on_disk {
             true => (VALUES_PER_RECORD_ON_DISK, cost + VALUES_PER_COMMIT),
@@ -191,7 +191,8 @@ impl<'a, 'r> GroupRun<'a, 'r> {
         Ok(())
     }
 
-    /// The cluster has written this snapshot after the same records. This build reads it, so the encodings need not be equal.
+    /// Compares the replayed state with a snapshot that the cluster has written after the same records. This build reads the snapshot, so
+    /// the encodings need not be equal.
     fn compare_with(&mut self, snapshot: &Arc<BackupPast>) -> Result<(), Stop> {
         let theirs = restore(snapshot, snapshot.state(), self.service, self.label)?;
         let hash = |rehearsal: &Rehearsal| rehearsal.state().map_err(|reason| self.after_record(&reason));

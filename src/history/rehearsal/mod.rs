@@ -42,7 +42,7 @@ use source::{Source, Stretch};
 pub(super) struct Request {
     pub(super) source: PathBuf,
     pub(super) digests: Digests<PathBuf, PathBuf>,
-    /// A name, or one group of it.
+    /// Limits the run to the groups of one sharded service, such as `orders`, or to one group, such as `orders/3`.
     pub(super) group: Option<String>,
     /// The state is hashed after each of these records.
     pub(super) each_state: Option<RangeInclusive<u64>>,

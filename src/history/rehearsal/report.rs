@@ -17,7 +17,7 @@ const LOGGED_EVERY: u32 = 20;
 /// The clock is read after this many records.
 const RECORDS_PER_LOOK: u64 = 64;
 
-/// The report lists this many things that were not compared.
+/// The report lists at most this many things that were not compared.
 const GAPS_LISTED_MAX: usize = 20;
 
 /// The result of a rehearsal that could read its files. The numbers are the exit codes.

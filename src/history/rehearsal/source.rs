@@ -1,4 +1,5 @@
-//! Reads a backup or an archive. A backup is one stretch. An archive has one for each of its bases.
+//! Reads a backup or an archive as *stretches*, each with a state and the records after it. A backup is one stretch. An archive has one for
+//! each time that it has stored new snapshots.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -80,7 +81,8 @@ impl Source {
         }
     }
 
-    /// Deletes the temporary files of the stretch before. The result may lack the groups whose label is not wanted.
+    /// Returns the next stretch, and deletes the temporary files of the one before. The result may lack the groups whose label is not
+    /// wanted.
     pub(super) fn next(&mut self, is_wanted: &dyn Fn(&str) -> bool) -> io::Result<Option<Stretch>> {
         let Archive { runtime, stretches, scratch, .. } = match self {
             Source::Backup(stretch) => return Ok(stretch.take()),

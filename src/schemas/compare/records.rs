@@ -55,9 +55,9 @@ impl<'a> Place<'a> {
 struct Walk<'a> {
     old: &'a Value,
     new: &'a Value,
-    /// With `unevaluatedProperties`, one part of a schema depends on which fields the others name.
+    /// Whether the old schema has `unevaluatedProperties` or `unevaluatedItems`. One part of it then depends on what the others name.
     has_unevaluated: bool,
-    /// This ends recursion.
+    /// The comparisons that have begun. Skipping them ends the walk through a recursive schema.
     visited: BTreeSet<([*const Value; 3], bool)>,
     breaks: Vec<String>,
 }

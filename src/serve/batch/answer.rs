@@ -12,13 +12,13 @@ use crate::{Committed, ProposeError};
 /// The beginning of a response in which all items have succeeded.
 const HEAD: &str = r#"{"failed":0,"results":["#;
 
-/// A guess that saves the copies of a growing buffer.
+/// A guess at the size of one result, so that the buffer rarely has to grow.
 const RESULT_BYTES: usize = 48;
 
 pub(super) struct Answer {
     json: Vec<u8>,
     count: usize,
-    /// Each with the place of its item.
+    /// The failures, each with the position of its item in the request.
     failures: Vec<(usize, Failure)>,
 }
 

@@ -69,7 +69,7 @@ impl<S: Service> App<S> {
         for (number, part) in parts.into_iter().enumerate() {
             let read = || read_part::<G, T>(&items, part.clone(), groups.count(), &convert);
             let commands = first.take().map_or_else(|| block_in_place(read), Ok)?;
-            // Other spaces in a retry can move the end of a part. Its key must not pass for that of other items then.
+            // Different whitespace in a retry can move the end of a part. So the hash covers that end, or the key would match other items.
             let request = digest.wrapping_add(part.end as u64);
             let proposed = propose(&call.part(number), request, &groups, commands, &mut imported).await;
             proposed.map_err(|failure| if number > 0 { failure.after_some_effect() } else { failure })?;
@@ -79,7 +79,7 @@ impl<S: Service> App<S> {
     }
 }
 
-/// The places of each part's items.
+/// Divides the items into parts. Returns the range of each part's items.
 fn parts_of(items: &Items<'_>) -> Result<Vec<Range<usize>>, Failure> {
     let mut parts = Vec::new();
     let mut start = 0;

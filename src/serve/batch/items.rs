@@ -168,7 +168,7 @@ impl<'a> Items<'a> {
         Ok(())
     }
 
-    /// The body up to the end of an item, with spaces in place of all that is before the item.
+    /// The body up to the end of an item, with spaces in place of all before the item. So a parser's error has the true line and column.
     fn alone(&self, range: Range<usize>) -> Vec<u8> {
         let before = self.body[..range.start].iter().map(|byte| if *byte == b'\n' { b'\n' } else { b' ' });
         before.chain(self.body[range].iter().copied()).collect()
@@ -182,7 +182,7 @@ impl<'a> Items<'a> {
             .with("column", column)
     }
 
-    /// Both count from 1.
+    /// The line and the column of the byte at this offset. Both count from 1.
     fn line_and_column(&self, at: usize) -> (usize, usize) {
         let lines = self.body[..at].split(|byte| *byte == b'\n');
         lines.fold((0, 0), |(count, _), line| (count + 1, line.len() + 1))

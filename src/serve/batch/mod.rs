@@ -58,8 +58,8 @@ async fn propose<S: Service>(State(app): State<App<S>>, call: Call) -> Result<An
     // If any group has the key for another request, no group may apply a part of this one.
     let mut sessions = vec![None; clients.len()];
     if let Some((key, claim)) = keys.as_ref().filter(|_| !clients.is_empty()) {
-        // The shards come first. After a reshape, they may know keys that the group of all keys has never seen. If that
-        // group stored a wrong request, it would refuse the retry of the right one.
+        // Store the key in the shards first, and then in the group that holds the keys of all shards. After a reshape, the shards may know
+        // keys that this group has never seen. If it stored a wrong request, it would refuse the retry of the right one.
         sessions = open_all(&call, &clients, key).await?;
         if app.binds_keys().await {
             app.claim(&call, claim).await?;

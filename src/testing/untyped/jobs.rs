@@ -10,7 +10,7 @@ use crate::jobs::{JobOperator, Stage, VersionStatus};
 use crate::testing::TIMEOUT;
 
 impl UntypedCluster {
-    /// `name` is that of the version's groups.
+    /// Adds a version of a job to the nodes' program. `name` is that of the version's groups, such as `totals.v2`.
     pub(crate) fn declare_job(&mut self, name: String, declare: DeclareFeeds) {
         self.feeds.push(declare.clone());
         self.jobs.push((name, declare));

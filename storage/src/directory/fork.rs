@@ -19,7 +19,7 @@ use crate::disk::Disk;
 
 const FORK: &str = "fork";
 
-/// Reads the record of the data directory `data`. One that is damaged replaces no cluster.
+/// Reads the fork record of the data directory `data`. A damaged record counts as one that replaces no cluster.
 pub fn read(disk: &dyn Disk, data: &Path) -> Option<ForkRecord> {
     let path = data.join(SNAPSHOTS).join(FORK);
     if !disk.exists(&path).unwrap_or(false) {
@@ -80,7 +80,7 @@ pub fn end_retirement(disk: &dyn Disk, data: &Path) -> io::Result<bool> {
 }
 
 /// # Errors
-/// If the directory has retired. The error is not one that a repair would answer.
+/// If the directory has retired. The error is `StartError::Config`, so it starts no repair.
 pub fn check_not_retired(disk: &dyn Disk, data: &Path) -> Result<(), StartError> {
     match disk.exists(&data.join(RETIRED)) {
         Ok(true) => Err(StartError::Config(retirement(data))),

@@ -17,7 +17,7 @@ pub fn path(data: &Path) -> PathBuf {
     data.join(SNAPSHOTS).join(TYPES)
 }
 
-/// Reads the file. A missing one knows nothing.
+/// Reads the file. If it is missing, the result has no layouts.
 ///
 /// # Errors
 /// If the file cannot be read, or is damaged.

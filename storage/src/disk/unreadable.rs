@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, Weak};
 use super::DiskFile;
 use crate::sync::lock;
 
-/// Open files of one disk, which testify for each other. None is opened for that alone: closing a second handle of a
-/// database would drop the locks of the first.
+/// Open files of one disk. After a read error in one, reads of these files show whether the disk still works. None is opened for that
+/// alone: closing a second handle of a database would drop the locks of the first.
 #[derive(Clone, Default)]
 pub(crate) struct Witnesses {
     watched: Arc<Mutex<Vec<Weak<dyn DiskFile>>>>,
@@ -19,7 +19,7 @@ pub(crate) struct Witnesses {
 }
 
 impl Witnesses {
-    /// Begins with a file that only testifies.
+    /// Begins with a file that is read only to test the disk, and whose own errors are not examined.
     pub(crate) fn with(other: Option<Arc<dyn DiskFile>>) -> Self {
         Witnesses { other, ..Witnesses::default() }
     }
@@ -45,7 +45,7 @@ impl Witnesses {
     }
 }
 
-/// The cache keeps a page that is not written yet. A read of it says nothing about the device.
+/// Whether the page cache has this byte. It keeps a page that is not written yet, and a read of that says nothing about the device.
 #[cfg(target_os = "linux")]
 fn is_cached(file: &dyn DiskFile, offset: u64) -> bool {
     use rustix::io::{ReadWriteFlags, preadv2};

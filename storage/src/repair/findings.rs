@@ -23,7 +23,7 @@ pub fn further_damage(
     for read in [metadata::read(disk, data).map(drop), skips::read(disk, data).map(drop)] {
         found.extend(damage_in(read)?);
     }
-    // Each release that writes receipts has noted its run before.
+    // Each release that writes receipts has recorded its start in the metadata before. So receipts prove that this file has existed.
     if disk.exists(&data.join(receipts::RECEIPTS))? && !disk.exists(&data.join(metadata::METADATA))? {
         found.push(format!("{} is lost", data.join(metadata::METADATA).display()));
     }
@@ -46,7 +46,8 @@ fn damage_in(read: io::Result<()>) -> io::Result<Option<String>> {
     }
 }
 
-/// A snapshot that is refused has its own sentence. A group that is being erased has lost its vote.
+/// Whether a group's log is purged further than any snapshot reaches. A snapshot that is refused is reported elsewhere. A group without a
+/// vote is being erased, and does not count.
 fn lacks_snapshot(group: &GroupReport, snapshots: &[SnapshotView]) -> bool {
     let Some(purged) = group.state.purged.filter(|_| group.state.vote.is_some()) else { return false };
     !snapshots.iter().filter(|view| view.group == group.group).any(|view| match &view.state {

@@ -33,7 +33,7 @@ impl BackupPast {
     /// Verifies every byte of the snapshot at `path` and of the files beside it, as an import does.
     pub fn open(disk: Arc<dyn Disk>, path: &Path) -> io::Result<BackupPast> {
         let view = inspect_file(&*disk, path, Depth::Everything)?;
-        // An older store is only a checkpoint, without data.
+        // An older snapshot of a state on disk may be only a checkpoint, without the store's data.
         let with_data = |path: &Path| {
             let file = open_file(&*disk, path, Depth::Ends)?;
             let has_data = !matches!(contents_of(&file)?, Contents::Checkpoint);
@@ -97,7 +97,7 @@ impl Past for BackupPast {
         Ok(Arc::new(open_file(&*self.disk, path.ok_or(io::ErrorKind::NotFound)?, Depth::Ends)?))
     }
 
-    /// A tail has no index. So this is fast only if it continues the last call.
+    /// A tail can only be read from its start. So this is fast only if it continues the last call.
     fn entries(&self, from: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let mut place = self.reader.lock().unwrap_or_else(PoisonError::into_inner);
         if place.as_ref().is_none_or(|(_, next)| *next > from) {

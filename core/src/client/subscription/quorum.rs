@@ -12,7 +12,7 @@ use crate::format::identity::GroupId;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{Endpoint, TransportError, calls};
 
-/// The nodes are asked this many times within the limit.
+/// How often the nodes are asked within `QuorumWatch::limit`, the time without a quorum after which a subscription fails.
 const ROUNDS: u32 = 2;
 
 /// Shortest pause between two rounds.
@@ -21,10 +21,11 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// A node gets at least this long for its answer.
 const ANSWER_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// Asks the nodes for their quorum while a reader waits.
+/// Asks the nodes whether they have a quorum, while a reader waits for its next record.
 pub(super) struct QuorumWatch {
     limit: Duration,
-    /// It outlasts a call of `next`, so that a caller who drops that future again and again still learns of an outage.
+    /// Resolves at an outage. It outlasts a call of the reader's `next`, so that a caller who drops that future again and again still
+    /// learns of the outage.
     asking: Option<BoxFuture<'static, ()>>,
 }
 
@@ -33,7 +34,7 @@ impl QuorumWatch {
         QuorumWatch { limit, asking: None }
     }
 
-    /// Returns when no node has had a quorum for the limit. You can drop the future at any time.
+    /// Returns when no node has had a quorum for the time `limit`. You can drop the future at any time.
     pub(super) async fn outage(&mut self, nodes: &Arc<Nodes>) -> SubscribeError {
         let limit = self.limit;
         self.asking.get_or_insert_with(|| Box::pin(until_outage(nodes.clone(), limit))).await;
@@ -43,7 +44,7 @@ impl QuorumWatch {
         SubscribeError::Ended { reason, cause: Cause::Temporary }
     }
 
-    /// Begins the limit anew. Call this after each record, and after an outage.
+    /// Restarts the wait for an outage. Call this after each record, and after an outage.
     pub(super) fn reset(&mut self) {
         self.asking = None;
     }
@@ -63,7 +64,7 @@ async fn until_outage(nodes: Arc<Nodes>, limit: Duration) {
     }
 }
 
-/// The preferred node usually has one, so the others are asked only if it has none.
+/// Whether any node has a quorum. The preferred node usually has one, so the others are asked only if it has none.
 async fn any_has_quorum(nodes: &Nodes, timeout: Duration) -> bool {
     let mut all = nodes.all();
     let (_, preferred) = all.remove(0);

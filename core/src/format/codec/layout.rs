@@ -8,14 +8,14 @@ use sha2::{Digest, Sha256};
 
 use crate::format::skip::{seal, unseal};
 
-/// A rollback passes to any of this many earlier layouts.
+/// How many accepted layouts a node remembers for each type. A rollback to any of them passes the check.
 const EARLIER_MAX: usize = 256;
 
 /// A type and all types within it. The first one is the type itself. Empty for a type without parts, and for an unknown one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     pub(super) types: Vec<Vec<Part>>,
-    /// The types that accept no made-up value. In a tuple or a map, they hide what follows them.
+    /// The types that refuse all sample values with which `probe` explores a type. In a tuple or a map, they hide the parts after them.
     #[serde(skip)]
     pub(super) obstacles: BTreeSet<&'static str>,
     /// Whether the build switches to the self-describing encoding. It still reads bincode, but later builds may move their parts.
@@ -28,7 +28,7 @@ pub struct Layout {
 pub(super) struct Part {
     /// Its name and its aliases.
     pub(super) names: Vec<String>,
-    /// The place of its type in the layout.
+    /// The index of its type in `Layout::types`.
     pub(super) inner: Option<u32>,
     /// The kind of its value, if that has no parts.
     pub(super) leaf: String,
@@ -37,7 +37,7 @@ pub(super) struct Part {
 impl Layout {
     /// The parts of a type. A list, an `Option` or a newtype stands for what it holds.
     fn parts(&self, mut place: Option<u32>) -> &[Part] {
-        // A type may hold only itself.
+        // The loop is bounded, because a recursive type may wrap nothing but itself.
         for _ in 0..self.types.len() {
             match place.and_then(|place| self.types.get(place as usize)).map(Vec::as_slice) {
                 Some([only]) if only.names.is_empty() => place = only.inner,
@@ -65,7 +65,7 @@ impl Layout {
         true
     }
 
-    /// The types behind which this layout is unknown.
+    /// The names of the types that could not be explored. This layout lacks what follows them in a tuple or a map.
     pub fn obstacles(&self) -> impl Iterator<Item = &'static str> {
         self.obstacles.iter().copied()
     }
@@ -118,7 +118,7 @@ impl Layout {
     }
 }
 
-/// The layouts of a program's stored values. Each key says which, as in "the commands of `orders`".
+/// The layouts of a program's stored values. Each key describes the values, as in "the commands of `orders`".
 pub type Layouts = BTreeMap<String, Layout>;
 
 /// What a node remembers of the programs that have written its data.
@@ -133,7 +133,8 @@ struct Known {
 }
 
 impl KnownLayouts {
-    /// Accepts each layout that gives stored values their old meaning. Describes the others, and keeps their predecessors.
+    /// Accepts each layout that gives stored values their old meaning. For each other one, returns a sentence about what has moved, and
+    /// keeps the layout that was known before.
     pub fn accept(&mut self, layouts: &Layouts) -> Vec<String> {
         let mut findings = Vec::new();
         for (values, layout) in layouts {

@@ -1,4 +1,4 @@
-//! Keeps a leader's task from using up the skips of its group.
+//! Pauses a leader's task whose commands keep failing, so that it does not use up its group's limit on automatic skips.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -16,7 +16,7 @@ impl TaskSkips {
         *times = [times[1], Some(Instant::now())];
     }
 
-    /// The time until the task may risk another skip.
+    /// How long the task must wait before its next command, so that at most two of its commands are skipped within `RATE_PERIOD`.
     pub(crate) fn pause(&self) -> Duration {
         lock(&self.0)[0].map_or(Duration::ZERO, |earlier| Instant::now().until(earlier + RATE_PERIOD))
     }

@@ -4,17 +4,18 @@
 //! A round of consensus costs about the same for one command as for a hundred. A group alone sends a few batches at once, so that network,
 //! disk and processor work at the same time. Later commands wait, and form a larger batch.
 //!
-//! **At a distance**, those few batches would leave together, and all later commands would wait for most of a round trip. So further
-//! batches follow at an even pace, as long as they are small. The pace and the depth come from the shortest recent round trip, which
-//! includes the least waiting. On a fast network, that time is too short for any further batch.
+//! **If round trips are long**, those few batches would leave together, and all later commands would wait for most of a round trip. So
+//! further batches follow at an even pace, as long as they are small. The pace and the depth come from the shortest recent round trip,
+//! which includes the least waiting. On a fast network, that time is too short for any further batch.
 //!
 //! **If many groups are busy**, they already fill the gaps for each other. More batches in flight would then only be smaller, and need more
-//! rounds. So each group waits for its batch, and collects the next one meanwhile. But far apart, all groups wait for the network, and the
-//! processors are idle. So a group waits only for a time that grows with the number of busy groups. If their rounds keep the processors
+//! rounds. So each group waits for its batch, and collects the next one meanwhile. But if the nodes are far apart, all groups wait for the
+//! network, and the processors are idle. So a group waits only for a time that grows with the number of busy groups. If their rounds keep
+//! the processors busy, its batch ends before that time.
 //! busy, its batch ends before that time.
 //!
-//! No group ever waits for another one: a group with nothing in flight may always send. Each name has its own count, so the load of
-//! one name does not change the latency of another.
+//! No group ever waits for another one: a group with nothing in flight may always send. Each sharded service has its own count of busy
+//! groups, so the load of one service does not change the latency of another.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,14 +27,15 @@ use crate::ports::runtime::Instant;
 /// Number of batches that a group alone may send at once.
 const BURST: usize = 4;
 
-/// The least time between two further batches. So a group begins at most 500 early rounds a second.
+/// The least time between two batches beyond the `BURST`. So a group begins at most 500 such rounds a second.
 const PACE_MIN: Duration = Duration::from_millis(2);
 
-/// A round trip has at most this many further batches. A command then waits for a few percent of a round trip, however long that is.
+/// The most batches beyond the `BURST` that leave within one round trip. A command then waits for a few percent of a round trip, however
+/// long that is.
 const STEPS: u32 = 16;
 
-/// A further batch leaves only while those in flight have at most this [`weight`]. A full batch has 1 MiB, so a deep pipeline holds no more
-/// than a burst of full batches.
+/// A batch beyond the `BURST` leaves only while those in flight take at most this much memory, by [`weight`]. A full batch has 1 MiB, so a
+/// deep pipeline holds no more than a burst of full batches.
 const WEIGHT_MAX: usize = 3 << 20;
 
 /// The shortest round trip is forgotten after this time, because the leader or its nearest followers may be others by then.
@@ -86,7 +88,7 @@ impl Pipeline {
         Pipeline { groups, burst: BURST, in_flight: 0, sent: now, shortest, room_in: None }
     }
 
-    /// For batches that gain nothing from overlapping, except at a distance.
+    /// Turns the burst off, for batches that gain nothing from overlapping unless round trips are long.
     pub(crate) fn without_burst(mut self) -> Self {
         self.burst = 1;
         self
@@ -134,7 +136,7 @@ impl Pipeline {
         (is_within_depth && weight() <= WEIGHT_MAX).then(|| pace.max(self.groups.spacing()))
     }
 
-    /// The time after which the group should ask for room again, if no batch ends earlier.
+    /// The time after which the group should call `has_room` again, if no batch ends earlier.
     pub(crate) fn room_in(&self) -> Option<Duration> {
         self.room_in
     }

@@ -342,7 +342,8 @@ pub struct ZoneWish {
     /// The node's own zone.
     pub(crate) zone: String,
     pub(crate) preferred: String,
-    /// The node's run, and the number of its handovers in that run. `None` while it has a trouble, or shuts down.
+    /// A random token for the node's current start, and how often the node has handed over the first group's leadership since that start.
+    /// If either changes, its peers wait anew before they give it leaderships. `None` while it has a trouble, or shuts down.
     pub(crate) well_in: Option<(u64, u64)>,
     /// The further groups that an operator has given to the node during this run.
     pub(crate) chosen_groups: Vec<GroupId>,

@@ -1,6 +1,8 @@
-//! The one way in which a replica asks another one for its state. Only the leader's own sending of snapshots goes past it.
+//! Fetches a snapshot from another replica, the *lender*. Each transfer of a state comes through here, except the snapshots that a leader
+//! sends to its followers by itself.
 //!
-//! A repair, a rebuild, a healer, a refill, a parked replica and a leader that saves itself a snapshot all get the same guards:
+//! The same checks apply to each *borrower*: a repair, a rebuild, the healing of a store, a refill of old snapshots, a replica that is
+//! blocked at a failed record, and a leader that fetches a snapshot instead of writing one.
 //!
 //! | guard | checked by |
 //! |---|---|
@@ -8,7 +10,7 @@
 //! | the lender runs, is not under repair, and has found no damage in its store | the lender |
 //! | the file is whole, and covers the entry that the borrower needs | the borrower |
 //! | the borrower's build can read it | the borrower |
-//! | it lacks the effect of each record that the group has skipped at a risk | the borrower |
+//! | the lender has not put the effect of a skipped record into it | the borrower |
 //! | the audit knows where the state comes from | the borrower |
 
 use std::io;
@@ -31,8 +33,8 @@ pub(crate) const PIECE_TIMEOUT: Duration = Duration::from_secs(90);
 /// While a lender prepares its snapshot, the borrower asks at this interval whether it still runs.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// No entry has these terms. So a request with one of them is not a leader's: it asks for a new snapshot, or for the oldest
-/// one. A release before 0.2.4 refuses the second, or sends its newest snapshot.
+/// Special terms for a request, which no entry has. `NEW_TERM` asks the lender for a new snapshot, and `OLDEST_TERM` for its oldest one. A
+/// release before 0.2.4 refuses the second, or sends its newest snapshot.
 pub(super) const NEW_TERM: u64 = 0;
 pub(super) const OLDEST_TERM: u64 = 1 << 63;
 
@@ -43,7 +45,7 @@ pub(crate) enum Use {
     Replace(u64),
     /// To shorten its log up to this entry, as the leader. It keeps its own state.
     Compact(EntryId),
-    /// To stand before its retained records. It is the lender's oldest one between these raft indexes.
+    /// To have a state from which its retained records can be replayed. It gets the lender's oldest snapshot between these raft indexes.
     Refill { from: u64, before: u64 },
 }
 
@@ -82,7 +84,7 @@ impl Loan<'_> {
         let (receiver, file) =
             runtime::blocking(move || receiver.read_back().map(|file| (receiver, file))).await?;
 
-        // The audit and the operator may have spoken during the transfer.
+        // During the transfer, the audit may have outvoted the lender, or an operator may have skipped a record.
         let verdicts = replica.check_readable(file.clone()).await?;
         let index = file.meta().numbering.last_index;
         let read = file.clone();

@@ -16,12 +16,12 @@ pub(super) struct LastAttempts(Mutex<Option<Turn>>);
 struct Turn {
     group: GroupId,
     index: u64,
-    /// A record that hangs must not hold up the other groups for ever.
+    /// When the turn ends at the latest. A record that hangs must not hold up the other groups for ever.
     until: Instant,
 }
 
 impl LastAttempts {
-    /// Returns `false` while a record of another group has its turn.
+    /// Takes the turn for the last attempt at a record. Returns `false` while a record of another group has the turn.
     pub(super) fn begin(&self, group: GroupId, index: u64, time_limit: Duration) -> bool {
         let mut turn = lock(&self.0);
         let now = Instant::now();

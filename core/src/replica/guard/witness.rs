@@ -121,7 +121,8 @@ impl Gate {
         Ok(())
     }
 
-    /// Lets the replica run a record again that has lacked room. The limits stay, and so does a promise.
+    /// Lets the replica try the record at `index` again, if it has failed for lack of memory or disk space. Unlike `release`, this keeps
+    /// the record's limits, and any promise of this replica not to apply it.
     pub(crate) fn try_again(&self, index: u64) {
         let mut state = lock(&self.state);
         if state.stall == Some(Stall { index, obstacle: Obstacle::Failed(FailureKind::Space) }) {

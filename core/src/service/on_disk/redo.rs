@@ -4,7 +4,7 @@
 //! until a sync has covered them. Whoever next uses the store does this, while all others wait:
 //!
 //! 1. It opens the files again.
-//! 2. It finds the last commit that they have, by its head.
+//! 2. It finds the last commit that they have, by the stored `Head`, which says how far the store has applied the log.
 //! 3. It repeats the later commits. Only the service sees that.
 
 use std::collections::VecDeque;
@@ -36,7 +36,7 @@ struct Shared {
 
 struct State {
     store: Arc<dyn AnyStore>,
-    /// The head before the first kept commit, as a note. `None` before the first transaction.
+    /// The encoded `Head` that the store had before the first commit in `unsynced`. `None` before the first transaction.
     synced_head: Option<Vec<u8>>,
     unsynced: VecDeque<Commit>,
     unsynced_bytes: usize,
@@ -48,7 +48,7 @@ struct State {
 struct Commit {
     steps: Vec<Step>,
     bytes: usize,
-    /// The head that it has written, as a note.
+    /// The encoded `Head` that this commit wrote, if any. It says how far the store has applied the log.
     head: Option<Vec<u8>>,
 }
 
@@ -72,7 +72,7 @@ impl Redoing {
 }
 
 impl Shared {
-    /// The state, with a store that has all commits.
+    /// Locks the state. If the store was abandoned, first opens it again and repeats its lost commits.
     fn whole(&self) -> io::Result<MutexGuard<'_, State>> {
         let mut state = lock(&self.state);
         if state.store.is_abandoned() {
@@ -131,7 +131,7 @@ impl State {
     }
 }
 
-/// Empty in a new store.
+/// The store's encoded `Head`. It is empty in a new store.
 fn head_of(store: &dyn AnyStore) -> io::Result<Vec<u8>> {
     Ok(store.view()?.note_from(HEAD_KEY)?.map(|(_, note)| note).unwrap_or_default())
 }

@@ -40,7 +40,7 @@ pub(crate) struct RehearsedStore {
     library: u32,
     /// What the store has applied. Version 0 means that it is not open yet.
     head: Head,
-    /// The log index of the last record that was passed in. An image may be ahead of it.
+    /// The log index of the last record that was passed in. A store that was restored from a snapshot may be ahead of it.
     index: u64,
     calls: usize,
     command_bytes: usize,
@@ -91,7 +91,7 @@ impl RehearsedStore {
         self.token.seed(self.origin, self.library)
     }
 
-    /// Moves on to the record of `context`. Returns `false` if the image has its effect already.
+    /// Moves on to the record of `context`. Returns `false` if the restored store has its effect already.
     fn enter(&mut self, context: &Context) -> bool {
         self.index = context.index();
         let is_new = self.index > self.head.last.index;

@@ -45,7 +45,7 @@ pub(super) struct Leader<'a> {
     /// `None` while the planner has the state, and if the planner has not given it back.
     working: Option<LeaderState>,
     in_flight: FuturesOrdered<BoxFuture<'static, Finished>>,
-    /// For each plan in flight: when it left, and its weight.
+    /// For each batch in flight: when it was proposed, and the memory that it takes.
     departures: VecDeque<(Instant, usize)>,
     pipeline: Pipeline,
     pub(super) pace: WakePace,

@@ -1,4 +1,5 @@
-//! Resets the lost lanes of a feed to the places at which their logs were forked.
+//! Resets the lost lanes of a feed to the places at which their logs were forked. A lane is the part of a feed that reads one group. It is
+//! *lost* if it has stopped because going on would skip or repeat records.
 
 use lovebird_core::format::position::Position;
 use lovebird_core::ports::transport::Read;
@@ -72,7 +73,7 @@ pub(super) async fn reset(
         return Ok(Err(format!("{feed} is not lost there, so it needs no reset")));
     }
 
-    // One batch becomes one entry. So no pump can choose the present end for a lane between its reset and its fork.
+    // One batch becomes one entry. So no lane can start at the log's present end between its `Reset` and the `Ends` that names its fork.
     let mut commands = Vec::new();
     for (following, (group, _)) in (0..ends.len() as u64).rev().zip(&ends) {
         let order = Order::Reset { group: Some(*group), start: Start::Now };

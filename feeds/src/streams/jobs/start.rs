@@ -1,4 +1,4 @@
-//! Finds where a version would begin in its sources, and whether it may begin there.
+//! Finds where a version of a job would begin in its sources, and whether it may begin there.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use super::version::{Declared, LateStart};
 use crate::delivery::registry::Definition;
 use crate::delivery::scan::Scan;
 
-/// The time that a source has for its first record.
+/// The longest wait for the first record of a source.
 const FIRST_RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether this is the version with which its job begins, if the catalog does not have the job.
@@ -102,7 +102,8 @@ async fn beginning(
     if is_table || log.end.index() == 0 {
         return Ok((Scan::begin(log.end), 0));
     }
-    // Only a reader knows how far back any replica reaches. Events count only if the log has their records: one node may still remember others.
+    // Only a reader knows how far back any replica reaches. Events count only if the log has their records: one node may still remember
+    // those of purged records.
     let mut before = purged_before(client.reader(), lane).await?.unwrap_or(0);
     if source.reads_events && before < log.end.index() {
         before = purged_before(client.reader_from(before + 1).with_outputs(), lane).await?.unwrap_or(before);
@@ -111,7 +112,7 @@ async fn beginning(
     Ok((Position::new(log.end.log(), before, time_ns.unwrap_or(0)), log.bytes))
 }
 
-/// The last purged record, if the reader's first one is purged.
+/// The log index of the last purged record, if the record at which the reader begins is purged.
 async fn purged_before(mut reader: Reader, lane: &LaneId) -> Result<Option<u64>, String> {
     match runtime::timeout(FIRST_RECORD_TIMEOUT, reader.next()).await {
         Ok(Ok(_)) => Ok(None),

@@ -1,7 +1,7 @@
-//! Walks through a whole timeline, for a rehearsal.
+//! Walks through a whole timeline, which is the archive of one cluster, for a rehearsal.
 //!
 //! A *stretch* is a state of each group, and the entries from there up to the group's next state in the archive. So the stretches have
-//! each archived record once, and only one of them needs room on the disk at a time.
+//! each archived record once, and only one of them needs disk space at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -99,7 +99,8 @@ impl Stretches {
         Ok(Some(Stretch { groups, is_last: next.is_none() }))
     }
 
-    /// The last point of the next plan, and the point after it. A point that cannot be read is passed over if a later one can.
+    /// The last restore point of the next `Plan`, and the point after it. The points of one plan start from the same snapshots. A point
+    /// that cannot be read is passed over if a later one can.
     async fn next_plan(&mut self) -> io::Result<Option<(RestorePoint, Option<RestorePoint>)>> {
         let RestorePoint { shelf, wall_times, number: end, .. } = &self.last;
         let expired = || {

@@ -70,7 +70,7 @@ impl<'a> Folder<'a> {
         self.disk.exists(&self.path.join(name))
     }
 
-    /// Whether the folder has held a whole store of this format. The mark then names the files that it must have.
+    /// Whether the folder has the marker file of this format. If so, it has held a whole store, and must have that format's files.
     fn is_published(&self, format: &str) -> io::Result<bool> {
         self.has(&format!("{FORMAT_PREFIX}{format}"))
     }
@@ -95,7 +95,7 @@ pub struct RecordFile {
 }
 
 impl RecordFile {
-    /// The caller must sync the folder.
+    /// Opens the file, or creates it. The caller must sync the folder.
     pub fn open(folder: &Folder<'_>) -> io::Result<RecordFile> {
         let file = folder.open_or_create(FILE)?;
         let sequence = newest_copy(&*file).map_or(0, |(sequence, _)| sequence);
@@ -123,7 +123,7 @@ impl RecordFile {
     }
 }
 
-/// The sequence number and the content.
+/// The sequence number and the content of the newest copy that matches its checksum.
 fn newest_copy(file: &dyn DiskFile) -> Option<(u64, Vec<u8>)> {
     let read = |offset: usize| {
         let mut copy = [0; COPY_BYTES];

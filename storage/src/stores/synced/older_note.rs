@@ -1,4 +1,5 @@
-//! Reads the note that the releases 0.2.2 and 0.2.3 keep in place of the record. The first start replaces it.
+//! Reads the *note*: the file that the releases 0.2.2 and 0.2.3 keep in place of the record of what was synced. The first start replaces
+//! it.
 //!
 //! | offset | content |
 //! |---|---|
@@ -15,7 +16,7 @@ use super::wal::{Recovered, Salt};
 pub(super) const FILE: &str = "export-wal-note";
 const INCOMPLETE: u8 = 0x5a;
 
-/// What the note proves about a WAL of which SQLite would recover this much.
+/// What the note proves about the WAL. `found` is what SQLite would recover from that WAL.
 pub(super) fn read(folder: &Folder<'_>, found: &Recovered, has_wal: bool) -> io::Result<Option<Synced>> {
     let mut note = [0; 33];
     if folder.open(FILE)?.is_none_or(|file| file.read_at(0, &mut note).is_err()) {

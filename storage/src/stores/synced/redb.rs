@@ -1,4 +1,4 @@
-//! The record and the check of a store in redb.
+//! The record of what was synced, and the check against it, for a store in redb.
 //!
 //! redb's header has two slots for commits, and one bit says which of them counts. No checksum covers that bit. If it
 //! flips, or if the disk loses a write of the header, redb goes back by a commit. So the record is a copy of the last
@@ -40,7 +40,8 @@ pub fn check(folder: &Folder<'_>) -> io::Result<()> {
     check_with(folder, folder.record()?)
 }
 
-/// Like [`check`], but lets the only copy go back by a commit. Its node then applies the later records again.
+/// Like [`check`], but lets a store go back by a commit if an operator has marked it with the file `only-copy`. Its node then applies the
+/// later records again.
 pub fn check_at_start(folder: &Folder<'_>) -> io::Result<()> {
     check_with(folder, folder.record()?.filter(|_| !is_only_copy(folder.disk, folder.path)))
 }

@@ -1,4 +1,4 @@
-//! The record and the check of a store in SQLite.
+//! The record of what was synced, and the check against it, for a store in SQLite.
 //!
 //! SQLite takes a damaged frame for the torn end of its write-ahead log (WAL). If a checkpoint has copied later frames,
 //! it would lay the earlier ones over newer pages. The store would then have the position of one commit, and data of a
@@ -95,7 +95,7 @@ pub fn check(folder: &Folder<'_>) -> io::Result<Finding> {
     let record = if record.is_some() { record } else { older_note::read(folder, &found, has_frames)? };
     let frames = found.frames;
     let mut finding = compare(record, found)?;
-    // Without a record of its own, a checkpoint may have copied any frame.
+    // If the record names no WAL, a checkpoint may have copied any frame.
     if !has_synced && frames > 0 {
         finding.next = Synced { copied: frames, is_whole: false, ..finding.next };
     }

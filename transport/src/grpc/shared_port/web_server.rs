@@ -53,13 +53,13 @@ struct Site {
     node: axum::Router,
     security: Security,
     http: Builder<TokioExecutor>,
-    /// One for each connection, except those of nodes. The log and the snapshots need files, too.
+    /// One permit for each connection, which keeps files free for the log and the snapshots. A node may connect even if none is left.
     places: Arc<Semaphore>,
     /// Each connection of the program has a clone. `None` once the server closes.
     program_requests: Mutex<Option<mpsc::Sender<()>>>,
-    /// The end of the program's connections.
+    /// Resolves when the program's connections must close.
     closing: Shared<BoxFuture<'static, ()>>,
-    /// The end of the node's connections.
+    /// Resolves when the node's connections must close, too.
     ending: Shared<BoxFuture<'static, ()>>,
 }
 
@@ -73,7 +73,7 @@ struct Visitor {
 }
 
 impl WebServer {
-    /// `port` has no node if that has a port of its own. `security` is the node's.
+    /// Creates the server. If the node listens on a port of its own, `port` has no node. `security` is the node's.
     pub fn new(listener: TcpListener, routes: axum::Router, port: SharedPort, security: Security) -> Self {
         WebServer { listener, routes, port, security }
     }
@@ -235,7 +235,7 @@ impl Site {
         });
         let mut connection = pin!(self.http.serve_connection_with_upgrades(TokioIo::new(socket), service));
 
-        // A stranger stays only to get the reason for its refusal.
+        // A caller without the required TLS stays only to get the reason for its refusal.
         let is_unwanted = async {
             runtime::sleep(if is_stranger { HANDSHAKE_TIMEOUT } else { FIRST_REQUEST_TIMEOUT }).await;
             is_stranger || !has_requested.load(Ordering::Relaxed)

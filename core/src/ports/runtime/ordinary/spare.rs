@@ -11,7 +11,7 @@ pub fn within_a_runtime<T>(start: impl FnOnce() -> T) -> T {
     start()
 }
 
-/// A runtime on one thread. It starts with the first such caller, and lasts as long as the process.
+/// The spare runtime, on one thread. It starts with the first caller that has no runtime, and lasts as long as the process.
 #[cold]
 fn spare() -> &'static Handle {
     static SPARE: OnceLock<Handle> = OnceLock::new();

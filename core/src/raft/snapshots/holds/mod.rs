@@ -1,6 +1,14 @@
-//! The holds on one group's log. This file lists them as the rows of a [table](table), and the [`Purger`] acts on the table's decision.
+//! A *hold* is a reason to keep a group's log from some entry on, instead of purging it. This file lists the holds as the rows of a
+//! [table](table), and the [`Purger`] acts on the table's decision.
 //!
-//! | holder | rank | its own limit, besides room |
+//! The rank of a hold says what happens when disk space runs short:
+//!
+//! - *promised*: the hold stays, even if commands are then refused.
+//! - *needed*: the hold stays, and an early snapshot makes it short.
+//! - *wanted*: the hold is dropped when the spare disk space is nearly gone.
+//! - *convenient*: the hold is dropped as soon as it takes more than the spare disk space that is left.
+//!
+//! | holder | rank | its own limit, besides disk space |
 //! |---|---|---|
 //! | a retention, a feed, the history | promised | [their settings](crate::history) |
 //! | the records after the newest snapshot | needed | the next snapshot |
@@ -37,10 +45,10 @@ use crate::ports::runtime::lock;
 use crate::raft::{Consensus, Replication};
 use crate::replica::Turn;
 
-/// The most that a group keeps for absent members. A named group gets less if the node's budget is short.
+/// The most bytes of log that a group keeps for absent members. A shard gets less if the node's budget for the log is short.
 const ABSENT_BYTES_MAX: u64 = 2 << 30;
 
-/// A follower that sends no reply for this time holds nothing.
+/// No entries are kept for a follower that has sent no reply for this time.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// See the module. Positions in the log are raft indexes.
@@ -55,7 +63,7 @@ pub(crate) struct Holds {
     first_after_own_snapshot: AtomicU64,
     /// The first entry that `keep_records` and `keep_bytes` ask for, as of the newest snapshot.
     first_by_settings: AtomicU64,
-    /// The first entry that the node's budget allows them. If no snapshot covers the entries before it, one is due.
+    /// The first entry that the node's budget allows those two settings to keep. If no snapshot covers the entries before it, one is due.
     first_by_budget: AtomicU64,
     /// The first entry that the budget allows for followers.
     first_for_followers: AtomicU64,
@@ -120,7 +128,7 @@ impl Holds {
         self.first_by_settings.fetch_max(by_records().max(by_bytes).unwrap_or(0), Ordering::Relaxed);
     }
 
-    /// Whether a snapshot would be due at this turn, if room did not matter.
+    /// Whether a snapshot would be due at this turn, if disk space did not matter.
     pub(super) fn schedule(&self, turn: Turn) -> Schedule {
         let LivePast { log, replica, snapshots } = self.past();
         let first_uncovered = snapshots.list().last().map_or(0, Base::next_entry);
@@ -184,8 +192,9 @@ impl Holds {
         Space { spare: disk.spare_bytes(), floor: disk.floor(), groups, margin_of_others }
     }
 
-    /// The holders that stay, and the room that each would take if it were the only one. A promise shows what it adds to the tail,
-    /// `keep_records` what it adds to the promises, and a member or a backup what it adds to `keep_records`.
+    /// The holders that stay, and the disk space that each would take if it were the only one. A promised hold shows what it adds to the
+    /// records after the newest snapshot, `keep_records` what it adds to the promised holds, and a member or a backup what it adds to
+    /// `keep_records`.
     pub(crate) fn holders(&self) -> SmallMap<Holder, u64> {
         let table = self.table(Schedule::NotDue);
         let first_kept = decide(&table, self.space()).first_kept;
@@ -222,7 +231,7 @@ impl Holds {
         rows.filter(|(first, _)| *first >= self.first_stored()).collect()
     }
 
-    /// `snapshot` is the last entry of the snapshot that the follower was sent, unless it has caught up since.
+    /// One item of `followers`. `snapshot` is the last entry of the snapshot that the follower was sent, unless it has caught up since.
     fn follower(&self, id: RaftId, snapshot: Option<u64>) -> Option<(u64, Rank)> {
         let Replication { matched, silent_ms } = self.consensus.replication(id)?;
         let first = matched.max(snapshot).map_or(0, |last| last + 1);
@@ -260,8 +269,9 @@ impl Holds {
         }
     }
 
-    /// A follower that never catches up must not make the log grow for ever. But a follower begins to copy the history at its oldest
-    /// end, which is also the next to go, so it might begin again and again. The log may grow to twice its size for that.
+    /// Whether the log may stay from `first` on for a follower. One that never catches up must not make the log grow for ever. But a
+    /// follower begins to copy the history at its oldest end, which is also the next to go, so it might begin again and again. So with a
+    /// history, the log may grow to twice the size that this node keeps for itself, from `first_of_own` on.
     fn is_allowed_for_follower(&self, first: u64, first_of_own: u64) -> bool {
         let log = &self.past().log;
         first >= self.first_allowed_for_followers()
@@ -273,14 +283,15 @@ impl Holds {
         by_settings.max(self.first_for_followers.load(Ordering::Relaxed))
     }
 
-    /// Beyond the size of the state, a snapshot is cheaper. The budget limits only what stays in addition to the entries from `first` on.
+    /// The most bytes of log that may stay for absent members. Beyond the size of the state, a snapshot is cheaper. The budget limits only
+    /// what stays in addition to the entries from `first` on.
     fn bytes_allowed_for_absent(&self, first: u64) -> u64 {
         self.past().state_bytes().min(self.size_from(first) + self.absent_bytes.load(Ordering::Relaxed))
     }
 
     // ----- the node's budget for the log; see `groups::budgets` -----
 
-    /// Size of the entries that count towards the budget. Those that only a promise or a member holds do not.
+    /// Size of the entries that count towards the budget. Those that stay only for a promised hold or for a member do not.
     pub(crate) fn budgeted_bytes(&self) -> u64 {
         self.past().log.bytes_from(self.first_of_kept_records())
     }
@@ -355,7 +366,8 @@ impl Holds {
         self.past().log.bytes_from(first).max(self.output_bytes_from(first))
     }
 
-    /// No purge and no snapshot can free the entries that are not applied, or the newest two of the snapshots `files`. So they do not count.
+    /// The disk space that it takes to keep the log from `first` on. No purge and no snapshot can free the entries that are not applied, or
+    /// the newest two of the snapshots `files`. So they do not count.
     fn cost_from(&self, first: u64, files: &[Base]) -> Cost {
         let entries_from =
             |first| Cost { files: self.past().log.bytes_from(first), store: self.output_bytes_from(first) };

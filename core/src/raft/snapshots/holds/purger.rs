@@ -1,5 +1,5 @@
-//! Purges the log as far as the [table](super::table) allows. It decides again whenever the room, a member or the time may have changed
-//! the table, also while a snapshot is being written.
+//! Purges the log as far as the [table](super::table) of holds allows. It decides again whenever the free disk space, a member or the time
+//! may have changed the table, also while a snapshot is being written.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -29,11 +29,11 @@ pub(in crate::raft::snapshots) struct Purger {
     absent: Option<AbsentMembers>,
     /// Consensus was asked to purge the entries before this one.
     first_asked: u64,
-    /// Whether this node was the leader at that time.
+    /// Whether this node was the leader when it asked for that purge.
     has_asked_as_leader: bool,
     /// The time after which the table may have changed by itself.
     interval: Option<Duration>,
-    /// Whether a snapshot is being written. It has taken or reserved its room then.
+    /// Whether a snapshot is being written. If so, it has already taken or reserved its disk space.
     pub(in crate::raft::snapshots) is_snapshot_running: bool,
 }
 
@@ -143,7 +143,7 @@ impl Purger {
     }
 
     /// A leader may step down while openraft postpones its purge. openraft then tries again only after the next snapshot, and ignores a
-    /// repeated request. A node without room cannot wait for that snapshot, because it may be the reason why no commands come.
+    /// repeated request. A node with a full disk cannot wait for that snapshot, because the full disk may be why no commands come.
     fn needs_snapshot_to_purge(&self) -> bool {
         let holds = &self.holds;
         self.has_asked_as_leader
@@ -195,7 +195,7 @@ impl Purger {
                 self.holds.history.node.extension.iter().for_each(|extension| extension.end_backup_holds());
                 let text = "a backup or an archive has fallen behind, and the disk has no room to keep the log for it: check `lovebird export`";
                 let telemetry = self.holds.past().replica.telemetry();
-                // The program's subscriber may panic. The monitor reports that.
+                // The program's `tracing` subscriber may panic. The monitor reports that.
                 let _ = contain(|| telemetry.raise_alarm(BACKUP_ALARM, text.to_owned(), REPORT_LIFETIME));
             }
         }

@@ -1,8 +1,9 @@
 //! Decides how far a group's log is purged, and whether a snapshot is due. Nothing else does.
 //!
 //! Each reason to keep records is a [`Row`]. A row keeps the log from one entry to its end, so the oldest row that stays is the purge
-//! point. Whether a row stays depends on its [`Rank`], and on the *spare room*: the free space beyond four
-//! [floors](crate::ports::room) and the next snapshot. Commands are refused only below three floors, so a row yields before that.
+//! point. Whether a row stays or *yields* depends on its [`Rank`], and on the *spare room*: the free disk space beyond four
+//! [floors](crate::ports::room) and the next snapshot. A floor is 2 % of the disk, and at most 64 MiB. Commands are refused only below
+//! three floors, so a row yields before that.
 //!
 //! With 100 MB of spare room:
 //!
@@ -15,10 +16,10 @@
 
 use crate::ports::extension::Holder;
 
-/// A wanted row stays while the spare room is at least one part in this many of the files that it keeps.
+/// A wanted row stays while the spare room is at least the size of the files that it keeps, divided by this number.
 const WANTED_SHARE: u64 = 16;
 
-/// What happens to a row when room runs short.
+/// What happens to a row when disk space runs short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rank {
     /// The row stays, even if commands are then refused.
@@ -31,12 +32,12 @@ pub(super) enum Rank {
     Convenient,
 }
 
-/// The room that it takes to keep the log from some entry on.
+/// The disk space that it takes to keep the log from some entry on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Cost {
-    /// The entries, and the older snapshots among them. A purge gives this room back to the disk.
+    /// The entries, and the older snapshots among them. A purge gives this space back to the disk.
     pub(super) files: u64,
-    /// The replies and events that a store keeps for the entries. A store reuses this room, but never gives it back.
+    /// The replies and events that a store keeps for the entries. A store reuses this space, but never gives it back.
     pub(super) store: u64,
 }
 
@@ -60,7 +61,7 @@ pub(super) struct Row {
     pub(super) cost: Cost,
 }
 
-/// Whether a snapshot would be due if room did not matter.
+/// Whether a snapshot would be due if disk space did not matter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::raft::snapshots) enum Schedule {
     NotDue,
@@ -82,7 +83,7 @@ pub(super) struct Table {
     pub(super) schedule: Schedule,
 }
 
-/// The room on the node's disk.
+/// The free space on the node's disk, and what the node's other groups claim of it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Space {
     /// The free bytes beyond four floors. Negative if fewer are free.
@@ -155,7 +156,7 @@ pub(super) fn decide(table: &Table, space: Space) -> Decision {
     let is_snapshot_due = match table.schedule {
         Schedule::Due => true,
         Schedule::Delayed => tail_bytes > spare,
-        // Behind a promise, a snapshot frees nothing now, and may have to stay. It is only a last resort.
+        // While a promised row keeps older entries, a snapshot frees nothing, and may have to stay. It is only a last resort.
         Schedule::NotDue if is_behind_promise => {
             space.spare <= 0 && tail_bytes > little.max(2 * table.snapshot_bytes)
         }
