@@ -17,7 +17,7 @@ use crate::systems::{GroupCluster, measured_round_trip};
 
 const ROUND_TRIP: Duration = Duration::from_millis(30);
 
-/// At this rate, each call has the cluster for itself.
+/// A rate, in calls per second, that is so low that calls do not overlap.
 const IDLE_RATE: f64 = 10.0;
 
 pub(crate) async fn measure(dir: &Path, scale: &Scale, options: &Options) -> Outcome<Part> {

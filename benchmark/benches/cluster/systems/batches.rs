@@ -13,7 +13,7 @@ use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
 /// Number of writes in a request.
 pub(crate) const ITEMS: u32 = 100;
 
-/// No caller has this key, or a higher one.
+/// The writes that fill up a batch use the keys above this one. The callers' own keys are below it.
 const OTHER_KEYS: u32 = 4_096;
 
 static REQUESTS: AtomicU64 = AtomicU64::new(0);

@@ -7,7 +7,7 @@ use std::time::Instant;
 use crate::system::Outcome;
 
 /// Reads the first `records` records of a topic with kcat's default settings, and checks their offsets and sizes. Returns the number of
-/// records per second, with the start of the program. `None` if kcat is not installed.
+/// records per second, with kcat's startup counted in the time. `None` if kcat is not installed.
 pub(super) async fn read(
     address: &str,
     topic: &str,

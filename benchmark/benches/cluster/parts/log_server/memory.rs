@@ -14,7 +14,7 @@ use crate::systems::log_server::{LogServer, VALUE_BYTES};
 /// Goal for the resident memory with many records, as a multiple of that with few.
 const GOAL: f64 = 1.1;
 
-/// Each round appends the smaller size divided by this number.
+/// Each round appends as many records as the smaller cluster was filled with, divided by this number.
 const ROUND_DIVISOR: u64 = 50;
 
 /// A cluster, and the memory of its nodes after each round.
@@ -44,7 +44,7 @@ impl Filled {
         self.server.check().await
     }
 
-    /// A figure of the node for which it is highest in each round.
+    /// Takes the highest `figure` among the nodes in each round, and returns the spread over the rounds.
     fn largest(&self, figure: fn(&Memory) -> u64) -> Spread {
         let largest = |nodes: &Vec<Memory>| nodes.iter().map(figure).max().unwrap_or(0) as f64;
         Spread::of(&self.rounds.iter().map(largest).collect::<Vec<_>>())

@@ -61,7 +61,7 @@ impl Peer {
         Ok(Peer { stream: Some(stream), rows })
     }
 
-    /// Measures each way once, and checks the number of messages.
+    /// Measures each way to publish once, and checks the number of stored messages.
     async fn round(&mut self, records: u64) -> Outcome<()> {
         let Some(stream) = &mut self.stream else { return Ok(()) };
         for (variant, row) in stream.variants().into_iter().zip(&mut self.rows) {

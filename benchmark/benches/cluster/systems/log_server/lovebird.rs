@@ -25,7 +25,7 @@ pub(crate) const CONNECTIONS: usize = 8;
 
 const TOPIC: &str = "events";
 
-/// The name of the topic's shards, which ends with its generation.
+/// The name of the sharded service that holds the topic: the topic's name and its generation.
 const SHARDS: &str = "events.1";
 
 /// Number of different keys of records.

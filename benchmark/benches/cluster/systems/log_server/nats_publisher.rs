@@ -99,7 +99,7 @@ impl Publisher {
         let mut sent = 0;
         let mut acknowledged = 0;
         while acknowledged < all {
-            // The answers that have arrived together are read first, so that one write replaces all their messages.
+            // All buffered answers are read first, so that one write refills the window for all of them.
             if self.socket.buffer().is_empty() || sent == acknowledged {
                 let end = all.min(acknowledged + self.window);
                 let bytes = self.ends[sent as usize]..self.ends[end as usize];
