@@ -18,7 +18,7 @@ pub const ALL_SHARDS_MAX: u32 = 1024;
 pub const PIPELINES_MAX: usize = 500;
 const GENERATION_MAX: u32 = 999_999;
 
-/// Each generation has so many offsets in each shard. So no offset of a deleted log means anything in its successor.
+/// The number of offsets that each generation owns in each shard. So a log never reuses an offset of a deleted log of the same name.
 const GENERATION_OFFSETS: u64 = 1_000_000_000_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -26,7 +26,7 @@ pub struct Catalog {
     pub logs: BTreeMap<String, Log>,
     /// The last generation of each deleted name.
     pub deleted: BTreeMap<String, u32>,
-    /// A pipeline's name keeps its route for ever, because its cursors mean nothing on another one.
+    /// The route of each pipeline. A name keeps its route for ever, because the pipeline's cursors mean nothing on another one.
     pub pipelines: BTreeMap<String, Route>,
 }
 
@@ -54,7 +54,7 @@ pub enum Kind {
     Table,
 }
 
-/// A record may go when it is beyond one of these. Without both, it stays for ever.
+/// The retention of a log. A record may be deleted once it is beyond either limit. If neither is set, it stays for ever.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Limits {
@@ -63,12 +63,13 @@ pub struct Limits {
     pub bytes: Option<u64>,
 }
 
-/// What a pipeline connects. It has no secret.
+/// The two ends that a pipeline connects. A route contains no password or other secret.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Route {
     pub log: LogId,
     pub outside: Outside,
-    /// A hash of the database's hosts or the webhook's URL, as the first file had them. It only tells two servers apart, so a pipeline's URL may change.
+    /// A hash of the database's hosts or the webhook's URL, at the time when the pipeline's name was bound. It only tells two servers
+    /// apart, so a pipeline's URL may change later.
     pub address: u64,
 }
 
@@ -95,7 +96,7 @@ pub enum Command {
         retention: Option<Limits>,
         schema: Option<(String, String)>,
     },
-    /// The shards of this log are deleted.
+    /// Removes a log from the catalog, after its shards have been deleted.
     Forget(LogId),
     Bind {
         pipeline: String,
@@ -115,9 +116,9 @@ pub enum Refusal {
     TooManyPipelines,
     /// The pipeline's name stands for this route.
     OtherRoute(Box<Route>),
-    /// This pipeline does the same already.
+    /// The named pipeline already has the same route.
     Doubles(String),
-    /// This pipeline writes the table.
+    /// The named pipeline is already the table's source.
     HasSource(String),
     SourceIntoTopic,
 }
@@ -135,7 +136,7 @@ impl LogId {
 }
 
 impl Kind {
-    /// Also the name of its state machine.
+    /// The word for this kind in URLs and messages. It is also the name of the kind's state machine.
     pub fn noun(self) -> &'static str {
         match self {
             Kind::Topic => "topic",
@@ -161,7 +162,7 @@ impl Catalog {
 
     /// Whether a pipeline's name stands for this route, or may do so from now on.
     ///
-    /// Nodes can have different files. These rules keep them from feeding one cursor into two tables, and one table twice.
+    /// Nodes can have different pipeline files. These rules keep them from feeding one cursor into two tables, and one table twice.
     pub fn check_route(&self, pipeline: &str, route: &Route) -> Result<(), Refusal> {
         let has_same_ends = |other: &Route| other.log == route.log && other.outside == route.outside;
         if let Some(bound) = self.pipelines.get(pipeline) {

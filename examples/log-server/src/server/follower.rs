@@ -146,7 +146,7 @@ impl Follower {
                 }
             }
         }
-        // Another node may be faster with another route. Either way, the next catalog has the verdict.
+        // Another node may bind the name to another route first. The replies are ignored, because the next catalog shows the result.
         for outcome in node.client().propose_all(&unbound).await? {
             let _ = outcome?;
         }

@@ -62,7 +62,7 @@ struct Shared {
 }
 
 pub fn main() -> ExitCode {
-    // A file of records is larger than a command.
+    // Raises the default limit on a request's body, because a file of records is larger than a single command.
     let (command_line, flags) = CommandLine::parse_with_defaults(NAME, &[("body-bytes", "67108864")]);
     match server(&command_line, flags) {
         Ok(server) => server.run(command_line),

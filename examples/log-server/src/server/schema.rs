@@ -16,10 +16,11 @@ const BYTES_MAX: usize = 64 << 10;
 const VALUES_MAX: usize = 5000;
 const DEPTH_MAX: usize = 64;
 
-/// An `unevaluated` keyword has all that is below it checked again, so each such level more than doubles the time.
+/// The highest number of nested schemas with `unevaluatedProperties` or `unevaluatedItems`. These keywords make the validator check
+/// everything below them again, so each such level more than doubles the time.
 const RECHECKS_MAX: usize = 4;
 
-/// A row in PostgreSQL has 8,160 bytes, and a column can take 24 of them.
+/// The highest number of properties. A load makes columns of them: a row in PostgreSQL has 8,160 bytes, and a column can take 24.
 const FIELDS_MAX: usize = 300;
 
 const PATTERNS_MAX: usize = 100;
@@ -28,7 +29,7 @@ const PATTERNS_MAX: usize = 100;
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 const ALL_PATTERNS_BYTES_MAX: usize = 4 << 20;
 
-/// An error quotes at most so many characters, and lists at most so many breaks.
+/// The highest number of characters that an error quotes, and of breaking changes that it lists.
 const SHOWN_CHARS_MAX: usize = 300;
 const SHOWN_BREAKS_MAX: usize = 20;
 
@@ -75,7 +76,7 @@ pub fn compile(schema: &Value) -> Result<Validator, Failure> {
     let mut size = Size { root: schema, values: 0, fields: 0, patterns: 0 };
     size.add(schema, 0, 0)?;
     let pattern_bytes = PATTERN_BYTES_MAX.min(ALL_PATTERNS_BYTES_MAX / size.patterns.max(1));
-    // This engine needs no more time than the text has length, whatever the pattern.
+    // This regex engine takes time linear in the length of the text, whatever the pattern.
     let patterns = PatternOptions::regex().size_limit(pattern_bytes).dfa_size_limit(pattern_bytes);
     let options =
         jsonschema::options().offline().should_validate_formats(true).with_pattern_options(patterns);
@@ -161,7 +162,7 @@ impl<'a> Size<'a> {
         }
     }
 
-    /// Only draft 4 calls the keyword `id`. In any other, that is a field of an example or a default.
+    /// Whether `keyword` gives an id in this schema's draft. Only draft 4 uses `id`. In others, that is a field of an example or a default.
     fn has_ids_named(&self, keyword: &str) -> bool {
         keyword == "$id" || self.root["$schema"].as_str().is_some_and(|draft| draft.contains("draft-04"))
     }

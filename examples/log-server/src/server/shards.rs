@@ -13,7 +13,7 @@ use lovebird::{Node, Read};
 
 use crate::catalog::{Catalog, Command, LogId};
 
-/// A new log has this time to get its shards and their leaders.
+/// The time limit for creating or deleting a log's shards, and for new shards to get their leaders.
 pub const CHANGE_TIME: Duration = Duration::from_secs(20);
 
 pub async fn create(
@@ -28,7 +28,7 @@ pub async fn create(
     node.operator().with_timeout(CHANGE_TIME).arrange(creation).await.map(drop).map_err(failure_of)
 }
 
-/// Lovebird refuses this while a pipeline uses the log.
+/// Deletes a log's shards, and removes it from the catalog. Lovebird refuses the deletion while a pipeline uses the log.
 pub async fn delete(node: &Node<Catalog>, id: &LogId) -> Result<(), Failure> {
     node.operator().with_timeout(CHANGE_TIME).delete_groups(&id.groups()).await.map_err(failure_of)?;
     forget(node, id).await
@@ -62,6 +62,6 @@ pub async fn complete_all(node: &Node<Catalog>, replicas: Option<u32>) -> Result
 }
 
 pub fn failure_of(error: OperatorError) -> Failure {
-    // After a timeout, the change may still happen. So that is no 503, which promises that nothing has.
+    // After a timeout, the change may still happen. So the status is 504 and not 503, which promises that nothing has changed.
     Failure::new(if error.is_retryable() { StatusCode::GATEWAY_TIMEOUT } else { StatusCode::CONFLICT }, error)
 }

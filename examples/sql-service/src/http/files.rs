@@ -176,7 +176,8 @@ async fn replicate(
     };
     // The connection must stay open while the file is checked.
     long_call(head, hash).await?;
-    // The other nodes may have smaller disks. Without a majority, the first command says what is wrong.
+    // Checks the free disk space of a majority, because the other nodes may have smaller disks. If no majority answers, the check is
+    // skipped, and the load's first command reports the problem.
     let needed = path.metadata().map_err(disk_failure)?.len() * LOAD_COPIES;
     if let Some(available) =
         app.node().available_bytes_of_majority().await.filter(|available| *available < needed)

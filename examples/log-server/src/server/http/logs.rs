@@ -20,10 +20,10 @@ use crate::server::{Shared, schema, shards};
 
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// A table keeps its rows for ever. Its retention says how long a reader can be away without missing a delete.
+/// The default retention of a table's changes, which is how long a reader can be away without missing a delete. Rows never expire.
 const TABLE_RETENTION: Limits = Limits { seconds: Some(7 * 24 * 3600), bytes: None };
 
-/// The limits of a retention. A smaller one is more likely a mistake, such as -1 or 0 for "no limit", than a wish.
+/// The allowed values of a retention. A smaller one is probably a mistake, such as -1 or 0 for "no limit".
 const SECONDS: std::ops::RangeInclusive<u64> = 1..=100 * 365 * 24 * 3600;
 const BYTES: std::ops::RangeInclusive<u64> = 64 << 10..=1 << 50;
 
@@ -74,7 +74,8 @@ pub async fn put(named: Named, uri: Uri, call: Call) -> Result<(StatusCode, Json
     }
 }
 
-/// The caller may write at once. A repeated request also completes a creation that has timed out.
+/// Creates the log's shards and waits until each answers, so that the caller can write at once. A repeated request thus also completes a
+/// creation that has timed out.
 async fn until_writable(named: &Named, log: &Log) -> Result<(), Failure> {
     shards::create(named.app.node(), &log.id, log.shards, named.shared.replicas).await?;
     let ends = (0..log.shards).map(|shard| read::last_index(named, log, shard, shards::CHANGE_TIME));
@@ -104,7 +105,7 @@ impl Settings {
         Ok(settings)
     }
 
-    /// `text` is the new schema as it would be stored.
+    /// The command that gives `log` these settings, or `None` if it has them already. `text` is the new schema as it would be stored.
     fn change_of(&self, log: &Log, text: Option<String>) -> Result<Option<Command>, Failure> {
         let refuse = |text: String| Err(Failure::new(StatusCode::CONFLICT, text));
         if self.shards.is_some_and(|shards| shards != log.shards) {

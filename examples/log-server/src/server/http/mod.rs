@@ -45,7 +45,7 @@ pub(super) fn routes(shared: Arc<Shared>) -> Router<App<Catalog>> {
         .layer(map_response(with_line_break))
 }
 
-/// In a terminal, the next prompt would otherwise follow a JSON answer in the same line.
+/// Ends a JSON answer with a line break. In a terminal, the next prompt would otherwise follow in the same line.
 async fn with_line_break(response: Response) -> Response {
     if response.headers().get(CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
         return response;
@@ -56,7 +56,7 @@ async fn with_line_break(response: Response) -> Response {
     Response::from_parts(head, Body::from([&json, &b"\n"[..]].concat()))
 }
 
-/// A node's own client has all rights. So if its shards deny it, they were deleted after the request had found them.
+/// Turns a 403 into a 410. A node's own client has all rights, so shards deny it only if they were deleted during the request.
 fn or_deleted(failure: Failure) -> Failure {
     match failure.status() {
         StatusCode::FORBIDDEN => Failure::new(StatusCode::GONE, "the topic or table was deleted"),
@@ -102,7 +102,8 @@ impl FromRequestParts<App<Catalog>> for Named {
 }
 
 impl Named {
-    /// The read is linearizable. So no request uses a schema that was replaced, or a log that was deleted, before it began.
+    /// Looks the log up in the catalog. The read is linearizable, so no request uses a schema that was replaced, or a log that was deleted,
+    /// before it began.
     async fn find(&self, call: &Call) -> Result<Option<Log>, Failure> {
         let catalog = self.app.node().client().with_timeout(call.time_left());
         match catalog.query(Some(self.name.clone()), Read::Linearizable).await?.answer.pop() {

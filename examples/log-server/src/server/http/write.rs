@@ -131,7 +131,7 @@ fn refuse_reserved_text(body: &[u8]) -> Result<(), Failure> {
     Err(failure.with("line", body[..at].split(|byte| *byte == b'\n').count()))
 }
 
-/// Names the usual causes of two errors. The parser can only say what it has not expected.
+/// Adds a hint at the usual cause to two common parse errors. The parser itself only says what it did not expect.
 fn with_hint(failure: Failure, has_key_field: bool) -> Failure {
     let body = json!(failure);
     let error = body["error"].as_str().unwrap_or_default();

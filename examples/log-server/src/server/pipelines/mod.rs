@@ -95,7 +95,7 @@ impl Pipeline {
     }
 }
 
-/// A linearizable read, so the schema is at least as new as the one that any record in a batch was checked against.
+/// Reads a log's schema. The read is linearizable, so the schema is at least as new as any that a batch's records were checked against.
 async fn schema_of(catalog: Client<Catalog>, id: LogId) -> Result<Option<Value>, SinkError> {
     let logs = catalog.query(Some(id.name.clone()), Read::Linearizable).await?.answer;
     let log = logs.into_iter().find(|log| log.id == id).ok_or("the topic or table was deleted")?;

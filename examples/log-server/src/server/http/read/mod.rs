@@ -97,7 +97,7 @@ fn pieces(lines: impl Stream<Item = Result<Vec<u8>, Failure>> + Unpin) -> impl S
     })
 }
 
-/// The log index of a shard's last record, with all that were acknowledged before this call.
+/// The log index of a shard's last record. It covers all records that were acknowledged before this call.
 pub async fn last_index(named: &Named, log: &Log, shard: u32, time: Duration) -> Result<u64, Failure> {
     let node = named.app.node();
     let groups = log.id.groups();

@@ -38,7 +38,8 @@ pub struct ShardReader {
 }
 
 enum Source {
-    /// The client is there until the oldest record is found.
+    /// The records of a topic. A reader that starts at the oldest record keeps the client until its first event, to subscribe again if the
+    /// log's beginning is purged.
     Records(Subscription<Topic>, Option<Client<Topic>>),
     /// The rows that were last written up to this position.
     Rows(Client<Table>, Position),
@@ -76,7 +77,7 @@ impl ShardReader {
                 Source::Records(records.fail_without_quorum(QUORUM_WAIT), is_new.then_some(client))
             }
             Kind::Table => {
-                // Each page has the whole time, however long the reader takes.
+                // Each page of rows gets a fixed timeout, and not what is left of the request's, because a reader may take any time.
                 let client = named.shards::<Table>(log, call).await?.group(shard).with_timeout(QUORUM_WAIT);
                 match after {
                     _ if is_new => {
@@ -153,7 +154,7 @@ impl ShardReader {
             self.next = row.version + 1;
         }
         if !page.answer.has_more() {
-            // The rows that have left the list were written by now. Even a reader that does not follow must get them.
+            // A row that was rewritten during the listing comes as a change. So even a reader that does not follow reads up to the present.
             self.next = end.index() + 1;
             self.last = client.query(Query::changed(0, 0), Read::Linearizable).await?.index;
             self.source = Source::changes(client, self.next, Some(end));
@@ -178,7 +179,7 @@ impl ShardReader {
         self.ready.push_back(json);
     }
 
-    /// The library's own advice is for a Rust program.
+    /// Rewords a subscription's error for an HTTP client, because the library's message gives advice for a Rust caller.
     fn explain(&self, error: SubscribeError) -> Failure {
         let offset = self.offset_base + self.next;
         match error {

@@ -12,8 +12,9 @@ use crate::catalog::{Kind, LogId};
 pub enum Start {
     Oldest,
     Now,
-    /// An offset. The field `next` of a line also has the position after which the reader needs the log. By that, Lovebird notices a
-    /// restore. It is that of the line's record, or a later one while the reader is among the rows of a table.
+    /// An offset, and the log position from the field `next` of a line, if the reader has passed that. The reader needs the log after that
+    /// position, and Lovebird uses it to detect a restore. It is the position of the line's record, or a later one while the reader is
+    /// still listing the rows of a table.
     At(u64, Option<Position>),
 }
 
