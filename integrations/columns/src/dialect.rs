@@ -79,7 +79,8 @@ impl Dialect {
         }
     }
 
-    /// `None` for a type that holds no value for certain.
+    /// The kind of value that a column stores. `None` for a type of PostgreSQL that `types` does not list, because such a type is not known
+    /// to store any value unchanged.
     pub(crate) fn kind(self, column: &Column) -> Option<Kind> {
         let (type_name, _) = self.split_type(column);
         let listed = self.types().find(|(_, name)| name.eq_ignore_ascii_case(&type_name));

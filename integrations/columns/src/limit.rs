@@ -17,7 +17,7 @@ pub(crate) enum Limit {
 }
 
 impl Limit {
-    /// Splits a name as `format_type` prints it into that of the type without a limit, and the limit.
+    /// Splits a type's name, as PostgreSQL's `format_type` prints it, into the name without the limit, and the limit.
     pub(crate) fn split(type_name: &str) -> Option<(String, Limit)> {
         let (before, rest) = type_name.split_once('(')?;
         let (numbers, after) = rest.split_once(')')?;

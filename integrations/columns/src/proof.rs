@@ -1,11 +1,11 @@
 //! Proves that a table which was made anew, from a dump or as a copy, has all that a source has written.
 //!
-//! Such a table brings its [`Identity`](crate::Identity) along, however old it is. So each batch also notes which table
-//! it has met, by an id that no dump carries, and one of the rows that it has written. A batch is atomic, so a table
-//! with that row has the whole batch. The row is looked for only if the id has changed, because users may prune rows.
+//! A *source* is one shard of a feed. A table that was made anew keeps its [`Identity`](crate::Identity), however old its rows are. So each
+//! batch also stores a *note*: the table's id, which no dump carries, and one of the rows that the batch has written. A batch is atomic, so
+//! a table with that row has the whole batch. The row is looked for only if the id has changed, because users may prune rows.
 //!
-//! The note is a row of `lovebird_cursors`. It names its cursor, because an earlier release moves that cursor without
-//! renewing the note. **Databases store its text.**
+//! The note is a row of `lovebird_cursors`. It includes the cursor that it was written with, because an earlier release moves the cursor
+//! without renewing the note. **Databases store its text.**
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -23,10 +23,10 @@ const DAY_MICROS: u64 = 86_400_000_000;
 pub struct Proof {
     /// The id of the table. `None` before the first note.
     table_id: Option<String>,
-    /// The identity of the log whose states have the `_time` 0.
+    /// The identity of the log for which the first note was written. Items that come from a state of that log get the `_time` 0.
     first_log: u64,
     last: Last,
-    /// Whether the note is that of the source's cursor. Otherwise `last` is a guess from that cursor.
+    /// Whether the note was written with the source's present cursor. Otherwise `last` is a guess from that cursor.
     is_current: bool,
 }
 
@@ -76,7 +76,7 @@ impl Proof {
         )
     }
 
-    /// What holds before a batch. A note without a cursor is a leftover.
+    /// The proof before a batch, from the stored note. A note is ignored if the source has no cursor, because it is a leftover then.
     pub fn before(batch: &Batch<Item>, noted: Option<&str>) -> Proof {
         match batch.after {
             Some(cursor) => Proof::at(cursor, noted),
@@ -89,7 +89,7 @@ impl Proof {
         }
     }
 
-    /// What holds for a source with this cursor and this note.
+    /// The proof for a source with this cursor and this stored note.
     pub fn at(cursor: Cursor, noted: Option<&str>) -> Proof {
         let position = cursor.position();
         let guess = Last::Index(position.index());
@@ -103,7 +103,7 @@ impl Proof {
         Proof { last: guess, is_current: false, ..proof }
     }
 
-    /// Ignores any further words.
+    /// Parses a stored note. The words after the last change, such as the cursor, are ignored.
     pub(crate) fn parse(noted: &str) -> Option<Proof> {
         let mut words = noted.split(' ');
         let table_id = Some(words.next()?.to_owned());
@@ -128,7 +128,7 @@ impl Proof {
         self.last == Last::Nothing
     }
 
-    /// Whether the note is that of the source's cursor, and of this very table.
+    /// Whether the note was written with the source's present cursor, and for the table with this id.
     pub fn is_up_to_date(&self, table_id: &str) -> bool {
         self.is_current && self.table_id.as_deref() == Some(table_id)
     }
@@ -194,7 +194,7 @@ impl Proof {
         }
     }
 
-    /// The note of what holds after a batch.
+    /// The text of the note to store with a batch.
     pub fn note_after(&self, table_id: &str, batch: &Batch<Item>, rows: &Rows<'_>) -> String {
         let may_delete = !rows.deleted.is_empty() || batch.is_beginning || batch.follows_gap;
         let last = match &rows.last {

@@ -27,8 +27,8 @@ impl LiveTopics {
         LiveTopics::default()
     }
 
-    /// No topics yet, but the program is about to add those that it had before its start. Until you call [`LiveTopics::loaded`], the
-    /// port calls no topic unknown, and tells clients to try again instead. Many clients would give up on an unknown topic.
+    /// No topics yet, but the program is about to add those that it had before its start. Until you call [`LiveTopics::loaded`], the port
+    /// reports no topic as unknown, and tells clients to try again instead. Many clients would give up on an unknown topic.
     pub fn loading() -> Self {
         LiveTopics(Arc::new(Mutex::new(Known { is_loading: true, ..Known::default() })))
     }

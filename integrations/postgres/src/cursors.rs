@@ -1,8 +1,9 @@
 //! The rows of `lovebird_cursors`: which one is a source's, and who may move it.
 //!
-//! The row of a cursor is also the fence against a second pump. So it never moves: `FEED/SHARD`, or `KEY:FEED/SHARD` for a
-//! sink with a key. Beside it, the row `owner of …` names the cluster that uses it. The row `KEY:FEED/apart` is an
-//! operator's word that the feed's cursors under other keys are another cluster's. **Databases store these texts.**
+//! The row of a cursor also fences off a second task that delivers the same shard. So the row's name never changes: `FEED/SHARD`, or
+//! `KEY:FEED/SHARD` for a sink with a `cursor_key`. The rows that describe a cursor are *notes*: `owner of …` names the cluster that uses
+//! it. An operator inserts the row `KEY:FEED/apart` to declare that the feed's cursors under other keys are another cluster's. **Databases
+//! store these texts.**
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +25,7 @@ const RETURNING_OWNER: &str =
 const NOTE: &str = "INSERT INTO lovebird_cursors (source, cursor) VALUES ($1, $2)
     ON CONFLICT (source) DO UPDATE SET cursor = excluded.cursor";
 
-/// The rows of the feed `$2` under any key, except `$1`. Only the name of a note has a space.
+/// The rows of the feed `$2` under any key, except `$1`. It leaves out the notes, which alone have a space in their names.
 const OF_FEED: &str = "SELECT source FROM lovebird_cursors
     WHERE source <> $1 AND strpos(':' || source, ':' || $2 || '/') > 0 AND strpos(source, ' ') = 0 ORDER BY 1";
 
@@ -56,8 +57,8 @@ impl Step {
         }
     }
 
-    /// Whether the batch replaces a cursor that its log has not vouched for. A reset replaces any cursor, and any log
-    /// continues one that is before the first record.
+    /// Whether the batch replaces a cursor of another log, without proof that its own log continues that one. This happens after a reset,
+    /// which replaces any cursor, and at a cursor before the first record, which any log can continue.
     fn takes_over(&self) -> bool {
         self.after.is_some_and(|after| {
             let is_same_log = after.position().log() == self.cursor.position().log();
@@ -70,14 +71,14 @@ impl Step {
 #[derive(Default)]
 pub(crate) struct Cursors {
     pub(crate) key: Option<String>,
-    /// That of a load. It tells apart two clusters that have the same name.
+    /// The target table, if the sink is a load. It tells apart two clusters that have the same name.
     pub(crate) table: Option<String>,
-    /// Whether `lovebird_cursors` has rejected a note, as one does that was set up for the rows of an earlier release.
+    /// Whether `lovebird_cursors` has rejected a note. That happens if it was set up to allow only the rows that an earlier release writes.
     rejects_notes: AtomicBool,
 }
 
 impl Cursors {
-    /// The feed as the keys of its rows name it.
+    /// The feed's part of the names of its rows: `FEED` or `KEY:FEED`.
     pub(crate) fn feed(&self, source: &SourceId) -> String {
         match &self.key {
             Some(key) => format!("{key}:{}", source.feed()),
@@ -100,9 +101,9 @@ impl Cursors {
         }
     }
 
-    /// Whether a feed notes itself as the owner even while it is idle. It does so for a cursor from an earlier release,
-    /// which has no owner, and for a table with a new name. But an idle copy of a cluster under another name, as from a
-    /// trial restore, has not made the cursor its own.
+    /// Whether the stored owner `noted` must be renewed even while the feed is idle. That holds for a cursor from an earlier release, which
+    /// has no owner, and for a table with a new name. But an idle copy of a cluster under another name, as from a trial restore, must not
+    /// become the owner.
     fn is_outdated(&self, noted: Option<&str>, cluster: &str) -> bool {
         noted.is_none_or(|noted| {
             noted != self.owner(cluster) && noted.starts_with(&format!("the cluster {cluster} "))
@@ -166,7 +167,7 @@ impl Cursors {
         let Some(moved) = query(client, &format!("{advance} {RETURNING_OWNER}"), &texts).await?.pop() else {
             return Err(CursorMoved::default().into());
         };
-        // A load goes by its table instead.
+        // A load detects a changed key by its table instead, in `refuse_namesake`.
         if after.is_none() && self.table.is_none() {
             self.refuse_change_of_key(client, &step.source).await?;
         }
@@ -194,8 +195,9 @@ impl Cursors {
         ))
     }
 
-    /// A running feed whose key has changed finds no cursor, and would deliver everything a second time. A restore gives a
-    /// cluster new logs, and perhaps a new name, so only an operator can tell such a feed from that of a second cluster.
+    /// Fails if the feed has cursors only under other keys. A running feed whose key has changed finds no cursor, and would deliver
+    /// everything a second time. A restore gives a cluster new logs, and perhaps a new name, so only an operator can tell such a feed from
+    /// that of a second cluster.
     ///
     /// All shards decide alike. One that delivered under the new key would make it impossible to undo the change.
     async fn refuse_change_of_key(&self, client: &Client, source: &SourceId) -> Result<(), SinkError> {

@@ -1,7 +1,7 @@
 //! Counts the changes that wait in redb's cache against the limits of a call.
 //!
 //! redb keeps changed pages in memory until the next sync, up to half of its cache. A sync is too late to blame a call. So
-//! when a call ends, the store either books room for all such pages, or makes redb write them.
+//! when a call ends, the store either reserves (*books*) disk space for all such pages, or makes redb write them.
 //!
 //! redb has no function for that. But when it allocates a page, it first writes as many others as it must to stay within
 //! that half. So the store inserts a value, the *ballast*, and removes it again before redb could write it, too.
@@ -16,19 +16,21 @@ use redb::{TableDefinition, WriteTransaction};
 
 use crate::limits::Limits;
 
-/// The operating system caches the rest. In the simulator, a small store must already read and write between its syncs.
+/// The size of redb's cache. The operating system caches the rest. It is tiny in the simulator, so that even a small store reads and writes
+/// between its syncs.
 pub(crate) const CACHE_BYTES: usize = if cfg!(madsim) { 64 << 10 } else { 32 << 20 };
 
 /// The most that waits to be written, unless the last value alone is larger.
 pub(crate) const UNWRITTEN_BYTES_MAX: usize = CACHE_BYTES / 2;
 
-/// No machine can copy a value of that size in this time.
+/// A call that is shorter than this cannot have written a value larger than `UNWRITTEN_BYTES_MAX`, because no machine copies that fast.
 const SHORT_CALL: Duration = Duration::from_micros(100);
 
-/// No commit has this table.
+/// The table for the ballast. It is deleted again before any commit.
 const BALLAST: TableDefinition<(), &[u8]> = TableDefinition::new("lovebird.notes\0ballast");
 
-/// The large ballast lengthens the file. That costs no room only where files have [holes](crate::holes).
+/// Whether the store may empty the cache with a large ballast. That lengthens the file, which costs no disk space only where files have
+/// [holes](crate::holes).
 const CAN_EMPTY_CACHE: bool = cfg!(any(target_os = "linux", madsim));
 
 /// See the module.
@@ -40,7 +42,8 @@ pub(crate) struct Cache {
 }
 
 impl Cache {
-    /// Call this at the end of each call that has succeeded, while the files still hold their writes to `limits`.
+    /// Books disk space for the cache's changed pages, or makes redb write them. Call this at the end of each call that has succeeded,
+    /// while the files still count their writes against `limits`.
     pub(crate) fn count(&self, transaction: &WriteTransaction, limits: &Limits) -> Result<(), redb::Error> {
         let Some((allowance, time)) = limits.allowance_and_time() else { return Ok(()) };
         let is_booked = allowance.keep_cache(&mut lock(&self.booking), UNWRITTEN_BYTES_MAX as u64);
@@ -68,7 +71,7 @@ impl Cache {
         }
     }
 
-    /// Call this before a durable commit, under redb's lock for writers. Drop the result after that commit.
+    /// Takes out the booking of disk space. Call this before a durable commit, under redb's lock for writers, and drop the result after it.
     pub(crate) fn take_booking(&self) -> Option<CacheBooking> {
         lock(&self.booking).take()
     }

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use lovebird_storage::DiskFile;
 
-/// Where the hole ends with which `bytes` begin. That is their start if they begin with data.
+/// The end of the hole at the start of `bytes`, but at most `bytes.end`. Returns `bytes.start` if the range begins with data.
 #[cfg(target_os = "linux")]
 pub(crate) fn end_of_hole(file: &dyn DiskFile, bytes: Range<u64>) -> u64 {
     let Some(file) = file.of_system() else { return bytes.start };
@@ -26,7 +26,7 @@ pub(crate) fn filled_bytes(file: &dyn DiskFile) -> io::Result<u64> {
     file.metadata().map(|metadata| metadata.len().min(metadata.blocks() * 512))
 }
 
-/// Makes these bytes a hole again. If that fails, only room is lost.
+/// Makes these bytes a hole again. A failure is ignored, because it only wastes disk space.
 #[cfg(target_os = "linux")]
 pub(crate) fn punch(file: &dyn DiskFile, bytes: Range<u64>) {
     use rustix::fs::FallocateFlags as Flags;

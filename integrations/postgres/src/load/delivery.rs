@@ -18,10 +18,10 @@ use crate::cursors::{Step, query};
 use crate::failures::of_server;
 use crate::sink::Connection;
 
-/// A feed cuts off its error after 1,000 characters.
+/// The size limit for the SQL that an error suggests. A feed truncates its error after 1,000 characters.
 const ADVICE_BYTES_MAX: usize = 700;
 
-/// While an `ALTER TABLE` waits for its lock, all new queries of the table wait behind it.
+/// Limits the wait of an `ALTER TABLE` for its lock, because all new queries of the table wait behind it.
 const BRIEF_LOCK: &str = "SET LOCAL lock_timeout = '500ms'";
 
 /// The pause after an attempt that has not got its lock.
@@ -36,7 +36,8 @@ const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod), a
         attrelid::text
     FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 
-/// The note of a [`Proof`] ends with the transaction that has written it. A restore writes the row again, in another one.
+/// Stores the note of a [`Proof`], followed by the id of the writing transaction. A restore writes the row again in another transaction, so
+/// `READ_PROOF` detects it by comparing that id with the row's `xmin`.
 const WRITE_PROOF: &str = "INSERT INTO lovebird_cursors (source, cursor)
     VALUES ($1, $2 || ' by ' || txid_current() % 4294967296) ON CONFLICT (source) DO UPDATE SET cursor = excluded.cursor";
 const READ_PROOF: &str = "SELECT cursor, cursor NOT LIKE '% by ' || xmin::text, to_regclass($2)::oid::text
@@ -83,7 +84,7 @@ struct Noted {
     text: Option<String>,
     /// Whether `lovebird_cursors` was restored since. Its dump then has the same age as that of the table.
     is_restored: bool,
-    /// That of the table now.
+    /// The present OID of the table.
     table_id: Option<String>,
 }
 
@@ -103,8 +104,8 @@ impl Sink<Item> for LoadSink {
         let shard = batch.source.group();
         let is_start = batch.is_beginning || batch.follows_gap;
 
-        // A large batch takes long to build, so that comes before its transaction. If another pump changes the note
-        // meanwhile, it also moves the cursor.
+        // A large batch takes long to build, so that comes before its transaction. If another task changes the proof's note meanwhile, it
+        // also moves the cursor, and this transaction fails.
         let (target, noted) = try_join(self.target(client), self.noted(client, &batch.source)).await?;
         let mut proof = Proof::before(&batch, noted.text.as_deref());
         let target = self.prepare(&connection, target, &batch, &proof).await?;
@@ -146,7 +147,7 @@ impl Sink<Item> for LoadSink {
             self.refuse_or_warn(client, &batch.source, &proof, vec![hazard]).await?;
         }
 
-        // Only the writes have locked out an `ALTER TABLE`. One before them may have made a column round its values.
+        // Reads the columns again, because only the writes lock out an `ALTER TABLE`. An earlier one may have made a column round values.
         let key = Proof::key(&feed, shard);
         let note = self.sink.cursors.note(client, WRITE_PROOF, &key, &new_proof);
         let (target_now, ()) = try_join(self.target(client), note).await?;
@@ -156,7 +157,7 @@ impl Sink<Item> for LoadSink {
         self.sink.commit(connection).await
     }
 
-    /// If the notes are out of date, the empty batch makes the checks of any other, and renews them.
+    /// If the stored owner or proof is out of date, this delivers the empty batch, which makes the usual checks and renews both.
     async fn verify(&self, batch: Batch<Item>) -> Result<(), SinkError> {
         let connection = self.sink.take().await.map_err(of_server)?;
         let client = &*connection.client;
@@ -228,15 +229,15 @@ impl LoadSink {
             return Ok(target);
         }
         self.migrate(connection, &statements).await?;
-        // The schema decides whether a new table is temporary.
+        // A table that was just created is checked again, because the database schema that it is in decides whether it is temporary.
         if target.columns.is_empty() {
             self.check_hazards(client, &batch.source, proof).await?;
         }
         self.target(client).await
     }
 
-    /// Adds what the table lacks. This is a transaction of its own, so that the exclusive lock is short, and so that the
-    /// remedy for a misfit finds its column.
+    /// Adds what the table lacks. This is a transaction of its own, so that the exclusive lock is short, and so that a new column already
+    /// exists when an error about a value that does not fit suggests altering it.
     async fn migrate(&self, connection: &Connection, statements: &[String]) -> Result<(), SinkError> {
         match connection.change_schema(&format!("{BRIEF_LOCK}; {}", statements.join("; "))).await {
             Ok(()) => Ok(()),
@@ -257,7 +258,8 @@ impl LoadSink {
         }
     }
 
-    /// A row names its feed, but not the key of its cursor. So feeds that differ only in that key cannot share a table.
+    /// Fails if a feed of the same name writes this table under another `cursor_key`. A row names its feed but not that key, so such feeds
+    /// cannot share a table.
     async fn refuse_namesake(
         &self,
         client: &Client,
@@ -316,7 +318,8 @@ impl LoadSink {
         Ok(())
     }
 
-    /// A load is new until one of its shards has written a row. After that, its users rely on it to go on.
+    /// Fails on a hazard if the load is new, and otherwise warns. A load is new until one of its shards has written a row. After that, its
+    /// users rely on it to go on.
     async fn refuse_or_warn(
         &self,
         client: &Client,
@@ -339,7 +342,7 @@ impl LoadSink {
         Ok(())
     }
 
-    /// A cursor without a note is from an earlier release.
+    /// Whether another shard of the feed may have written a row. A cursor without a note is from an earlier release, and counts as such.
     async fn has_other_shard_written(&self, client: &Client, source: &SourceId) -> Result<bool, SinkError> {
         let feed = format!("{}/", self.sink.cursors.feed(source));
         let rows =
@@ -350,7 +353,8 @@ impl LoadSink {
         }))
     }
 
-    /// A crash empties an unlogged `lovebird_cursors`. All that then remains of a running load is the columns of its table.
+    /// Whether the load may have run before and lost its cursors. A crash empties an unlogged `lovebird_cursors`, and all that then remains
+    /// of a running load is the columns of its table.
     async fn may_have_forgotten(&self, client: &Client) -> Result<bool, SinkError> {
         Ok(hazards::are_cursors_unlogged(client, &self.table).await?
             && Table::is_set_up(&self.target(client).await?.columns))

@@ -30,7 +30,7 @@ const RELATIONS: &str = "WITH RECURSIVE tree (id, is_root, has_cursors) AS (
         quote_ident(current_user)
     FROM tree JOIN pg_class ON pg_class.oid = id ORDER BY is_root DESC, 1";
 
-/// A table or a partition that a load writes to. All names are SQL.
+/// A table or a partition that a load writes to. All names are quoted for use in SQL.
 struct Relation {
     name: String,
     has_cursors: bool,
@@ -39,7 +39,7 @@ struct Relation {
     /// As in `pg_class.relpersistence`.
     persistence: String,
     rule: Option<String>,
-    /// Those that run before the change of each row.
+    /// The enabled `BEFORE … FOR EACH ROW` triggers.
     triggers: Vec<String>,
     has_row_security: bool,
     has_open_policy: bool,
@@ -67,7 +67,7 @@ impl Relation {
         Ok(relations.collect())
     }
 
-    /// Sentences with a remedy.
+    /// The hazards of this relation, each as a sentence with a remedy.
     fn hazards(&self) -> impl Iterator<Item = String> {
         [self.storage_hazard(), self.rule_hazard(), self.policy_hazard(), self.trigger_hazard()]
             .into_iter()
@@ -117,7 +117,8 @@ impl Relation {
         })
     }
 
-    /// The triggers of the loaded table are judged by their effect, because most of them only change a row.
+    /// Reports only triggers on `lovebird_cursors`. Most triggers of the loaded table only change a row, so those are reported only when a
+    /// write has left rows out.
     fn trigger_hazard(&self) -> Option<String> {
         let name = &self.name;
         let trigger = self.triggers.first().filter(|_| self.has_cursors)?;
@@ -128,7 +129,7 @@ impl Relation {
     }
 }
 
-/// What the catalog shows, each as a sentence with a remedy.
+/// The hazards that PostgreSQL's catalog shows, each as a sentence with a remedy.
 pub(super) async fn in_catalog(client: &Client, table: &Table) -> Result<Vec<String>, SinkError> {
     Ok(Relation::all(client, table).await?.iter().flat_map(Relation::hazards).collect())
 }

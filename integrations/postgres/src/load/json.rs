@@ -56,7 +56,7 @@ impl Load {
 }
 
 struct JsonSink<T> {
-    /// Its table has the layout for no schema.
+    /// The sink with the layout for values without a schema. The sinks for schemas are derived from it.
     plain: LoadSink,
     has_row_for_each_key: bool,
     schema: GetSchema,
@@ -76,7 +76,7 @@ impl<T> JsonSink<T> {
         JsonSink { plain, has_row_for_each_key, schema, convert: Box::new(convert), last: Mutex::default() }
     }
 
-    /// The sink for the present schema. No record is to blame if that cannot be read.
+    /// The sink for the present schema. A failure to read the schema counts as the server's, and not as a bad record.
     async fn current(&self) -> Result<Arc<LoadSink>, SinkError> {
         let schema =
             (self.schema)().await.map_err(|error| of_server(format!("cannot read the schema: {error}")))?;

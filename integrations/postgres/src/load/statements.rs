@@ -9,7 +9,7 @@ use crate::{Params, Writes, params};
 /// An array has this many bytes before each of its elements.
 const ELEMENT_BYTES: usize = 4;
 
-/// A `_row` has at most 32 bytes.
+/// The highest number of keys in one `DELETE`. A key in the column `_row` has at most 32 bytes.
 const DELETED_ROWS_MAX: usize = MESSAGE_BYTES / (ELEMENT_BYTES + 32);
 
 /// Keeps the piece `$1` of a large row in a setting, until the transaction ends. That needs no privilege.
@@ -83,13 +83,13 @@ impl Statements {
         self.counts.push(count);
     }
 
-    /// Nobody knows how many rows a delete must find. But none may be left.
+    /// Adds a `DELETE`, and a query which checks that no matching row is left. The number of rows to delete is not known beforehand.
     fn delete(&mut self, table: &Table, condition: &str, params: impl Fn() -> Params) {
         self.push(table.delete(condition), params(), None);
         self.push(format!("SELECT FROM {} WHERE {condition} LIMIT 1", table.name()), params(), Some(0));
     }
 
-    /// Each parameter has the literals of one column.
+    /// Adds one statement that writes all these rows. Each parameter is an array with the literals of one column.
     fn upsert_arrays(&mut self, upsert: &str, rows: Vec<Literals>) {
         let Some(width) = rows.first().map(Vec::len) else { return };
         let count = rows.len() as u64;
@@ -101,7 +101,8 @@ impl Statements {
         self.push(upsert.to_owned(), arrays, Some(count));
     }
 
-    /// Each parameter has the numbers of the pieces of one column. Null has no piece.
+    /// Sends a row that is too large for one message in pieces, and then writes it. Each parameter of `upsert` has the numbers of the
+    /// pieces of one column. Null has no piece.
     fn upsert_pieces(&mut self, upsert: &str, row: Literals) {
         let mut next = 0_i64;
         let mut numbers = Params::new();

@@ -16,12 +16,12 @@ use super::wire::{Body, Need, Selection, ValueSize};
 const TYPE: &str =
     "SELECT typbasetype, typelem, typoutput = 'array_out'::regproc, typdelim FROM pg_type WHERE oid = $1";
 
-/// The text of a change may take one part in so many of its memory. The rest is for the decoded rows, and for the copies
-/// of a value that a parser makes before we can count them.
+/// The text of a change may take at most `row_memory / TEXT_SHARE` bytes. The rest of `row_memory` is for the decoded rows, and for the
+/// copies of a value that a parser makes before we can count them.
 const TEXT_SHARE: usize = 4;
 
-/// A change with an old row may take one part in so many more than a new row. A mirror holds the stored values while it
-/// completes an update, and without that room it would stop at a row that it has taken.
+/// A change with an old row may take `row_memory / OLD_ROW_SHARE` bytes more than `row_memory`. A mirror holds the stored values while it
+/// completes an update, so without the extra memory it would stop at the update of a row that it has accepted before.
 const OLD_ROW_SHARE: usize = 6;
 
 const OR_CORRECT: &str = "or correct the row and reset the source";

@@ -10,7 +10,7 @@ use super::wire::ValueSize;
 #[derive(Default)]
 pub(super) struct Origins {
     rows: Vec<Origin>,
-    /// The keys of all rows. A text for each would cost an allocation.
+    /// The keys of all rows, one after the other. A `String` for each row would cost an allocation.
     keys: String,
 }
 

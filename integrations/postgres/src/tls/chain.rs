@@ -16,7 +16,7 @@ use super::certificate::{Algorithm, Certificate, Fault};
 use super::constraints;
 use super::extensions::{self, AuthorityKeyIdentifier, ExtendedKeyUsage, NetscapeType};
 
-/// The server chooses its intermediates, so their number bounds the work.
+/// Only this many intermediates are considered. The server chooses what it sends, so this limit bounds the work.
 pub(super) const INTERMEDIATES_MAX: usize = 8;
 
 /// These extensions may be critical. libpq checks no policies, and no revocations unless it has a list.
@@ -34,7 +34,7 @@ const UNDERSTOOD: [ObjectIdentifier; 11] = [
     NetscapeType::OID,
 ];
 
-/// These bind even if they are not critical: the addresses and the systems of RFC 3779, and the mark of a proxy.
+/// These extensions refuse a chain even if they are not critical: the IP addresses and AS numbers of RFC 3779, and `proxyCertInfo`.
 const UNSUPPORTED: [ObjectIdentifier; 3] = [
     ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.1.7"),
     ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.1.8"),
@@ -54,7 +54,7 @@ pub(super) fn verify(
     let trusted: Vec<_> = roots.iter().filter_map(|bytes| load(bytes)).collect();
     let chain = build(leaf, &sent, &trusted, now).ok_or_else(|| explain_gap(intermediates, roots))?;
 
-    // Nothing that a certificate says counts before its signature. The root is trusted because it is in the file.
+    // The signatures come first, because nothing in a certificate counts without them. The root is trusted for being in `sslrootcert`.
     for pair in chain.windows(2) {
         pair[0].verify_signed_by(pair[1], algorithms)?;
     }
@@ -78,12 +78,12 @@ fn load(bytes: &[u8]) -> Option<Certificate<'_>> {
     Certificate::parse(bytes).ok().filter(|certificate| extensions::verify(certificate).is_ok())
 }
 
-/// The places of the certificates that cannot be part of any chain.
+/// The indexes of the certificates that cannot be part of any chain.
 pub(super) fn malformed(certificates: &[CertificateDer<'_>]) -> Vec<usize> {
     (0..certificates.len()).filter(|place| load(&certificates[*place]).is_none()).collect()
 }
 
-/// The issuer that is missing may be one that we could not read.
+/// The error for a chain that reaches no root. It names a malformed certificate if there is one, because that may be the missing issuer.
 fn explain_gap(intermediates: &[CertificateDer<'_>], roots: &[CertificateDer<'_>]) -> Error {
     match (malformed(intermediates).first(), malformed(roots).first()) {
         (Some(place), _) => Fault::MalformedIntermediate(place + 2).into(),
@@ -162,7 +162,7 @@ pub(super) fn verify_time(certificate: &Certificate<'_>, time: UnixTime) -> Resu
     Ok(())
 }
 
-/// Each certificate of the chain must allow its part in proving a server.
+/// Checks that a certificate's key usages allow it to authenticate a TLS server, or with `is_issuer`, to be in the chain of one.
 pub(super) fn verify_purpose(certificate: &Certificate<'_>, is_issuer: bool) -> Result<(), Error> {
     let purposes = certificate.extension::<ExtendedKeyUsage>()?;
     let is_for_tls =
@@ -175,14 +175,14 @@ pub(super) fn verify_purpose(certificate: &Certificate<'_>, is_issuer: bool) -> 
     Err(CertificateError::InvalidPurpose.into())
 }
 
-/// `levels` authorities stand between this one and the leaf.
+/// Checks that `issuer` may sign certificates. `levels` authorities stand between it and the leaf.
 pub(super) fn verify_authority(issuer: &Certificate<'_>, levels: usize, is_root: bool) -> Result<(), Error> {
     let usage = issuer.extension::<KeyUsage>()?;
     let is_authority = match issuer.extension()? {
         Some(BasicConstraints { ca, path_len_constraint }) => {
             ca && path_len_constraint.is_none_or(|limit| levels <= limit.into())
         }
-        // Only a root may say so in one of the older ways.
+        // Without basic constraints, only a root can be an authority, by one of the older signs.
         None => {
             let has_netscape_mark = issuer.extension()?.is_some_and(NetscapeType::is_authority);
             is_root && (issuer.fields.version == Version::V1 || usage.is_some() || has_netscape_mark)

@@ -20,10 +20,10 @@ pub(super) fn verify(
 ) -> Result<(), Error> {
     let Some(constraints) = authority.extension::<NameConstraints>()? else { return Ok(()) };
     let mut names = names_of(leaf)?;
-    // Without a DNS name, each common name counts that could be one.
+    // If the leaf has no DNS name, each common name that looks like one is checked as one.
     if !names.iter().any(|name| matches!(name, GeneralName::DnsName(_))) {
         let is_of_host = |letter: u8| letter.is_ascii_alphanumeric() || b"-_.".contains(&letter);
-        // The zeros are those of a wide encoding.
+        // A wide encoding, such as UTF-16, leaves zero bytes between the letters.
         let common_names = leaf.subject_parts(COMMON_NAME).map(|name| name.replace('\0', ""));
         let hosts = common_names.filter(|name| name.contains('.') && name.bytes().all(is_of_host));
         names.extend(hosts.filter_map(|name| Ia5String::new(&name).ok()).map(GeneralName::DnsName));
@@ -61,7 +61,7 @@ fn allows(constraints: &NameConstraints, name: &GeneralName) -> bool {
     (permitted.is_empty() || permitted.contains(&true)) && !excluded.contains(&true)
 }
 
-/// Returns `None` if we cannot tell.
+/// Whether `name` is within `subtree`. Returns `None` for a constraint that is malformed or not implemented.
 fn contains(subtree: &GeneralSubtree, name: &GeneralName) -> Option<bool> {
     match (&subtree.base, name) {
         _ if subtree.minimum != 0 || subtree.maximum.is_some() => None,

@@ -42,7 +42,7 @@ impl<'a> Decode<'a> for NetscapeType {
     }
 }
 
-/// x509-cert's own type cannot hold each identifier of a purpose.
+/// The extended key usage. x509-cert's own type cannot hold every valid object identifier of a purpose.
 pub(super) struct ExtendedKeyUsage {
     pub(super) allows_server: bool,
 }
@@ -90,8 +90,8 @@ impl<'a> DecodeValue<'a> for AuthorityKeyIdentifier {
     }
 }
 
-/// Leaves out each extension that is not critical, and whose name is too long or too short for x509-cert. A name that
-/// holds a UUID is of that kind, and none that OpenSSL knows.
+/// Decodes a certificate's extensions. It leaves out each one that is not critical, and whose object identifier is too long or too short
+/// for x509-cert. An identifier that holds a UUID is of that kind, but none that OpenSSL knows is.
 pub(super) fn decode_list(bytes: &[u8]) -> der::Result<Vec<Extension>> {
     let is_of_no_concern = |extension: &AnyRef<'_>| match extension.decode_as::<Vec<AnyRef<'_>>>().as_deref()
     {
@@ -114,7 +114,8 @@ fn is_identifier(value: &AnyRef<'_>) -> bool {
         && value.value().split_inclusive(ends_number).all(|number| !number.starts_with(&[0x80]))
 }
 
-/// OpenSSL also parses the extensions of RFC 3779 and of proxies. With those, `chain` refuses a certificate anyway.
+/// Fails if an extension that OpenSSL parses is malformed or repeated. Those of RFC 3779 and of proxies are not checked here, because
+/// `chain` refuses a certificate with them anyway.
 pub(super) fn verify(certificate: &Certificate<'_>) -> Result<(), Error> {
     certificate.extension::<AuthorityKeyIdentifier>()?;
     certificate.extension::<BasicConstraints>()?;
@@ -137,7 +138,7 @@ fn names_a_list(point: &DistributionPoint) -> bool {
     point.distribution_point.is_some() || point.crl_issuer.as_ref().is_some_and(|names| !names.is_empty())
 }
 
-/// x509-cert passes over an optional field that is repeated, or that comes too late.
+/// Whether an extension's optional fields come in order, each at most once. x509-cert silently skips one that is repeated or too late.
 fn has_each_field_once(extension: &Extension) -> bool {
     let is_in_order =
         |fields: &Vec<AnyRef<'_>>| fields.is_sorted_by(|one, next| one.tag().number() < next.tag().number());

@@ -14,7 +14,7 @@ use x509_cert::ext::pkix::BasicConstraints;
 use super::certificate::{Algorithm, Certificate};
 use super::chain::{INTERMEDIATES_MAX, verify_authority, verify_purpose, verify_time};
 
-/// Whether the server's chain is good up to any certificate of the file.
+/// Whether plain text is forbidden, because the server's chain is valid up to some certificate in `sslrootcert`, even an intermediate.
 pub(super) fn is_forbidden(
     leaf: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],

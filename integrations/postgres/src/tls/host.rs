@@ -9,7 +9,8 @@ use x509_cert::ext::pkix::name::GeneralName;
 
 use super::certificate::Certificate;
 
-/// Each alternative name counts. The first common name counts only if none of them is of the host's kind.
+/// Compares the host with each alternative name. The first common name counts only if no alternative name is of the host's kind, which is a
+/// DNS name or an IP address.
 pub(super) fn verify(leaf: &Certificate<'_>, host: &ServerName<'_>) -> Result<(), Error> {
     let mut names = Vec::new();
     let mut addresses = Vec::new();

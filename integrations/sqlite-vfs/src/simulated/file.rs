@@ -21,7 +21,7 @@ pub(crate) struct SimulatedFile {
     unsynced_folder: Option<(Arc<dyn Disk>, PathBuf)>,
 }
 
-/// This is smaller than any file of the operating system's VFS, whose room it takes.
+/// What SQLite holds for an open file. It lies in the memory meant for a file of the operating system's VFS, which is always larger.
 #[repr(C)]
 struct Handle {
     base: sqlite3_file,
@@ -71,7 +71,7 @@ unsafe fn own<'a>(file: *mut sqlite3_file) -> &'a mut SimulatedFile {
     unsafe { &mut *(*file.cast::<Handle>()).file }
 }
 
-/// The code of Unix for the result of a change.
+/// The code that SQLite's Unix VFS would return for this result. `failure` is the operation's usual error code.
 fn code_of(result: io::Result<()>, failure: c_int) -> c_int {
     match result {
         Ok(()) => SQLITE_OK,

@@ -56,7 +56,7 @@ impl Shared {
         true
     }
 
-    /// Lowers it to a shared lock, or to none.
+    /// Lowers a handle's lock on the file to a shared lock, or to none.
     pub(super) fn unlock(&mut self, held: &mut Held, level: c_int) {
         if held.level > SQLITE_LOCK_SHARED {
             self.writer = None;

@@ -49,7 +49,7 @@ impl Transaction {
         self.delete_or_roll_back(calls);
     }
 
-    /// The service was told that these calls have succeeded. So if one fails, the transaction must not commit.
+    /// Makes the postponed deletes. The service was told that they have succeeded, so if one fails, the transaction is rolled back.
     fn delete_or_roll_back(&self, calls: &[Call]) {
         if let Err(error) = delete(self.connection(), calls) {
             tracing::warn!(target: "lovebird", "`retain_rows` has failed: {error}");

@@ -46,7 +46,7 @@ impl Record {
                 "the store {path} is damaged: {loss}. It goes back to the last commit before the damage. What is left of that file is kept as {WAL}.damaged"
             );
         }
-        // The record must not outlast the name of a file that it describes.
+        // The folder is synced first, so that after a crash the record does not describe a file whose directory entry was lost.
         let mut file = RecordFile::open(folder)?;
         folder.disk.sync_dir(folder.path)?;
         file.write(&next.encode())?;
@@ -84,7 +84,7 @@ impl Record {
         lock(&self.0).0.sync()
     }
 
-    /// SQLite starts a WAL only when the database file has all of the last one.
+    /// Records that a WAL with this salt begins. SQLite starts a WAL only when the database file has all of the last one.
     pub(super) fn before_header(&self, salt: Salt) -> io::Result<()> {
         self.change(|record| {
             let previous = if record.salt == Some(salt) { record.previous } else { record.salt };
@@ -97,12 +97,12 @@ impl Record {
         self.change(|record| *record = Synced { copied: frames, synced: frames, is_whole: false, ..*record })
     }
 
-    /// SQLite empties a WAL only when the database file has all of it.
+    /// Records that the database file is whole without the WAL. SQLite empties a WAL only when the database file has all of it.
     pub(super) fn before_emptying(&self) -> io::Result<()> {
         self.change(|record| record.is_whole = true)
     }
 
-    /// So many frames of the WAL with this salt are durable. The writer may have started another one since.
+    /// Records that the first `frames` frames of the WAL with this salt are durable, unless the writer has started another WAL since.
     pub(super) fn after_sync(&self, salt: Option<Salt>, frames: u32) {
         self.add(|record| {
             if record.salt == salt && !planted::is(Bug::RecordOnlyCopiedFrames) {
@@ -111,7 +111,7 @@ impl Record {
         });
     }
 
-    /// The database file durably has so many frames of the WAL with this salt.
+    /// Records that the database file durably has the first `frames` frames of the WAL with this salt.
     pub(super) fn after_whole_checkpoint(&self, salt: Option<Salt>, frames: u32) {
         self.add(|record| record.is_whole |= record.salt == salt && record.copied == frames);
     }

@@ -15,8 +15,8 @@ use super::postponed::{Call, connect, stays};
 use crate::sql::{MAX_VALUE_BYTES, quoted};
 use crate::temporary::Folder;
 
-/// The copy is discarded after any error, and its rows have met their constraints before. Only with a writable schema
-/// can SQL create the tables of the statistics.
+/// The settings for writing the copy. It needs no journal, because it is discarded after any error, and no checks, because its rows have
+/// met their constraints before. Only with a writable schema can SQL create the tables of the statistics.
 const SETTINGS: &str = "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA cache_size = -8192;
     PRAGMA foreign_keys = OFF; PRAGMA ignore_check_constraints = ON; PRAGMA writable_schema = ON";
 

@@ -21,7 +21,7 @@ const BLOCK_OVERHEAD: usize = 32;
 #[derive(Clone)]
 pub(crate) struct Budget {
     limit: usize,
-    /// `None` once more was asked for.
+    /// The bytes that are left. `None` once the limit has been exceeded.
     left: Cell<Option<usize>>,
     costliest: Cell<Option<Cost>>,
 }
@@ -38,7 +38,7 @@ impl Budget {
         Budget { limit: bytes, left: Cell::new(Some(bytes)), costliest: Cell::new(None) }
     }
 
-    /// Takes away the bytes that the change has already.
+    /// Subtracts the bytes that the change already occupies.
     pub(crate) fn without(self, bytes: usize) -> Budget {
         self.left.set(self.left.get().map(|left| left.saturating_sub(bytes)));
         self
@@ -48,7 +48,7 @@ impl Budget {
         self.limit
     }
 
-    /// Notes what `read` spends as the cost of the value at this place.
+    /// Counts what `read` spends as the cost of the column with the index `place`.
     pub(super) fn for_value<T>(&self, place: usize, read: impl FnOnce() -> T) -> T {
         let before = self.left.get().unwrap_or(0);
         let value = read();
@@ -59,7 +59,7 @@ impl Budget {
         value
     }
 
-    /// The place of the value that has taken the most. The memory may well run out at a later, small one.
+    /// The index of the column that has taken the most memory. The budget may well run out at a later, small one.
     pub(super) fn costliest(&self) -> Option<usize> {
         self.costliest.get().map(|cost| cost.place)
     }
@@ -114,7 +114,7 @@ enum Shape {
     Growing,
 }
 
-/// The memory of a `Vec<T>` with so many elements.
+/// The memory of a `Vec<T>` with `count` elements.
 fn list_bytes<T>(count: usize) -> usize {
     // For `flatten` and `untagged`, serde fills a buffer. The type later copies that, where we cannot see it.
     let is_buffer = type_name::<T>().contains("::content::Content");
@@ -122,7 +122,7 @@ fn list_bytes<T>(count: usize) -> usize {
     count.next_power_of_two().max(4) * element + BLOCK_OVERHEAD
 }
 
-/// The memory of a map that has the size `own` itself, and so many entries of the size `entry`.
+/// The memory of a map with `count` entries of `entry` bytes each. `own` is the size of the map's type, which shows what kind it is.
 fn map_bytes(own: usize, entry: usize, count: usize) -> usize {
     const NODE_ENTRIES: usize = 11;
     // A hash table has a hasher, which makes it larger than a B-tree, and than an enum with one.

@@ -1,13 +1,13 @@
-//! Spells a JSON text so that `serde_json::Value` holds all of it.
+//! Rewrites a JSON text so that `serde_json::Value` holds it without loss.
 
 use std::borrow::Cow;
 
 use super::forecast::Shadow;
 
-/// A row is one more level, and so is each record and message around it.
+/// The deepest nesting of arrays and objects in a value. The row adds a level, and so does each record and message around it.
 const DEPTH_MAX: usize = 63;
 
-/// serde_json takes an object with this key for a message to itself.
+/// serde_json treats an object with this key as its internal marker for a `RawValue`.
 const RESERVED_KEY: &str = "$serde_json::private::RawValue";
 
 /// Puts quotes around each number that would be rounded. Returns `None` if a `Value` cannot hold the text even then.
@@ -49,7 +49,7 @@ pub(super) fn respelled(json: &str) -> Option<Cow<'_, str>> {
     serde_json::from_str::<Shadow>(&text).is_ok().then_some(text)
 }
 
-/// Each letter of the key may be an escape of six bytes.
+/// Whether a JSON string, with its quotes, is `RESERVED_KEY`. Each letter of the key may be an escape of six bytes.
 fn is_reserved(quoted: &str) -> bool {
     (RESERVED_KEY.len()..=6 * RESERVED_KEY.len() + 2).contains(&quoted.len())
         && quoted[1..].starts_with(['$', '\\'])

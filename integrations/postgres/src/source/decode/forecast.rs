@@ -8,7 +8,7 @@ use serde::de::{self, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
-/// A shorter text cannot become so large that a second pass would pay.
+/// Only a text of at least this size gets a forecast. A shorter one cannot grow enough to be worth a second pass.
 const TEXT_BYTES_MIN: usize = 256 << 10;
 
 /// Whether [`Shadow`] can stand in for a `T` that is decoded from this text.

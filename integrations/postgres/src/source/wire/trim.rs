@@ -1,6 +1,6 @@
 //! Shortens a large message while it arrives, because PostgreSQL sends values of up to 1 GB.
 //!
-//! The result has the form of the original. A value that the source does not need, or has no room for, is an empty text.
+//! The result has the form of the original. A value that the source does not need, or that exceeds the size limit, becomes an empty text.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,13 +8,13 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes, BytesMut};
 use lovebird_feeds::sources::SourceError;
 
-/// Room for the small parts that follow a value, so that each of them does not move the buffer.
+/// Extra capacity for the small parts that follow a value, so that each of them does not reallocate the buffer.
 const SPARE_BYTES: usize = 4 << 10;
 
 /// What a source needs of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// The value names the row, so it is always kept. PostgreSQL's index bounds its size.
+    /// The value is part of the primary key, so it is always kept. PostgreSQL's index bounds its size.
     Key,
     Read,
     Nothing,
@@ -23,13 +23,13 @@ pub(crate) enum Need {
 /// What to keep of the rows of one message.
 #[derive(Clone, Default)]
 pub(crate) struct Selection {
-    /// For each column.
+    /// What the source needs of each column.
     pub(crate) needs: Arc<[Need]>,
-    /// For all values that are read.
+    /// The limit on the total size of the values with `Need::Read`.
     pub(crate) bytes_max: usize,
 }
 
-/// One value of a row.
+/// The size of one value of a row, and the index of its column.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ValueSize {
     pub(crate) place: usize,
@@ -39,7 +39,7 @@ pub(crate) struct ValueSize {
 /// The body of a message, perhaps shortened.
 pub(crate) struct Body {
     pub(crate) bytes: Bytes,
-    /// If there was no room for all values that are read: the largest of them.
+    /// The largest value with `Need::Read`, if these values together exceed `bytes_max`.
     pub(crate) oversized: Option<ValueSize>,
 }
 
@@ -67,9 +67,9 @@ pub(crate) struct Trimmer {
     unseen: usize,
     /// What is left of the present part.
     part: Part,
-    /// The places of the present row's further values.
+    /// The column indexes of the values that are still to come in the present row.
     places: Range<usize>,
-    /// The size of the values that are read, with those that had no room.
+    /// The total size of the values with `Need::Read`, including those that were dropped for exceeding the limit.
     read_bytes: usize,
     largest: ValueSize,
 }
@@ -95,7 +95,7 @@ impl Trimmer {
         Trimmer { form, selection, kept: Vec::new(), unseen, part, places: 0..0, read_bytes: 0, largest }
     }
 
-    /// Takes what has arrived of the message. Returns the result once that was all.
+    /// Consumes what has arrived of the message. Returns the result once the message is complete.
     pub(super) fn take(&mut self, input: &mut BytesMut) -> Result<Option<Body>, SourceError> {
         loop {
             let arrived = self.part.bytes.min(input.len());
