@@ -1,5 +1,5 @@
-//! Checks that one node's lack of room stays with that node. While a connected majority of a group has room, no client
-//! of the group is refused for lack of room for long.
+//! Checks that one node's lack of disk space (*room*) affects only that node. While a connected majority of a group has room, no client of
+//! the group is refused for lack of room for long.
 //!
 //! This module follows the refusals. [`Cluster::room_of`](crate::cluster::Cluster::room_of) says who has room.
 

@@ -8,9 +8,9 @@ use lovebird_core::format::identity::GroupId;
 use super::{Cluster, Environment};
 use crate::plan::{Fault, Plan, Request, Rng};
 
-/// The preference of a plan.
+/// The zone that a run's plan prefers for leaders.
 pub(super) struct LeaderZone {
-    /// A position in the plan's zones.
+    /// The index of the preferred zone in the plan's list of zones.
     zone: usize,
     /// The groups whose leader an operator chooses. That outranks the preference, and the network may repeat the request very late.
     transferred: BTreeSet<GroupId>,
@@ -29,14 +29,15 @@ impl LeaderZone {
 }
 
 impl Environment {
-    /// The position of a node's zone. A node that joins later gets a zone only if it needs one for the preference.
+    /// The index of a node's zone in `zones`. A node that is not listed there, such as one that joins later, gets a zone by its id if the
+    /// plan prefers a zone for leaders, and otherwise has none.
     pub(super) fn zone_of(&self, node: u64) -> Option<usize> {
         let listed = self.zones.iter().position(|zone| zone.contains(&node));
         listed.or_else(|| self.leader_zone.as_ref().map(|_| (node as usize - 1) % self.zones.len()))
     }
 
-    /// The zone that a node prefers in this run. Some clusters begin in a rolling change: until its first restart, an initial member
-    /// may prefer any zone, or none.
+    /// The zone that a node prefers at its start number `run`, from 1. Some clusters begin in a rolling change of this setting: until its
+    /// first restart, an initial member may prefer any zone, or none.
     pub(super) fn leader_zone_of(&self, node: u64, run: u64) -> Option<usize> {
         let zone = self.leader_zone.as_ref()?.zone;
         if run > 1 || !self.members.contains_key(&node) || !Rng::new(self.seed, 61).once_in(4) {

@@ -1,9 +1,10 @@
-//! Says whether a connected majority has room. It looks at the simulated disks and links, and never asks a node for its
-//! own verdict.
+//! Says whether a connected majority has enough disk space (*room*). It looks at the simulated disks and links, and never asks a node for
+//! its own verdict.
 //!
 //! A node *has room* if its disk, without the files of other programs, can take all that the node cannot give up: its
-//! states, two snapshots of each, the records that it has promised to keep or has not applied yet, the last segment of
-//! its log, and four floors. Any other record, and any reply that a store keeps for such a record, must yield before a command is refused.
+//! states, two snapshots of each, the records that it has promised to keep or has not applied yet, the last segment of its log, and four
+//! times the *floor*, which is the space that a node keeps free. A node must delete any other record, and any reply that a store keeps for
+//! such a record, before it refuses a command.
 
 use std::fmt;
 use std::path::Path;
@@ -98,7 +99,7 @@ impl Cluster {
         Some(candidates)
     }
 
-    /// `replica` is that of the first group. `None` if the node's disk has no size.
+    /// The disk space that a node needs and may use. `replica` is its replica of group 0. `None` if the node's disk is unlimited.
     fn room_on(&self, id: u64, replica: &Replica) -> Option<Room> {
         let (disk, path) = (&self.machines[&id].disk, &self.machines[&id].path);
         let free = disk.free_bytes(path)?;
@@ -152,15 +153,17 @@ impl NodeState {
     pub(crate) fn leave_free(&self, bytes: u64) {
         self.settled_store_bytes.store(bytes_at(&self.disk, &self.path.join("stores")), Ordering::Relaxed);
         self.disk.leave_free(bytes);
-        // redb writes more between two syncs than a simulated floor has, and this disk has no holes for its growth.
+        // A node with redb may fail on a tight disk, so that counts as a disk fault: redb writes more than `FLOOR_BYTES` between two syncs,
+        // and a simulated disk has no sparse files for its growth.
         let is_squeezed = bytes < u64::MAX && self.has_store_file(redb::DATABASE);
         if self.is_redb_squeezed.swap(is_squeezed, Ordering::Relaxed) && !is_squeezed {
             self.has_disk_fault.store(true, Ordering::Relaxed);
         }
     }
 
-    /// A start applies again what its store had not synced. On a disk that is too full for commands, SQLite commits each
-    /// entry by itself. Its pages have their real size, so a simulated floor holds only a few such commits.
+    /// Expects a disk fault if a node with SQLite starts on a nearly full disk. A start applies again what its store had not synced, and on
+    /// a disk that is too full for commands, SQLite commits each entry by itself. Its pages have their real size, so `FLOOR_BYTES` holds
+    /// only a few such commits.
     pub(super) fn note_room_at_start(&self) {
         let is_short = self.disk.free_bytes(&self.path).is_some_and(|free| free < 3 * FLOOR_BYTES);
         if is_short && self.has_store_file(sqlite::DATABASE) {

@@ -16,7 +16,7 @@ use super::service::version_needed;
 
 const PARTS: usize = 16;
 
-/// No two parts with this padding fit into one page.
+/// Each stored part of a diary begins with this much padding, so that no two parts fit into one database page.
 const PADDING_BYTES: usize = 2100;
 
 const TABLE: TableDefinition<u64, &[u8]> = TableDefinition::new("parts");

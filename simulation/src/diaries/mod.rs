@@ -2,13 +2,14 @@
 //! a random number and the digest of all earlier rows. So a single row shows any loss, repeat or change of order.
 //!
 //! It is a [`Workload`](lovebird::check::Workload) like a user's, and [`shipped`](crate::shipped) runs and checks it. The
-//! features of each plan decide on its form: in memory or on disk, in either model, with timers, a link, a feed or a task.
+//! features that a run has drawn decide on its form: in memory or on disk, as a state machine or as primary and backups, with timers, a
+//! link, a feed or a task.
 //!
 //! | module | content |
 //! |---|---|
 //! | `workload` | the commands, the feeds and the invariants |
 //! | `service`, `pages` | the service in its three forms, and the rules that they share |
-//! | `store` | the database of the form on disk |
+//! | `store`, `databases` | the stores of the form on disk: a model of a database, and SQLite and redb |
 //! | `jobs` | a job, which runs beside the diaries in some runs |
 
 mod workload;

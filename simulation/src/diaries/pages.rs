@@ -11,19 +11,19 @@ use serde::{Deserialize, Serialize};
 use crate::service::nanos;
 use crate::workload::mix;
 
-/// No idempotency key expires in less log time.
+/// The shortest log time for which an idempotency key is kept. After it, a client's repeated command may rightly add a second row.
 const KEY_LIFETIME: Duration = Duration::from_hours(1);
 
 /// Why a row was written. No two rows of a cluster have the same cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Cause {
-    /// With a random number.
+    /// A client's command, with a random number as its id.
     Client(u64),
-    /// With the digest of the row that has set the timer.
+    /// A timer, with the digest of the row that has set it.
     Timer(u64),
-    /// With the digest of the row that the link has read.
+    /// A command from the link, with the digest of the row that the link has read.
     Link(u64),
-    /// A command that may fail. A skip at a risk can undo it after later rows were written, so its row is no part of
+    /// A command that may fail. An operator's `skip_accepting_risk` can undo it after later rows were written, so its row is no part of
     /// their digests.
     Poison(u64),
 }
@@ -44,7 +44,7 @@ pub(super) enum Action {
         index: u64,
         digest: u64,
     },
-    /// Adds so many bytes to the reply.
+    /// Adds this number of bytes to the reply.
     Reply(usize),
 }
 
@@ -52,7 +52,7 @@ pub(super) enum Action {
 pub(super) struct Command {
     pub(super) cause: Cause,
     pub(super) action: Action,
-    /// Chooses the shard for a link, or takes room in the log.
+    /// The key that chooses the shard of a link's command, or padding that makes a command large.
     pub(super) text: String,
 }
 
@@ -144,7 +144,7 @@ impl Pages {
         size_of_val(&self.lines[..])
     }
 
-    /// Deals the lines to so many parts, in turn. The last part has all else.
+    /// Splits the diary into `parts` parts. The lines go in turn to all but the last part, which has the other fields.
     #[cfg(feature = "stores")]
     pub(super) fn split(&self, parts: usize) -> Vec<Pages> {
         let lines_from = |first| self.lines.iter().skip(first).step_by(parts - 1).copied().collect();

@@ -1,4 +1,4 @@
-//! The service in memory, in both models, and on disk.
+//! The diary service in its three forms: in memory as a state machine, in memory as primary and backups, and on disk.
 
 use std::sync::Arc;
 use std::time::SystemTime;

@@ -1,4 +1,4 @@
-//! Declares the diaries, with the calls that a user's test has.
+//! Declares the workload of the diaries, through the same API that a user's test has.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -84,7 +84,7 @@ struct Sink {
     /// The digest of each row, for each source group.
     digests: lovebird_feeds::InMemory<Vec<u64>, Row>,
     has_lost_records: Arc<AtomicBool>,
-    /// Whether the feed has stopped after that, as it may.
+    /// Whether the feed has stopped after the cluster has lost records, which is allowed.
     is_excused: Arc<AtomicBool>,
 }
 
@@ -191,7 +191,7 @@ fn forward(row: Row) -> Option<Command> {
 }
 
 impl Sink {
-    /// Each row must continue the one before it. So after a fork, the feed either goes on without a gap, or stops.
+    /// A sink which checks that each row continues the one before it. So after a fork, the feed must either go on without a gap, or stop.
     fn new(checker: Checker) -> Sink {
         let digests = lovebird_feeds::InMemory::new(move |digests: &mut Vec<u64>, _, row: Row| {
             if matches!(row.cause, Cause::Poison(_)) {
@@ -221,7 +221,7 @@ impl Sink {
         }
     }
 
-    /// The sink may have got further rows since this moment.
+    /// Checks that the sink has the last row of each diary. The sink may have got further rows since the moment that `diaries` shows.
     fn check<S: Form>(&self, diaries: &Groups<'_, S>) {
         for diary in diaries.iter().filter(|_| !self.is_excused.load(Ordering::Relaxed)) {
             let (number, digest) = (diary.group().number, diary.query(()).digest);

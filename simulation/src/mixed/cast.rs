@@ -23,7 +23,7 @@ pub(crate) trait Cast: Send + Sync {
 
     fn model(&self, group: GroupId) -> Model;
 
-    /// What a reshape would do. `None` if it has been done.
+    /// Describes what a reshape would do. `None` if it has been done, or if this run has none.
     fn reshape(&self) -> Option<&'static str>;
 
     /// The program into which a reshape moves the states.
@@ -62,7 +62,7 @@ pub(crate) trait Cast: Send + Sync {
 /// What has become of a poisoned command.
 #[derive(Clone, Copy)]
 pub(crate) enum Turn {
-    /// An operator tries to skip it at a risk.
+    /// An operator tries to skip it with `skip_accepting_risk`, although a replica that does not answer may have applied it.
     Risked,
     /// The operator has heard that it is skipped.
     Skipped,
@@ -71,9 +71,9 @@ pub(crate) enum Turn {
 /// How a life has come about.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Lineage {
-    /// The number of the ancestor that began empty.
+    /// The number of the life that began with an empty cluster, and from which this one descends. It may be this life itself.
     pub(crate) origin: usize,
-    /// Whether groups have lost records one by one. They have no common instant then, and a link may stop.
+    /// Whether groups have lost records independently of each other. Their logs then end at different instants, and a link may stop.
     pub(crate) is_uneven: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The true times of the records of one life. They show whether a backup or a restore point is one instant of that life.
+//! When the records of one cluster were caused and written, by the simulator's true clock. These times show whether a backup or a restore
+//! point (a *point*) is one instant of that cluster's history.
 //!
 //! `ends` has the label of each group of a point, and its last log index. A group that is not listed has no record there.
 

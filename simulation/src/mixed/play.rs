@@ -1,4 +1,4 @@
-//! Plays the script of a plan.
+//! Runs the timed faults and the incidents that were drawn for a run.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -15,9 +15,9 @@ pub(super) struct Poison {
     pub(super) passes_on: Vec<NodeId>,
     /// Whether those nodes can apply it only until their next restart.
     pub(super) passes_once: bool,
-    /// With this, it ends the process instead of panicking.
+    /// If this is set, the command aborts the node's process instead of panicking.
     pub(super) aborts: Option<Weak<Cluster>>,
-    /// The nodes that have applied it, each with the number of that run.
+    /// The nodes that have applied it, each with the number of the node's start in which it first did.
     pub(super) passed: BTreeMap<NodeId, u64>,
     pub(super) index: Option<u64>,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Poisons {
     failures: Mutex<BTreeSet<(NodeId, u64)>>,
     /// The node and the number of each command that has passed there.
     passes: Mutex<BTreeSet<(NodeId, u64)>>,
-    /// The commands that an operator has tried to skip at a risk.
+    /// The commands that an operator has tried to skip with `skip_accepting_risk`.
     pub(super) risked: Mutex<BTreeSet<u64>>,
 }
 
@@ -59,7 +59,7 @@ impl Poisons {
         lock(&self.failures).contains(&(node, index))
     }
 
-    /// Whether a node may have to give up its state, because it has applied a command that was skipped at a risk.
+    /// Whether a node may have to give up its state, because it has applied one of the `risked` commands.
     pub(crate) fn may_be_undone_on(&self, node: NodeId) -> bool {
         lock(&self.risked).iter().any(|number| lock(&self.passes).contains(&(node, *number)))
     }

@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub(crate) struct Backup {
     pub(crate) disk: MemoryDisk,
     pub(crate) files: Vec<PathBuf>,
-    /// The number of its life.
+    /// Which of the run's successive clusters (*lives*) the backup was taken from, counted from 0.
     pub(crate) life: usize,
     /// The label of each group, and its last log index.
     pub(crate) ends: Vec<(String, u64)>,

@@ -26,7 +26,7 @@ use crate::mixed::scene::INTERVAL;
 use crate::plan::{Op, OpKind, ReadKind};
 use crate::trace::Stage;
 
-/// A caller that insists waits this often for the outcome of its command.
+/// The number of times that `insist` waits for the outcome of its command.
 const TRIES: u32 = 5;
 
 pub(super) struct Caller {
@@ -209,7 +209,8 @@ impl Caller {
         }
     }
 
-    /// A fork may end a connection for good. Without one, only a user's service can cause such an error.
+    /// Handles an unexpected error that no retry can mend. After a fork of the history, it closes the connection, which the fork may have
+    /// ended for good. Otherwise only a user's service can cause such an error, so it fails a run of the library's own workload.
     fn on_final_error(&self, handle: &Arc<Handle>, group: &str, error: impl Display) {
         let (checker, address) = (&self.all.lives.checker, self.handles.address);
         if handle.opened_in.has_ended() {
@@ -303,7 +304,7 @@ async fn submit(
         OpKind::Cancel { after_ms } => {
             runtime::timeout(Duration::from_millis(after_ms), handle.propose(proposal)).await.ok()
         }
-        // A key would expire when days pass, and its command could then rightly take effect twice.
+        // These retry within a session. An idempotency key would expire when days pass, and its command could rightly take effect twice.
         OpKind::Retry | OpKind::Keyed => Some(insist(handle, proposal).await),
         _ => Some(handle.propose(proposal).await),
     }
@@ -323,7 +324,7 @@ pub(super) async fn insist(
     attempt.outcome().await
 }
 
-/// The read that stands for a planned one, and the lowest log index that it may see. `seen` is the highest so far.
+/// The read to make for a planned one, and the lowest log index that it may see. `seen` is the highest that any client has seen.
 fn guarantee(planned: ReadKind, seen: u64, keeps_leases: bool) -> (ReadKind, Read, u64) {
     match planned {
         ReadKind::Linearizable | ReadKind::MonotonicLinearizable => {

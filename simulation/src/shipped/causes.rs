@@ -15,7 +15,7 @@ use crate::lock;
 use crate::mixed::instants::{Instants, Timed};
 use crate::world::true_time;
 
-/// The first true time of each value, by the name of its family. `None` in a run that does not need these times.
+/// The true time at which each value was first proposed, by the name of its service. `None` in a run that does not need these times.
 pub(super) struct Causes(Option<Mutex<BTreeMap<(String, Outline), SystemTime>>>);
 
 impl Causes {

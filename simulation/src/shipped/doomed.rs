@@ -44,7 +44,8 @@ impl Doomed {
         }
     }
 
-    /// Called for each command that no replica has got before, but not for a link's. A link would not learn of the skip.
+    /// Poisons this command if a poison waits for it. Called for each command that no replica has got before, but not for a link's, because
+    /// a link would not learn of the skip.
     pub(super) fn offer(&self, group: &RecordedGroup, place: Place, proposal: &Bytes) {
         let mut waiting = lock(&self.waiting);
         let mut wanted = [Some(proposal.clone()), None].into_iter();

@@ -56,7 +56,7 @@ impl Handles {
         Some(lock(&self.open).entry(id).or_insert(Arc::new(handle)).clone())
     }
 
-    /// The next call connects again.
+    /// Drops a connection, so that the next call connects again.
     pub(super) fn close(&self, handle: &Arc<Handle>) {
         lock(&self.open).retain(|_, other| !Arc::ptr_eq(other, handle));
     }

@@ -1,7 +1,8 @@
 //! Follows a user's workload through the forks of its history.
 //!
-//! Each fork ends the present [`Recording`], and begins a new one with a copy of what the cluster keeps. The replicas must
-//! then agree with that copy. The verdict examines each recording by itself, from its first record.
+//! Each fork ends the present [`Recording`], and begins a new one with a copy of what the cluster keeps. The replicas must then agree with
+//! that copy. The verdict examines each recording by itself, from its first record. A *life* is one of the run's successive clusters: each
+//! fork but the loss of a majority begins the next one.
 //!
 //! | fork | the new recording has |
 //! |---|---|
@@ -31,7 +32,7 @@ use crate::lock;
 use crate::mixed::cast::Lineage;
 use crate::plan::Plan;
 
-/// The story names so many groups for each fork.
+/// The report of a run names at most this number of groups for each fork.
 const GROUPS_TOLD_MAX: usize = 4;
 
 /// All recordings of a run, and what lasts through its forks.
@@ -43,9 +44,9 @@ pub(super) struct Lives {
     /// The id of each group, if the plan decides them.
     fixed_ids: Option<Vec<GroupId>>,
     pub(super) causes: Causes,
-    /// Whether a pin or an older build may keep a forked cluster from its new seed.
+    /// Whether a pinned version or an older build may keep a forked cluster from getting a new random seed.
     pub(super) may_keep_seed: bool,
-    /// The feeds of whose stop the story has told.
+    /// The feeds whose stop is already in `story`.
     stopped_feeds: Mutex<BTreeSet<String>>,
     pub(super) doomed: Doomed,
     ids: AtomicU64,
@@ -312,7 +313,8 @@ impl History {
         let mut records: Vec<Record> =
             copies.map(|record| Record { states: Vec::new(), disturbance: None, ..record.clone() }).collect();
         let is_whole = end >= self.last_index();
-        // The survivors may have missed a skip at a risk, and so may any cluster if no operator has heard of it.
+        // Marks each skip by `skip_accepting_risk` that the fork may have undone. The survivors of a lost majority may have missed any such
+        // skip, and any fork may lack one that the operator has not seen confirmed.
         for risk in records.iter_mut().filter_map(|record| record.risk.as_mut()) {
             risk.is_in_doubt |= rest == Rest::InDoubt || risk.skipped_at.is_none();
         }
@@ -343,8 +345,9 @@ impl History {
 }
 
 impl Recording {
-    /// A link survives a rescue that has kept every record. Only after an earlier fork can it not prove that, because the
-    /// simulated clocks give no era its time.
+    /// Whether a rescue may have stopped a link. A link survives a rescue that has kept every record, unless the history has forked before.
+    /// It then cannot prove that nothing was lost, because the simulated clocks do not give an era (the terms after a fork) the fork's
+    /// time.
     pub(super) fn may_have_lost_link(&self) -> bool {
         self.is_rescued && (self.lineage.is_uneven || self.life > 1)
     }

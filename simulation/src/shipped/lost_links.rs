@@ -1,4 +1,5 @@
-//! After a rescue that has lost records, the shards have no common instant, so a link may be lost. The operator resets it, as its message says.
+//! Resets the links that a rescue has stopped. After a rescue that has lost records, the shards' logs end at different instants, so a link
+//! may have the state `lost`. The operator then resets it, as the link's error message advises.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::mixed::scene::{Broken, Scene};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Each lane gets one reset in a life that stems from a rescue. Any other loss stays, and fails the run.
+/// Resets a lost link at most once for each source shard in each cluster that stems from a rescue. Any other loss stays, and fails the run.
 pub(super) async fn reset(scene: &Scene, lives: Arc<Lives>) -> Result<(), Broken> {
     let mut links = lanes(&lives.first().definition.current);
     links.retain(|lane| lane.target().is_some());

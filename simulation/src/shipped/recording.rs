@@ -29,14 +29,15 @@ pub(super) struct Recording {
     pub(super) ids: OnceLock<Vec<GroupId>>,
     /// The acknowledged proposals, by the name of their family.
     pub(super) exchanges: Mutex<BTreeMap<String, Vec<Exchange>>>,
-    /// The number of its life.
+    /// Which of the run's successive clusters (*lives*) this records, from 0. A restore, a rescue, a reshape or the loss of all disks
+    /// begins the next one.
     pub(super) life: usize,
     pub(super) lineage: Lineage,
     /// Whether a sink may have records that these logs lack. Its feed then stops.
     pub(super) has_lost_records: bool,
     /// Whether a rescue has come before it. Any feed may stop then.
     pub(super) is_rescued: bool,
-    /// Whether a link has stopped for that reason.
+    /// Whether a link was seen to have stopped where that is allowed: after a rescue, or when `lineage.is_uneven` is set.
     pub(super) has_lost_link: AtomicBool,
     /// If a reshape has ended it: the names of the groups whose links that reshape has waited for.
     pub(super) drained: OnceLock<Vec<String>>,

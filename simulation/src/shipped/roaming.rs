@@ -97,7 +97,7 @@ async fn write(scene: &Scene, clients: Arc<Clients>, address: u64) -> Result<(),
     Ok(())
 }
 
-/// Asks single nodes, to meet those that are catching up.
+/// Sends each read to one random node, so that some reach a node that is catching up.
 async fn read(scene: &Scene, clients: Arc<Clients>, address: u64) -> Result<(), Broken> {
     let rng = &mut Rng::new(scene.plan.seed, 1000 + address);
     loop {

@@ -1,4 +1,5 @@
-//! Asks each replica of a whole cluster, once its clients have ended. The verdict then finds one that has stayed wrong.
+//! Reads from each replica, once the cluster has recovered and its clients have ended. The verdict then finds a replica that is still
+//! wrong.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ pub(super) async fn roll_call(scene: &Scene, clients: &Arc<Clients>) -> Result<(
     if clients.lives.present().settle() { until(ask_all).await } else { Ok(()) }
 }
 
-/// Exactly the nodes of the group have its store, and each of them answers.
+/// Checks that exactly the group's members have its store, and that each of them answers.
 async fn ask_replicas(
     scene: &Scene,
     clients: &Arc<Clients>,

@@ -1,8 +1,9 @@
 //! Follows the records that a group skips.
 //!
-//! No replica may have applied such a record, and no subscriber may have got it, unless an operator has accepted the risk.
-//! The replicas that have applied it then need time to undo it. So until the cluster is at rest, the later states are not
-//! judged, and an answer may have the record's effect or lack it. Replies and events are always judged, as [`Need::Undoable`](lovebird::check::Need) allows.
+//! No replica may have applied such a record, and no subscriber may have got it, unless an operator has skipped it *at a risk*, with
+//! `skip_accepting_risk`. The replicas that have applied it then need time to undo it. So until the cluster is at rest, the later states
+//! are not judged, and an answer may have the record's effect or lack it. Replies and events are always judged, as
+//! [`Need::Undoable`](lovebird::check::Need) allows.
 
 use lovebird::check::Incident;
 use lovebird_core::service::detached::Content;
@@ -29,7 +30,8 @@ pub(super) fn on_turn(lives: &Lives, poison: u64, turn: Turn) {
     }
 }
 
-/// `subject` skips a record. If the service itself has failed at it, it stays in the recording, and the verdict shows why.
+/// Checks and records that `subject` skips a record. If the service itself has failed at the record, it stays in the recording, and the
+/// verdict shows why.
 pub(super) fn on_skip(lives: &Lives, group: &RecordedGroup, index: u64, subject: &str, may_lack_room: bool) {
     let mut history = group.history();
     let Some(record) = history.record_mut(index).filter(|record| record.content != Content::Skipped) else {
@@ -59,7 +61,8 @@ pub(super) fn on_skip(lives: &Lives, group: &RecordedGroup, index: u64, subject:
 }
 
 impl Recording {
-    /// Called when each replica has served at rest. Returns whether that has settled a risk, so that new answers are needed.
+    /// Called when each replica has answered at rest, and so has undone the skipped records. Returns whether that has settled a skip at a
+    /// risk, so that the replicas must be asked again.
     pub(super) fn settle(&self) -> bool {
         let mut has_settled = false;
         for group in &self.groups {
@@ -74,7 +77,8 @@ impl Recording {
         has_settled
     }
 
-    /// A restore point must have a skip at a risk only if it has a record that was caused after that skip.
+    /// After a restore, marks the skips at a risk that the restore point may lack. It must have such a skip only if it has a record that
+    /// was caused after that skip.
     pub(super) fn doubt_later_skips(&self) {
         let newest =
             |group: &RecordedGroup| group.history().records.iter().filter_map(|it| it.caused_at).max();

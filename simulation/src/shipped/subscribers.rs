@@ -21,7 +21,7 @@ use crate::plan::Rng;
 /// Time limit for one record or output.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// One subscription gets at most so many records.
+/// The highest number of records that one subscription reads.
 const RECORDS_MAX: u64 = 20;
 
 pub(super) async fn follow(scene: &Scene, lives: Arc<Lives>, address: u64) -> Result<(), Broken> {
@@ -49,7 +49,8 @@ struct Subscriber<'a> {
 }
 
 impl Subscriber<'_> {
-    /// No subscriber may get a command that is skipped, even later.
+    /// Compares the records with those of the replicas, and marks them as shown: no subscriber may get a command that is skipped, even
+    /// later.
     async fn follow_records(&self, first: u64) -> Result<(), Broken> {
         let mut subscription = self.client.subscribe(first);
         for _ in 0..RECORDS_MAX {
@@ -79,7 +80,7 @@ impl Subscriber<'_> {
             let output = match runtime::timeout(TIMEOUT, outputs.next()).await {
                 _ if self.recording.has_ended() => break,
                 Err(_) | Ok(Err(SubscribeError::Purged { .. })) => break,
-                // A shard is revived some time after the loss of its majority has begun a recording.
+                // The new recording begins when a shard loses its majority, but the shard's log forks only later, when it is revived.
                 Ok(Err(SubscribeError::OtherCluster { .. })) if self.recording.lineage.is_uneven => break,
                 // Perhaps no node can replay the record.
                 Ok(Err(_))
@@ -107,7 +108,7 @@ impl Subscriber<'_> {
     }
 }
 
-/// The output belongs to the last of these records. The others must have been skipped.
+/// Whether `output` is what a replica has produced for the last of these records, and all the others were skipped.
 fn is_right(history: &History, indexes: RangeInclusive<u64>, output: &Output<Untyped, Encoded>) -> bool {
     let is_equal = |batch: &Bytes, values: &[Encoded]| {
         let values = values.iter().map(|value| Some(Bytes::copy_from_slice(&value.0)));

@@ -1,4 +1,4 @@
-//! A cluster without faults serves again.
+//! Checks that a cluster serves again once its faults have ended.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use lovebird_core::ports::runtime;
 use crate::mixed::cast::{Errand, Sent};
 use crate::mixed::scene::{Broken, Scene, until};
 
-/// The address of the probe on the network.
+/// The network address of the client that makes these checks.
 pub(crate) const PROBE: u64 = 100;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -28,7 +28,7 @@ pub(crate) const KIND: Kind = Kind {
 /// Long enough for all nodes to hear of a shortage, and for the leaders to hand over.
 const PHASE: Duration = Duration::from_secs(8);
 
-/// Each store has saved its image within this time.
+/// The time within which each store syncs. A store that is no database then writes its whole state to its `image` file.
 const SYNC_TIME: Duration = Duration::from_secs(2);
 
 async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {

@@ -1,10 +1,10 @@
-//! Draws the runs of a user's workload that has asked for all incidents, and says which of them cannot apply to it.
+//! Draws the runs of a user's workload that has asked for all incidents, and says which incidents cannot apply to it.
 
 use super::{add_incidents, omitted_classes};
 use crate::mixed::faults::{self, KINDS, Kind};
 use crate::plan::{Feature, Groups, Plan, Rng, Script};
 
-/// One run in so many has each of the features that need nothing from a workload.
+/// The features that need nothing from a workload. An entry `(feature, n)` turns that feature on in one of `n` runs, on average.
 pub(super) const FEATURES: [(Feature, u64); 9] = [
     (Feature::Skips, 2),
     (Feature::Repair, 2),
@@ -28,7 +28,7 @@ const TELLING: [Kind; 4] = [
 /// An incident takes many seconds. So the clients make pauses that are this many times as long as usual.
 const PAUSE_FACTOR: u64 = 4;
 
-/// The incidents begin within this time, at least.
+/// The shortest length of the period in which a run's incidents begin.
 const LENGTH_MS_MIN: u64 = 10_000;
 
 /// What decides the incidents of a user's workload.
@@ -63,7 +63,7 @@ impl Shape {
         KINDS.iter().filter_map(|kind| Some((kind.name, self.objection_to(kind)?))).collect()
     }
 
-    /// `fit` gives a plan the workload's groups and releases.
+    /// Draws the plan of one run: its nodes, clients, features and incidents. `fit` gives that plan the workload's groups and releases.
     pub(crate) fn draw(&self, seed: u64, scenario: &str, fit: impl FnOnce(Plan) -> Plan) -> Plan {
         let rng = &mut Rng::new(seed, 58);
         let nodes = *rng.one_of(if self.has_shards { &[3, 3, 4, 5, 5] } else { &[3, 3, 3, 4, 5] });
@@ -101,7 +101,7 @@ impl Shape {
     }
 }
 
-/// The same for a workload that has not asked for all incidents.
+/// Like `Shape::exclusions`, for a workload that has not asked for all incidents.
 pub(crate) fn exclusions_without_request() -> Vec<(&'static str, String)> {
     let mut plan = Plan::empty(0, "", 3, 0);
     plan.set_script(Script { features: super::FOR_ANY_WORKLOAD.into(), ..Script::default() });

@@ -65,7 +65,7 @@ pub(super) enum Aim {
 }
 
 impl Harm {
-    /// A running node keeps its open files, so only their sectors can change.
+    /// Chooses a harm at random. Unless `is_down`, it hits only a sector, because a running node keeps its open files.
     pub(super) fn draw(is_down: bool, prefers_journal: bool, rng: &mut Rng) -> Harm {
         use {Harm::*, SectorHarm::*};
         let harm = *rng.one_of(&[FlippedBit, FlippedBit, FlippedBit, Zeros, Misdirected, Unreadable]);
@@ -93,13 +93,13 @@ impl Harm {
         }
     }
 
-    /// Whether the folder alone can tell. Only the log knows that a sound store is the wrong one.
+    /// Whether a check of the store's folder alone can detect this harm. Only the log shows that an intact store is the wrong one.
     pub(super) fn shows_in(self, disk: &MemoryDisk, folder: &Path) -> bool {
         !matches!(self, Harm::OlderStore | Harm::ForeignStore)
             && disk.list(folder).is_ok_and(|it| !it.is_empty())
     }
 
-    /// Says what it has hit. `older` is an earlier copy of the store.
+    /// Harms the store in `folder`, and describes what was hit. `older` is an earlier copy of the store, and `foreign` another group's.
     pub(super) fn inflict(
         self,
         disk: &MemoryDisk,
@@ -174,7 +174,7 @@ impl SectorHarm {
     }
 }
 
-/// Frames from an earlier use of a write-ahead log have another salt than its header.
+/// The offset at which the current frames of a write-ahead log end. Frames from an earlier use have another salt than its header.
 fn end_of_frames(wal: &[u8]) -> usize {
     let frames = wal.get(WAL_HEADER_BYTES..).unwrap_or_default().chunks_exact(FRAME_BYTES);
     WAL_HEADER_BYTES + FRAME_BYTES * frames.take_while(|frame| frame[8..16] == wal[16..24]).count()

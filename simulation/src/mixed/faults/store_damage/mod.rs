@@ -75,7 +75,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     };
     pause(&mut rng, 1500).await;
 
-    // Any other store has only an image here, which nothing reads before the next start.
+    // A store other than SQLite or redb has only an `image` file here, which nothing reads before the next start.
     let database = [sqlite::DATABASE, redb::DATABASE].into_iter().find(|name| older.has(name));
     let moment = if database.is_some() { *rng.one_of(&MOMENTS) } else { Moment::AfterKill };
     let is_down = !matches!(moment, Moment::WhileRunning | Moment::BeforeShutdown);
@@ -134,13 +134,13 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     }
     start_shakily(scene, machine.id, &mut rng).await;
 
-    // A node with another store is whole again, so it loses the right to stop and to repair itself.
+    // A node that has replaced its store is repaired, so from then on it may no longer stop or repair itself.
     if scene.is_calm() && !had_damage && scene.plan.has_diaries() {
         scene.cluster.heal();
         check_recovery(scene).await?;
         runtime::sleep(repairs::WATCH_INTERVAL * 2).await;
         if current(machine, group) != folder {
-            // The watch must have read the node's report of its repair.
+            // `repairs::watch` must first have read the node's report of its repair.
             runtime::sleep(repairs::WATCH_INTERVAL * 2).await;
             machine.forget_damage();
         }
@@ -148,7 +148,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
     Ok(())
 }
 
-/// The power may fail before the next start has synced what is only in the cache now.
+/// Whether the store passes `verify`, both now and after a power cut. The power may fail before the next start has synced the cache.
 fn is_sound(disk: &MemoryDisk, folder: &Path) -> bool {
     let after_power_cut = disk.copy();
     after_power_cut.crash();
