@@ -19,6 +19,29 @@ use crate::disk::Disk;
 
 const FORK: &str = "fork";
 
+/// The old cluster whose nodes must retire when they meet the cluster that an import or a rescue makes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Retire {
+    /// No node retires, as in a trial.
+    Nobody,
+    /// The cluster from which the data comes.
+    Parent,
+    /// The cluster with this id.
+    Cluster(ClusterId),
+}
+
+impl Retire {
+    /// The cluster that retires, if the data comes from `parent`.
+    pub fn cluster(self, parent: ClusterId) -> Option<ClusterId> {
+        match self {
+            Retire::Nobody => None,
+            Retire::Parent => Some(parent),
+            Retire::Cluster(cluster) => Some(cluster),
+        }
+    }
+}
+
 /// Reads the fork record of the data directory `data`. A damaged record counts as one that replaces no cluster.
 pub fn read(disk: &dyn Disk, data: &Path) -> Option<ForkRecord> {
     let path = data.join(SNAPSHOTS).join(FORK);

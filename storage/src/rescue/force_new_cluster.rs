@@ -40,6 +40,7 @@ use super::log_batch::{self, unchecked};
 use super::survey::{DirectoryState, Survey, check_exists, read_directory};
 use super::{FIRST_GROUP, single_node};
 use crate::directory;
+use crate::directory::fork::Retire;
 use crate::directory::identity::{self, IdentityFile, UnfinishedTask};
 use crate::directory::metadata::MetadataFile;
 use crate::disk::Disk;
@@ -79,6 +80,16 @@ pub struct RescueReport {
 /// Fails if the directory is in use or damaged, if it does not contain the node's address, or if the id is not new. In these cases, the
 /// directory is unchanged. After [`RescueError::Disk`], the rescue may be unfinished.
 pub fn rescue(disk: Arc<dyn Disk>, path: &Path, cluster: ClusterId) -> Result<RescueReport, RescueError> {
+    rescue_and_retire(disk, path, cluster, Retire::Nobody)
+}
+
+/// Like [`rescue`]. No node starts from the rescued directory before it names the cluster that must retire.
+pub fn rescue_and_retire(
+    disk: Arc<dyn Disk>,
+    path: &Path,
+    cluster: ClusterId,
+    retire: Retire,
+) -> Result<RescueReport, RescueError> {
     check_exists(&*disk, path)?;
     let _lock = directory::lock(&*disk, path)?;
     let directory_state = read_directory(&*disk, path)?;
@@ -96,7 +107,7 @@ pub fn rescue(disk: Arc<dyn Disk>, path: &Path, cluster: ClusterId) -> Result<Re
         crate::stores::doubt_all(&*disk, path, Doubt::Rescued)?;
         MetadataFile::new(disk.clone(), path).save(&metadata(&directory_state.survey))?;
         directory::skips::carry_over(&*disk, path, ledgers)?;
-        directory::fork::note(&*disk, path, &[])?;
+        directory::fork::note(&*disk, path, retire.cluster(rescued.old_cluster).as_slice())?;
         directory::fork::end_retirement(&*disk, path)?;
         identity::write(&*disk, path, &done)
     };

@@ -35,6 +35,7 @@ use super::log_batch::{self, unchecked};
 use super::records::{self, Restored};
 use super::restored_log::{self, RestoredLog, Target};
 use super::{FIRST_GROUP, single_node};
+use crate::directory::fork::Retire;
 use crate::directory::identity::{self, IDENTITY, IdentityFile, UnfinishedTask};
 use crate::directory::metadata::{METADATA, METADATA_NEW, MetadataFile};
 use crate::directory::{self, SNAPSHOTS, skips};
@@ -124,6 +125,14 @@ pub struct PreparedImport {
 }
 
 impl PreparedImport {
+    /// Names the cluster that must retire when it meets the new one.
+    pub fn retire(self, retire: Retire) -> Result<PreparedImport, RescueError> {
+        if let Some(old) = retire.cluster(self.report.old_cluster.0) {
+            directory::fork::note(&*self.disk, &self.path, &[old]).map_err(RescueError::Disk)?;
+        }
+        Ok(self)
+    }
+
     /// Lets a node start from the directory. This only replaces the small identity file.
     pub fn finish(self) -> Result<ImportReport, RescueError> {
         let ImportReport { identity, last_index, .. } = &self.report;

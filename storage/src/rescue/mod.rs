@@ -84,6 +84,8 @@ pub use backup_past::BackupPast;
 pub use compare::{CompareError, Comparison, compare};
 pub use compare_groups::{GroupComparison, Standing};
 pub use error::RescueError;
+#[doc(hidden)]
+pub use force_new_cluster::rescue_and_retire;
 pub use force_new_cluster::{RescueReport, rescue};
 pub use group_survey::{GroupSurvey, SnapshotPoint};
 pub use import::{Import, ImportReport, import, import_groups};

@@ -10,7 +10,8 @@ use lovebird_core::format::identity::ClusterId;
 use lovebird_core::ports::snapshot_store::SnapshotMeta;
 use lovebird_core::service::Model;
 use lovebird_storage::disk::Fault;
-use lovebird_storage::rescue::{Import, import, rescue, survey};
+use lovebird_storage::fork::{self, Retire};
+use lovebird_storage::rescue::{Import, Join, import, prepare_import, rescue, rescue_and_retire, survey};
 use lovebird_storage::{DataDirectory, Disk, ExpectedIdentity, MemoryDisk, Origin};
 
 use super::imports::{assert_imported, exported, import_options};
@@ -217,5 +218,52 @@ fn import_survives_a_loss_of_power_at_any_call() {
     // Check that the interruptions have produced each state often enough. Otherwise the test would prove nothing.
     for end in [ImportState::Nothing, ImportState::Unfinished, ImportState::Imported] {
         assert!(ends.get(&end).is_some_and(|count| *count > 5), "{ends:?}");
+    }
+}
+
+/// A node that waits for its directory may start at any of these moments, and reads only then which cluster must retire.
+#[test]
+fn a_directory_of_the_new_cluster_names_the_old_one_after_a_kill_at_any_call() {
+    let path = Path::new(PATH);
+    for way in ["import", "rescue", "join"] {
+        for retire in [Retire::Nobody, Retire::Parent, Retire::Cluster(ClusterId(0x77))] {
+            for nth in 1.. {
+                let memory = MemoryDisk::new();
+                let disk: Arc<dyn Disk> = Arc::new(memory.clone());
+                let (file, meta) = exported(&disk);
+                if way != "import" {
+                    survivors()[0](&disk);
+                }
+                memory.fail(Fault::Any, nth, ErrorKind::Other);
+                let machine: Arc<dyn Disk> = Arc::new(memory.mount());
+                let result = match way {
+                    "import" => prepare_import(&*machine, &[file], machine.clone(), path, &import_options())
+                        .and_then(|prepared| prepared.retire(retire)?.finish().map(drop)),
+                    "rescue" => rescue_and_retire(machine, path, NEW, retire).map(drop),
+                    _ => Join::lock(&*machine, &[path.to_owned()])
+                        .and_then(|join| join.rescue_and_retire(machine, NEW, retire).map(drop)),
+                };
+                let has_failed = memory.pending_failures() == 0;
+                memory.kill();
+                let is_new = match way {
+                    "import" => import_state(&disk, &meta, &import_options()) == ImportState::Imported,
+                    _ => identity(&disk, path, 2).is_ok_and(|identity| identity.cluster == NEW),
+                };
+                if is_new {
+                    let expected = match retire {
+                        Retire::Parent => vec![old()],
+                        Retire::Cluster(named) => vec![named],
+                        _ => vec![],
+                    };
+                    let replaces = fork::read(&*disk, path).map(|record| record.replaces);
+                    assert_eq!(replaces, Some(expected), "{way}, {retire:?}, call {nth}");
+                }
+                if !has_failed {
+                    result.unwrap();
+                    assert!(is_new && nth > 10, "{way}, call {nth}");
+                    break;
+                }
+            }
+        }
     }
 }

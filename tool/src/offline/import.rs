@@ -8,7 +8,8 @@ use lovebird_backup::{RestorePoint, Until, rfc3339};
 use lovebird_core::format::identity::{ClusterId, NodeId};
 use lovebird_core::ports::runtime::random_u64;
 use lovebird_core::service::Model;
-use lovebird_storage::rescue::{Import, ImportReport, check_import, import_groups};
+use lovebird_storage::fork::Retire;
+use lovebird_storage::rescue::{Import, ImportReport, check_import, prepare_import};
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 use serde_json::json;
 
@@ -60,14 +61,15 @@ pub(super) fn run(
         address,
         model,
     };
+    let retire = retirement::asked_for(&succession);
     block_on(async {
         let Some(point) = download::find(source, archive.until).await? else {
-            let imported = import(&files(source, missing)?, data, &options)?;
+            let imported = import(&files(source, missing)?, data, &options, retire)?;
             let mut answer = done(&imported, source, data, &options.address);
             if missing == IfMissing::Lose {
                 answer.text.insert_str(0, "A group without its files is lost.\n");
             }
-            return retirement::note(&succession, data, imported.old_cluster.0, answer);
+            return Ok(retirement::report(retire, imported.old_cluster.0, answer));
         };
         let options = Import { model: point.model(), ..options };
         check_import(&RealDisk, data, &options).map_err(|error| offline(download::TASK, error))?;
@@ -75,7 +77,7 @@ pub(super) fn run(
             archive.scratch.as_deref().map_or_else(|| download::scratch_near(data), Scratch::new)?;
         let fetched = until_interrupted(download::fetch(&point, &scratch, missing, output)).await?;
         let files = fetched.ok_or_else(|| offline(download::TASK, "the download was interrupted"))?;
-        let imported = import(&files, data, &options)?;
+        let imported = import(&files, data, &options, retire)?;
         let mut answer = done(&imported, source, data, &options.address);
         missing_groups(&mut answer, &point, &imported);
         if download::ends_before(source, archive.until).await {
@@ -94,12 +96,13 @@ pub(super) fn run(
             answer.json["next_time"] = next.into();
         }
         let answer = with_point(answer, &point, archive.until, &imported);
-        retirement::note(&succession, data, imported.old_cluster.0, answer)
+        Ok(retirement::report(retire, imported.old_cluster.0, answer))
     })
 }
 
-fn import(files: &[PathBuf], data: &Path, options: &Import) -> Result<ImportReport, Failure> {
-    import_groups(&ReadOnlyDisk, files, Arc::new(RealDisk), data, options)
+fn import(files: &[PathBuf], data: &Path, options: &Import, retire: Retire) -> Result<ImportReport, Failure> {
+    prepare_import(&ReadOnlyDisk, files, Arc::new(RealDisk), data, options)
+        .and_then(|prepared| prepared.retire(retire)?.finish())
         .map_err(|error| offline("begin a cluster from the snapshot", error))
 }
 

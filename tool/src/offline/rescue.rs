@@ -8,7 +8,7 @@ use lovebird_core::format::identity::ClusterId;
 use lovebird_core::ports::medium::ADVICE;
 use lovebird_core::ports::runtime::random_u64;
 use lovebird_storage::rescue::{
-    CompareError, Comparison, Join, RescueReport, Standing, Survey, compare, rescue, survey,
+    CompareError, Comparison, Join, RescueReport, Standing, Survey, compare, rescue_and_retire, survey,
 };
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 use serde_json::{Value, json};
@@ -52,17 +52,19 @@ pub(super) fn run(
     assessment.join.iter().try_for_each(|(join, _)| check_holes(join))?;
     check_confirmed(&assessment.name, confirm)?;
     let (disk, cluster) = (Arc::new(RealDisk), ClusterId(random_u64()));
+    let retire = retirement::asked_for(succession);
     let finish = |report: RescueReport, directory: &std::path::Path| {
-        retirement::note(succession, directory, report.old_cluster, done(&report, directory))
+        Ok(retirement::report(retire, report.old_cluster, done(&report, directory)))
     };
     let Some((_, order)) = assessment.join else {
-        return finish(rescue(disk, &assessment.chosen, cluster).map_err(failed)?, &assessment.chosen);
+        let report = rescue_and_retire(disk, &assessment.chosen, cluster, retire).map_err(failed)?;
+        return finish(report, &assessment.chosen);
     };
     // A node may have run since the first look.
     let join = Join::lock(&RealDisk, &order).map_err(failed)?;
     check_holes(&join)?;
     let chosen = join.directory().to_owned();
-    finish(join.rescue(disk, cluster).map_err(failed)?, &chosen)
+    finish(join.rescue_and_retire(disk, cluster, retire).map_err(failed)?, &chosen)
 }
 
 pub(super) fn offline(task: &str, error: impl std::fmt::Display) -> Failure {

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use lovebird_core::format::identity::ClusterId;
-use lovebird_storage::{DataDirectory, RealDisk, fork};
+use lovebird_storage::fork::{self, Retire};
+use lovebird_storage::{DataDirectory, RealDisk};
 use serde_json::json;
 
 use super::rescue::offline;
@@ -11,17 +12,18 @@ use crate::args::Succession;
 use crate::failure::Failure;
 use crate::output::Answer;
 
-/// Notes in the new directory `data` which cluster it replaces, if the operator has asked for that. Its data comes from `parent`.
-pub(super) fn note(
-    succession: &Succession,
-    data: &Path,
-    parent: ClusterId,
-    mut answer: Answer,
-) -> Result<Answer, Failure> {
-    let Some(named) = succession.retire_old else { return Ok(answer) };
-    let old = named.unwrap_or(parent);
-    fork::note(&RealDisk, data, &[old])
-        .map_err(|error| offline("note in the finished directory which cluster it replaces", error))?;
+/// The cluster that the operator has asked to retire.
+pub(super) fn asked_for(succession: &Succession) -> Retire {
+    match succession.retire_old {
+        None => Retire::Nobody,
+        Some(None) => Retire::Parent,
+        Some(Some(named)) => Retire::Cluster(named),
+    }
+}
+
+/// Says in the answer which cluster retires. The new directory's data comes from `parent`.
+pub(super) fn report(retire: Retire, parent: ClusterId, mut answer: Answer) -> Answer {
+    let Some(old) = retire.cluster(parent) else { return answer };
     answer.text.insert_str(
         0,
         &format!(
@@ -29,7 +31,7 @@ pub(super) fn note(
         ),
     );
     answer.json["retires"] = old.to_string().into();
-    Ok(answer)
+    answer
 }
 
 pub(super) fn undo(data: &Path) -> Result<Answer, Failure> {

@@ -2,7 +2,7 @@
 //!
 //! 1. Read what is left in each directory (`sources`).
 //! 2. For each group, find the best log, and a good copy of each of its entries (`chain`).
-//! 3. Write a new directory inside the chosen one, and [`rescue`] it. A crash up to here leaves all directories as they were.
+//! 3. Write a new directory inside the chosen one, and [`rescue`](super::rescue) it. A crash up to here leaves all directories as they were.
 //! 4. Move the old content of the chosen directory aside, and the new content in. After a crash, the node's next start finishes this step.
 
 mod chain;
@@ -21,7 +21,8 @@ use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 
 use super::error::{RescueError, unusable};
 use super::log_batch::unchecked;
-use super::{FIRST_GROUP, RescueReport, rescue};
+use super::{FIRST_GROUP, RescueReport, rescue_and_retire};
+use crate::directory::fork::Retire;
 use crate::directory::metadata::MetadataFile;
 use crate::directory::subscribers::SUBSCRIBERS;
 use crate::directory::{self, LOG, SNAPSHOTS, STORES, aside, receipts};
@@ -160,24 +161,35 @@ impl Join {
         &self.groups
     }
 
-    /// Whether the join knows of a skip that a [`rescue`] of the directory `path` alone would forget.
+    /// Whether the join knows of a skip that a [`rescue`](super::rescue) of the directory `path` alone would forget.
     pub fn adds_skips_to(&self, disk: &dyn Disk, path: &Path) -> bool {
         let Ok(mut own) = directory::skips::read(disk, path) else { return true };
         let mut kept = self.ledgers.iter().filter(|(group, _)| self.logs.contains_key(group));
         kept.any(|(group, joined)| !own.remove(group).unwrap_or_default().covers(joined))
     }
 
-    /// Like [`rescue`], with the joined logs. **Check [`JoinedGroup::has_hole`] first.** The old content of [`Join::directory`] stays in
-    /// its folder `aside`, so the disk needs room for both. The other directories do not change.
+    /// Like [`rescue`](super::rescue), with the joined logs. **Check [`JoinedGroup::has_hole`] first.** The old content of [`Join::directory`]
+    /// stays in its folder `aside`, so the disk needs room for both. The other directories do not change.
     ///
     /// # Errors
-    /// The errors of [`rescue`].
+    /// The errors of [`rescue`](super::rescue).
     pub fn rescue(self, disk: Arc<dyn Disk>, cluster: ClusterId) -> Result<RescueReport, RescueError> {
+        self.rescue_and_retire(disk, cluster, Retire::Nobody)
+    }
+
+    /// Like [`Join::rescue`]. No node starts from the rescued directory before it names the cluster that must retire.
+    #[doc(hidden)]
+    pub fn rescue_and_retire(
+        self,
+        disk: Arc<dyn Disk>,
+        cluster: ClusterId,
+        retire: Retire,
+    ) -> Result<RescueReport, RescueError> {
         let _lock = self.locks.is_empty().then(|| directory::lock(&*disk, &self.directory)).transpose()?;
         let new = self.directory.join(aside::BUILDING);
         self.write(&disk, &new).map_err(RescueError::Disk)?;
         directory::write(&*disk, &new, &self.identity)?;
-        let report = rescue(disk.clone(), &new, cluster)?;
+        let report = rescue_and_retire(disk.clone(), &new, cluster, retire)?;
         aside::swap(&*disk, &self.directory).map_err(RescueError::Disk)?;
         Ok(report)
     }
