@@ -127,6 +127,16 @@ class Outages(unittest.TestCase):
         cluster.start(3).ready()
         self.assert_fires("LovebirdRepaired")
 
+    def test_retire_the_old_cluster(self):
+        cluster = self.start()
+        cluster.kill()
+        confirm = f"--confirm={cluster.program.name}"
+        cluster.tool_once("rescue", f"--data={cluster.data(1)}", confirm, "--retire-old", nodes=[])
+        cluster.start(1).ready(1).start(2, 3)
+        for node in (2, 3):
+            self.assert_ends(node, "has retired")
+        self.assert_fires("LovebirdNodeDown")
+
     def test_never_restore_a_copy(self):
         cluster = self.start()
         cluster.stop(3)

@@ -5,6 +5,7 @@ import json
 import os
 import random
 import shutil
+import ssl
 import string
 import threading
 import unittest
@@ -131,7 +132,8 @@ class Site:
 
     def keep_writing(self):
         while not self.is_over.wait(0.05):
-            with suppress(ConnectionError, TimeoutError):
+            # While the certificates are being replaced, a key may not fit its certificate.
+            with suppress(ConnectionError, TimeoutError, ssl.SSLError):
                 self.request(1, "command")
 
     # The causes.
@@ -227,10 +229,13 @@ TABLE = {
         NO_WRITE,
         needs="faulty disk",
     ),
+    # A state in memory may run ahead of its log, so it can still answer queries. A store waits for the log's sync.
     "a_hanging_disk": Row(
         lambda site: site.spoil_disk("hanging"),
         Named("hanging_disk", "does not finish a write", IN_TROUBLE, False, "not finish a write", FORWARDED),
         NO_WRITE,
+        program="ledger",
+        flags=("--store=sqlite",),
         needs="faulty disk",
     ),
     "a_slow_disk": Row(
