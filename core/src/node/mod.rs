@@ -297,7 +297,8 @@ impl<S: Service> Node<S> {
     /// with the retention of the name's definition, so define the longest one that you will ever set.
     ///
     /// # Errors
-    /// If this node has a replica of the name, and its state machine is no topic and was defined without a retention.
+    /// If the name is empty. Also if this node has a replica of the name, and its state machine is no topic and was defined without a
+    /// retention.
     pub fn set_retention(&self, name: &str, retention: Retention) -> Result<(), NoRetention> {
         self.access().set_retention(name, retention)
     }
@@ -376,7 +377,10 @@ impl<S: Service> Node<S> {
         self.inner.first.status_now()
     }
 
-    /// Says whether the node can serve its clients. Use this for a readiness probe. The node updates its health four times a second.
+    /// Says whether the node can serve its clients. The node updates its health four times a second.
+    ///
+    /// A node of a cluster that a reshape has replaced is healthy, but refuses all requests. So for a readiness probe, prefer the routes of
+    /// `lovebird::embed::Probes` or gRPC's health check, which also cover that case.
     pub fn health(&self) -> Health {
         self.inner.handler.health()
     }
