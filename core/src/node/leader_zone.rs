@@ -61,7 +61,8 @@ pub(super) async fn follow(first: Arc<Instance>, preference: Arc<Preference>, el
             None => telemetry.end_alarm(ALARM),
         }
 
-        // A new leader waits for one round. So the previous leader's answer is newer than its handover, and counts that handover.
+        // Act only if this node already led in this term before the sleep. Then `refresh` has asked the previous leader after its handover,
+        // so that node does not count as steady, and does not get the leadership straight back.
         let Some(term) = term.filter(|term| led_term() == Some(*term)) else { continue };
         let successors = successors(&first, &preference, term);
         if successors.is_empty() || !pace.begins_attempt(ANY_RUN, Instant::now(), election * RETURN_ELECTIONS)

@@ -87,8 +87,9 @@ impl Dialect {
         listed.map(|(kind, _)| kind).or_else(|| (self == Dialect::Sqlite).then(|| affinity(column)))
     }
 
-    /// Lets a column hold its present values, and those of the kind `new`. Returns `None` if no type of the same family
-    /// does, unless a number or a boolean has become a string or JSON.
+    /// The SQL that changes a column's type so that it holds both its present values and those of the kind `new`. In PostgreSQL, a number
+    /// can become a wider number, and a number or a boolean can become text or JSON. Any other change returns `None`. In SQLite, the column
+    /// then takes any value.
     pub(crate) fn widen(self, table: &str, column: &Column, new: Kind) -> Option<String> {
         use Kind::*;
         if self == Dialect::Sqlite {

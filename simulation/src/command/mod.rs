@@ -58,11 +58,11 @@ enum Command {
     World(presets::Options),
     /// Damage several nodes, restore backups, and follow the advice of the nodes. This tests the library with a service of its own.
     Disasters(presets::Options),
-    /// Slow down the disks, links and processors of all nodes, and check that they still serve. This uses the same service.
+    /// Slow down the disks, links and processors of all nodes, and check that they still serve. It uses the service of `disasters`.
     Slow(presets::Options),
     /// Run a state on disk through crashes, failing disks and damaged stores. This tests the library with a service and a store of its own.
     Stores(presets::Options),
-    /// Run the real SQLite on the simulated disk, through power cuts, bad sectors and full disks. This uses the same service.
+    /// Run the real SQLite on the simulated disk, through power cuts, bad sectors and full disks. This tests the library with a service of its own.
     #[cfg(feature = "stores")]
     Sqlite(presets::Options),
     /// Run the real redb through the same faults.

@@ -38,8 +38,8 @@ impl Growth {
         Growth { links, pending: BTreeMap::new(), most_hops: 0, commands: 0 }
     }
 
-    /// Counts a record that has got its first outputs, and reports a flood that begins with it. Returns the proposals that
-    /// links make of it, each with the position of its target.
+    /// Counts a record when the first replica has applied it, and reports a flood if that exceeds `HOPS_MAX` or `COMMANDS_MAX`. Returns the
+    /// proposals that links make of the record, each with the index of its target in `recording.groups`.
     pub(super) fn add(
         &mut self,
         recording: &Recording,

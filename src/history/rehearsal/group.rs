@@ -239,7 +239,7 @@ impl<'a, 'r> GroupRun<'a, 'r> {
         let folder = rehearsal.folder();
         let bytes_before = folder.as_deref().map_or(Ok(0), bytes_in)?;
         let began = Instant::now();
-        // The store lives as long as its rehearsal.
+        // Keep `_migrated` until the folder has been measured below, because the store lives only as long as that value.
         let (_migrated, snapshot_bytes) = rehearsal.migrate().map_err(|reason| {
             Stop::Finding(format!(
                 "Group {label} fails in its migration from version {from} to {to}: {reason}\n"

@@ -58,8 +58,9 @@ async fn propose<S: Service>(State(app): State<App<S>>, call: Call) -> Result<An
     // If any group has the key for another request, no group may apply a part of this one.
     let mut sessions = vec![None; clients.len()];
     if let Some((key, claim)) = keys.as_ref().filter(|_| !clients.is_empty()) {
-        // Store the key in the shards first, and then in the group that holds the keys of all shards. After a reshape, the shards may know
-        // keys that this group has never seen. If it stored a wrong request, it would refuse the retry of the right one.
+        // Store the idempotency key in the shards first, and then in the group that holds the keys of all shards. After a reshape, only the
+        // shards may know that an earlier request has used the key. In the other order, that group would bind the key to a different
+        // request that reuses it, and then refuse a retry of the original.
         sessions = open_all(&call, &clients, key).await?;
         if app.binds_keys().await {
             app.claim(&call, claim).await?;

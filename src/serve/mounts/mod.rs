@@ -20,7 +20,7 @@ type Routes = (Router, Option<MethodRouter>);
 /// Gets the mount, and the number of its name's groups.
 type Build = fn(&Mount, u32, &Common) -> Routes;
 
-/// The routes of a name that takes commands.
+/// Gives `router` its state, and pairs it with the route for batches. This is for a topic, table or other service that takes commands.
 fn with_batches<G: Service>(router: Router<App<G>>, common: &Common, routing: Routing<G>) -> Routes {
     let app = App::new(common.clone(), routing);
     (router.with_state(app.clone()), Some(batch::route(app)))

@@ -278,7 +278,8 @@ impl CommandSender {
                     self.send(stream);
                 }
                 () = runtime::sleep(pipeline.pause(now.until(self.next_check))), if is_asking || !stream.messages.in_flight.is_empty() => {
-                    // The pace may wake this task far more often than the deadlines need.
+                    // `pipeline.pause` also ends when the next batch may be sent, which can be long before the deadlines are due for a
+                    // check.
                     if Instant::now() < self.next_check {
                         continue;
                     }

@@ -12,7 +12,6 @@
 //! rounds. So each group waits for its batch, and collects the next one meanwhile. But if the nodes are far apart, all groups wait for the
 //! network, and the processors are idle. So a group waits only for a time that grows with the number of busy groups. If their rounds keep
 //! the processors busy, its batch ends before that time.
-//! busy, its batch ends before that time.
 //!
 //! No group ever waits for another one: a group with nothing in flight may always send. Each sharded service has its own count of busy
 //! groups, so the load of one service does not change the latency of another.

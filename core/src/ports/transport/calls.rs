@@ -228,7 +228,8 @@ macro_rules! table_of_calls {
                 /// Tells a member how badly the sender lacks room on its disk, from 0 to 3.
                 report_shortage(route: Route, shortage: u8) -> Reply<()>,
                     Replicate, REPEATABLE, "report shortage";
-                /// Tells a member that the sender has refused a command for its size, and so should not lead.
+                /// Tells a member that the sender has refused a command because its disk has no room for one so large. The sender should
+                /// therefore not lead.
                 report_refusal(route: Route) -> Reply<()>,
                     Replicate, REPEATABLE, "report refusal";
                 /// For whom the node keeps records that it would otherwise purge, and the bytes that each takes in all its groups.

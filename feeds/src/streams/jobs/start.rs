@@ -102,8 +102,8 @@ async fn beginning(
     if is_table || log.end.index() == 0 {
         return Ok((Scan::begin(log.end), 0));
     }
-    // Only a reader knows how far back any replica reaches. Events count only if the log has their records: one node may still remember
-    // those of purged records.
+    // Use a reader to find the oldest record that any replica still has, because `backlog` asks only one node. Look for events only from
+    // that record on, although one node may still have the events of purged records.
     let mut before = purged_before(client.reader(), lane).await?.unwrap_or(0);
     if source.reads_events && before < log.end.index() {
         before = purged_before(client.reader_from(before + 1).with_outputs(), lane).await?.unwrap_or(before);

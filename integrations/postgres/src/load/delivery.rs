@@ -48,8 +48,8 @@ const OTHER_PROOFS: &str = "SELECT other.cursor, note.cursor FROM lovebird_curso
     LEFT JOIN lovebird_cursors note ON note.source = $3 || other.source
     WHERE starts_with(other.source, $1) AND other.source <> $2";
 
-/// `FEED/` or `KEY:FEED/`, for the cursors of the feed `$2` that do not begin with `$1`, and whose notes name the identity
-/// `$3` or the OID `$4`.
+/// Finds feeds that are also named `$2` and write the same table, but under another `cursor_key`. `$1` is the prefix of this feed's own
+/// cursors. The table is recognized by its identity `$3` or its OID `$4`. Returns the prefix of their cursors: `FEED/` or `KEY:FEED/`.
 const NAMESAKES: &str =
     "SELECT rtrim(other.source, '0123456789') FROM lovebird_cursors other JOIN lovebird_cursors note
         ON (note.source = 'table of ' || other.source AND note.cursor = $3 AND $3 <> '')

@@ -87,7 +87,8 @@ impl Replay {
     }
 }
 
-/// A query from before a reshape has an older version than the reshaped replica, which must not migrate again.
+/// Switches the replica to the versions of `place`, but never back to an older version of the service. A query from before a reshape can
+/// have such a version, and the reshaped replica must not migrate a second time.
 fn follow_versions(replica: &mut Detached, place: Place) -> Result<(), String> {
     let own = replica.place().versions;
     if own == place.versions || own.service > place.versions.service {

@@ -305,12 +305,13 @@ impl Holds {
         self.absent_bytes.store(bytes.min(ABSENT_BYTES_MAX), Ordering::Relaxed);
     }
 
-    /// Cuts the [budgeted bytes](Holds::budgeted_bytes) down, once.
+    /// Gives up the oldest entries, until the [budgeted bytes](Holds::budgeted_bytes) are at most `bytes`. New entries add to them again.
     pub(crate) fn shrink(&self, bytes: u64) {
         self.cut(&self.first_by_budget, bytes);
     }
 
-    /// Cuts the [bytes for followers](Holds::bytes_for_followers) down, once.
+    /// Gives up the oldest applied entries, until [those that may stay for followers](Holds::bytes_for_followers) take at most `bytes`.
+    /// This is no lasting limit: new entries add to the size again.
     pub(crate) fn shrink_for_followers(&self, bytes: u64) {
         self.cut(&self.first_for_followers, bytes);
     }
@@ -361,7 +362,7 @@ impl Holds {
         if planted::is(Bug::DelayIgnoresReplies) { 0 } else { self.past().replica.output_bytes_from(first) }
     }
 
-    /// The size of the entries from `first` on, as the limits count it: large replies count in place of small commands.
+    /// The size of the entries from `first` on, or of the replies and events that the store keeps for them, whichever is larger.
     fn size_from(&self, first: u64) -> u64 {
         self.past().log.bytes_from(first).max(self.output_bytes_from(first))
     }
