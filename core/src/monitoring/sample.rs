@@ -11,7 +11,7 @@ use crate::format::identity::NodeId;
 const SYNC_MAX: Duration = Duration::from_millis(200);
 
 /// A disk hangs if a write of any group has waited for this long.
-const SYNC_WAIT_MAX: Duration = Duration::from_secs(10);
+const WRITE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// A wall clock is wrong if it differs from log time by more than this. Log time itself loses a little at each election under load.
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 5000;
@@ -48,7 +48,7 @@ pub(crate) struct Sample {
     /// The longest recent wait for the disk.
     pub(crate) longest_sync: Duration,
     /// The age of the oldest write that is not durable yet.
-    pub(crate) sync_wait: Duration,
+    pub(crate) write_wait: Duration,
     /// A warning about the slow disk, processor or link that makes this node lengthen its timeouts.
     pub(crate) slowness: Option<String>,
     /// Set if disk space is short: `LowRoom` or `FullDisk`, and the sentence that describes it.
@@ -104,7 +104,7 @@ impl Sample {
         }
 
         // The disk.
-        if self.sync_wait >= SYNC_WAIT_MAX {
+        if self.write_wait >= WRITE_WAIT_MAX {
             add(Trouble::HangingDisk, "this node is not ready, because its disk does not finish a write");
         }
         if self.longest_sync >= SYNC_MAX {

@@ -199,7 +199,7 @@ impl Monitor {
             silence_max: self.silence_max(),
             denials: lock(&peers.pace.denials).clone(),
             longest_sync: Duration::from_micros(measurements.sync.longest_us),
-            sync_wait: self.telemetry.load.sync_wait(now),
+            write_wait: self.telemetry.load.write_wait(now),
             slowness: lock(&peers.pace.warning).clone(),
             room: self.room(measurements.free_disk_bytes),
             snapshot_fails: self.telemetry.snapshot_fails.load(Ordering::Relaxed),

@@ -6,12 +6,19 @@
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 static int has(const char *fault) {
     char path[PATH_MAX];
     snprintf(path, sizeof path, "%s/%s", getenv("DISK_FAULTS"), fault);
     return access(path, F_OK) == 0;
+}
+
+static int is_in_a_store(int file) {
+    char link[64], path[PATH_MAX] = {0};
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    return readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/stores/") != NULL;
 }
 
 static int sync_with(const char *name, int file) {
@@ -30,6 +37,7 @@ ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
         errno = EROFS;
         return -1;
     }
+    while (has("hanging-store") && is_in_a_store(file)) usleep(50 * 1000);
     ssize_t (*real)(int, const void *, size_t, off64_t) = dlsym(RTLD_NEXT, "pwrite64");
     return real(file, bytes, count, offset);
 }

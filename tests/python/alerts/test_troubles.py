@@ -157,6 +157,16 @@ class Site:
     def spoil_disk(self, fault):
         (self.faults / fault).touch()
 
+    def hang_disk(self):
+        # The query makes the store commit, so that an idle node has no write left.
+        self.cluster.until("the node answers", lambda: self.request(self.node, "query").status == 200)
+        self.spoil_disk("hanging")
+
+    def hang_store(self):
+        """The log gets one more command, but the store cannot commit it."""
+        self.spoil_disk("hanging-store")
+        self.cluster.write(*reversed(self.requests["command"]))
+
     def narrow_link(self):
         self.cluster.rates[self.node] = 20_000
         large = ("/", f"{''.join(random.choices(string.ascii_lowercase, k=4000))}+=1")
@@ -212,6 +222,7 @@ IN_TROUBLE = "LovebirdNodeInTrouble"
 
 FULL = Named("full_disk", "no room for commands", "LovebirdDiskFull", False, "disk is full", FORWARDED)
 NO_INODES = replace(FULL, words="inodes")
+HANGS = Named("hanging_disk", "does not finish a write", IN_TROUBLE, False, "not finish a write", FORWARDED)
 NO_LEADER = Named(
     "no_leader", "has no leader", "LovebirdNodeNotReady", False, "has no leader", "has no leader", True
 )
@@ -231,12 +242,10 @@ TABLE = {
     ),
     # A state in memory may run ahead of its log, so it can still answer queries. A store waits for the log's sync.
     "a_hanging_disk": Row(
-        lambda site: site.spoil_disk("hanging"),
-        Named("hanging_disk", "does not finish a write", IN_TROUBLE, False, "not finish a write", FORWARDED),
-        NO_WRITE,
-        program="ledger",
-        flags=("--store=sqlite",),
-        needs="faulty disk",
+        Site.hang_disk, HANGS, NO_WRITE, program="ledger", flags=("--store=sqlite",), needs="faulty disk"
+    ),
+    "a_hanging_sqlite_store": Row(
+        Site.hang_store, HANGS, program="ledger", flags=("--store=sqlite",), needs="faulty disk"
     ),
     "a_slow_disk": Row(
         lambda site: site.spoil_disk("slow"),

@@ -209,6 +209,7 @@ impl Open {
             head.outputs_after = last;
         }
         head.write(&mut *transaction)?;
+        let _committing = live.setting().load.begin_commit();
         live.change(|| store.commit(transaction).map(|()| *lock(&live.current) = Some((store, head))))?;
         // A postponed commit has asked for its sync already.
         if !live.postponed.end() {
