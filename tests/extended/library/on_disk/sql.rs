@@ -117,7 +117,9 @@ async fn large_replies_leave_the_store_although_their_commands_are_small() {
     let copy = lovebird_sqlite::rusqlite::Connection::open(&file).unwrap();
     let kept: u32 =
         copy.query_row("SELECT sum(length(note)) FROM lovebird_notes", [], |row| row.get(0)).unwrap();
-    assert!(kept < 2_000_000, "{kept} bytes");
+    // The replies took 5 MB, and the log still has at most 1.5 MB of them. The replies of one transaction leave together, and a
+    // transaction ends at about 1 MB. So that much more may stay.
+    assert!(kept < 3_000_000, "{kept} bytes");
     cluster.kill_all().await;
 }
 
