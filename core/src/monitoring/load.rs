@@ -68,7 +68,9 @@ impl Load {
 
     /// Called before entries or a vote are written to the log.
     pub(crate) fn begin_sync(self: &Arc<Self>) -> Unsynced {
-        let (mut unsynced, now) = (lock(&self.unsynced), Instant::now());
+        // The time is read under the lock, so that the start times stay in order.
+        let mut unsynced = lock(&self.unsynced);
+        let now = Instant::now();
         unsynced.push_back(now);
         lock(&self.busy).since.get_or_insert(now);
         Unsynced(self.clone(), now)
@@ -76,7 +78,8 @@ impl Load {
 
     /// Called before a store writes a commit. A commit does not count as a sync, so it stretches no timeout.
     pub(crate) fn begin_commit(&self) -> Committing<'_> {
-        let (mut committing, now) = (lock(&self.committing), Instant::now());
+        let mut committing = lock(&self.committing);
+        let now = Instant::now();
         committing.push_back(now);
         Committing(self, now)
     }

@@ -169,7 +169,6 @@ impl Handler {
     async fn look(&self, read: Read, deadline: Instant, look: Look) -> Result<Position, QueryError> {
         let queries = &self.servers.query_server;
         let left = || Instant::now().until(deadline);
-        let failed = |reason: &str| queries.unavailable(reason, Cause::Temporary);
 
         queries.until_fresh(read, deadline).await?;
 
@@ -181,11 +180,12 @@ impl Handler {
                 _ => queries.look(read, look).await,
             }
         };
-        let context =
-            runtime::timeout(left(), looking).await.map_err(|_| failed("timed out while the read ran"))??;
+        let context = runtime::timeout(left(), looking)
+            .await
+            .map_err(|_| queries.timed_out("timed out while the read ran"))??;
 
         // The audit may have found meanwhile that this replica's state is wrong.
-        self.serving().map_err(|error| failed(&error.to_string()))?;
+        self.serving().map_err(|error| queries.unavailable(&error.to_string(), Cause::Temporary))?;
         Ok(self.instance.position_at(&context))
     }
 }

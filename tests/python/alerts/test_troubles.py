@@ -247,6 +247,12 @@ TABLE = {
     "a_hanging_sqlite_store": Row(
         Site.hang_store, HANGS, program="ledger", flags=("--store=sqlite",), needs="faulty disk"
     ),
+    "a_hanging_redb_store": Row(
+        Site.hang_store, HANGS, program="ledger", flags=("--store=redb",), needs="faulty disk"
+    ),
+    "a_hanging_store_of_a_shard": Row(
+        Site.hang_store, HANGS, program="ledger", flags=("--store=sqlite", "--groups=4"), needs="faulty disk"
+    ),
     "a_slow_disk": Row(
         lambda site: site.spoil_disk("slow"),
         Named("slow_disk", "the disk is slow", IN_TROUBLE, True, Serves("the node keeps up"), FORWARDED),

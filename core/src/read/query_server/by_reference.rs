@@ -19,15 +19,15 @@ pub(crate) type Look = Box<dyn FnOnce(&dyn Any, &Context) + Send>;
 impl QueryServer {
     /// Waits until the state is fresh enough for `read`, but no longer than until the deadline.
     pub(crate) async fn until_fresh(&self, read: Read, deadline: Instant) -> Result<(), QueryError> {
-        let failed = |reason: &str| self.unavailable(&(self.troubles)().explain(reason), Cause::Temporary);
-        let late = |awaited: Awaited, index| failed(&awaited.describe_timeout(index));
+        let late = |awaited: Awaited, index| self.timed_out(&awaited.describe_timeout(index));
         let left = || Instant::now().until(deadline);
         match read {
             Read::Linearizable | Read::Lease => {
                 let reads = if read == Read::Lease { &self.lease_reads } else { &self.reads };
                 let found = runtime::timeout(left(), reads.read_index(deadline)).await;
-                let raft_index =
-                    found.map_err(|_| late(Awaited::ReadIndex, 0))?.map_err(|reason| failed(&reason))?;
+                let raft_index = found
+                    .map_err(|_| late(Awaited::ReadIndex, 0))?
+                    .map_err(|reason| self.timed_out(&reason))?;
                 runtime::timeout(left(), self.catch_up(raft_index))
                     .await
                     .map_err(|_| late(Awaited::Replica, 0))?;
@@ -85,6 +85,11 @@ impl QueryServer {
             }
             Err(error) => Err(self.unavailable(&error.to_string(), Cause::Temporary)),
         }
+    }
+
+    /// The error of a read that has waited in vain. It names the replica's troubles, which are the likely cause.
+    pub(crate) fn timed_out(&self, reason: &str) -> QueryError {
+        self.unavailable(&(self.troubles)().explain(reason), Cause::Temporary)
     }
 
     pub(crate) fn unavailable(&self, reason: &str, cause: Cause) -> QueryError {

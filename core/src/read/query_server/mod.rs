@@ -400,14 +400,15 @@ impl Message {
                     .replica
                     .read(size, at_least, job)
                     .await
-                    .map_err(|stopped| (stopped.summary(), false))
+                    .map_err(|stopped| (stopped.summary().to_owned(), false))
             };
             let Part { deadline, is_cut_short, .. } = parts[cursor.part];
+            let timed_out = || (self.server.troubles)().explain("timed out while the query ran");
             let result = match self.server.replica.store() {
                 None => answering.await,
                 Some(_) => runtime::timeout(Instant::now().until(deadline + OVERTIME), answering)
                     .await
-                    .unwrap_or(Err(("timed out while the query ran", is_cut_short))),
+                    .unwrap_or_else(|_| Err((timed_out(), is_cut_short))),
             };
             match result {
                 Ok((answers, next)) => {
@@ -420,7 +421,7 @@ impl Message {
                     let left = parts[cursor.part..].iter().enumerate().map(|(nth, part)| {
                         let answered = if nth == 0 { cursor.query } else { 0 };
                         let (first, count) = (part.first + answered, part.count - answered);
-                        (Part { first, count, ..part.clone() }, reason.to_owned(), retry)
+                        (Part { first, count, ..part.clone() }, reason.clone(), retry)
                     });
                     return self.fail(left.collect()).await;
                 }
