@@ -129,7 +129,9 @@ impl DigestWriter {
     pub(super) fn finish(&mut self) -> io::Result<()> {
         self.flush()?;
         let ended = self.append(&[0; LENGTH_BYTES as usize]).and_then(|()| self.file.sync_data());
-        ended.and_then(|()| RealDisk.rename(&self.partial, &self.path)).map_err(cannot("write", &self.path))
+        let named = ended.and_then(|()| RealDisk.rename(&self.partial, &self.path));
+        let folder = self.path.parent().unwrap_or(Path::new(""));
+        named.and_then(|()| RealDisk.sync_dir(folder)).map_err(cannot("write", &self.path))
     }
 
     fn block(&mut self) -> &mut Block {
