@@ -8,6 +8,7 @@ use std::time::Duration;
 use ::metrics::Histogram;
 
 use super::metrics::{self, Labels};
+use crate::ports::disk_calls::DiskCalls;
 use crate::ports::runtime::{Instant, lock};
 use crate::ports::transport::Timings;
 
@@ -20,8 +21,8 @@ pub(crate) struct Load {
     pub(crate) further_queued_commands: AtomicU64,
     /// The start times of the writes that are not durable yet, oldest first.
     unsynced: Mutex<VecDeque<Instant>>,
-    /// The start times of the commits that stores are writing, oldest first.
-    committing: Mutex<VecDeque<Instant>>,
+    /// The writes and syncs of the stores. They do not count as syncs of the log, so they stretch no timeout.
+    pub(crate) store_calls: Arc<DiskCalls>,
     busy: Mutex<BusyTime>,
     /// The length and the start of the longest write since [`Load::take_longest_sync`].
     longest_sync: Mutex<Option<(Duration, Instant)>>,
@@ -38,9 +39,6 @@ struct BusyTime {
 
 /// A write that waits for the disk until this value is dropped. So a group that ends leaves no write behind.
 pub(crate) struct Unsynced(Arc<Load>, Instant);
-
-/// A store's commit, which is in progress until this value is dropped.
-pub(crate) struct Committing<'a>(&'a Load, Instant);
 
 /// Records durations, both for the metrics and for the monitor.
 #[derive(Debug)]
@@ -59,7 +57,7 @@ impl Load {
             in_flight_commands: AtomicU64::new(0),
             further_queued_commands: AtomicU64::new(0),
             unsynced: Mutex::default(),
-            committing: Mutex::default(),
+            store_calls: Arc::default(),
             busy: Mutex::default(),
             longest_sync: Mutex::default(),
             disk_delay: Mutex::default(),
@@ -76,14 +74,6 @@ impl Load {
         Unsynced(self.clone(), now)
     }
 
-    /// Called before a store writes a commit. A commit does not count as a sync, so it stretches no timeout.
-    pub(crate) fn begin_commit(&self) -> Committing<'_> {
-        let mut committing = lock(&self.committing);
-        let now = Instant::now();
-        committing.push_back(now);
-        Committing(self, now)
-    }
-
     /// The start and the length of the longest write that has become durable since the last call.
     pub(crate) fn take_longest_sync(&self) -> Option<(Instant, Duration)> {
         lock(&self.longest_sync).take().map(|(length, begun)| (begun, length))
@@ -97,26 +87,13 @@ impl Load {
 
     /// Age of the oldest write that is not durable yet.
     pub(crate) fn sync_wait(&self, now: Instant) -> Duration {
-        age_of_oldest(&self.unsynced, now)
+        lock(&self.unsynced).front().map_or(Duration::ZERO, |began| began.until(now))
     }
 
     /// For how long the log or a store has waited for the disk. A disk that hangs shows only here. The log alone is not enough: a
-    /// store commits up to a second after the last command, and queries wait for that commit.
+    /// store writes up to a second after the last command, and queries may wait for that write.
     pub(crate) fn write_wait(&self, now: Instant) -> Duration {
-        self.sync_wait(now).max(age_of_oldest(&self.committing, now))
-    }
-}
-
-fn age_of_oldest(starts: &Mutex<VecDeque<Instant>>, now: Instant) -> Duration {
-    lock(starts).front().map_or(Duration::ZERO, |began| began.until(now))
-}
-
-impl Drop for Committing<'_> {
-    fn drop(&mut self) {
-        let mut committing = lock(&self.0.committing);
-        if let Some(place) = committing.iter().position(|began| *began == self.1) {
-            committing.remove(place);
-        }
+        self.sync_wait(now).max(self.store_calls.longest_wait(now))
     }
 }
 

@@ -383,7 +383,7 @@ impl Monitor {
         keys.publish(labels);
         // Each store adds its own size.
         labels.gauge(metrics::STORE_BYTES).increment(0);
-        labels.gauge(metrics::SYNC_WAIT_SECONDS).set(self.telemetry.load.sync_wait(now));
+        labels.gauge(metrics::SYNC_WAIT_SECONDS).set(self.telemetry.load.write_wait(now));
         labels.gauge(metrics::CLOCK_DIFFERENCE_SECONDS).set(sample.clock_ahead_ms as f64 / 1e3);
     }
 

@@ -5,6 +5,8 @@
 
 pub mod runtime;
 pub mod disk;
+#[doc(hidden)]
+pub mod disk_calls;
 pub mod log_store;
 pub mod snapshot_store;
 #[doc(hidden)]

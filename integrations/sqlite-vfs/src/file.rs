@@ -207,7 +207,7 @@ unsafe extern "C" fn write(
         let code = match admitted {
             Err(error) => code_of(error),
             Ok(()) if own.observer.discards_writes(own.role) => SQLITE_OK,
-            Ok(()) => call!(file.xWrite(buffer, count, offset)),
+            Ok(()) => own.observer.change_file(&mut || call!(file.xWrite(buffer, count, offset))),
         };
         let code = match code {
             SQLITE_OK => {
@@ -228,7 +228,7 @@ unsafe extern "C" fn truncate(file: *mut sqlite3_file, length: i64) -> c_int {
         let own = &*file.cast::<File>();
         own.resize(length)
             .and_then(|()| own.observer.before_truncate(own.role, length as u64))
-            .map_or_else(code_of, |()| call!(file.xTruncate(length)))
+            .map_or_else(code_of, |()| own.observer.change_file(&mut || call!(file.xTruncate(length))))
     }
 }
 
@@ -241,7 +241,8 @@ unsafe extern "C" fn sync(file: *mut sqlite3_file, flags: c_int) -> c_int {
             own.database.cast::<File>().as_ref().map_or(ptr::null_mut(), |database| database.index.get());
         let frames = (!index.is_null())
             .then(|| AtomicU32::from_ptr(index.byte_add(FRAMES_OFFSET).cast()).load(Ordering::SeqCst));
-        match own.observer.before_sync(own.role).map_or_else(code_of, |()| call!(file.xSync(flags))) {
+        let sync = |()| own.observer.change_file(&mut || call!(file.xSync(flags)));
+        match own.observer.before_sync(own.role).map_or_else(code_of, sync) {
             SQLITE_OK if own.role == Role::Wal => {
                 own.observer.after_wal_sync(frames).map_or_else(code_of, |()| SQLITE_OK)
             }

@@ -19,6 +19,7 @@ mod simulated;
 mod vfs;
 mod writeback;
 
+use std::ffi::c_int;
 use std::io;
 use std::path::PathBuf;
 
@@ -79,6 +80,11 @@ pub trait Observer: Send + Sync + 'static {
     /// Whether writes reach only this observer, and not the file.
     fn discards_writes(&self, _role: Role) -> bool {
         false
+    }
+
+    /// Makes the `call` that writes, truncates or syncs a file, and returns its result code. So an observer can time it.
+    fn change_file(&self, call: &mut dyn FnMut() -> c_int) -> c_int {
+        call()
     }
 
     /// Called after each write that has succeeded.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use lovebird_core::ports::disk_calls::timed;
 use lovebird_core::ports::room::Measurement;
 
 use super::descriptors::with_reserve;
@@ -199,7 +200,7 @@ impl RealFile {
 impl DiskFile for RealFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let what = format_args!("write {} bytes at byte {offset}", bytes.len());
-        self.file.write_all_at(bytes, offset).map_err(self.explain(what))
+        timed(|| self.file.write_all_at(bytes, offset)).map_err(self.explain(what))
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
@@ -217,15 +218,16 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.file.sync_data().map_err(self.explain("sync it"))
+        timed(|| self.file.sync_data()).map_err(self.explain("sync it"))
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.file.set_len(bytes).map_err(self.explain(format_args!("set its length to {bytes} bytes")))
+        timed(|| self.file.set_len(bytes))
+            .map_err(self.explain(format_args!("set its length to {bytes} bytes")))
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
-        allocate(&self.file, bytes).map_err(self.explain(format_args!("reserve {bytes} bytes")))
+        timed(|| allocate(&self.file, bytes)).map_err(self.explain(format_args!("reserve {bytes} bytes")))
     }
 
     #[cfg(target_os = "linux")]

@@ -23,6 +23,7 @@ static int is_in_a_store(int file) {
 
 static int sync_with(const char *name, int file) {
     if (has("slow")) usleep(400 * 1000);
+    if (has("crawling-store") && is_in_a_store(file)) sleep(4);
     while (has("hanging")) usleep(50 * 1000);
     int (*real)(int) = dlsym(RTLD_NEXT, name);
     return real(file);

@@ -8,6 +8,7 @@ import shutil
 import ssl
 import string
 import threading
+import time
 import unittest
 from collections.abc import Callable
 from contextlib import suppress
@@ -163,7 +164,7 @@ class Site:
         self.spoil_disk("hanging")
 
     def hang_store(self):
-        """The log gets one more command, but the store cannot commit it."""
+        """The log gets one more command, but the store cannot write it."""
         self.spoil_disk("hanging-store")
         self.cluster.write(*reversed(self.requests["command"]))
 
@@ -403,6 +404,17 @@ class Clusters(unittest.TestCase):
         kinds = cluster.until("the metrics list the kinds", lambda: kinds_in_metrics(cluster, 1))
         page = (ROOT / "docs/monitoring.md").read_text()
         self.assertEqual([kind for kind in kinds if f"`{kind}`" not in page], [])
+
+    def test_a_store_with_several_slow_syncs_in_a_row_does_not_hang(self):
+        """Each sync takes 4 s, so a commit with three of them takes longer than a write may hang."""
+        row = replace(TABLE["a_hanging_store_of_a_shard"], flags=("--store=sqlite", "--groups=2"))
+        site = Site(self, row, is_busy=True)
+        site.spoil_disk("crawling-store")
+        end = time.monotonic() + 30
+        while time.monotonic() < end:
+            reply = send(site.cluster, site.node, "/ready")
+            self.assertNotIn("hanging_disk", reply.json().get("troubles", []))
+            time.sleep(0.2)
 
     def test_a_shard_without_a_quorum_is_named_and_leaves_the_nodes_ready(self):
         cluster = (

@@ -22,6 +22,7 @@ use crate::error::Stopped;
 use crate::format::identity::ClusterId;
 use crate::monitoring::load::Load;
 use crate::planted::{self, Bug};
+use crate::ports::disk_calls::Watch;
 use crate::ports::log_store::LogStore;
 use crate::ports::room::{Purpose, Reservation, Room};
 use crate::ports::runtime::{self, Signal, WorkerPool, lock};
@@ -123,6 +124,11 @@ impl LiveStore {
         self.setting.get().expect("only a replica uses a store")
     }
 
+    /// Lets the node notice if a write or a sync of this thread hangs.
+    pub(super) fn watch_disk(&self) -> Watch {
+        self.setting().load.store_calls.watch_thread()
+    }
+
     /// The head of the last commit. Never waits.
     pub(crate) fn head(&self) -> Head {
         lock(&self.current).as_ref().map(|(_, head)| *head).unwrap_or_default()
@@ -209,6 +215,7 @@ impl LiveStore {
 
     fn sync_with<T>(&self, sync: impl FnOnce(&Opened) -> io::Result<T>) -> io::Result<T> {
         let opened = self.opened().inspect_err(|error| self.fail(error))?;
+        let _watch = self.watch_disk();
         sync(&opened).inspect_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => self.report(&opened, error, Extent::Writes),
             _ => self.fail(error),

@@ -113,6 +113,8 @@ impl Pending {
         let stamp @ Stamp { index, term, time } = Stamp::of(context);
         assert_eq!(index, self.head.last.index + 1, "a store gets each record once, in order");
         self.resumed.get_or_insert_with(Instant::now);
+        // A command writes what the store's cache cannot hold.
+        let _watch = self.live.watch_disk();
         let (reply_start, outputs_start) = (replies.len(), self.outputs.len());
         let mut open = self.take_open()?;
         let is_kept = contained(|| open.transaction.call(context, &call, replies))? == CallEnd::Kept;
@@ -180,6 +182,7 @@ impl Pending {
 
     /// Adds the notes, and commits.
     pub(super) fn commit(mut self, seed: ClusterId) -> Result<(), Failure> {
+        let _watch = self.live.watch_disk();
         let Open { store, mut transaction } = self.take_open()?;
         let (live, mut head) = (&self.live, self.head);
         head.next_wake = contained(|| transaction.next_wake(&head.context(seed)))?;
@@ -195,6 +198,7 @@ impl Pending {
 
     /// Commits no record, but removes purged outputs. The service is not called.
     pub(super) fn remove_purged_outputs(live: &Arc<LiveStore>) -> Result<(), Failure> {
+        let _watch = live.watch_disk();
         Pending::new(live).take_open()?.commit(live, live.head(), REMOVED_RECORDS_ALONE)
     }
 }
@@ -209,7 +213,6 @@ impl Open {
             head.outputs_after = last;
         }
         head.write(&mut *transaction)?;
-        let _committing = live.setting().load.begin_commit();
         live.change(|| store.commit(transaction).map(|()| *lock(&live.current) = Some((store, head))))?;
         // A postponed commit has asked for its sync already.
         if !live.postponed.end() {

@@ -1,11 +1,13 @@
 //! Stands between one connection and its files. It applies the checksums, keeps the record, and counts the room that a call takes.
 
+use std::ffi::c_int;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use lovebird_core::planted::{self, Bug};
+use lovebird_core::ports::disk_calls;
 use lovebird_core::service::allowance::DiskUse;
 use lovebird_sqlite_vfs::{Observer, Role, SimulatedFiles};
 use lovebird_storage::DiskFile;
@@ -183,6 +185,10 @@ impl Observer for Guard {
             _ => {}
         }
         Ok(())
+    }
+
+    fn change_file(&self, call: &mut dyn FnMut() -> c_int) -> c_int {
+        disk_calls::timed(call)
     }
 
     fn after_write(&self, role: Role, offset: u64, bytes: &[u8]) -> io::Result<()> {
