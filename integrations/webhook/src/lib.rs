@@ -83,11 +83,12 @@ impl Webhook {
     /// # Errors
     /// If HTTP does not allow the name or the value.
     pub fn header(mut self, name: &str, value: &str) -> Result<Webhook, InvalidWebhook> {
-        let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value.trim()).ok());
-        let (name, value) = header.ok_or_else(|| {
-            InvalidWebhook(format!("the header {name:?} has a character that HTTP does not allow"))
-        })?;
-        self.headers.insert(name, value);
+        let invalid = |what: &str| InvalidWebhook(format!("{what} has a character that HTTP does not allow"));
+        // An invalid name is not quoted, because it may be a whole header with its secret.
+        let key = HeaderName::try_from(name).map_err(|_| invalid("the name of a header"))?;
+        let value =
+            HeaderValue::try_from(value.trim()).map_err(|_| invalid(&format!("the header {name:?}")))?;
+        self.headers.insert(key, value);
         Ok(self)
     }
 

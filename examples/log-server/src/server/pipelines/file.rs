@@ -65,10 +65,18 @@ struct WebhookSection {
     headers: BTreeMap<String, Text>,
 }
 
-/// Replaces serde's error for a wrong type, because that error quotes the value, and a header often holds a secret.
+/// Replaces serde's error for a wrong type by an example.
 fn headers<'de, D: Deserializer<'de>>(value: D) -> Result<BTreeMap<String, Text>, D::Error> {
     BTreeMap::deserialize(value)
         .map_err(|_| de::Error::custom(r#"expected headers such as { Authorization = "Bearer ${TOKEN}" }"#))
+}
+
+/// serde's error for a wrong type quotes the value, which may be a secret.
+fn without_value(message: &str) -> String {
+    match message.strip_prefix("invalid type: ").and_then(|rest| rest.rsplit_once(", expected ")) {
+        Some((_, expected)) => format!("expected {expected}"),
+        None => message.to_owned(),
+    }
 }
 
 /// What is wrong, and at which byte of the file.
@@ -104,8 +112,9 @@ fn pipelines(bytes: &[u8], environment: Environment<'_>) -> Result<Vec<Pipeline>
     let text = str::from_utf8(bytes).map_err(|error| {
         Mistake(error.valid_up_to(), "the file is not UTF-8: save it as UTF-8".to_owned())
     })?;
-    let sections: Sections = toml::from_str(text)
-        .map_err(|error| Mistake(error.span().map_or(0, |span| span.start), error.message().to_owned()))?;
+    let sections: Sections = toml::from_str(text).map_err(|error| {
+        Mistake(error.span().map_or(0, |span| span.start), without_value(error.message()))
+    })?;
 
     let mut all = Vec::new();
     for (name, SourceSection { postgres, table, into }) in sections.source {
