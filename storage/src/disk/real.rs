@@ -79,7 +79,7 @@ impl Disk for RealDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-        with_reserve(|| open_dir(dir)).and_then(|file| file.sync_all()).map_err(|e| at(dir, e))
+        with_reserve(|| open_dir(dir)).and_then(|file| timed(|| file.sync_all())).map_err(|e| at(dir, e))
     }
 
     fn free_bytes(&self, dir: &Path) -> Option<u64> {

@@ -33,6 +33,12 @@ int fsync(int file) { return sync_with("fsync", file); }
 
 int fdatasync(int file) { return sync_with("fdatasync", file); }
 
+int sync_file_range(int file, off64_t offset, off64_t count, unsigned flags) {
+    while (has("hanging-writeback")) usleep(50 * 1000);
+    int (*real)(int, off64_t, off64_t, unsigned) = dlsym(RTLD_NEXT, "sync_file_range");
+    return real(file, offset, count, flags);
+}
+
 ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
     if (has("read-only")) {
         errno = EROFS;

@@ -416,6 +416,17 @@ class Clusters(unittest.TestCase):
             self.assertNotIn("hanging_disk", reply.json().get("troubles", []))
             time.sleep(0.2)
 
+    def test_a_store_hangs_if_the_device_takes_no_more_pages(self):
+        site = Site(self, TABLE["a_hanging_sqlite_store"], is_busy=False)
+        site.spoil_disk("hanging-writeback")
+        for _ in range(60):
+            site.cluster.write('{"account": "bob", "bytes": 60000}', "/commands")
+
+        def troubles():
+            return send(site.cluster, site.node, "/ready").json().get("troubles", [])
+
+        eventually(lambda: self.assertIn("hanging_disk", troubles()), CELL_SECONDS)
+
     def test_a_shard_without_a_quorum_is_named_and_leaves_the_nodes_ready(self):
         cluster = (
             self.enterContext(Cluster("arithmetic", "--groups=5", "--replicas=3", size=5)).start().ready()

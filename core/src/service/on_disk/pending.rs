@@ -149,6 +149,7 @@ impl Pending {
     }
 
     pub(super) fn migrate(&mut self, seed: ClusterId, versions: Versions) -> Result<(), Failure> {
+        let _watch = self.live.watch_disk();
         let mut open = self.take_open()?;
         super::machine::migrate(&mut *open.transaction, &mut self.head, seed, versions, None)?;
         self.open = Some(open);

@@ -5,6 +5,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use lovebird_core::ports::disk_calls;
 use lovebird_sqlite_vfs::{Role, start_writeback};
 use lovebird_storage::DiskFile;
 
@@ -22,7 +23,8 @@ impl Writeback {
         let waiting = if role == Role::Wal { &self.wal_bytes } else { &self.database_bytes };
         if waiting.fetch_add(bytes, Ordering::Relaxed) + bytes >= PORTION_BYTES {
             waiting.store(0, Ordering::Relaxed);
-            file.of_system().into_iter().for_each(start_writeback);
+            // The call waits if the queue of the device is full.
+            disk_calls::timed(|| file.of_system().into_iter().for_each(start_writeback));
         }
     }
 }
