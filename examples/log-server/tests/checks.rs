@@ -87,6 +87,8 @@ fn each_mistake_in_a_file_is_named_with_its_line_and_without_a_secret() {
         (format!("{WEBHOOK}headers = {{ \"Token: hunter2\" = \"\" }}"), 4, "the name of a header"),
         ("[webhook]\nhook = \"http://127.0.0.1/hunter2\"".to_owned(), 2, "a section with a name"),
         ("load = \"postgres://ann:hunter2@127.0.0.1/shop\"".to_owned(), 1, "expected a map"),
+        (format!("{WEBHOOK}\"Token: hunter2\" = \"\""), 4, "unknown field, expected"),
+        ("[\"postgres://ann:hunter2@127.0.0.1/shop\"]".to_owned(), 1, "unknown field, expected"),
         (LOAD.repeat(2), 5, "duplicate key"),
         (LOAD.to_owned() + &WEBHOOK.replace(".hook", ".out"), 5, "the same name"),
         (LOAD.to_owned() + &LOAD.replace(".out", ".again"), 5, "each record would arrive twice"),

@@ -71,11 +71,14 @@ fn headers<'de, D: Deserializer<'de>>(value: D) -> Result<BTreeMap<String, Text>
         .map_err(|_| de::Error::custom(r#"expected headers such as { Authorization = "Bearer ${TOKEN}" }"#))
 }
 
-/// serde's error for a wrong type quotes the value, which may be a secret.
-fn without_value(message: &str) -> String {
-    match message.strip_prefix("invalid type: ").and_then(|rest| rest.rsplit_once(", expected ")) {
-        Some((_, expected)) => format!("expected {expected}"),
-        None => message.to_owned(),
+/// serde quotes a value of a wrong type, and an unknown key. Either may be a secret, so only a key that is a plain word stays.
+fn without_secrets(message: &str) -> String {
+    let Some((found, expected)) = message.rsplit_once(", expected ") else { return message.to_owned() };
+    let is_word = |key: &str| key.chars().all(|it| it.is_ascii_alphanumeric() || "_-`".contains(it));
+    match found.strip_prefix("unknown field ") {
+        Some(key) if !is_word(key) => format!("unknown field, expected {expected}"),
+        None if found.starts_with("invalid type: ") => format!("expected {expected}"),
+        _ => message.to_owned(),
     }
 }
 
@@ -113,7 +116,7 @@ fn pipelines(bytes: &[u8], environment: Environment<'_>) -> Result<Vec<Pipeline>
         Mistake(error.valid_up_to(), "the file is not UTF-8: save it as UTF-8".to_owned())
     })?;
     let sections: Sections = toml::from_str(text).map_err(|error| {
-        Mistake(error.span().map_or(0, |span| span.start), without_value(error.message()))
+        Mistake(error.span().map_or(0, |span| span.start), without_secrets(error.message()))
     })?;
 
     let mut all = Vec::new();
