@@ -4,7 +4,7 @@
 //!
 //! A store opens its own files, and does not know its node. So the two meet in the thread:
 //!
-//! 1. The node calls [`DiskCalls::watch_thread`] before it lets a store work.
+//! 1. The node calls `DiskCalls::watch_thread` before it lets a store work.
 //! 2. The real disk, and the hooks in SQLite, make each write and each sync through [`timed`].
 //!
 //! The import of an image is not watched, because it may end with one long sync of the whole store.
