@@ -177,7 +177,7 @@ impl RestorePoint {
             let Spool { track, next, .. } = spool;
             let mut text = format!("{} lacks entry {next} of group {}", self.shelf, track.label);
             if self.last_index.is_some() {
-                text += ". It has a gap where `export --follow` did not run: choose a log index before or after it";
+                text += ". It has a gap where `export --follow` did not run or fell behind: choose a log index before or after it";
             }
             return Err(io::Error::new(io::ErrorKind::NotFound, text));
         }
