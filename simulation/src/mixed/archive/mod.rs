@@ -4,6 +4,7 @@ mod place;
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -22,6 +23,9 @@ pub(crate) use place::Weather;
 
 const FOLDER: &str = "/archive";
 
+/// The words by which an operator learns from an archiver that the archive has a gap.
+const GAP: &str = "the nodes have purged entries";
+
 /// The addresses of the archivers on the network.
 const ARCHIVERS: [(Feature, u64); 2] = [(Feature::Archiver, 96), (Feature::SecondArchiver, 97)];
 
@@ -36,6 +40,7 @@ pub(crate) struct Archive {
     lives: Mutex<BTreeMap<String, usize>>,
     /// The time and the true time of each point that was made while all clocks were right.
     made: Mutex<BTreeMap<SystemTime, SystemTime>>,
+    has_reported_gap: AtomicBool,
 }
 
 impl Archive {
@@ -53,6 +58,7 @@ impl Archive {
             weather: Mutex::default(),
             lives: Mutex::default(),
             made: Mutex::default(),
+            has_reported_gap: AtomicBool::new(false),
         });
         archive.start_archivers();
         archive
@@ -96,6 +102,11 @@ impl Archive {
         lock(&self.made).get(&time).copied()
     }
 
+    /// Whether an archiver has said that the nodes purged entries before it had copied them.
+    pub(crate) fn has_reported_gap(&self) -> bool {
+        self.has_reported_gap.load(Ordering::Relaxed)
+    }
+
     async fn run_archiver(self: Arc<Self>, id: u64) {
         let mut rng = Rng::new(runtime::random_u64(), 0);
         let settings = Settings {
@@ -130,6 +141,7 @@ impl Archive {
                 checker.record("warnings of archivers", format_args!("archiver {id}: {text}"))
             }
             Event::Failed(error) => {
+                self.has_reported_gap.fetch_or(error.to_string().contains(GAP), Ordering::Relaxed);
                 checker.record("failures of archivers", format_args!("archiver {id}: {error}"))
             }
         };

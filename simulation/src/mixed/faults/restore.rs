@@ -15,7 +15,7 @@ use crate::mixed::check::archive::{Point, checked_points, first_end};
 use crate::mixed::operator::grow_from;
 use crate::mixed::scene::{Broken, Scene, pause};
 use crate::mixed::tools::{Backup, empty_folder};
-use crate::plan::{Feature, Plan, Rng};
+use crate::plan::{Plan, Rng};
 use crate::world::CLUSTER;
 
 pub(crate) const KIND: Kind =
@@ -41,9 +41,10 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         if first_end(&point) != Some(index) {
             return Err(format!("the search for log index {index} finds {:?}", point.groups()).into());
         }
-        // A node without room gives up the log that an archive lacks. The operator then takes the point after that gap.
+        // A node that restarts or lacks room gives up the log that an archive has yet to copy. An archiver must have reported such a
+        // gap. The operator then takes the point after it.
         let has_gap = |error| matches!(error, lovebird_backup::Error::Files(_));
-        if scene.plan.has(Feature::SizedDisks) && point.fetch(&empty_folder()?.1).await.is_err_and(has_gap) {
+        if archive.has_reported_gap() && point.fetch(&empty_folder()?.1).await.is_err_and(has_gap) {
             scene.checker.tally("indexes in a gap of the archive");
             return from_point(scene, last, &mut rng).await;
         }
