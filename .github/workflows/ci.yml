@@ -19,7 +19,7 @@ jobs:
     # The script runs as root: it installs missing packages, and mounts a small file system in a namespace of its own.
     container:
       # Debian 12 has PostgreSQL 15, the oldest version that the tests cover.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
     steps:
       - uses: actions/checkout@v4
@@ -42,7 +42,7 @@ jobs:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
     timeout-minutes: 120
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
       - run: cargo sim-sweep world --seconds 3600 --keep-going

@@ -18,7 +18,7 @@ pub(super) const SHORT_REPLY_BYTES_MAX: usize = 32;
 #[derive(Debug)]
 pub(super) enum Delivery {
     /// The log index and the short reply of a committed command. A copy is cheaper than a counted reference to the message.
-    Short(u64, SmallVec<[u8; SHORT_REPLY_BYTES_MAX]>),
+    Short(u64, SmallVec<u8, SHORT_REPLY_BYTES_MAX>),
     /// The outcome is unknown for this reason, and neither waiting nor a retry can change that.
     UnknownForGood(String),
     /// Any other outcome.

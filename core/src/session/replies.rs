@@ -20,11 +20,11 @@ pub(super) struct KeptReply {
 /// A reply in the format of [`crate::format::reply`]. The reply is a copy, and not a slice of the batch that contained it. Otherwise, one
 /// stored reply of an idle session would keep the whole batch in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ReplyBytes(SmallVec<[u8; IN_PLACE_BYTES_MAX]>);
+pub(super) struct ReplyBytes(SmallVec<u8, IN_PLACE_BYTES_MAX>);
 
 impl ReplyBytes {
     pub(super) fn of(bytes: &[u8]) -> Self {
-        ReplyBytes(SmallVec::from_slice(bytes))
+        ReplyBytes(SmallVec::from(bytes))
     }
 
     pub(super) fn len(&self) -> usize {

@@ -35,8 +35,6 @@ impl Bucket {
         let builder = with_checksum(AmazonS3Builder::from_env());
         check_credentials(&builder)?;
         check_endpoint(&builder)?;
-        // An error means that a provider is installed already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let retry = RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_TIMEOUT, ..Default::default() };
         let builder = builder.with_bucket_name(name).with_retry(retry).with_disable_bulk_delete(true);
         Ok(Bucket {

@@ -83,7 +83,7 @@ impl Connector {
         let verifier = NodeVerifier { credentials: credentials.clone(), expected: self.expected };
         let mut config = ClientConfig::builder_with_provider(credentials.provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .expect("ring supports TLS 1.3")
+            .expect("aws-lc supports TLS 1.3")
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
             .with_client_cert_resolver(credentials.own.clone());

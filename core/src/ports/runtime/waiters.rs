@@ -21,7 +21,7 @@ pub(super) struct Waiters {
 
 #[derive(Default)]
 struct Queue {
-    wakers: SmallVec<[(u64, Waker); 2]>,
+    wakers: SmallVec<(u64, Waker), 2>,
     next_number: u64,
 }
 
@@ -51,7 +51,7 @@ impl Waiters {
         }
     }
 
-    fn take_all(&self) -> SmallVec<[(u64, Waker); 2]> {
+    fn take_all(&self) -> SmallVec<(u64, Waker), 2> {
         let mut queue = lock(&self.queue);
         self.has_any.store(false, SeqCst);
         self.woken_below.store(queue.next_number, SeqCst);

@@ -37,7 +37,7 @@ impl Section {
         let damaged = |reason: String| {
             io::Error::new(io::ErrorKind::InvalidData, format!("a piece has damaged entries: {reason}"))
         };
-        let bytes = lz4_flex::decompress(&self.compressed, self.bytes.min(SECTION_BYTES_MAX) as usize);
+        let bytes = lz4_flex::block::decompress(&self.compressed, self.bytes.min(SECTION_BYTES_MAX) as usize);
         let bytes = bytes.map_err(|error| damaged(error.to_string()))?;
         decode_entries(bytes.into()).map_err(|error| damaged(error.to_string()))
     }
@@ -61,7 +61,7 @@ impl<'a> Packer<'a> {
     }
 
     pub(super) async fn add(&mut self, group: GroupId, life: Life, entries: Entries) -> io::Result<()> {
-        let mut compressed = lz4_flex::compress(&entries.bytes);
+        let mut compressed = lz4_flex::block::compress(&entries.bytes);
         compressed.shrink_to_fit();
         let bytes = entries.bytes.len() as u64;
         self.open_bytes += compressed.len();

@@ -207,7 +207,7 @@ impl Stock {
     /// Counts one more spare. Returns `false` if the log already has `count_max` spares.
     fn reserve(&self, count_max: usize) -> bool {
         let add = |count| (count < count_max).then_some(count + 1);
-        self.count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+        self.count.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
 
     fn release(&self) {

@@ -50,7 +50,7 @@ impl Faulty {
     async fn count(&self) {
         if self
             .changes_left
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
             .is_err()
         {
             self.killed.notify_one();
