@@ -82,7 +82,7 @@ fn marks_in_clients_and_checks_and_early_visits_leave_the_run_as_it_is() {
     let mut plan = plan_with(HONEST);
     plan.subscribers.clear();
     let Outcome { stats, .. } = run(plan.clone());
-    plan.set_faults_at_marks(outside.map(|mark| MarkFault::new(mark, Effect::Kill)).into());
+    plan.at_marks = outside.map(|mark| MarkFault::new(mark, Effect::Kill)).into();
     assert_eq!(run(plan.with_fault_at_mark(too_late)).stats, stats);
 }
 
@@ -92,7 +92,7 @@ fn a_plan_keeps_its_name_and_its_faults_in_json() {
     assert!(plan.has_feeds() && plan.scenario_name() == "bank");
     let written = serde_json::to_value(&plan).unwrap();
     assert_eq!(written["scenario"], "bank+feeds");
-    assert_eq!(written["at_marks"][0]["mark"], plan.faults_at_marks()[0].mark);
+    assert_eq!(written["at_marks"][0]["mark"], plan.at_marks[0].mark);
     assert_eq!(serde_json::from_value::<Plan>(written).unwrap(), plan);
 }
 

@@ -18,7 +18,7 @@ pub(super) struct LeaderZone {
 
 impl LeaderZone {
     pub(super) fn of(plan: &Plan) -> Option<LeaderZone> {
-        let zone = plan.leader_zone()?;
+        let zone = plan.leader_zone?;
         let transferred = plan.steps.iter().filter_map(|step| match &step.fault {
             Fault::Lead { group, .. } => Some(*group),
             Fault::OperatorRequest { request: Request::HandOver { .. }, .. } => Some(0),

@@ -150,7 +150,7 @@ impl Cluster {
         let links = if plan.has_small_windows() { Links::with_small_windows() } else { Links::new() };
         let world = World::new(links);
         certify(&world.network, plan);
-        let script = plan.script();
+        let script = plan.script.clone();
         let changes = plan.has_changes() || script.is_some();
         let contacts = if changes { plan.all_nodes().into_iter().collect() } else { Vec::new() };
         let env = Arc::new(Environment {
@@ -161,7 +161,7 @@ impl Cluster {
             contacts,
             removes_members: plan.steps.iter().any(|step| removes_a_member(&step.fault)),
             groups: plan.groups,
-            zones: plan.zones(),
+            zones: plan.zones.clone(),
             leader_zone: leader_zone::LeaderZone::of(plan),
             feeds,
             checker,

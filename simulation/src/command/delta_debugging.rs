@@ -14,10 +14,13 @@ struct Part {
 /// All kinds of parts of a plan, in the order in which they are removed. Parts that make runs slow come first.
 const PARTS: [Part; 8] = [
     Part {
-        count: |plan| plan.script().map_or(0, |script| script.incidents.len()),
+        count: |plan| plan.script.as_ref().map_or(0, |script| script.incidents.len()),
         without: |plan, range| with_script(plan, |script| drop(script.incidents.drain(range))),
     },
-    Part { count: |plan| plan.script().map_or(0, |script| script.features.len()), without: without_features },
+    Part {
+        count: |plan| plan.script.as_ref().map_or(0, |script| script.features.len()),
+        without: without_features,
+    },
     Part {
         count: |plan| plan.clients.len(),
         without: |plan, range| Plan { clients: without(&plan.clients, range), ..plan.clone() },
@@ -26,7 +29,7 @@ const PARTS: [Part; 8] = [
         count: |plan| plan.subscribers.len(),
         without: |plan, range| Plan { subscribers: without(&plan.subscribers, range), ..plan.clone() },
     },
-    Part { count: |plan| plan.faults_at_marks().len(), without: without_faults_at_marks },
+    Part { count: |plan| plan.at_marks.len(), without: without_faults_at_marks },
     Part { count: callers, without: without_callers },
     Part {
         count: |plan| plan.steps.len(),
@@ -41,9 +44,9 @@ fn without<T: Clone>(items: &[T], range: Range<usize>) -> Vec<T> {
 
 fn with_script(plan: &Plan, change: impl FnOnce(&mut Script)) -> Plan {
     let mut plan = plan.clone();
-    if let Some(mut script) = plan.script() {
+    if let Some(mut script) = plan.script.clone() {
         change(&mut script);
-        plan.set_script(script);
+        plan.script = Some(script);
     }
     plan
 }
@@ -56,12 +59,12 @@ fn without_features(plan: &Plan, range: Range<usize>) -> Plan {
 
 fn without_faults_at_marks(plan: &Plan, range: Range<usize>) -> Plan {
     let mut plan = plan.clone();
-    plan.set_faults_at_marks(without(&plan.faults_at_marks(), range));
+    plan.at_marks = without(&plan.at_marks, range);
     plan
 }
 
 fn retain_faults_at_marks(plan: &mut Plan, keep: impl Fn(&MarkFault) -> bool) {
-    plan.set_faults_at_marks(plan.faults_at_marks().into_iter().filter(keep).collect());
+    plan.at_marks.retain(keep);
 }
 
 fn callers(plan: &Plan) -> usize {
@@ -239,14 +242,12 @@ mod tests {
     #[test]
     fn only_the_needed_fault_at_a_mark_remains() {
         let plan = Plan::of(1, "arithmetic").with_marks();
-        let needed = plan.faults_at_marks().remove(3);
+        let needed = plan.at_marks[3].clone();
         let reduced = reduce(plan, 20_000, 4, &mut |plans: Vec<Plan>| {
-            Ok::<_, ()>(
-                plans.into_iter().enumerate().find(|(_, plan)| plan.faults_at_marks().contains(&needed)),
-            )
+            Ok::<_, ()>(plans.into_iter().enumerate().find(|(_, plan)| plan.at_marks.contains(&needed)))
         })
         .unwrap();
-        assert_eq!((reduced.size(), reduced.faults_at_marks()), (1, vec![needed]));
+        assert_eq!((reduced.size(), reduced.at_marks.clone()), (1, vec![needed]));
     }
 
     #[test]

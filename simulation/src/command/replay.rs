@@ -74,7 +74,7 @@ pub(super) fn replay(scenarios: &[Scenario], options: &Options) -> Result<Verdic
 
 /// Prints the faults at marks in the order in which they happened, and then those that did not happen.
 fn print_faults_at_marks(plan: &Plan, events: &[Event]) {
-    let mut missed = plan.faults_at_marks();
+    let mut missed = plan.at_marks.clone();
     for event in events.iter().filter(|event| matches!(event.kind, EventKind::Fault { .. })) {
         if let Some(position) = missed.iter().position(|fault| event.detail.ends_with(&fault.to_string())) {
             missed.remove(position);

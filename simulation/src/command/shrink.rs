@@ -107,8 +107,8 @@ pub(crate) fn size(plan: &Plan) -> String {
         "{} nodes, {} faults, {} operations of {} clients, {} subscribers, {:.1} s",
         plan.nodes,
         plan.steps.len()
-            + plan.script().map_or(0, |script| script.incidents.len())
-            + plan.faults_at_marks().len(),
+            + plan.script.as_ref().map_or(0, |script| script.incidents.len())
+            + plan.at_marks.len(),
         plan.operations(),
         plan.clients.len(),
         plan.subscribers.len(),
@@ -139,17 +139,17 @@ pub(super) fn shrink(scenarios: &[Scenario], options: &Options) -> Result<Verdic
         )
     })?;
     say!("{left}\nwith {}, after {runs} runs", size(&reduced));
-    if let Some(script) = reduced.script() {
+    if let Some(script) = reduced.script.clone() {
         say!("its features are {:?}", script.features);
         script
             .incidents
             .iter()
             .for_each(|it| say!("after {} ms of the plan comes the incident {:?}", it.at_ms, it.kind));
     }
-    for fault in reduced.faults_at_marks() {
+    for fault in &reduced.at_marks {
         say!("after {} ms of the plan, a node {fault}", fault.from_ms);
     }
-    let name = options.name.clone().unwrap_or_else(|| format!("{}-{}", plan.label(), plan.seed));
+    let name = options.name.clone().unwrap_or_else(|| format!("{}-{}", plan.scenario, plan.seed));
     let path = options.keep_in.join(format!("{name}.json"));
     let description = left.message.clone();
     SavedPlan { description, invariant: broken.invariant, plan: reduced }.write(&path)?;

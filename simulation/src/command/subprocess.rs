@@ -139,7 +139,7 @@ pub(super) fn bug_by_name(name: Option<&str>) -> Result<Option<Bug>, Failure> {
 fn failure_outcome(plan: &Plan, invariant: Invariant, message: String) -> Outcome {
     let violations = vec![Violation { invariant, message, at_nanos: 0 }];
     Outcome {
-        scenario: plan.label().to_owned(),
+        scenario: plan.scenario.clone(),
         seed: plan.seed,
         simulated: Duration::ZERO,
         stats: Stats { violations, ..Stats::default() },

@@ -34,7 +34,7 @@ use crate::shipped::{Companion, Shipped};
 
 /// The workload for one run of this plan.
 pub(crate) fn shipped(plan: &Plan, checker: &Checker) -> Shipped {
-    checker.note(format_args!("{} nodes, {:?}, {:?}", plan.nodes, plan.groups, plan.script()));
+    checker.note(format_args!("{} nodes, {:?}, {:?}", plan.nodes, plan.groups, plan.script));
     let of_sinks = checker.clone();
     let outside = Outside::before_run(plan.seed, move |kind| of_sinks.record("faults of sinks", kind));
     let draw_job = || jobs::Setup::draw(&mut Rng::new(plan.seed, 54), outside.clone(), checker);

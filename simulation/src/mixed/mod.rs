@@ -35,7 +35,7 @@ use crate::plan::Plan;
 
 /// Injects the faults of a plan into the cluster of a user's workload, and plays its script.
 pub(crate) async fn inject_faults(plan: &Plan, cluster: &Arc<Cluster>) {
-    if plan.script().is_none() {
+    if plan.script.is_none() {
         return inject_planned_faults(plan, cluster).await;
     }
     assert!(!plan.has_all_incidents(), "this plan needs a `check::Workload` that calls `all_incidents`");

@@ -35,7 +35,7 @@ impl Scene {
 
     /// Plays the timed faults and the incidents, all at the same time, and heals them.
     pub(crate) async fn play(self: &Rc<Self>) {
-        let planned = self.plan.script().unwrap_or_default().incidents;
+        let planned = self.plan.script.clone().unwrap_or_default().incidents;
         let mut incidents = Vec::new();
         if self.is_one_by_one {
             self.judge(Invariant::Liveness, self.play_one_by_one(&planned).await);

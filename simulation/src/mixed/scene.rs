@@ -132,10 +132,8 @@ impl Scene {
 
     /// Whether a single incident has the run to itself. It can then say exactly what must happen.
     pub(crate) fn is_calm(&self) -> bool {
-        let incidents = self.plan.script().map_or(0, |script| script.incidents.len());
-        (incidents == 1 || self.is_one_by_one)
-            && self.plan.steps.is_empty()
-            && self.plan.faults_at_marks().is_empty()
+        let incidents = self.plan.script.as_ref().map_or(0, |script| script.incidents.len());
+        (incidents == 1 || self.is_one_by_one) && self.plan.steps.is_empty() && self.plan.at_marks.is_empty()
     }
 
     /// Waits until `allowed` names the nodes that may lose data. Returns `None` if that takes too long.

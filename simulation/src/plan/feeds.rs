@@ -30,12 +30,12 @@ impl Plan {
 
     /// Whether the nodes run feeds.
     pub fn has_feeds(&self) -> bool {
-        self.groups.is_some() && self.label().ends_with(SUFFIX)
+        self.groups.is_some() && self.scenario.ends_with(SUFFIX)
     }
 
     /// The name of the scenario, without the suffix of a plan with feeds.
     pub fn scenario_name(&self) -> &str {
-        self.label().strip_suffix(SUFFIX).filter(|_| self.has_feeds()).unwrap_or(self.label())
+        self.scenario.strip_suffix(SUFFIX).filter(|_| self.has_feeds()).unwrap_or(&self.scenario)
     }
 
     /// Whether a few messages fill the window of a stream, and subscribers leave streams unread.

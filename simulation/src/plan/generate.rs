@@ -153,6 +153,10 @@ impl Plan {
     /// A plan without faults, clients and subscribers.
     pub fn empty(seed: u64, scenario: &str, nodes: u64, length_ms: u64) -> Plan {
         Plan {
+            at_marks: Vec::new(),
+            zones: Vec::new(),
+            leader_zone: None,
+            script: None,
             seed,
             scenario: scenario.to_owned(),
             nodes,

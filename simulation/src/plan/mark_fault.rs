@@ -17,7 +17,7 @@ const DEFAULT_DURATION_MS: u64 = 1000;
 /// let mut fault = MarkFault::new("a payment is sent, but not recorded yet", Effect::Kill);
 /// fault.from_ms = 2000;
 /// let plan = Plan::of(17, "main").with_fault_at_mark(fault);
-/// assert_eq!(plan.faults_at_marks().len(), 1);
+/// assert_eq!(plan.at_marks.len(), 1);
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

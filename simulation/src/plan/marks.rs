@@ -52,11 +52,11 @@ impl Plan {
         if self.groups.is_none() {
             self.set_load(*rng.one_of(&Load::ALL), &rounds, &mut rng);
         }
-        let mut faults = self.faults_at_marks();
+        let mut faults = self.at_marks.clone();
         faults.extend(self.steps.iter().filter_map(|step| self.split_during_change(step, &mut rng)));
         faults.extend(rounds.into_iter().flat_map(|from_ms| self.round(from_ms, &mut rng)));
         faults.sort_by_key(|fault| fault.from_ms);
-        self.set_faults_at_marks(faults);
+        self.at_marks = faults;
         self
     }
 

@@ -20,7 +20,6 @@ mod mark_fault;
 mod marks;
 mod load;
 mod script;
-mod scenario_field;
 
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +31,8 @@ pub use lovebird::check::Rng;
 pub use mark_fault::{Effect, MarkFault};
 pub use members::Request;
 pub use operations::{BadRequest, Client, Op, OpKind, ReadKind, Subscriber};
-pub(crate) use script::Script;
+#[doc(hidden)]
+pub use script::Script;
 #[cfg(madsim)]
 pub(crate) use script::{Feature, Incident};
 
@@ -42,10 +42,20 @@ pub struct Plan {
     /// The seed for all random choices that are made during the run.
     pub seed: u64,
     /// The name of the scenario, which selects the service. With the suffix `+feeds` and with `groups`, the nodes also run feeds.
-    ///
-    /// The [faults at marks](Plan::faults_at_marks) are stored here, too. [`Plan::scenario_name`] returns only the name.
-    #[serde(flatten, with = "scenario_field")]
     pub scenario: String,
+    /// The faults that happen when a node reaches a `sometimes!` mark. If several wait for the same mark, each visit triggers the next one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub at_marks: Vec<MarkFault>,
+    /// The nodes of each zone. With zones, the run checks after the faults that all groups serve without any one zone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub zones: Vec<Vec<u64>>,
+    /// The position in `zones` of the zone that the nodes prefer for their leaders. After the faults, the leaders must settle there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader_zone: Option<usize>,
+    /// The features and the incidents of a run in the mixed world.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub script: Option<Script>,
     /// The number of nodes at the start. Their ids are 1, 2, 3 and so on.
     pub nodes: u64,
     /// The time when all faults are healed, in milliseconds of simulated time.
@@ -74,6 +84,12 @@ pub struct Step {
 }
 
 impl Plan {
+    /// Adds a fault at a mark.
+    pub fn with_fault_at_mark(mut self, fault: MarkFault) -> Plan {
+        self.at_marks.push(fault);
+        self
+    }
+
     /// The addresses of all clients and subscribers.
     pub fn client_addresses(&self) -> Vec<u64> {
         let clients = self.clients.iter().map(|client| client.address);
@@ -121,11 +137,8 @@ impl Plan {
 
     /// The total number of faults, operations and subscribers in the plan. Shrinking reduces this number.
     pub fn size(&self) -> usize {
-        let scripted = self.script().map_or(0, |script| script.features.len() + script.incidents.len());
-        scripted
-            + self.steps.len()
-            + self.faults_at_marks().len()
-            + self.operations()
-            + self.subscribers.len()
+        let scripted =
+            self.script.as_ref().map_or(0, |script| script.features.len() + script.incidents.len());
+        scripted + self.steps.len() + self.at_marks.len() + self.operations() + self.subscribers.len()
     }
 }

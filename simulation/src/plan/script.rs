@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// the advice of the nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Script {
+pub struct Script {
     pub(crate) features: BTreeSet<Feature>,
     pub(crate) incidents: Vec<Incident>,
 }

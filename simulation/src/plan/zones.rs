@@ -18,8 +18,8 @@ impl Plan {
         // These would leave a zone without a node, or a group without a majority.
         let omitted = [Class::Members, Class::Damage, Class::OlderCopy, Class::RestartedVoters];
         let mut plan = Plan { groups: Some(groups), ..Plan::generate(seed, scenario, Some(NODES), &omitted) };
-        plan.set_zones(ZONES.map(Vec::from).into());
-        plan.set_leader_zone(Plan::draw_leader_zone(seed, 2));
+        plan.zones = ZONES.map(Vec::from).into();
+        plan.leader_zone = Plan::draw_leader_zone(seed, 2);
         plan.spread_clients(groups, &mut rng);
         plan.spread_leader_faults(groups, &mut rng);
         if rng.coin_flip() {

@@ -60,7 +60,7 @@ impl GroupProbe {
             probes,
             is_on: plan.groups.is_some(),
             survive_a_loss: plan.groups.is_some_and(|groups| groups.survive_a_loss()),
-            zones: plan.zones(),
+            zones: plan.zones.clone(),
             faults: Duration::from_millis(plan.length_ms),
             rng: Rng::new(plan.seed, 12),
         }

@@ -57,7 +57,7 @@ impl MarkInjector {
         let triggers = Rc::new(Triggers {
             cluster: cluster.clone(),
             start: TimeHandle::current().elapsed(),
-            waiting: RefCell::new(plan.faults_at_marks()),
+            waiting: RefCell::new(plan.at_marks.clone()),
             is_suspended: Cell::new(false),
             begun,
         });

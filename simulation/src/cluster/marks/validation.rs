@@ -11,11 +11,15 @@ use crate::plan::Plan;
 pub(crate) enum InvalidFault {
     UnknownMark { mark: String, closest: &'static str },
     UnknownAddress { mark: String, address: u64 },
+    UnknownZone,
 }
 
 impl fmt::Display for InvalidFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            InvalidFault::UnknownZone => {
+                write!(f, "`leader_zone` must be a position in `zones`, counted from 0")
+            }
             InvalidFault::UnknownMark { mark, closest } => write!(
                 f,
                 "unknown mark {mark:?}: no `sometimes!` in this program has this text. The closest is {closest:?}. \
@@ -30,16 +34,19 @@ impl fmt::Display for InvalidFault {
 
 impl std::error::Error for InvalidFault {}
 
-/// Checks that the marks, nodes and clients of a plan's faults exist.
+/// Checks that the marks, nodes and clients of a plan's faults exist, and its preferred zone.
 pub(crate) fn check_faults(plan: &Plan) -> Result<(), InvalidFault> {
+    if plan.leader_zone.is_some_and(|zone| zone >= plan.zones.len()) {
+        return Err(InvalidFault::UnknownZone);
+    }
     let nodes = plan.all_nodes();
     let clients = plan.client_addresses();
-    for fault in plan.faults_at_marks() {
+    for fault in &plan.at_marks {
         check_mark(&fault.mark)?;
         let is_peer = |address: &u64| clients.contains(address) && fault.node != Some(*address);
         let unknown = fault.addresses().find(|address| !nodes.contains(address) && !is_peer(address));
         if let Some(address) = unknown {
-            return Err(InvalidFault::UnknownAddress { mark: fault.mark, address });
+            return Err(InvalidFault::UnknownAddress { mark: fault.mark.clone(), address });
         }
     }
     Ok(())

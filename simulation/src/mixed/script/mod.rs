@@ -75,7 +75,7 @@ pub(crate) fn draw(preset: &Preset, seed: u64) -> Plan {
     if drawn.contains(&Feature::Sink) || drawn.contains(&Feature::Jobs) {
         plan.groups.get_or_insert(Groups { count: 0, replicas: None, rebalances: false });
     }
-    plan.set_script(script);
+    plan.script = Some(script);
 
     if preset.is_drill {
         add_incidents(&mut plan, preset.incidents, 1, rng);
@@ -95,7 +95,7 @@ pub(crate) fn mix_into(mut plan: Plan) -> Plan {
     plan.steps
         .retain(|it| it.fault.damaged_node().is_none() && !matches!(it.fault, Fault::RestartedVoters { .. }));
     let features = FOR_ANY_WORKLOAD.into_iter().filter(|_| rng.coin_flip()).collect();
-    plan.set_script(Script { features, ..Script::default() });
+    plan.script = Some(Script { features, ..Script::default() });
     add_incidents(&mut plan, KINDS, rng.between(2, 7), rng);
     plan
 }
@@ -124,15 +124,15 @@ fn draw_cluster(preset: &Preset, seed: u64, rng: &mut Rng) -> Plan {
             plan.arrange(groups, rng);
         }
         if rng.once_in(4) {
-            plan.set_zones(zones.clone());
+            plan.zones = zones.clone();
         }
     }
     // A cluster without shards has zones only for the sake of its leader. A drill measures elections, so its leader must stay.
-    let has_zones = !plan.zones().is_empty();
+    let has_zones = !plan.zones.is_empty();
     let leader_zone = Plan::draw_leader_zone(seed, if has_zones { 2 } else { 8 });
     if leader_zone.is_some() && !preset.is_drill && (has_zones || plan.groups.is_none()) {
-        plan.set_zones(zones);
-        plan.set_leader_zone(leader_zone);
+        plan.zones = zones;
+        plan.leader_zone = leader_zone;
     }
     plan.steps.sort_by_key(|step| step.at_ms);
     plan
@@ -149,7 +149,7 @@ fn omitted_classes(is_calm: bool, rng: &mut Rng) -> Vec<Class> {
 fn add_incidents(plan: &mut Plan, kinds: &[Kind], count: u64, rng: &mut Rng) {
     let possible = kinds.iter().filter(|kind| (kind.fits)(plan));
     let lots: Vec<&Kind> = possible.flat_map(|kind| std::iter::repeat_n(kind, kind.weight)).collect();
-    let mut script = plan.script().unwrap_or_default();
+    let mut script = plan.script.clone().unwrap_or_default();
     for _ in (0..count).take_while(|_| !lots.is_empty()) {
         let kind = rng.one_of(&lots).name.to_owned();
         script.incidents.push(Incident {
@@ -159,12 +159,12 @@ fn add_incidents(plan: &mut Plan, kinds: &[Kind], count: u64, rng: &mut Rng) {
         });
     }
     script.incidents.sort_by_key(|incident| incident.at_ms);
-    plan.set_script(script);
+    plan.script = Some(script);
 }
 
 impl Plan {
     pub(crate) fn has(&self, feature: Feature) -> bool {
-        self.script().is_some_and(|script| script.features.contains(&feature))
+        self.script.as_ref().is_some_and(|script| script.features.contains(&feature))
     }
 
     pub(crate) fn has_archive(&self) -> bool {
@@ -174,7 +174,7 @@ impl Plan {
     /// Whether the workload is the library's own. Its values have one encoding, it refuses no command, and its timers end.
     /// So such a run lets no days pass, and can ask more of the library: the crate's README says what.
     pub(crate) fn has_diaries(&self) -> bool {
-        self.script().is_some()
+        self.script.is_some()
             && Preset::named(self.scenario_name()).is_some()
             && !self.has(Feature::AllIncidents)
     }
@@ -197,7 +197,7 @@ impl Plan {
 
 /// Refuses an incident that could never happen, because its run would pass and prove nothing.
 pub(crate) fn check(plan: &Plan) -> Result<(), String> {
-    let Some(script) = plan.script() else { return Ok(()) };
+    let Some(script) = plan.script.clone() else { return Ok(()) };
     if let Some(step) = plan.steps.iter().find(|step| step.fault.damaged_node().is_some()) {
         return Err(format!(
             "a plan with a script cannot have the step {:?}: only its incidents damage data",

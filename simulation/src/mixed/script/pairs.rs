@@ -36,10 +36,10 @@ const LISTED_MAX: usize = 200;
 
 /// The features of a run, and the faults that have happened in it. An incident that the budget has refused is left out.
 pub(crate) fn topics_of(plan: &Plan, stats: &Stats) -> BTreeSet<String> {
-    let Some(script) = plan.script().filter(|_| plan.has_diaries()) else { return BTreeSet::new() };
+    let Some(script) = plan.script.clone().filter(|_| plan.has_diaries()) else { return BTreeSet::new() };
     let mut topics: BTreeSet<String> = script.features.iter().map(|feature| format!("{feature:?}")).collect();
     topics.extend(plan.groups.filter(|groups| groups.count > 0).map(|_| SHARDS.to_owned()));
-    topics.extend(plan.zones().first().map(|_| ZONES.to_owned()));
+    topics.extend(plan.zones.first().map(|_| ZONES.to_owned()));
     topics.extend(stats.faults.keys().cloned());
     &topics & &all_topics()
 }

@@ -90,7 +90,7 @@ impl Shape {
         if script.features.contains(&Feature::SizedDisks) && Rng::new(seed, 59).coin_flip() {
             script.features.insert(Feature::SmallDisks);
         }
-        plan.set_script(script);
+        plan.script = Some(script);
 
         let applicable = |kinds: &[Kind]| -> Vec<Kind> {
             kinds.iter().filter(|kind| self.objection_to(kind).is_none()).copied().collect()
@@ -104,7 +104,7 @@ impl Shape {
 /// Like `Shape::exclusions`, for a workload that has not asked for all incidents.
 pub(crate) fn exclusions_without_request() -> Vec<(&'static str, String)> {
     let mut plan = Plan::empty(0, "", 3, 0);
-    plan.set_script(Script { features: super::FOR_ANY_WORKLOAD.into(), ..Script::default() });
+    plan.script = Some(Script { features: super::FOR_ANY_WORKLOAD.into(), ..Script::default() });
     let reason = "it needs a `check::Workload` that calls `all_incidents`";
     KINDS.iter().filter(|kind| !(kind.fits)(&plan)).map(|kind| (kind.name, reason.to_owned())).collect()
 }
