@@ -165,7 +165,7 @@ pub fn operate_tls(tls: Tls, addresses: impl IntoIterator<Item = impl Into<Strin
 }
 
 /// Runs feeds in a process that is no node, for all their groups, until you drop the future. The cluster holds its logs for them as for any
-/// feed, but not for a view. All nodes need a feed of their own, or [`NodeBuilder::allow_feeds`](crate::NodeBuilder::allow_feeds).
+/// feed, but not for a view. If the nodes have never had a feed, they need [`NodeBuilder::live_feeds`](crate::NodeBuilder::live_feeds).
 ///
 /// Two processes may run the same feed, but an at-least-once feed then delivers each item in both.
 ///

@@ -93,8 +93,7 @@
 //!
 //! This crate exports everything that a service needs, and combines the default parts from the other crates. `lovebird-core` has the
 //! interfaces and the engine. `lovebird-storage` stores the log and the snapshots on disk. `lovebird-transport` connects the nodes with
-//! gRPC. To replace one of these parts, give your own to `lovebird_core::node::Node::open`. Such a node lacks what
-//! [`NodeBuilder::start`] adds with code that is not public, such as feeds and the repair at startup.
+//! gRPC. These three are internal, and may change in any release.
 
 // These modules use real sockets, files and threads. The simulator replaces all three, so a simulated build leaves these modules out.
 #[cfg(not(madsim))]
@@ -143,7 +142,7 @@ pub use lovebird_core::client::{Answered, Client, Committed, GroupClient, Keyed,
 pub use lovebird_core::error::{ProposeError, QueryError, StartError};
 pub use lovebird_core::format::codec::{Data, Encoding};
 pub use lovebird_core::format::identity::NodeId;
-pub use lovebird_core::node::{FailedRecords, Node, Options};
+pub use lovebird_core::node::{FailedRecords, Node};
 pub use lovebird_core::ports::transport::Read;
 pub use lovebird_core::service::Service;
 pub use lovebird_core::service::context::Context;

@@ -1,5 +1,7 @@
 //! Lovebird's core: the interfaces that users and other crates implement, and the engine that runs them.
 //!
+//! **This crate is internal.** Its interface may change in any release, so depend on the crate `lovebird` instead.
+//!
 //! # Where things are
 //!
 //! | folder | content |

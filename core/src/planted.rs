@@ -314,12 +314,6 @@ mod active {
     pub const fn is(_bug: Bug) -> bool {
         false
     }
-
-    /// This build never poses as an older one.
-    #[inline(always)]
-    pub(crate) const fn library_version_max() -> u32 {
-        u32::MAX
-    }
 }
 
 #[cfg(feature = "planted")]
@@ -330,17 +324,6 @@ mod active {
 
     thread_local! {
         static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
-        static LIBRARY_VERSION_MAX: Cell<fn() -> u32> = const { Cell::new(|| u32::MAX) };
-    }
-
-    /// The newest version of the library's rules that the calling node announces, follows or switches to.
-    pub(crate) fn library_version_max() -> u32 {
-        LIBRARY_VERSION_MAX.get()()
-    }
-
-    /// Lets the simulated nodes of this thread pose as older builds. `limit` returns the calling node's newest version.
-    pub fn limit_library_version(limit: fn() -> u32) {
-        LIBRARY_VERSION_MAX.set(limit);
     }
 
     /// Whether this bug is planted on this thread.
@@ -370,9 +353,8 @@ mod active {
 }
 
 pub use active::is;
-pub(crate) use active::library_version_max;
 #[cfg(feature = "planted")]
-pub use active::{Planted, limit_library_version, plant};
+pub use active::{Planted, plant};
 
 #[cfg(all(test, feature = "planted"))]
 mod tests {

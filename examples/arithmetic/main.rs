@@ -86,7 +86,8 @@ fn run<S: http::Calculator>(
         .routes(http::routes())
         .fast_failover()
         .trusted_origins([])
-        .compatible(no_effect, SUGGESTIONS);
+        .suggestions(SUGGESTIONS)
+        .stored_as("arithmetic", no_effect);
     if let Some(webhook) = webhook {
         server = server.feed(log::feed::<S>(webhook, command_line.groups().map_or(feeds::FIRST, |_| GROUPS)));
     }

@@ -13,7 +13,7 @@ impl<S: Service> NodeBuilder<S> {
     /// Adds a [feed](crate::guide::feeds). Give all nodes the same feeds: each source group's leader runs them.
     ///
     /// Any feed but a view adds the group `lovebird.feeds` to the cluster, as soon as the programs of all nodes have one. From then on,
-    /// the cluster is one with [many groups](crate::guide::groups), and needs this release or a later one.
+    /// the cluster is one with [many groups](crate::guide::groups).
     pub fn feed(mut self, feed: Feed) -> Self {
         self.settings.program.feeds.add(feed);
         self
@@ -27,7 +27,8 @@ impl<S: Service> NodeBuilder<S> {
     }
 
     /// Runs the feeds and sources that you add to `live`, also after the node has started. They may use names that an operator
-    /// creates. Call this on all nodes. It has the consequences of a source, even while `live` is empty.
+    /// creates. Call this on all nodes. It has the consequences of a source, even while `live` is empty. So it also prepares a cluster
+    /// whose only feeds run in other processes, with [`feeds::run`](crate::feeds::run).
     pub fn live_feeds(mut self, live: LiveFeeds) -> Self {
         self.settings.program.feeds.add_live(live);
         self
@@ -40,20 +41,6 @@ impl<S: Service> NodeBuilder<S> {
         let (name, count, make) = version.groups();
         self.settings.jobs.insert(name.clone(), version.job_name().to_owned());
         self.groups(name, count, make)
-    }
-
-    /// Like [`NodeBuilder::allow_feeds`], for a program that has dropped its last job: the cluster keeps the group `lovebird.jobs`, too.
-    /// Without this, a new node can be added only until its first restart.
-    pub fn allow_jobs(mut self) -> Self {
-        self.settings.program.feeds.allow_jobs();
-        self
-    }
-
-    /// Prepares the cluster for feeds and links that run in other processes, with [`feeds::run`](crate::feeds::run). Call it on all nodes.
-    /// It has the same consequences as a feed. It also lets this node's feeds use names that an operator has created.
-    pub fn allow_feeds(mut self) -> Self {
-        self.settings.program.feeds.allow_others();
-        self
     }
 
     /// Runs the future that `work` returns on one node of the cluster, and drops it when that node's turn ends. Then another node calls

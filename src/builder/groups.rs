@@ -17,19 +17,18 @@ pub(super) struct GroupSettings {
     replicas: Option<u32>,
     limits: SmallMap<String, GroupLimits>,
     pub(super) retentions: SmallMap<String, Retention>,
-    pub(super) rebalances: bool,
 }
 
 impl GroupSettings {
     /// The definitions, with their numbers of replicas and their limits.
-    pub(super) fn definitions(&self) -> Result<Vec<GroupDefinition>, StartError> {
+    pub(super) fn definitions(&self, rebalances: bool) -> Result<Vec<GroupDefinition>, StartError> {
         let is_defined = |name: &&String| self.definitions.iter().any(|definition| definition.name == **name);
         if let Some(name) = self.limits.keys().chain(self.retentions.keys()).find(|name| !is_defined(name)) {
             return Err(StartError::Config(format!(
                 "there are limits for {name}, but no groups: correct the name"
             )));
         }
-        if self.definitions.is_empty() && (self.replicas.is_some() || self.rebalances) {
+        if self.definitions.is_empty() && (self.replicas.is_some() || rebalances) {
             return Err(StartError::Config(
                 "the node has settings for groups, but no groups: call `NodeBuilder::groups`".to_owned(),
             ));
@@ -138,8 +137,8 @@ impl<S: Service> NodeBuilder<S> {
     /// A group sends a snapshot when it moves to another node, and when a replica has fallen far behind. A low rate leaves more of the
     /// network and the disks to the commands. But after a lost disk, the groups then lack a replica for longer.
     pub fn move_bytes_per_second(mut self, bytes: u64) -> Self {
-        self.settings.config.options.move_bytes_per_second = bytes;
-        self.settings.config.scaling.streams_freely = false;
+        self.settings.config.move_bytes_per_second = bytes;
+        self.settings.config.streams_freely = Some(false);
         self
     }
 
@@ -155,7 +154,7 @@ impl<S: Service> NodeBuilder<S> {
 
     /// Moves groups and leaders to a new node without waiting for `lovebird rebalance`. Give all nodes the same setting.
     pub fn rebalance_automatically(mut self) -> Self {
-        self.settings.groups.rebalances = true;
+        self.settings.config.rebalances = true;
         self
     }
 }

@@ -40,20 +40,20 @@ impl<S: Service> NodeBuilder<S> {
     /// - A node that was away gets the missing records instead of a snapshot, as long as its leader keeps them. That can take longer, but
     ///   its history stays whole. A new node gets the whole log while the leader's history still begins with the first record.
     pub fn keep(mut self, time: Duration, bytes: u64, records: u64) -> Self {
-        self.settings.config.options.keep = Some(Keep { time, bytes, records });
+        self.settings.config.keep = Some(Keep { time, bytes, records });
         self
     }
 
     /// Limits the number and the size of the replays that compute past states. Each replay holds a copy of the state in memory.
     pub fn replays(mut self, limits: ReplayLimits) -> Self {
-        self.settings.config.options.replays = limits;
+        self.settings.config.replays = limits;
         self
     }
 
     /// Says what this node does if its replies or events differ from those of the other nodes. By default, a replica that a majority
     /// outvotes stops serving. `docs/audit.md` has the rules.
     pub fn audit(mut self, audit: Audit) -> Self {
-        self.settings.config.options.audit = audit;
+        self.settings.config.audit = audit;
         self
     }
 
@@ -63,7 +63,7 @@ impl<S: Service> NodeBuilder<S> {
     /// Each time, the node calls your `snapshot`, and encodes the result on another thread. **Equal states must have equal bytes.** A state
     /// with a `HashMap` does not, and the audit would take that for a divergence.
     pub fn audit_states_every(mut self, records: u64) -> Self {
-        self.settings.config.options.audit_states_every = Some(records);
+        self.settings.config.audit_states_every = Some(records);
         self
     }
 
@@ -72,7 +72,7 @@ impl<S: Service> NodeBuilder<S> {
     pub fn build_id(mut self, id: &str) -> Self {
         let mut hasher = DefaultHasher::new();
         id.hash(&mut hasher);
-        self.settings.config.options.build = hasher.finish().max(1);
+        self.settings.config.build = hasher.finish().max(1);
         self
     }
 }

@@ -30,9 +30,8 @@ impl<S> NodeBuilder<S> {
     /// logs [its size](KeyBudgets::key_memory_bytes) at the start. Each of your groups gets the whole budget, but takes memory only
     /// for the keys that it has.
     ///
-    /// The leaders [raise the budgets](crate::Operator::raise_key_budgets) in the background. **A budget never falls**, and after a
-    /// raise the cluster can no longer go back to release 0.2.1. This call includes [`NodeBuilder::expect_once_keys`], and replaces
-    /// the expiry in [`NodeBuilder::client_options`], which also applies to the names of numbered keys. Clients in other processes
+    /// The leaders [raise the budgets](crate::Operator::raise_key_budgets) in the background. **A budget never falls.** This call
+    /// replaces the expiry in [`NodeBuilder::client_options`], which also applies to the names of numbered keys. Clients in other processes
     /// choose their own expiry.
     pub fn idempotency_keys(mut self, per_second: u64, expiry: Duration) -> Self {
         self.settings.keys = Some(Keys { budgets: KeyBudgets::for_rate(per_second, expiry), expiry });
@@ -48,8 +47,7 @@ impl Keys {
             return Err(invalid("a key must last from a millisecond to 366 days".to_owned()));
         }
         self.budgets.check().map_err(invalid)?;
-        config.options.client.key_expiry = self.expiry;
-        config.expects_keys = true;
+        config.client.key_expiry = self.expiry;
         tracing::info!(
             "each group gets room for {} idempotency keys, which take up to {} MB of memory with short replies",
             self.budgets.keys,

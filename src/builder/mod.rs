@@ -22,7 +22,6 @@ use std::{fmt, io};
 use lovebird_core::client::ClientOptions;
 use lovebird_core::error::StartError;
 use lovebird_core::format::identity::NodeId;
-use lovebird_core::history::Scaling;
 use lovebird_core::node::Node;
 use lovebird_core::ports::access::{Action, Caller, Denied};
 use lovebird_core::ports::limits::Limits;
@@ -70,7 +69,6 @@ pub(crate) use settings::report_unfit;
 /// | replace a lost disk | [`NodeBuilder::replace_if_spare`], [`NodeBuilder::replace`] |
 /// | do these three with the same settings | [`NodeBuilder::auto_join`], [`NodeBuilder::dns`] |
 /// | run beside your own server, or on its port | [`NodeBuilder::spawn`], and the module [`embed`](crate::embed) |
-/// | mend damaged files without an operator | [`NodeBuilder::repair_automatically`] |
 /// | split a service into many logs | [`NodeBuilder::groups`] |
 /// | pass the log on to other systems | [`NodeBuilder::feed`] |
 ///
@@ -89,10 +87,8 @@ impl<S: Service> NodeBuilder<S> {
     /// Pass a function that returns a [`StateMachine`](crate::StateMachine), for example `Counter::default`. For the primary-backup model,
     /// the function must wrap your service: `Primary(service)`, see [`Primary`](crate::Primary).
     pub fn new(make: impl Fn() -> S + Send + Sync + 'static) -> Self {
-        let scaling = Scaling { delays_snapshots: true, waits_for_members: true, streams_freely: true };
-        let config = Config { scaling, ..Config::default() };
         let program = Program { layouts: Values::<S>::layouts(None), ..Program::of(make) };
-        let settings = Settings::new(config, program, Values::<S>::check_types().err());
+        let settings = Settings::new(Config::default(), program, Values::<S>::check_types().err());
         NodeBuilder { settings, service: PhantomData }
     }
 
@@ -101,17 +97,15 @@ impl<S: Service> NodeBuilder<S> {
         NodeBuilder { settings: Settings::new(config, program, None), service: PhantomData }
     }
 
-    /// Turns on what most services want. Give it to all nodes. It stands for these calls, and no later release will change that:
+    /// Turns on what most services want. Give it to all nodes. It stands for these calls:
     ///
-    /// - [`NodeBuilder::repair_automatically`]
     /// - [`NodeBuilder::failed_records`] with [`FailedRecords::skip`](crate::FailedRecords::skip), unless you call it yourself
     /// - [`NodeBuilder::fast_failover`]
     ///
-    /// The cluster can then no longer go back to release 0.2.1. Budgets stay as they are, because they can never be lowered: see
-    /// [`NodeBuilder::idempotency_keys`].
+    /// Budgets stay as they are, because they can never be lowered: see [`NodeBuilder::idempotency_keys`].
     pub fn recommended(mut self) -> Self {
         self.settings.config.failed_records.get_or_insert_with(crate::FailedRecords::skip);
-        self.repair_automatically().fast_failover()
+        self.fast_failover()
     }
 
     /// Refuses to start if variants or fields in the service's commands, replies or snapshots have changed places since the node last
@@ -183,7 +177,7 @@ impl<S: Service> NodeBuilder<S> {
         self.replace()
     }
 
-    /// Lets the node repair itself without an operator. This is off by default.
+    /// Lets the node repair itself without an operator. This is the default, and undoes [`NodeBuilder::no_repair`].
     ///
     /// - It reads its files slowly in the background, and mends their damage while it serves.
     /// - If its files are damaged at the start, it mends them from the other nodes. If that is not enough, and all its groups have a
@@ -194,6 +188,13 @@ impl<S: Service> NodeBuilder<S> {
     /// the folder `aside` of the data directory, until you delete them.
     pub fn repair_automatically(mut self) -> Self {
         self.settings.config.repairs = true;
+        self
+    }
+
+    /// Turns off all that [`NodeBuilder::repair_automatically`] describes. Damage then shows only when the node needs the file, and stays
+    /// until an operator runs `lovebird repair`.
+    pub fn no_repair(mut self) -> Self {
+        self.settings.config.repairs = false;
         self
     }
 
@@ -261,9 +262,9 @@ impl<S: Service> NodeBuilder<S> {
     /// the snapshot down. The snapshot then takes up to eight times as long.
     #[doc(alias("compaction"))]
     pub fn snapshot_every(mut self, records: u64, bytes: u64) -> Self {
-        self.settings.config.options.snapshot_records = records;
-        self.settings.config.options.snapshot_bytes = bytes;
-        self.settings.config.scaling.delays_snapshots = false;
+        self.settings.config.snapshot_records = records;
+        self.settings.config.snapshot_bytes = bytes;
+        self.settings.config.delays_snapshots = Some(false);
         self
     }
 
@@ -271,12 +272,12 @@ impl<S: Service> NodeBuilder<S> {
     /// `timeout` to take a snapshot and send it. If no follower delivers, the leader takes its own snapshot. This is off by default. See
     /// [large states](crate::guide::large_states#leave-the-snapshots-to-the-followers).
     pub fn leave_snapshots_to_followers(mut self, timeout: Duration) -> Self {
-        self.settings.config.options.snapshot_fetch_timeout = Some(timeout);
+        self.settings.config.snapshot_fetch_timeout = Some(timeout);
         self
     }
 
     /// Replaces a leader whose process has died after about a quarter of the election timeout, instead of a whole one. It is
-    /// off by default. Use it on all nodes; nodes without it, and older releases, only make a failover take the usual time.
+    /// off by default. Use it on all nodes; nodes without it only make a failover take the usual time.
     ///
     /// The price is a lease of a fifth of the election timeout. A [lease read](crate::Read::Lease) asks a quorum if no
     /// message has renewed the lease within that time. A machine that fails in silence is replaced no sooner.
@@ -292,14 +293,14 @@ impl<S: Service> NodeBuilder<S> {
     /// has 64 MiB. A slow call blocks a thread of your runtime, and may delay heartbeats. After such a call, the node uses the replica's
     /// thread again for twenty times as long as the call took, up to a minute.
     pub fn apply_in_place(mut self) -> Self {
-        self.settings.config.options.applies_in_place = true;
+        self.settings.config.applies_in_place = true;
         self
     }
 
     /// Sets the compression of new snapshot files. The default is LZ4. Nodes can read snapshots with any compression. So you can change
     /// this setting at any time, on one node after the other.
     pub fn compress_snapshots(mut self, compression: Compression) -> Self {
-        self.settings.config.snapshot_options.compression = compression;
+        self.settings.config.compression = compression;
         self
     }
 
@@ -309,8 +310,8 @@ impl<S: Service> NodeBuilder<S> {
     /// Unless you call this or [`NodeBuilder::keep_bytes`], each node also keeps the log for a member that is away: for ten minutes, and
     /// while that log is smaller than the state, and fits into the log's budget and onto the disk.
     pub fn keep_records(mut self, records: u64) -> Self {
-        self.settings.config.options.keep_records = records;
-        self.settings.config.scaling.waits_for_members = false;
+        self.settings.config.keep_records = records;
+        self.settings.config.waits_for_members = Some(false);
         self
     }
 
@@ -318,21 +319,21 @@ impl<S: Service> NodeBuilder<S> {
     /// [`NodeBuilder::keep_records`] records are larger than this size, the log keeps fewer records. If a follower is slow or has just
     /// received a snapshot, the leader keeps up to 4 GiB of old records until this follower has caught up.
     pub fn keep_bytes(mut self, bytes: u64) -> Self {
-        self.settings.config.options.keep_bytes = bytes;
-        self.settings.config.scaling.waits_for_members = false;
+        self.settings.config.keep_bytes = bytes;
+        self.settings.config.waits_for_members = Some(false);
         self
     }
 
-    /// Sets the interval of the leader's heartbeats. The default is 100 ms. [`Options::heartbeat`](crate::Options::heartbeat) explains how to choose the interval.
+    /// Sets the interval of the leader's heartbeats. The default is 100 ms. [`Config::heartbeat`](crate::settings::Config::heartbeat) explains how to choose the interval.
     pub fn heartbeat(mut self, interval: Duration) -> Self {
-        self.settings.config.options.heartbeat = interval;
+        self.settings.config.heartbeat = interval;
         self
     }
 
-    /// Sets the election timeout. The default is 500 ms. [`Options::election`](crate::Options::election) explains how to
+    /// Sets the election timeout. The default is 500 ms. [`Config::election`](crate::settings::Config::election) explains how to
     /// choose and to change it.
     pub fn election_timeout(mut self, timeout: Duration) -> Self {
-        self.settings.config.options.election = timeout;
+        self.settings.config.election = timeout;
         self
     }
 
@@ -346,8 +347,6 @@ impl<S: Service> NodeBuilder<S> {
 
     /// Keeps the node running when a committed record panics or exceeds a limit, so that the record can be
     /// [skipped](crate::guide::failed_commands). Give all nodes this setting. Without it, such a record stops its replica.
-    ///
-    /// Once all members run a release that knows this setting, the cluster can no longer go back to release 0.2.1.
     pub fn failed_records(mut self, settings: crate::FailedRecords) -> Self {
         self.settings.config.failed_records = Some(settings);
         self
@@ -361,21 +360,14 @@ impl<S: Service> NodeBuilder<S> {
 
     /// Sets the options of the clients that [`Node::client`] returns, such as their timeout.
     pub fn client_options(mut self, options: ClientOptions) -> Self {
-        self.settings.config.options.client = options;
-        self
-    }
-
-    /// Prepares all groups for [`OnceKey`](crate::OnceKey) as soon as all members run. Otherwise a group's first such key fails while a
-    /// member is down. The cluster can then no longer go back to release 0.2.0.
-    pub fn expect_once_keys(mut self) -> Self {
-        self.settings.config.expects_keys = true;
+        self.settings.config.client = options;
         self
     }
 
     /// Limits the number of connections from other machines, and the memory that the node uses for their requests. [`crate::limits`] has
     /// the details.
     pub fn limits(mut self, limits: Limits) -> Self {
-        self.settings.config.options.limits = limits;
+        self.settings.config.limits = limits;
         self
     }
 

@@ -163,7 +163,7 @@ impl RealPlatform {
     async fn serve(self, socket: TcpListener, node: AnyNode) {
         let security = self.access.security();
         let endpoint = self.endpoint(&node);
-        let connections_max = self.config.options.limits.connections;
+        let connections_max = self.config.limits.connections;
         let stopped = async {
             node.stopped().await;
         };

@@ -17,7 +17,7 @@ impl<S> NodeBuilder<S> {
     /// id or an address, that node takes those of the old cluster's first member.
     pub fn reshape(self) -> Reshape {
         let Settings { config, mut program, groups, unfit, .. } = self.settings;
-        let definitions = groups.definitions().map_err(|error| error.to_string());
+        let definitions = groups.definitions(config.rebalances).map_err(|error| error.to_string());
         let program = unfit.map_or(definitions, Err).map(|definitions| {
             program.groups = definitions;
             program

@@ -11,17 +11,6 @@ use crate::host::OptionalGroup;
 use crate::{Keep, NoService, Tls};
 
 impl<S> NodeBuilder<S> {
-    /// A server repairs itself unless it has the flag `--no-repair`, and that flag beats the recommendation.
-    pub(crate) fn recommended_except_repair(self) -> Self
-    where
-        S: crate::Service,
-    {
-        let repairs = self.settings.config.repairs;
-        let mut builder = self.recommended();
-        builder.settings.config.repairs = repairs;
-        builder
-    }
-
     /// Lets a flag override the expiry of [`NodeBuilder::idempotency_keys`], if the program has called that.
     pub(crate) fn override_key_expiry(mut self, expiry: std::time::Duration) -> Self {
         if let Some(keys) = &mut self.settings.keys {
@@ -49,10 +38,7 @@ impl<S> NodeBuilder<S> {
     pub(crate) fn kept_history(&self, name: &str) -> Keep {
         let retention = self.settings.groups.retentions.get(name);
         let nothing = Keep { time: std::time::Duration::ZERO, bytes: 0, records: 0 };
-        retention
-            .map(|retention| retention.as_keep())
-            .or(self.settings.config.options.keep)
-            .unwrap_or(nothing)
+        retention.map(|retention| retention.as_keep()).or(self.settings.config.keep).unwrap_or(nothing)
     }
 
     /// The certificates, and the rules for callers. Fails if a type of a service cannot work.

@@ -93,18 +93,12 @@ impl Settings {
 
     async fn start_here(self, wanted: Weak<()>) -> Result<AnyNode, StartError> {
         let Settings { mut config, mut program, access, port, joining, keys, groups, jobs, .. } = self;
-        if config.cluster.is_empty() {
-            return Err(StartError::Config("the cluster has no name: set one".to_owned()));
-        }
-        if config.data_dir.as_os_str().is_empty() {
-            return Err(StartError::Config("the node has no data directory: set one".to_owned()));
-        }
         joining.configure(&mut config)?;
         if let Some(keys) = keys {
             keys.configure(&mut config)?;
         }
-        if config.options.build == 0 {
-            config.options.build = runtime::blocking(build_of_executable).await;
+        if config.build == 0 {
+            config.build = runtime::blocking(build_of_executable).await;
         }
         config.tenants =
             config.tenants.map(|tenants| tenants.for_node(jobs)).transpose().map_err(StartError::Config)?;
@@ -113,8 +107,7 @@ impl Settings {
                 "the node's own port takes callers without a certificate, and they get around the rules for tenants"
             );
         }
-        program.groups = groups.definitions()?;
-        config.rebalances = groups.rebalances;
+        program.groups = groups.definitions(config.rebalances)?;
         let platform = Arc::new(RealPlatform { config: config.clone(), access, port, wanted });
         let node = joining.start(Host { config, program, platform }).await?;
         if let Some(keys) = keys {

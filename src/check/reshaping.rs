@@ -4,7 +4,7 @@ use std::fmt::{self, Debug};
 use std::time::Duration;
 
 use lovebird_core::format::identity::ClusterId;
-use lovebird_core::format::versions::SURVIVAL_VERSION;
+use lovebird_core::format::versions::LIBRARY_VERSION;
 use lovebird_core::service::detached::{Content, Detached, Place};
 use lovebird_core::service::encoding::Values;
 use lovebird_core::service::{Erased, Model};
@@ -156,7 +156,7 @@ fn ask<S: Service>(replica: &Detached, query: &S::Query) -> Result<S::Answer, St
 fn begin(service: Erased) -> Result<Detached, String> {
     let mut replica = Detached::new(service, scratch);
     replica.begin(ClusterId::default())?;
-    replica.switch(Versions { library: SURVIVAL_VERSION, service: replica.newest_version() })?;
+    replica.switch(Versions { library: LIBRARY_VERSION, service: replica.newest_version() })?;
     Ok(replica)
 }
 

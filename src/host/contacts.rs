@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use lovebird_core::error::StartError;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::transport::{ClusterInfo, Transport};
+use lovebird_core::ports::transport::{ClusterInfo, GroupsReport, Transport};
 use lovebird_core::service::Model;
 use lovebird_storage::Origin;
 
@@ -64,11 +66,8 @@ pub(super) async fn names(
     contacts: &[String],
     definitions: &[GroupDefinition],
 ) -> Result<BTreeSet<String>, StartError> {
-    let asked = contacts.iter().map(|contact| async move {
-        let node = transport.endpoint(contact);
-        runtime::timeout(ANSWER_TIMEOUT, node.groups(Default::default())).await.ok()?.ok()?.directory
-    });
-    let directories: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+    let reports = join_all(contacts.iter().map(|contact| groups_of(transport, contact))).await;
+    let directories: Vec<_> = reports.into_iter().filter_map(|report| report?.directory).collect();
     if let Some(newest) = directories.iter().max_by_key(|directory| directory.index)
         && let Some(contradiction) =
             definitions.iter().find_map(|definition| definition.contradiction(newest))
@@ -78,6 +77,23 @@ pub(super) async fn names(
         )));
     }
     Ok(directories.into_iter().flat_map(|directory| directory.names.into_keys()).collect())
+}
+
+/// The names in the directory of the contact that answers first. Most clusters have none, so their nodes wait for no further answer.
+pub(super) async fn first_names(transport: &dyn Transport, contacts: &[String]) -> BTreeSet<String> {
+    let mut reports: FuturesUnordered<_> =
+        contacts.iter().map(|contact| groups_of(transport, contact)).collect();
+    while let Some(report) = reports.next().await {
+        if let Some(report) = report {
+            return report.directory.into_iter().flat_map(|directory| directory.names.into_keys()).collect();
+        }
+    }
+    BTreeSet::new()
+}
+
+async fn groups_of(transport: &dyn Transport, contact: &str) -> Option<GroupsReport> {
+    let node = transport.endpoint(contact);
+    runtime::timeout(ANSWER_TIMEOUT, node.groups(Default::default())).await.ok()?.ok()
 }
 
 /// Checks the cluster identity that another node has sent. Returns the [`Origin`] for a new data directory.

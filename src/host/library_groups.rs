@@ -1,27 +1,18 @@
 //! Tells the engine how to treat the groups that the library adds for feeds, jobs and Kafka's clients.
 
 use lovebird_core::format::directory::{FEEDS_NAME, JOBS_NAME, KAFKA_NAME};
+use lovebird_core::format::identity::NodeId;
 use lovebird_core::node::groups::{GroupDefinition, LibraryGroup};
 
-const FEEDS: LibraryGroup = LibraryGroup {
-    is_created_last: true,
-    is_optional: false,
-    missing_on: |node| {
-        format!(
-            "the cluster has had feeds, but the program of node {node} has none: give it a feed, or call `NodeBuilder::allow_feeds`"
-        )
-    },
-};
+/// A node learns of these groups at its start. So it lacks one only if the cluster has created it since, or no contact has answered.
+fn restart_it(node: NodeId) -> String {
+    format!("the cluster has had feeds or jobs, but node {node} did not learn that at its start: restart it")
+}
 
-const JOBS: LibraryGroup = LibraryGroup {
-    is_created_last: false,
-    is_optional: false,
-    missing_on: |node| {
-        format!(
-            "the cluster has had jobs, but the program of node {node} has none: give it a job, or call `NodeBuilder::allow_jobs`"
-        )
-    },
-};
+const FEEDS: LibraryGroup =
+    LibraryGroup { is_created_last: true, is_optional: false, missing_on: restart_it };
+
+const JOBS: LibraryGroup = LibraryGroup { is_created_last: false, ..FEEDS };
 
 const KAFKA: LibraryGroup = LibraryGroup {
     is_created_last: true,

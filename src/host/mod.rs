@@ -5,14 +5,13 @@
 //!
 //! | input | content |
 //! |---|---|
-//! | [`Config`] | what the operator sets: the node's id, its peers, its data directory and its options |
+//! | [`Config`] | what the operator sets: the node's id, its peers, its data directory and its limits |
 //! | [`Program`] | what the user has written: the services without their types, the feeds and the jobs |
 //! | [`Platform`] | the disk and the network, which are real, in memory or simulated |
 //!
 //! `start` makes one attempt to start the node. If the node's files are the reason why it fails, `repair`
 //! prepares a second attempt.
 
-mod config;
 mod program;
 mod platform;
 mod start;
@@ -36,8 +35,7 @@ use lovebird_core::ports::runtime;
 use lovebird_core::service::NoService;
 use lovebird_storage::Disk;
 
-pub use auto_join::AutoJoin;
-pub use config::Config;
+pub use lovebird_core::node::{AutoJoin, Config};
 pub use platform::{Listener, Platform, open_log_in_task};
 pub use program::{MakeService, OptionalGroup, Program};
 use repair::RepairState;

@@ -63,10 +63,10 @@ impl Program {
 
     /// Adds those groups of the library that this node wants, or that its cluster has.
     ///
-    /// Only a node with an empty disk needs `names_in_cluster`. Any other node finds them in its own files.
-    pub(super) fn adopt(&mut self, mut names_in_cluster: BTreeSet<String>, returns_from_repair: bool) {
+    /// Only a node that holds no group yet needs `names_in_cluster`. Any other node finds them in its own files.
+    pub(super) fn adopt(&mut self, mut names_in_cluster: BTreeSet<String>) {
         names_in_cluster.retain(|name| !self.defines(name));
-        self.feeds.adopt(&names_in_cluster, returns_from_repair);
+        self.feeds.adopt(&names_in_cluster);
         self.groups.extend(self.spare.iter().filter(|spare| names_in_cluster.contains(&spare.name)).cloned());
         if let Some(OptionalGroup { definition, is_wanted }) = &self.optional
             && !self.defines(&definition.name)

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lovebird_core::error::StartError;
-use lovebird_core::format::fork::ForkRecord;
 use lovebird_core::node::Parts;
-use lovebird_core::node::access::Extras;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::Hosting;
 use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::group_stores::GroupStores;
+use lovebird_core::ports::metadata_store::MetadataStore;
+use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{ClusterInfo, Transport};
 use lovebird_core::repair::Repairs;
 use lovebird_storage::repair::was_emptied;
@@ -40,8 +40,6 @@ pub(super) struct Entrance {
     pub(super) contacts: Vec<String>,
     /// The names of the cluster's groups, if the node has had to ask for them.
     pub(super) names: BTreeSet<String>,
-    /// Whether the node's data was ever moved aside.
-    pub(super) was_emptied: bool,
 }
 
 impl Host {
@@ -77,10 +75,13 @@ impl Host {
         } else {
             self.enter_as_configured(&*transport, repair).await?
         };
-        let Entrance { storage, if_empty, contacts, names, was_emptied } = entrance;
+        let Entrance { storage, if_empty, contacts, mut names } = entrance;
+        if names.is_empty() && if_empty != IfEmpty::Form && !self.holds_groups(&storage).await {
+            names = contacts::first_names(&*transport, &contacts).await;
+        }
         let new_types = self.check_types().await?;
         let mut program = self.program.clone();
-        program.adopt(names, was_emptied);
+        program.adopt(names);
         let stores = self.platform.group_stores(&storage);
         let identity = storage.directory.identity().clone();
         let is_empty = storage.first_log.state().last.is_none();
@@ -97,13 +98,17 @@ impl Host {
             metadata: Arc::new(storage.directory.metadata()),
             transport,
             guard: Box::new(storage.directory),
+            hosting: None,
+            extension: None,
+            repairs: Some(Repairs {
+                medium: storage.medium,
+                is_automatic: self.may_repair(repair),
+                mended: repair.mended.clone(),
+            }),
+            make: Some(program.make.clone()),
+            fork,
         };
-        let repairs = Repairs {
-            medium: storage.medium,
-            is_automatic: self.may_repair(repair),
-            mended: repair.mended.clone(),
-        };
-        let node = self.run_program(program, parts, stores, repairs, fork).await?;
+        let node = self.run_program(program, parts, stores).await?;
         if let Some(known) = new_types {
             self.remember_types(known).await;
         }
@@ -114,6 +119,12 @@ impl Host {
         self.watch_membership(&node, identity.id, is_empty.then_some(if_empty));
         self.watch_for_successor(&node, identity.cluster);
         Ok(node)
+    }
+
+    /// Whether the node's own files know the cluster's groups. Metadata that cannot be read fails the start later, with its advice.
+    async fn holds_groups(&self, storage: &Storage) -> bool {
+        let metadata = storage.directory.metadata();
+        runtime::blocking(move || metadata.load().is_ok_and(|known| !known.replicas.is_empty())).await
     }
 
     /// Opens the data directory of a node whose settings say whether it forms, joins or replaces.
@@ -139,7 +150,7 @@ impl Host {
                 contacts.extend(self.known_addresses().await);
             }
         }
-        Ok(Entrance { storage, if_empty, contacts, names, was_emptied })
+        Ok(Entrance { storage, if_empty, contacts, names })
     }
 
     async fn discover(
@@ -194,43 +205,23 @@ impl Host {
     async fn run_program(
         &self,
         program: Program,
-        parts: Parts,
+        mut parts: Parts,
         stores: Arc<dyn GroupStores>,
-        repairs: Repairs,
-        fork: Option<ForkRecord>,
     ) -> Result<AnyNode, StartError> {
-        let config = &self.config;
-        let hosting = Hosting { definitions: program.groups, stores, rebalances: config.rebalances };
-        let (feeds, mut hosting) = program.feeds.prepare(&parts, hosting);
-        let mut extras = Extras {
-            repairs: Some(repairs),
-            failed_records: config.failed_records,
-            make: Some(program.make.clone()),
-            clock_jump_max: config.clock_jump_max,
-            log_bytes: config.log_bytes,
-            expects_keys: config.expects_keys,
-            admits_nodes: config.admits_nodes,
-            zone: config.zone.clone(),
-            leader_zone: config.leader_zone.clone(),
-            has_fast_failover: config.has_fast_failover,
-            scaling: config.scaling,
-            tenants: config.tenants.clone(),
-            fork,
-            ..feeds.extras()
-        };
-        let is_defined = |name: &str| hosting.iter().flat_map(|it| &it.definitions).any(|it| it.name == name);
-        extras.spare.extend(program.spare.into_iter().filter(|spare| !is_defined(&spare.name)));
-        extras.spare.extend(program.optional.map(|optional| optional.definition));
-
-        let definitions = hosting.as_mut().map_or(&mut [][..], |hosting| &mut hosting.definitions);
-        definitions.iter_mut().chain(&mut extras.spare).for_each(library_groups::describe);
-        let mut options = config.options;
-        if let Some(files) = self.platform.open_files_max() {
-            options.history_log_bytes =
-                log_limit::history_bytes_max(files, options.keep, &feeds, definitions);
+        let Program { groups: definitions, mut spare, .. } = program;
+        spare.extend(program.optional.map(|optional| optional.definition));
+        let feeds = program.feeds.prepare(&mut parts, Hosting { definitions, spare, stores });
+        if let Some(Hosting { definitions, spare, .. }) = &mut parts.hosting {
+            definitions.iter_mut().chain(spare).for_each(library_groups::describe);
         }
 
-        let node = AnyNode::open_erased((program.make)(), parts, options, hosting, extras).await?;
+        let mut config = self.config.clone();
+        if let Some(files) = self.platform.open_files_max() {
+            let definitions = parts.hosting.as_ref().map_or(&[][..], |hosting| &hosting.definitions);
+            config.history_log_bytes = log_limit::history_bytes_max(files, config.keep, &feeds, definitions);
+        }
+
+        let node = AnyNode::open_erased((program.make)(), parts, config).await?;
         node.replay_erased(program.make_for_replay);
         feeds.start(&node.access());
         Ok(node)

@@ -8,7 +8,9 @@ use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 use lovebird_core::ports::snapshot_store::SnapshotStore;
 use lovebird_storage::log::keep_room_for_start;
 use lovebird_storage::repair::OpenFiles;
-use lovebird_storage::{DataDirectory, ExpectedIdentity, GroupFiles, Log, SnapshotDirectory};
+use lovebird_storage::{
+    DataDirectory, ExpectedIdentity, GroupFiles, Log, SnapshotDirectory, SnapshotOptions,
+};
 
 use super::{FIRST_GROUP, Host};
 
@@ -37,7 +39,7 @@ impl Host {
     ) -> Result<Storage, StartError> {
         let platform = self.platform.clone();
         let incarnation = platform.new_incarnation();
-        let options = self.config.snapshot_options;
+        let options = SnapshotOptions { compression: self.config.compression };
         self.on_disk(move |disk, path| {
             let mut directory = DataDirectory::open(disk.clone(), path, &expected, incarnation)?;
             if cluster_key != 0 {

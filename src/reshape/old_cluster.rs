@@ -112,7 +112,7 @@ impl OldCluster {
         order.cluster == self.order.cluster && order.turn > self.order.turn && order.sender != self.sender
     }
 
-    /// Checks that each group can switch to the version that a drain needs.
+    /// Checks that no group is pinned, or waits for a member to switch to the version that a drain needs.
     pub(super) async fn check_versions(&self, directory: &Directory) -> Result<(), String> {
         let check = |group: GroupId| async move {
             let (label, replies) = (directory.label(group), self.operator.for_group(group).statuses().await);
@@ -126,7 +126,7 @@ impl OldCluster {
             let mut members = statuses.iter().flat_map(|status| &status.members);
             match members.find(|member| is_due && statuses.iter().all(|status| status.id != member.id)) {
                 Some(absent) => Err(format!(
-                    "node {} does not answer for group {label}, but its first reshape needs all members: start or remove it",
+                    "node {} does not answer for group {label}, which needs all members to activate its library version: start or remove it",
                     absent.id
                 )),
                 None => Ok(()),

@@ -1,18 +1,15 @@
 //! Brings a request to the group that it belongs to.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use lovebird_core::client::group_of_command;
-use lovebird_core::format::versions::SURVIVAL_VERSION;
 use lovebird_core::ports::access::Rejection;
-use lovebird_core::ports::runtime::{self, Instant};
 use tokio::sync::Semaphore;
 
-use super::call::{AnyKey, Binding};
+use super::call::AnyKey;
 use super::{Call, Failure};
 use crate::embed::Probes;
 use crate::{
@@ -21,13 +18,6 @@ use crate::{
 };
 
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Requests wait for the version that binds parameters only during this time after the first of them. A hold or
-/// an absent member may put the switch off for long.
-const SWITCH_WAIT: Duration = Duration::from_secs(3);
-
-/// Pause between two looks at that version.
-const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How the service is split.
 pub(super) struct Routing<S: Service> {
@@ -122,9 +112,6 @@ struct Shared<S: Service> {
     keys: LazyGroups<NoService>,
     probes: Probes,
     streams: Arc<Semaphore>,
-    binds_keys: AtomicBool,
-    /// When this node began to ask for the version that binds parameters.
-    switch_begun: OnceLock<Instant>,
 }
 
 impl<S: Service> Clone for App<S> {
@@ -136,65 +123,8 @@ impl<S: Service> Clone for App<S> {
 impl<S: Service> App<S> {
     pub(super) fn new(Common { node, probes, streams }: Common, routing: Routing<S>) -> Self {
         let node = node.retyped::<S>();
-        let binds_keys = routing.no_effect.is_none().into();
         let (groups, keys) = (node.lazy_groups(&routing.name), node.lazy_groups(&routing.name_of_keys()));
-        let app = App(Arc::new(Shared {
-            node,
-            routing,
-            groups,
-            keys,
-            probes,
-            streams,
-            binds_keys,
-            switch_begun: OnceLock::new(),
-        }));
-        let asking = app.clone();
-        tokio::spawn(async move {
-            while !asking.binds_keys().await {
-                tokio::time::sleep(MEMBERS_TIMEOUT).await;
-            }
-        });
-        app
-    }
-
-    /// Whether plain keys are bound to their requests. A program that is older than this module waits until it has seen all members
-    /// upgraded. Otherwise an old leader could take a repeat for a new command.
-    pub(super) async fn binds_keys(&self) -> bool {
-        let Shared { binds_keys, node, .. } = &*self.0;
-        if !binds_keys.load(Ordering::Relaxed)
-            && tokio::time::timeout(MEMBERS_TIMEOUT, node.all_members_bind_keys()).await == Ok(true)
-        {
-            binds_keys.store(true, Ordering::Relaxed);
-        }
-        binds_keys.load(Ordering::Relaxed)
-    }
-
-    /// Whether the call's key is bound to its parameters. Release 0.2.1 would refuse the retry of such a key, so
-    /// that needs a version. The first call with parameters of its own asks for it.
-    async fn binds_parameters(&self, call: &Call) -> bool {
-        if !self.has_switched() && call.has_own_parameters() {
-            let begun = *self.0.switch_begun.get_or_init(|| {
-                tokio::spawn(self.clone().ask_for_switch());
-                Instant::now()
-            });
-            let end = (begun + SWITCH_WAIT).min(Instant::now() + call.time_left() / 2);
-            while !self.has_switched() && Instant::now() < end {
-                runtime::sleep(SWITCH_POLL_INTERVAL).await;
-            }
-        }
-        self.has_switched()
-    }
-
-    fn has_switched(&self) -> bool {
-        self.node().library_version() >= SURVIVAL_VERSION
-    }
-
-    /// Asks again and again, because the leader may change.
-    async fn ask_for_switch(self) {
-        while !self.has_switched() {
-            let _ = tokio::time::timeout(SWITCH_WAIT, self.node().ask_for_survival_version()).await;
-            tokio::time::sleep(MEMBERS_TIMEOUT).await;
-        }
+        App(Arc::new(Shared { node, routing, groups, keys, probes, streams }))
     }
 
     /// Reserves a connection for a response that may never end. Keep the result until the response is dropped.
@@ -249,12 +179,7 @@ impl<S: Service> App<S> {
         call.check_for_command()?;
         let group = self.group_of_command(call, &proposal)?;
         let client = self.client_for_command(call, group).await?;
-        let binding = match call.key {
-            Some((_, None)) if self.binds_parameters(call).await => Binding::Request,
-            Some((_, None)) if self.binds_keys().await => Binding::Body,
-            _ => Binding::Nothing,
-        };
-        let outcome = match call.key(binding) {
+        let outcome = match call.key() {
             None => client.propose(proposal).await,
             Some(AnyKey::Numbered(key)) => client.propose_as(&key, proposal).await,
             Some(AnyKey::Plain(key)) => match self.claim(call, &key).await {

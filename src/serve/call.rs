@@ -64,17 +64,6 @@ pub struct Call {
     pub(super) has_lines: bool,
 }
 
-/// The parts of its request to which a new plain key is bound.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Binding {
-    /// A member may run release 0.2.0, which binds no keys.
-    Nothing,
-    /// The method, the path and the body. Release 0.2.1 would refuse the retry of a key with another binding.
-    Body,
-    /// Also the parameters.
-    Request,
-}
-
 pub(super) enum AnyKey {
     Numbered(Key),
     Plain(OnceKey),
@@ -169,19 +158,13 @@ impl Call {
         if self.key.is_some() { failure.after_some_effect() } else { failure }
     }
 
-    /// Whether a parameter needs [`Binding::Request`]. The choice of the group is a part of each binding.
-    pub(super) fn has_own_parameters(&self) -> bool {
-        self.parameters.iter().any(|(name, _)| !["group", "key"].contains(&name.as_str()))
-    }
-
-    pub(super) fn key(&self, binding: Binding) -> Option<AnyKey> {
+    pub(super) fn key(&self) -> Option<AnyKey> {
         let plain = |text| OnceKey::plain(text).within(self.scope);
         Some(match self.key.clone()? {
             (name, Some(number)) => AnyKey::Numbered(Key {
                 name: self.scope.map(|scope| scope.name(&name)).unwrap_or(name),
                 number,
             }),
-            (text, None) if binding == Binding::Nothing => AnyKey::Plain(plain(text)),
             (text, None) => {
                 // A client may write the same JSON with other spaces, or its fields in another order.
                 let sorted = serde_json::from_slice(json::without_mark(&self.body)).map(|mut json: Value| {
@@ -192,12 +175,8 @@ impl Call {
                 // The two forms differ even if there are no parameters, so one never passes for the other.
                 let parameters = serde_json::json!(self.parameters).to_string();
                 let with = [parameters.as_bytes(), &without].concat();
-                // A retry finds its key in either form. The first attempt may be older than the switch to the
-                // longer form, or this node may not have seen that switch yet.
-                AnyKey::Plain(match binding {
-                    Binding::Request => plain(text).for_request(with).or_request(without),
-                    _ => plain(text).for_request(without).or_request(with),
-                })
+                // A group may have stored the key in the shorter form, before version 6 of the library's rules.
+                AnyKey::Plain(plain(text).for_request(with).or_request(without))
             }
         })
     }

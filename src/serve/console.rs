@@ -1,7 +1,5 @@
 //! Runs one of three local nodes, for a person at its terminal.
 
-use std::time::Duration;
-
 use lovebird_core::ports::runtime;
 
 use super::signals::shutdown_signal;
@@ -33,10 +31,7 @@ pub(super) async fn run<S: Service>(
         members.iter().find(|(member, _)| *member == id).cloned().ok_or("name the node: 1, 2 or 3")?;
     let builder = server.builder().id(id).members(members);
     let builder = builder.cluster(&server.name).listen(own).data_dir(format!("data/{id}"));
-    let node = server
-        .finish(builder.repair_automatically().follow_clock_jumps(Duration::from_hours(24)))
-        .start()
-        .await?;
+    let node = server.finish(builder).start().await?;
     tokio::select! {
         biased;
         () = shutdown_signal(false)? => {}

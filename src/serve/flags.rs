@@ -13,6 +13,7 @@ use super::failed_records::FailedRecordFlags;
 use super::kafka::KafkaFlags;
 use crate::directory::GROUPS_MAX;
 use crate::security::Identities;
+use crate::settings::Config;
 use crate::{ClientOptions, NodeBuilder, NodeId, Service, Tls};
 
 #[derive(Args)]
@@ -119,15 +120,15 @@ pub(super) struct NodeFlags {
     #[arg(long, value_name = "RECORDS", value_parser = clap::value_parser!(u64).range(1..))]
     audit_states_every: Option<u64>,
     /// Interval of the leader's heartbeats in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 100)]
+    #[arg(long, value_name = "MS", default_value_t = millis(Config::default().heartbeat))]
     heartbeat_ms: u64,
     /// Election timeout in milliseconds. If the leader sends nothing for one and a half to two election timeouts, the other nodes elect a
     /// new leader.
-    #[arg(long, value_name = "MS", default_value_t = 500)]
+    #[arg(long, value_name = "MS", default_value_t = millis(Config::default().election))]
     election_ms: u64,
     /// Time in milliseconds after which a plain Idempotency-Key expires. Numbered keys (NAME/NUMBER) expire
     /// when their NAME has been unused for this long.
-    #[arg(long, value_name = "MS", default_value_t = 24 * 3600 * 1000)]
+    #[arg(long, value_name = "MS", default_value_t = millis(Config::default().client.key_expiry))]
     key_expiry_ms: u64,
     /// Delete the node's existing data before starting. The node refuses to delete a directory that is not a
     /// Lovebird data directory.
@@ -185,9 +186,13 @@ pub(super) struct LeaderZoneFlag {
 #[derive(Args)]
 pub(super) struct RecommendedFlag {
     /// Use the recommended settings: skip commands that fail, and elect a new leader sooner. Give this option
-    /// to all nodes. It prevents a rollback to release 0.2.1. --failed-records and --no-repair still apply.
+    /// to all nodes. --failed-records still applies.
     #[arg(long)]
     pub(super) recommended: bool,
+}
+
+fn millis(time: Duration) -> u64 {
+    time.as_millis() as u64
 }
 
 fn peer(text: &str) -> Result<(NodeId, String), String> {
@@ -272,7 +277,7 @@ impl NodeFlags {
             .heartbeat(Duration::from_millis(self.heartbeat_ms))
             .election_timeout(Duration::from_millis(self.election_ms));
         if self.snapshot_records.or(self.snapshot_bytes).is_some() {
-            let usual = crate::Options::default();
+            let usual = Config::default();
             builder = builder.snapshot_every(
                 self.snapshot_records.unwrap_or(usual.snapshot_records),
                 self.snapshot_bytes.unwrap_or(usual.snapshot_bytes),
@@ -296,12 +301,11 @@ impl NodeFlags {
         if let Some(records) = self.audit_states_every {
             builder = builder.audit_states_every(records);
         }
-        builder = builder.follow_clock_jumps(Duration::from_hours(24));
         if self.is_recommended {
-            builder = builder.recommended_except_repair();
+            builder = builder.recommended();
         }
-        if !self.no_repair {
-            builder = builder.repair_automatically();
+        if self.no_repair {
+            builder = builder.no_repair();
         }
         if self.replace {
             builder = builder.replace();

@@ -124,7 +124,7 @@ impl<S: Service> Server<S> {
 
     fn own_kafka_topics(&self) -> Port {
         let groups = self.routing.groups().unwrap_or(FIRST);
-        let name = if self.is_compatible { &self.name } else { &self.routing.name };
+        let name = self.kafka_name.unwrap_or(&self.routing.name);
         let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !".-".contains(c), "_");
         let mut own = commands::<S>(groups).named(&name);
         // In the primary-backup model, the log may hold another type than the one that has the key.

@@ -116,8 +116,8 @@ pub struct Server<S: Service> {
     kafka_key: Option<kafka::KeyOf<S::Command>>,
     kafka_topics: Vec<Box<dyn FnOnce(Port) -> Port>>,
     debugger: Option<Debugger>,
-    /// Whether plain HTTP beyond loopback is only worth a warning, and the data stays readable for release 0.2.0.
-    is_compatible: bool,
+    /// The name of the service's own Kafka topic, if it is not that of its groups.
+    kafka_name: Option<&'static str>,
     /// What the launcher suggests. `URL` stands for a node.
     suggestions: &'static [&'static str],
 }
@@ -152,7 +152,7 @@ impl<S: Service> Server<S> {
             kafka_key: None,
             kafka_topics: Vec::new(),
             debugger: Some(Debugger::new(move || make())),
-            is_compatible: false,
+            kafka_name: None,
             suggestions: &[
                 "curl -d 'A COMMAND IN JSON' URL/commands",
                 "curl -d 'A QUERY IN JSON' URL/queries",
@@ -253,9 +253,9 @@ impl<S: Service> Server<S> {
         self.node(|builder| builder.source(source))
     }
 
-    /// See [`NodeBuilder::recommended`]. The flag `--recommended` does the same. `--failed-records` and `--no-repair` override it.
+    /// See [`NodeBuilder::recommended`]. The flag `--recommended` does the same. `--failed-records` overrides it.
     pub fn recommended(self) -> Self {
-        self.node(NodeBuilder::recommended_except_repair)
+        self.node(NodeBuilder::recommended)
     }
 
     /// See [`NodeBuilder::refuse_changed_types`].
@@ -335,16 +335,12 @@ impl<S: Service> Server<S> {
         Server { suggestions, ..self }
     }
 
-    /// For the arithmetic example, which is older than this module. `no_effect` makes a command with which the first state machine can
-    /// replace `NAME.keys`.
+    /// For the data of the arithmetic example. Its Kafka consumers have their offsets under `kafka_name`. And it has no `NAME.keys`: its
+    /// first state machine stores the keys of all shards, each with the command that `no_effect` makes.
     #[doc(hidden)]
-    pub fn compatible(
-        mut self,
-        no_effect: fn() -> S::Proposal,
-        suggestions: &'static [&'static str],
-    ) -> Self {
+    pub fn stored_as(mut self, kafka_name: &'static str, no_effect: fn() -> S::Proposal) -> Self {
         self.routing.no_effect = Some(no_effect);
-        Server { is_compatible: true, suggestions, ..self }
+        Server { kafka_name: Some(kafka_name), ..self }
     }
 
     /// Reads the command line, and runs until a signal or a failure. Call this outside of an async runtime.

@@ -53,7 +53,7 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
         server.mounts.iter().map(|mount| mount.count(&server.declared)).collect::<Result<_, _>>()?;
     let builder = flags.place(server.builder(), server.routing.groups().is_some());
     let builder = flags.apply(builder, flags.tls(flags.id()?)?);
-    let builder = server.finish(if server.is_compatible { builder } else { builder.expect_once_keys() });
+    let builder = server.finish(builder);
     let (tls, rules) = builder.checked_access()?;
     tls.clone().map(reload_on_hangup).transpose()?;
     let port = server.kafka_port().retentions(|name| builder.kept_history(name));
@@ -69,7 +69,7 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     let metrics = Metrics::install();
     // This future exists before the node starts, so a signal can also interrupt the start.
     let mut stop_request = shutdown_signal(flags.until_stdin_ends)?.boxed();
-    let listener = listen(&flags, tls.clone(), server.is_compatible).await?;
+    let listener = listen(&flags, tls.clone()).await?;
     if flags.fresh && flags.data.try_exists()? {
         DataDirectory::clear(&RealDisk, &flags.data)?;
     }
@@ -151,10 +151,10 @@ fn origins(mut trusted: Option<Vec<String>>, flags: &NodeFlags) -> Outcome<Origi
     Ok(Origins { trusted, listens_on_loopback: flags.http.ip().to_canonical().is_loopback() })
 }
 
-async fn listen(flags: &NodeFlags, tls: Option<Tls>, is_compatible: bool) -> Outcome<Listener> {
+async fn listen(flags: &NodeFlags, tls: Option<Tls>) -> Outcome<Listener> {
     let address = flags.http;
     let is_local = address.ip().to_canonical().is_loopback();
-    let allows_plain = is_local || flags.insecure_http || is_compatible;
+    let allows_plain = is_local || flags.insecure_http;
     if !allows_plain && tls.is_none() {
         return Err(format!(
             "without TLS, --http listens only on loopback, not on {address}. Give the node a certificate with --tls-ca, --tls-cert and \
@@ -170,7 +170,7 @@ async fn listen(flags: &NodeFlags, tls: Option<Tls>, is_compatible: bool) -> Out
     let socket = TcpListener::bind(address).await;
     let socket = socket
         .map_err(|error| format!("cannot listen on {address}: {error}; free it or choose another --http"))?;
-    Ok(Listener::new(socket, tls.filter(|_| !is_compatible), allows_plain, flags.http_connections.into()))
+    Ok(Listener::new(socket, tls, allows_plain, flags.http_connections.into()))
 }
 
 /// This function is not generic, so that the user's crate need not compile the HTTP server.

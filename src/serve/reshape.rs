@@ -94,7 +94,7 @@ impl<S: Service> Server<S> {
         if let Some(count) = flags.groups.replicas {
             builder = builder.replicas(count);
         }
-        let has_keys = self.routing.is_keyed || self.is_compatible;
+        let has_keys = self.routing.is_keyed;
         let reshape =
             self.finish(builder).reshape().kafka(self.kafka_port()).unless((!has_keys).then_some(NO_KEYS));
         match self.routing.groups() {

@@ -118,7 +118,7 @@ impl<S: Service> Cluster<S> {
     /// need [zones of their own](Self::with_zones).
     #[must_use]
     pub fn with_leader_zone(mut self, zone: impl Into<String>) -> Self {
-        self.leader_zone = Some(zone.into());
+        self.config.leader_zone = Some(zone.into());
         self
     }
 

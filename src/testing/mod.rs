@@ -86,7 +86,7 @@ use std::time::Duration;
 
 use lovebird_core::client::{Client, ClientOptions};
 use lovebird_core::format::identity::NodeId;
-use lovebird_core::node::{Node, Options};
+use lovebird_core::node::{Config, Node};
 use lovebird_core::service::Service;
 use lovebird_core::service::encoding::Values;
 use lovebird_transport::MemoryNetwork;
@@ -109,13 +109,9 @@ pub struct Cluster<S> {
     typed_nodes: Vec<(NodeId, Node<S>)>,
 }
 
-/// Options for short tests: elections take a fraction of a second.
-pub fn quick() -> Options {
-    Options {
-        heartbeat: Duration::from_millis(40),
-        election: Duration::from_millis(200),
-        ..Options::default()
-    }
+/// Settings for short tests: elections take a fraction of a second.
+pub fn quick() -> Config {
+    Config { heartbeat: Duration::from_millis(40), election: Duration::from_millis(200), ..Config::default() }
 }
 
 impl<S: Service> Cluster<S> {
@@ -125,13 +121,13 @@ impl<S: Service> Cluster<S> {
         Cluster::start_with(size, quick(), move |_| make()).await
     }
 
-    /// Starts `size` nodes with these options. `make` creates the service of one node. Its argument is the id of this node.
+    /// Starts `size` nodes with these settings. `make` creates the service of one node. Its argument is the id of this node.
     pub async fn start_with(
         size: u64,
-        options: Options,
+        config: Config,
         make: impl Fn(NodeId) -> S + Send + Sync + 'static,
     ) -> Cluster<S> {
-        Cluster::new(size, make).with_options(options).started().await
+        Cluster::new(size, make).with_config(config).started().await
     }
 
     /// Does not wait until the cluster is formed, because the faults of `network` may prevent that.
@@ -139,16 +135,16 @@ impl<S: Service> Cluster<S> {
     pub async fn start_on(
         network: MemoryNetwork,
         size: u64,
-        options: Options,
+        config: Config,
         make: impl Fn(NodeId) -> S + Send + Sync + 'static,
     ) -> Cluster<S> {
-        let mut cluster = Cluster::new(size, make).with_options(options);
+        let mut cluster = Cluster::new(size, make).with_config(config);
         cluster.network = network;
         NodesChange(&mut cluster).untyped().start_nodes().await;
         cluster
     }
 
-    /// Prepares `size` nodes with [`quick`] options. [`Cluster::started`] starts them. `make` creates the service of the node with this id.
+    /// Prepares `size` nodes with [`quick`] settings. [`Cluster::started`] starts them. `make` creates the service of the node with this id.
     #[must_use = "no node runs before `started`"]
     pub fn new(size: u64, make: impl Fn(NodeId) -> S + Send + Sync + 'static) -> Cluster<S> {
         Values::<S>::check_types().unwrap_or_else(|reason| crate::builder::report_unfit(&reason));
@@ -156,24 +152,24 @@ impl<S: Service> Cluster<S> {
         Cluster { untyped, typed_nodes: Vec::new() }
     }
 
-    /// Sets the options of the nodes.
+    /// Replaces the settings of the nodes. Call this before the methods that change one setting.
     #[must_use]
-    pub fn with_options(mut self, options: Options) -> Self {
-        self.options = options;
+    pub fn with_config(mut self, config: Config) -> Self {
+        self.config = config;
         self
     }
 
     /// Like [`NodeBuilder::failed_records`](crate::NodeBuilder::failed_records), for all nodes.
     #[must_use]
     pub fn with_failed_records(mut self, settings: crate::FailedRecords) -> Self {
-        self.failed_records = Some(settings);
+        self.config.failed_records = Some(settings);
         self
     }
 
     /// Like [`NodeBuilder::fast_failover`](crate::NodeBuilder::fast_failover), for all nodes that start from now on.
     #[must_use]
     pub fn with_fast_failover(mut self) -> Self {
-        self.has_fast_failover = true;
+        self.config.has_fast_failover = true;
         self
     }
 

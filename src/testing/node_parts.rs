@@ -44,5 +44,10 @@ pub fn parts(
         contacts: Vec::new(),
         if_empty: IfEmpty::Form,
         guard: Box::new(log),
+        hosting: None,
+        extension: None,
+        repairs: None,
+        make: None,
+        fork: None,
     }
 }

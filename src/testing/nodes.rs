@@ -75,13 +75,6 @@ impl<S: Service> Cluster<S> {
         self
     }
 
-    /// Lets the nodes in memory scrub their files, and repair themselves while they run.
-    #[doc(hidden)]
-    pub fn with_automatic_repairs(mut self) -> Self {
-        self.repairs = true;
-        self
-    }
-
     /// Gives the nodes that start from now on another service.
     #[doc(hidden)]
     pub fn set_service(&mut self, make: impl Fn(NodeId) -> S + Send + Sync + 'static) {

@@ -1,5 +1,7 @@
 //! Lovebird's storage: the log on disk, snapshot files, the data directory, and an in-memory version of all of them.
 //!
+//! **This crate is internal.** Its interface may change in any release, so depend on the crate `lovebird` instead.
+//!
 //! # Where things are
 //!
 //! [`disk`] is the interface to the file system. The interface is small and synchronous. The documentation of [`disk`] says which data a

@@ -154,7 +154,7 @@ async fn a_follower_whose_messages_wait_in_a_growing_queue_is_never_ready_with_o
         let delay = Duration::from_millis(queue.load(Ordering::Relaxed));
         (message.to.ends_with('3') && !delay.is_zero()).then_some(Fault::Delay(delay))
     });
-    let cluster = Cluster::start_on(network, 3, lovebird::Options::default(), Sum::for_node).await;
+    let cluster = Cluster::start_on(network, 3, lovebird::settings::Config::default(), Sum::for_node).await;
     cluster.make_leader(1).await;
     let (client, slow) = (cluster.node(1).client(), cluster.node(3));
     let mut lag = Duration::ZERO;

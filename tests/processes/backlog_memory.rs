@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use lovebird::{Context, Options, Read, StateMachine};
+use lovebird::settings::Config;
+use lovebird::{Context, Read, StateMachine};
 use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{Cluster, LONG, steady};
 use lovebird_tests::own_process::alone;
@@ -56,8 +57,8 @@ fn the_backlog_of_a_stuck_follower_takes_little_memory() {
 #[tokio::main(flavor = "current_thread")]
 async fn write_past_a_stuck_follower() {
     // With two nodes, each acknowledged command has reached the follower.
-    let cluster = Cluster::new(2, |node| Counter { node, bytes: 0 })
-        .with_options(Options { election: LONG, ..steady() });
+    let cluster =
+        Cluster::new(2, |node| Counter { node, bytes: 0 }).with_config(Config { election: LONG, ..steady() });
     let mut cluster =
         cluster.on_machine(tempfile::tempdir().unwrap(), free_address, |_, builder| builder).started().await;
     let leader = cluster.leader().await;

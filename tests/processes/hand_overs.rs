@@ -7,7 +7,8 @@ use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lovebird::{Client, Options, Read};
+use lovebird::settings::Config;
+use lovebird::{Client, Read};
 use lovebird_core::ports::runtime::trace;
 
 use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, without_timers};
@@ -69,7 +70,7 @@ async fn lone_calls() {
         MESSAGES.fetch_add(1, Ordering::Relaxed);
         None
     });
-    let options = Options { applies_in_place: true, ..without_timers() };
+    let options = Config { applies_in_place: true, ..without_timers() };
     let cluster = Cluster::start_on(network, 3, options, |_| Sum::default()).await;
     let [leader, follower] = [1, 2].map(|node| cluster.client_at("client", &[node]));
     leader.propose(1).await.unwrap();

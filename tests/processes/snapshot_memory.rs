@@ -7,7 +7,8 @@
 
 use std::io::{self, Read, Write};
 
-use lovebird::{Context, Options, Read as Freshness, Snapshot, StateMachine};
+use lovebird::settings::Config;
+use lovebird::{Context, Read as Freshness, Snapshot, StateMachine};
 use lovebird_tests::in_memory::{LONG, on_machine, steady, until};
 use lovebird_tests::own_process::alone;
 
@@ -106,7 +107,7 @@ fn a_follower_that_needs_purged_entries_gets_a_200_mib_snapshot_in_chunks() {
 
 #[tokio::main(worker_threads = 2)]
 async fn send_large_snapshot() {
-    let options = Options { snapshot_records: 1000, keep_records: 10, ..steady() };
+    let options = Config { snapshot_records: 1000, keep_records: 10, ..steady() };
     let mut cluster = on_machine::<Large>(3, options).await;
     let leader = cluster.leader().await;
     let behind = leader % 3 + 1;

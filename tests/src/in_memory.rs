@@ -4,8 +4,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use lovebird::settings::Config;
 pub use lovebird::testing::{Cluster, parts, quick};
-use lovebird::{Node, Operator, Options, Service, Stopped};
+use lovebird::{Node, Operator, Service, Stopped};
 // A service calls this to be slow. Unlike `std::thread::sleep`, it lets virtual time pass.
 pub use lovebird_core::ports::runtime::rest;
 use tokio::time::{Instant, Sleep};
@@ -24,25 +25,25 @@ pub const LONG: Duration = Duration::from_secs(60);
 pub const ALL: [u64; 3] = [1, 2, 3];
 
 /// Options for tests that need the leader to keep its lease. With [`quick`], a short pause on a busy machine causes an election.
-pub fn steady() -> Options {
-    Options { heartbeat: Duration::from_millis(100), election: Duration::from_secs(1), ..quick() }
+pub fn steady() -> Config {
+    Config { heartbeat: Duration::from_millis(100), election: Duration::from_secs(1), ..quick() }
 }
 
 /// Options with which no test lasts until a heartbeat or an election. The founder, node 1, stays the leader.
-pub fn without_timers() -> Options {
-    Options { heartbeat: Duration::from_secs(10_000), election: Duration::from_secs(50_000), ..quick() }
+pub fn without_timers() -> Config {
+    Config { heartbeat: Duration::from_secs(10_000), election: Duration::from_secs(50_000), ..quick() }
 }
 
 /// Starts three nodes and waits until they have a leader.
-pub async fn three_nodes<S: Service + Default>(options: Options) -> Cluster<S> {
+pub async fn three_nodes<S: Service + Default>(options: Config) -> Cluster<S> {
     let cluster = Cluster::start_with(3, options, |_| S::default()).await;
     cluster.leader().await;
     cluster
 }
 
 /// Starts nodes with real sockets and real disks.
-pub async fn on_machine<S: Service + Default>(size: u64, options: Options) -> Cluster<S> {
-    let cluster = Cluster::new(size, |_| S::default()).with_options(options);
+pub async fn on_machine<S: Service + Default>(size: u64, options: Config) -> Cluster<S> {
+    let cluster = Cluster::new(size, |_| S::default()).with_config(options);
     cluster.on_machine(tempfile::tempdir().unwrap(), free_address, |_, builder| builder).started().await
 }
 

@@ -4,7 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use lovebird::{Export, Model, Node, NodeBuilder, Operator, Options, Service, operate};
+use lovebird::settings::Config;
+use lovebird::{Export, Model, Node, NodeBuilder, Operator, Service, operate};
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::ports::runtime::random_u64;
 use lovebird_storage::rescue::{Import, import_groups};
@@ -39,8 +40,8 @@ impl<S: Service> RealNode<S> {
         let present = program.clone();
         let adjust = move |_, builder: NodeBuilder<S>| present.lock().unwrap()(builder.cluster(name));
         // No former cluster knows the new address, so the founder need not listen for one.
-        let options = Options { listens_before_founding: false, ..Options::default() };
-        let mut cluster = Cluster::new(id, move |_| make()).with_options(options);
+        let options = Config { listens_before_founding: false, ..Config::default() };
+        let mut cluster = Cluster::new(id, move |_| make()).with_config(options);
         cluster.initial_members = [id].into();
         let cluster = cluster.on_machine(folder.path().to_owned(), free_address, adjust);
         RealNode { cluster, name, id, program, folder }

@@ -1,5 +1,7 @@
 //! Lovebird's transport: messages between nodes and clients, over gRPC or inside one process.
 //!
+//! **This crate is internal.** Its interface may change in any release, so depend on the crate `lovebird` instead.
+//!
 //! [`lovebird_core::ports::transport`] defines the contract. A node implements the trait `Endpoint`. A `Transport` returns a proxy for each
 //! remote node. The proxy implements `Endpoint`, too. This crate has two transports, which pass the same test suite:
 //!

@@ -7,6 +7,7 @@
 //! - Each build supports all versions up to its newest ([`Versions::supported`]).
 //! - The leader asks every member which versions it supports. Once all members support a newer version, the leader writes a version entry.
 //!   Until then, all nodes follow the old rules, and you can go back to the old build.
+//! - A new further group begins with the library's version and the hold of the first group, even while a member is down.
 //! - `context.version()` tells the service which version of its rules applies to the current command. The leader refuses commands that need
 //!   a later version ([`crate::service::state_machine::StateMachine::version_needed`]).
 //! - An operator can set a *hold*, which keeps the versions from rising. So a rollback stays possible after all nodes run the new build.
@@ -20,12 +21,12 @@
 //! | 0 | the rules of release 0.1, which wrote no version entries |
 //! | 1 | a replica that cannot decode a committed command stops (in version 0, it skips the command); the cluster never removes a session before the session expires; each new leader uses new session ids ([`crate::session`]); a membership entry lists the members that were replaced |
 //! | 2 | the log may contain wakes; version entries and snapshots may contain a [`VersionEntry::hold`] |
-//! | 3 | records may belong to links, and snapshots have the cursors of the links. Only a cluster whose programs use links switches to it |
-//! | 4 | records may have a plain or timed key, an expired name continues above its last number, and snapshots have both. A group switches to it at its first such key; a group of a name also at its first `Key` |
-//! | 5 | the directory may have deleted names. Only the directory's group switches to it, at the first deletion |
-//! | 6 | records may be skipped; the budgets for keys and replies may be raised; the SQL layer has stricter rules. Only a group that needs one of these switches to it |
-//! | 7 | a group may be drained. Only a reshape switches to it |
-//! | 8 | each leader's records have a seed of their own. Only a cluster that a restore, a rescue or a reshape has made switches to it |
+//! | 3 | records may belong to links, and snapshots have the cursors of the links |
+//! | 4 | records may have a plain or timed key, an expired name continues above its last number, and snapshots have both |
+//! | 5 | the directory may have deleted names |
+//! | 6 | records may be skipped; the budgets for keys and replies may be raised; the SQL layer has stricter rules |
+//! | 7 | a group may be drained |
+//! | 8 | each leader's records have a seed of their own |
 //!
 //! The library's version also decides which formats a node writes to its log, to its snapshots and to other nodes. A node writes a new
 //! format only when its version is in force. Until then, an older build can read everything that a newer build has written.
@@ -35,14 +36,13 @@ use serde::{Deserialize, Serialize};
 use crate::format::codec::{Bincode, Codec, CodecError};
 use crate::planted::{self, Bug};
 
-/// The version of the library's own rules to which every cluster switches.
-pub const LIBRARY_VERSION: u32 = 2;
+/// The newest version of the library's own rules. Each group switches to it as soon as all members support it, unless a hold is set.
+pub const LIBRARY_VERSION: u32 = 8;
 
-/// The version that links need. Every node can apply it, but only a leader whose program uses links switches to it. So all other clusters can still
-/// go back to release 0.2.0.
-pub(crate) const LINKS_VERSION: u32 = 3;
+/// The version that links need.
+pub const LINKS_VERSION: u32 = 3;
 
-/// The version that plain and timed keys need. Only a group that uses them switches to it.
+/// The version that plain and timed keys need.
 pub(crate) const KEYS_VERSION: u32 = 4;
 
 /// The version that the directory's group needs to delete a name.
@@ -68,8 +68,7 @@ pub struct Versions {
     pub service: u32,
 }
 
-/// The default versions. These versions apply to a log without a version entry. A node that does not report its versions supports only
-/// these versions.
+/// The versions of a log without a version entry.
 impl Default for Versions {
     fn default() -> Self {
         Versions { library: 0, service: 1 }
@@ -115,11 +114,6 @@ impl Versions {
     /// Whether these versions allow other budgets for keys than the default.
     pub(crate) fn allow_key_budgets(self) -> bool {
         self.library >= SURVIVAL_VERSION
-    }
-
-    /// The newest versions that this build can follow, even if it would not switch to them.
-    pub(crate) fn followed(service: u32) -> Self {
-        Versions { library: FORK_VERSION.min(planted::library_version_max()), service }
     }
 
     /// The newest versions that two nodes have in common. One node supports `self`, and the other node supports `others`.
@@ -168,6 +162,11 @@ impl VersionEntry {
         })
     }
 
+    /// Whether the log has no version entry.
+    pub(crate) fn is_missing(&self) -> bool {
+        *self == VersionEntry::default()
+    }
+
     /// The versions that may come into force if all members support `supported`. They are never lower than the present ones.
     pub(crate) fn raised_to(&self, supported: Versions) -> Versions {
         let hold = self.hold.filter(|_| !planted::is(Bug::IgnoreHold));
@@ -194,6 +193,10 @@ impl VersionEntry {
 /// Says why a cluster cannot store a hold; see [`Versions::allow_hold`].
 pub const NO_HOLD_YET: &str = "a hold needs version 2 of Lovebird's rules, which not every member supports yet: \
                                to keep the way back open, leave one node on the old build";
+
+/// Says how an operator gets a group to a version of the library's rules that a request needs.
+pub(crate) const WAY_TO_VERSION: &str = "a group switches when all its members run this release and answer, and no hold is set: \
+                                         see `lovebird versions --all`";
 
 /// Says why a node cannot follow a log. The node supports `supported`, and the log needs `needed`. Returns `None` if the node can follow
 /// the log.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Groups;
 use crate::collections::SharedSort;
-use crate::instance::{Instance, Options};
+use crate::instance::{Config, Instance};
 use crate::ports::runtime;
 
 /// The groups may exceed a budget by what they add in this time.
@@ -20,10 +20,10 @@ const LOG_BYTES: u64 = 2 << 30;
 const EVIDENCE_BYTES: u64 = 16 << 20;
 
 /// A program that asks for a longer log than usual gets it, unless it also sets a budget.
-pub(super) fn default_log_bytes(options: &Options) -> u64 {
-    let limits = |of: &Options| [of.snapshot_records, of.snapshot_bytes, of.keep_records, of.keep_bytes];
+pub(super) fn default_log_bytes(config: &Config) -> u64 {
+    let limits = |of: &Config| [of.snapshot_records, of.snapshot_bytes, of.keep_records, of.keep_bytes];
     let asks_for_more =
-        limits(options).into_iter().zip(limits(&Options::default())).any(|(own, usual)| own > usual);
+        limits(config).into_iter().zip(limits(&Config::default())).any(|(own, usual)| own > usual);
     if asks_for_more { u64::MAX } else { LOG_BYTES }
 }
 
@@ -48,7 +48,7 @@ impl Groups {
             for (holds, bytes) in cuts(sizes.into_iter(), log_bytes) {
                 holds.shrink(bytes);
             }
-            let with_followers = log_bytes.saturating_add(self.parts.options.catch_up_bytes);
+            let with_followers = log_bytes.saturating_add(self.parts.config.catch_up_bytes);
             for (holds, bytes) in
                 cuts(holds.map(|holds| (holds, holds.bytes_for_followers())), with_followers)
             {
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_program_that_keeps_more_records_has_no_budget_by_default() {
-        let keeping = |keep_records| default_log_bytes(&Options { keep_records, ..Options::default() });
+        let keeping = |keep_records| default_log_bytes(&Config { keep_records, ..Config::default() });
         assert_eq!([0, 10_000, 10_001].map(keeping), [LOG_BYTES, LOG_BYTES, u64::MAX]);
     }
 }

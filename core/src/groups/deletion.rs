@@ -1,11 +1,9 @@
 //! Deletes a name with all its groups.
 //!
-//! 1. Before the first deletion, the directory's group switches to [`DELETION_VERSION`]. An older release would use the ids of the groups
-//!    again. From then on, such a release stops and asks for an upgrade.
-//! 2. One command removes the name and its placements from the directory, and leaves a [tombstone](Directory::names).
-//! 3. Each node ends and erases its replicas, as after a move. Then it frees what a move leaves behind ([`release`]).
+//! 1. One command removes the name and its placements from the directory, and leaves a [tombstone](Directory::names).
+//! 2. Each node ends and erases its replicas, as after a move. Then it frees what a move leaves behind ([`release`]).
 //!
-//! Step 3 depends only on the directory, and a node repeats it after each start. So it also covers nodes that were down or have crashed.
+//! Step 2 depends only on the directory, and a node repeats it after each start. So it also covers nodes that were down or have crashed.
 
 use std::sync::Arc;
 
@@ -18,15 +16,8 @@ use super::{Groups, SharedParts};
 use crate::format::directory::Directory;
 use crate::format::identity::RaftId;
 use crate::format::versions::DELETION_VERSION;
-use crate::ports::transport::{GroupsRequest, Pulse, calls};
+use crate::ports::transport::GroupsRequest;
 use crate::raft::Refusal;
-
-/// A release that can delete names lists this text among the state machines in its pulses. It is no valid name. Nodes remember each other's
-/// last pulse, so a member that is down does not hold up a deletion.
-pub(super) const CAN_DELETE: &str = "(can delete)";
-
-const HELD: &str = "a hold keeps the way back to an older release open, and a deletion would close it: \
-                    release the hold with `lovebird versions --all --release`";
 
 impl Groups {
     /// Returns when this node's replica of the directory shows the deletion. The nodes erase their replicas in the background.
@@ -36,74 +27,15 @@ impl Groups {
             return Ok(());
         }
         let command = Command::Delete { name: name.clone() };
-        // A mistyped name must not close the way back to an older release.
         changed(&directory, command.clone()).map_err(Refusal::permanent)?;
         if let Some(extension) = &self.parts.first.history.node.extension
             && let Some(reason) = extension.reason_to_keep(&name).await.map_err(Refusal::temporary)?
         {
             return Err(Refusal::permanent(reason));
         }
-        if !self.allows_deletion() {
-            self.check_releases().await?;
-            self.switch_version().await?;
-        }
+        self.replicas.directory.instance.changer.require_version(DELETION_VERSION, "a deletion needs")?;
         self.propose(command).await?;
         self.fresh_directory().await.map(drop)
-    }
-
-    pub(super) fn allows_deletion(&self) -> bool {
-        self.replicas.directory.instance.replica.version_entry().versions.library >= DELETION_VERSION
-    }
-
-    /// Refuses while a member runs an older release, or while a hold promises that it may do so again.
-    async fn check_releases(&self) -> Result<(), Refusal> {
-        let first = self.first();
-        first.catch_up(REPLY_TIMEOUT).await.map_err(Refusal::temporary)?;
-        if [first, &self.replicas.directory.instance]
-            .iter()
-            .any(|one| one.replica.version_entry().hold.is_some())
-        {
-            return Err(Refusal::permanent(HELD));
-        }
-        let can_delete = |pulse: &Pulse| pulse.machines.iter().any(|machine| machine == CAN_DELETE);
-        for disk in first.consensus.membership().members.into_keys().filter(|disk| *disk != self.disk()) {
-            let (node, liveness) = (disk.node, &self.parts.liveness);
-            match liveness.with_pulse(disk, can_delete) {
-                Some(true) => {}
-                Some(false) if liveness.is_node_up(disk) => {
-                    return Err(Refusal::permanent(format!(
-                        "node {node} runs an older release of Lovebird, which cannot delete names: upgrade it first"
-                    )));
-                }
-                _ => {
-                    return Err(Refusal::temporary(format!(
-                        "node {node} does not answer, and may run an older release: start or remove it first"
-                    )));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Lets the directory's leader put [`DELETION_VERSION`] into force.
-    async fn switch_version(&self) -> Result<(), Refusal> {
-        let instance = &self.replicas.directory.instance;
-        match instance.consensus.leadership().leader.filter(|leader| *leader != self.disk()) {
-            None => instance.changer.allow_deletion().await?,
-            Some(leader) => {
-                let node = instance.peers.endpoint_of(leader, &instance.consensus.membership());
-                let call = calls::allow_deletion(&*node, instance.peers.route(leader));
-                // The directory shows the outcome, even if the answer is lost.
-                drop(instance.peers.in_time(leader, REPLY_TIMEOUT, call).await);
-            }
-        }
-        self.fresh_directory().await?;
-        match self.allows_deletion() {
-            true => Ok(()),
-            false => {
-                Err(Refusal::temporary("the directory has not switched to the version for deletions yet"))
-            }
-        }
     }
 
     /// Says why the program does not fit the directory, if it does not. This node may have missed a deletion while it was down. So before it

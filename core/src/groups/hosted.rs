@@ -9,7 +9,8 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 use super::budgets::default_log_bytes;
-use super::directory::DirectoryMachine;
+use super::directory::{DirectoryMachine, LocalDirectory};
+use super::inheritance;
 use super::leading::ReturnPace;
 use super::sleep::{ELECTIONS_AT_ONCE, Founding, Sleeper};
 use super::stores::OpenStores;
@@ -18,7 +19,8 @@ use crate::error::{StartError, Stopped};
 use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, Identity, RaftId};
 use crate::history::{MakeService, Retention};
-use crate::instance::{Foundation, GroupKind, Instance, Lifecycle, Options, spawn_critical};
+use crate::instance::{Config, Foundation, GroupKind, Instance, Lifecycle, spawn_critical};
+use crate::members::activation::{ACTIVATIONS_AT_ONCE, FurtherGroup};
 use crate::monitoring::journal::Severity;
 use crate::monitoring::troubles::Trouble;
 use crate::peers::liveness::Liveness;
@@ -45,7 +47,7 @@ const ROOM_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) struct SharedParts {
     pub(super) first: Arc<Instance>,
-    pub(super) options: Options,
+    pub(super) config: Arc<Config>,
     /// The budget for the logs of all named groups.
     pub(super) log_bytes: u64,
     pub(super) stores: Arc<OpenStores>,
@@ -58,6 +60,10 @@ pub(crate) struct SharedParts {
     pub(super) leaderships: Arc<Signal>,
     /// A replica needs one of these permits to stand for election.
     pub(super) election_turns: Arc<Semaphore>,
+    /// A leader needs one of these permits to put newer versions into force.
+    activation_turns: Arc<Semaphore>,
+    /// The latest state of this node's replica of the directory.
+    pub(super) local: Arc<LocalDirectory>,
     /// What to mend before the directory opens.
     mend: Mend,
 }
@@ -118,8 +124,7 @@ pub(super) struct NewReplica {
 impl SharedParts {
     pub(crate) fn new(
         first: Arc<Instance>,
-        options: Options,
-        log_bytes: Option<u64>,
+        config: Arc<Config>,
         stores: Arc<OpenStores>,
         metadata: Arc<NodeMetadata>,
         mend: Mend,
@@ -128,13 +133,15 @@ impl SharedParts {
         SharedParts {
             liveness: Arc::new(Liveness::new(first.identity.id)),
             workers: WorkerPool::new("lovebird-apply"),
-            shares: Arc::new(NodeShares::new(options.move_bytes_per_second)),
+            shares: Arc::new(NodeShares::new(config.move_bytes_per_second)),
             not_running: Arc::new(NotRunning::new(listed)),
-            log_bytes: log_bytes.unwrap_or_else(|| default_log_bytes(&options)),
+            log_bytes: config.log_bytes.unwrap_or_else(|| default_log_bytes(&config)),
             leaderships: Arc::default(),
             election_turns: Arc::new(Semaphore::new(ELECTIONS_AT_ONCE)),
+            activation_turns: Arc::new(Semaphore::new(ACTIVATIONS_AT_ONCE)),
+            local: Arc::default(),
             first,
-            options,
+            config,
             stores,
             metadata,
             mend,
@@ -145,17 +152,18 @@ impl SharedParts {
     pub(super) async fn open_directory(&self, machine: DirectoryMachine) -> Result<Arc<Hosted>, StartError> {
         let (id, label) = (self.first.identity.id, "directory".to_owned());
         // Each record of the directory takes time in proportion to the number of groups. So a start must replay only a few.
-        let options = Options {
-            snapshot_records: self.options.snapshot_records.min(DIRECTORY_SNAPSHOT_RECORDS),
-            keep_records: self.options.keep_records.min(DIRECTORY_SNAPSHOT_RECORDS),
+        let config = Config {
+            snapshot_records: self.config.snapshot_records.min(DIRECTORY_SNAPSHOT_RECORDS),
+            keep_records: self.config.keep_records.min(DIRECTORY_SNAPSHOT_RECORDS),
             snapshot_fetch_timeout: None,
             keep: None,
             audit_states_every: None,
             applies_in_place: false,
-            ..self.options
+            waits_for_members: Some(self.config.snapshot_policy().waits_for_members),
+            ..Config::clone(&self.config)
         };
         let shares = self.shares.of_lone_group();
-        let parts = SharedParts { options, ..self.clone() };
+        let parts = SharedParts { config: Arc::new(config), ..self.clone() };
         parts
             .open(
                 NewReplica {
@@ -199,9 +207,11 @@ impl SharedParts {
         }
         let (first, worker, liveness) = (self.first.clone(), self.workers.worker(), self.liveness.clone());
         let identity = Identity { id, model: service.0.model(), ..first.identity.clone() };
-        let (options, metadata, shared_history) =
-            (self.options, self.metadata.clone(), first.history.node.clone());
+        let (config, metadata, shared_history) =
+            (self.config.clone(), self.metadata.clone(), first.history.node.clone());
+        let inheritance = inheritance::of(group, service.0.version(), first.clone(), self.local.clone());
         let kind = GroupKind::Further {
+            activation: Arc::new(FurtherGroup::new(self.activation_turns.clone(), inheritance)),
             first,
             label: label.clone(),
             door: door.clone(),
@@ -214,7 +224,7 @@ impl SharedParts {
             identity,
             group,
             kind,
-            options,
+            config,
             log,
             snapshots,
             metadata,

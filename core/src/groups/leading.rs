@@ -203,7 +203,7 @@ impl Groups {
 
     /// Hands the groups that this node leads to the nodes that the directory names, one after the other.
     pub(super) async fn return_leaderships(self: Arc<Self>) {
-        let election = self.parts.options.election;
+        let election = self.parts.config.election;
         // The term in which this node has led each group in the last round.
         let mut terms = SmallMap::new();
         loop {
@@ -240,7 +240,7 @@ impl Groups {
             return None;
         }
         let intended = *placement.voters.iter().find(|voter| voter.node == placement.leader)?;
-        let election = self.parts.options.election;
+        let election = self.parts.config.election;
         let zone = self.preference().and_then(Preference::in_force).unwrap_or_default();
         // Returns the run by which the attempts are paced, if the voter can take the group now.
         let takes_group = |voter: RaftId| {

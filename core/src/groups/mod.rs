@@ -11,6 +11,7 @@
 //! | `replicas` | each node | starts, stops and erases replicas, as the directory says |
 //! | `pulses` | each node | watches the other nodes |
 //! | `sleep` | each replica | decides when the replica sends heartbeats, stands for election, or sleeps |
+//! | `inheritance` | a new group's leader | takes over the version and the hold of group 0 |
 //! | `leading` | each group's leader | changes the members to match the directory; returns the leadership to the right node |
 //! | `steward` | the directory's leader | copies the members of group 0, creates names, and decides on moves (`planner`) |
 //! | `operating` | the node that an operator asks | moves the groups before a node leaves |
@@ -50,6 +51,7 @@ mod definition;
 mod directory;
 mod planner;
 mod stores;
+mod inheritance;
 mod hosted;
 mod replicas;
 mod pulses;
@@ -91,12 +93,12 @@ pub(crate) use stores::OpenStores;
 
 /// The parts that a node needs for further groups. Programs use `lovebird::NodeBuilder::groups` instead.
 pub struct Hosting {
-    /// The state machines. There must be at least one.
+    /// The state machines.
     pub definitions: Vec<GroupDefinition>,
+    /// Definitions that count only if the node's directory has their names already. So a node starts after its program has dropped a feed.
+    pub spare: Vec<GroupDefinition>,
     /// The logs and snapshots of the groups.
     pub stores: Arc<dyn GroupStores>,
-    /// Whether the cluster rebalances without an operator. The setting of the directory's leader counts.
-    pub rebalances: bool,
 }
 
 const NEEDS_GROUPS: &str =
@@ -105,19 +107,18 @@ const NEEDS_GROUPS: &str =
 /// Checks the definitions. A node that has had groups must not start without them.
 pub(crate) fn check(
     hosting: Option<&Hosting>,
-    has_spare: bool,
     first: GroupId,
     metadata: &NodeMetadata,
 ) -> Result<(), StartError> {
     let refuse = |text: &str| Err(StartError::Config(text.to_owned()));
-    let Some(Hosting { definitions, .. }) = hosting else {
+    let Some(Hosting { definitions, spare, .. }) = hosting else {
         let metadata = metadata.get();
         if metadata.directory_index > 0 || !metadata.replicas.is_empty() {
             return refuse(NEEDS_GROUPS);
         }
         return Ok(());
     };
-    if first != 0 || (definitions.is_empty() && !has_spare) {
+    if first != 0 || (definitions.is_empty() && spare.is_empty()) {
         return refuse(
             "a node with further groups needs group 0 as its first group, and at least one definition",
         );
@@ -144,7 +145,6 @@ pub(crate) type Connect = Box<dyn Fn(Arc<Servers>, Option<Weak<u64>>) -> Core + 
 pub(crate) struct Groups {
     parts: SharedParts,
     definitions: Arc<SmallMap<String, GroupDefinition>>,
-    rebalances: bool,
     transport: Arc<dyn Transport>,
     /// The latest state of this node's replica of the directory.
     local: Arc<LocalDirectory>,
@@ -170,22 +170,25 @@ pub(crate) struct Groups {
 
 impl Groups {
     /// Opens the directory's replica. No further group takes part before [`Groups::start`].
-    /// A `spare` counts only if the directory has its name.
     pub(crate) async fn open(
         parts: SharedParts,
-        Hosting { mut definitions, rebalances, .. }: Hosting,
-        spare: Vec<GroupDefinition>,
+        Hosting { mut definitions, mut spare, .. }: Hosting,
         transport: Arc<dyn Transport>,
         are_ready: Arc<AtomicBool>,
         connect: Connect,
     ) -> Result<Arc<Self>, StartError> {
-        let local = Arc::new(LocalDirectory::default());
+        let local = parts.local.clone();
         let directory = Replicas::open_directory(&parts, &local).await?;
         let known = local.get();
         let holds_none = parts.metadata.get().replicas.keys().all(|group| *group == DIRECTORY_GROUP);
+        // After a crash, the directory's replica may be older than the list of replicas. Any spare may then be needed.
+        let is_behind = parts.metadata.get().replicas.keys().any(|group| *group >= known.next_group());
+        spare.retain(|spare| definitions.iter().all(|own| own.name != spare.name));
         for spare in spare {
             if known.names.contains_key(&spare.name) {
                 definitions.push(spare);
+            } else if is_behind {
+                definitions.push(GroupDefinition { count: 0, ..spare });
             } else if spare.is_optional() && definitions.is_empty() && known.names.is_empty() && holds_none {
                 // The group was turned off after it had caused a directory, and before this node saw it there.
                 definitions.push(GroupDefinition { count: 0, ..spare });
@@ -198,7 +201,6 @@ impl Groups {
         let groups = Arc::new(Groups {
             parts,
             definitions,
-            rebalances,
             transport,
             local,
             directory_client: Client::of(client),

@@ -27,7 +27,6 @@ use super::planner::{Planner, groups};
 use crate::collections::CollectMap;
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Intent, Placement};
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
-use crate::format::versions::DELETION_VERSION;
 use crate::members::changer::to_reply;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{
@@ -142,7 +141,7 @@ impl Groups {
         };
         let are_drained = || leaving.iter().all(|id| is_drained(&self.local.get(), id)).then_some(());
         let drained =
-            runtime::timeout(self.parts.options.election, self.local.changes.until(are_drained)).await;
+            runtime::timeout(self.parts.config.election, self.local.changes.until(are_drained)).await;
         drained.map_err(|_| {
             Refusal::temporary(format!(
                 "the nodes {leaving:?} may still hold groups: ask a node that has groups"
@@ -219,20 +218,10 @@ impl Groups {
         }
     }
 
-    /// Refuses a node whose program lacks a state machine that the cluster uses, or whose release cannot read the directory.
+    /// Refuses a node whose program lacks a state machine that the cluster uses.
     async fn check_machines(&self, node: NodeId, address: &str) -> Result<(), Refusal> {
         let request = GroupsRequest { newer_than: u64::MAX, ..GroupsRequest::default() };
         let endpoint = self.transport.endpoint_of(node, address);
-        let peers = &self.first().peers;
-        if self.allows_deletion()
-            && let Ok(Ok(hello)) =
-                peers.patience().timeout(REPLY_TIMEOUT, endpoint.hello(peers.hello())).await
-            && hello.versions.library < DELETION_VERSION
-        {
-            return Err(Refusal::permanent(format!(
-                "node {node} runs an older release of Lovebird, which does not know deleted names: upgrade it first"
-            )));
-        }
         let machines =
             match self.first().peers.patience().timeout(REPLY_TIMEOUT, endpoint.groups(request)).await {
                 Ok(Ok(report)) => report.machines,

@@ -12,7 +12,6 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::oneshot;
 
 use super::Groups;
-use super::deletion::CAN_DELETE;
 use crate::error::Stopped;
 use crate::format::identity::RaftId;
 use crate::ports::runtime::{self, Task, join_all, lock};
@@ -26,6 +25,9 @@ const INTERVAL_MAX: Duration = Duration::from_millis(350);
 
 /// Shortest time between two pulses, and between two attempts to open a stream.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
+
+/// Release 0.2.4 deletes its first name only if all members list this text among their state machines. It is no valid name.
+const CAN_DELETE: &str = "(can delete)";
 
 /// The way in which a stream of pulses has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,7 +54,7 @@ impl Groups {
         let pulses = stream::unfold((self.clone(), None), async |(groups, seen)| {
             let changes = &groups.parts.not_running.changes;
             if let Some(seen) = seen {
-                let interval = INTERVAL_MAX.min(groups.parts.options.election / PULSES_PER_ELECTION);
+                let interval = INTERVAL_MAX.min(groups.parts.config.election / PULSES_PER_ELECTION);
                 if runtime::timeout(interval, changes.after(seen)).await.is_ok() {
                     runtime::sleep(PAUSE_MIN).await;
                 }
@@ -148,13 +150,13 @@ impl Groups {
             lock(&self.silent).insert(disk, has_no_groups);
             first_attempt = None;
             self.first().peers.report_failure(disk);
-            runtime::sleep(self.parts.options.election / PULSES_PER_ELECTION).await;
+            runtime::sleep(self.parts.config.election / PULSES_PER_ELECTION).await;
         }
     }
 
     /// Opens a stream and reads it to its end.
     async fn read_pulses(&self, disk: RaftId, first_attempt: &mut Option<oneshot::Sender<()>>) -> End {
-        let (first, election) = (self.first(), self.parts.options.election);
+        let (first, election) = (self.first(), self.parts.config.election);
         let endpoint = first.peers.endpoint_of(disk, &first.consensus.membership());
         let link = first.peers.pace.link(disk.node);
         let after_timeout = || if link.has_replied_within(election) { End::Interrupted } else { End::Silent };
@@ -208,7 +210,7 @@ impl Groups {
 
     /// Whether a node says that its program has no groups. A refusal of pulses does not prove this: a node that has stopped refuses, too.
     async fn has_no_groups(&self, disk: RaftId) -> bool {
-        let (first, election) = (self.first(), self.parts.options.election);
+        let (first, election) = (self.first(), self.parts.config.election);
         let endpoint = first.peers.endpoint_of(disk, &first.consensus.membership());
         let request = GroupsRequest { newer_than: u64::MAX, ..GroupsRequest::default() };
         let lacks_groups = match first.peers.in_time(disk, election, endpoint.groups(request)).await {

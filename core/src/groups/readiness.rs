@@ -4,7 +4,7 @@
 //! A group that has no majority anyway does not count, because it would keep the rolling restart from repairing it. But this excuse lasts
 //! only as long as its reason. A node whose groups have all caught up stays ready.
 //!
-//! In a new cluster, a server also waits until the groups are founded, and take idempotency keys.
+//! In a new cluster, a server also waits until the groups are founded, and have their first version entries.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::Groups;
 use super::hosted::Hosted;
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Placement, is_on_disk};
 use crate::format::identity::{GroupId, RaftId};
-use crate::format::versions::KEYS_VERSION;
+use crate::format::versions::Versions;
 use crate::instance::Instance;
 use crate::ports::runtime::{Instant, lock};
 use crate::ports::transport::Role;
@@ -22,7 +22,7 @@ use crate::ports::transport::Role;
 /// A replica has caught up if it lacks at most this many entries. Under load, some are always in flight.
 const LAG_MAX: u64 = 16;
 
-/// Longest wait for new groups. A hold or a node with an older release can keep the version for keys from coming into force.
+/// Longest wait for new groups.
 const FOUNDING_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// How far a server has waited for the groups of a new cluster.
@@ -55,10 +55,9 @@ impl Groups {
             FoundingWait::Until(end) => end,
             FoundingWait::Over => return true,
         };
-        let needed = if self.first().history.node.expects_keys { KEYS_VERSION } else { 0 };
-        // A version comes into force only while all members of its group answer.
+        // A group whose members are not all up is founded more slowly, if at all.
         let is_awaited = |placement: &Placement| {
-            (!placement.founders.is_empty() || placement.versions.library < needed)
+            (!placement.founders.is_empty() || placement.versions == Versions::default())
                 && !placement.voters.is_empty()
                 && placement.replicas().all(|replica| self.parts.liveness.is_node_up(replica))
         };

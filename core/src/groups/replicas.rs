@@ -155,7 +155,7 @@ impl Replicas {
         });
         // The other nodes elect leaders for the remaining groups.
         let _ =
-            runtime::timeout(self.parts.options.election * 10, Box::pin(handing_over) as BoxFuture<'_, ()>)
+            runtime::timeout(self.parts.config.election * 10, Box::pin(handing_over) as BoxFuture<'_, ()>)
                 .await;
     }
 
@@ -222,7 +222,7 @@ impl Replicas {
         lock(&self.named).repairs.insert(group, mend);
         self.local.changes.raise();
         loop {
-            runtime::sleep(self.parts.options.heartbeat).await;
+            runtime::sleep(self.parts.config.heartbeat).await;
             let state = lock(&self.named);
             let is_opening = state.repairs.contains_key(&group)
                 || state.slots.get(&group).is_some_and(|slot| slot.opened.is_none());
@@ -322,7 +322,7 @@ impl Replicas {
                 let turn = turns.acquire().await;
                 let mut opening = pin!(this.open_replica(new, &directory));
                 // A slow group gives up its turn, so that it does not hold up the others.
-                if runtime::timeout(this.parts.options.election, &mut opening).await.is_err() {
+                if runtime::timeout(this.parts.config.election, &mut opening).await.is_err() {
                     drop(turn);
                     opening.await;
                 }

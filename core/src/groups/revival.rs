@@ -61,7 +61,7 @@ impl Groups {
     /// Runs until the node stops.
     pub(super) async fn revive_without_loss(self: Arc<Self>) {
         loop {
-            runtime::sleep(self.parts.options.election * PAUSE_ELECTIONS).await;
+            runtime::sleep(self.parts.config.election * PAUSE_ELECTIONS).await;
             self.report_lost_majorities();
             let Some(directory) = self.directory().filter(|_| self.first().leads()) else { continue };
             let disks = self.remaining_disks(&BTreeSet::new());
@@ -177,7 +177,7 @@ impl Groups {
             {
                 return true;
             }
-            runtime::sleep(self.parts.options.election).await;
+            runtime::sleep(self.parts.config.election).await;
         }
         false
     }

@@ -84,8 +84,8 @@ impl Sleeper {
             election_turns: parts.election_turns.clone(),
             turn: Mutex::default(),
             founding,
-            heartbeat: parts.options.heartbeat,
-            election: parts.options.election,
+            heartbeat: parts.config.heartbeat,
+            election: parts.config.election,
             started: Instant::now(),
         }
     }

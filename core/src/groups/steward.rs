@@ -36,7 +36,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 impl Groups {
     /// Runs until the node stops.
     pub(super) async fn run_steward(self: Arc<Self>) {
-        let (mut members, election) = (self.first().consensus.watch(), self.parts.options.election);
+        let (mut members, election) = (self.first().consensus.watch(), self.parts.config.election);
         // Planning looks at every group. So the steward plans again only after the directory or the running nodes have changed.
         let mut planned = None;
         let mut learned = None;
@@ -205,7 +205,7 @@ impl Groups {
             let others: Vec<RaftId> =
                 directory.nodes.values().map(|node| node.disk).filter(is_other).collect();
             let (own, timeout) =
-                ((count, definition.replicas, definition.model), self.parts.options.election * 4);
+                ((count, definition.replicas, definition.model), self.parts.config.election * 4);
             // The later names wait, too, so that all keep their group ids.
             if !all_agree(self.first(), &others, name, own, timeout).await {
                 break;
@@ -236,7 +236,7 @@ impl Groups {
         if !knows_choices {
             up.leaders = Leaders::Undecided;
         }
-        let rebalance = directory.rebalance.or(self.rebalances.then_some(MOVES_AT_ONCE));
+        let rebalance = directory.rebalance.or(self.parts.config.rebalances.then_some(MOVES_AT_ONCE));
         let moves = Planner::new(&directory, &up).next_moves(rebalance);
         if !moves.is_empty() {
             crate::sometimes!("the directory moves groups");
@@ -253,7 +253,7 @@ impl Groups {
     async fn adopt_directory(&self) -> Result<(), Refusal> {
         let instance = &self.replicas.directory.instance;
         // This replica may only be behind. It must not adopt a directory twice.
-        instance.catch_up(self.parts.options.election * 2).await.map_err(Refusal::temporary)?;
+        instance.catch_up(self.parts.config.election * 2).await.map_err(Refusal::temporary)?;
         let (directory, cluster) = (self.local.get(), self.first().identity.cluster);
         let is_alone = instance.consensus.membership().members.len() == 1;
         if directory.cluster == cluster || !(is_alone || directory.cluster == ClusterId::default()) {

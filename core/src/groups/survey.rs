@@ -66,7 +66,7 @@ impl Groups {
                 biased;
                 () = self.local.changes.after(changes) => {}
                 () = self.parts.leaderships.after(leaderships) => {}
-                () = runtime::sleep(self.parts.options.election / if readiness.is_ready { 1 } else { 5 }) => {}
+                () = runtime::sleep(self.parts.config.election / if readiness.is_ready { 1 } else { 5 }) => {}
             }
             runtime::sleep(PAUSE).await;
         }
@@ -80,7 +80,7 @@ impl Groups {
             return true;
         };
         let text = format!("this node is not ready, because {contradiction}");
-        let lasts = self.parts.options.election * 4;
+        let lasts = self.parts.config.election * 4;
         // The program's subscriber may panic. The monitor reports that.
         let _ = contain(|| self.first().replica.telemetry().raise_alarm("program", text, lasts));
         false

@@ -72,7 +72,6 @@ use crate::ports::runtime::{WorkerPool, lock};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotStore};
 use crate::ports::transport::{HistoryReply, HistoryStatus, Question};
 use crate::replica::Replica;
-use crate::replica::guard::FailedRecords;
 use crate::replica::migration::Migrations;
 use crate::replica::tap::Taps;
 use crate::service::Erased;
@@ -98,18 +97,6 @@ pub(crate) fn origin_of(origin: ClusterId, group: GroupId) -> ClusterId {
     ClusterId(origin.0 ^ mix(group.into()))
 }
 
-/// Says which limits grow with a large state. A limit that a program has set stays exact.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Scaling {
-    /// Whether a large snapshot delays the next one.
-    pub delays_snapshots: bool,
-    /// Whether the log stays for a member that is away.
-    pub waits_for_members: bool,
-    /// Whether the streamed image of a store may exceed the node's rate for snapshots.
-    pub streams_freely: bool,
-}
-
 /// The simulator's states are tiny, so each of their bytes counts for this many.
 const STATE_BYTE_WEIGHT: u64 = if cfg!(madsim) { 24 } else { 1 };
 
@@ -127,14 +114,10 @@ pub(crate) struct NodeHistory {
     pub(crate) retentions: Mutex<SmallMap<String, Retention>>,
     /// The node's feeds.
     pub(crate) extension: Option<Arc<dyn Extension>>,
-    pub(crate) expects_keys: bool,
-    pub(crate) failed_records: Option<FailedRecords>,
     pub(crate) migrations: Arc<Migrations>,
     pub(crate) zones: Zones,
     /// `None` unless the node prefers a zone for the leaders.
     pub(crate) preference: Option<Arc<Preference>>,
-    pub(crate) has_fast_failover: bool,
-    pub(crate) scaling: Scaling,
     pub(crate) fork: Option<ForkRecord>,
 }
 

@@ -229,15 +229,14 @@ impl Rehearsal {
         let (_, newest) = self.versions();
         let mut interpreter: Interpreter = *self.replay.interpreter();
         let machine = self.replay.machine.as_mut();
-        let store = RehearsedStore::of(machine).map(RehearsedStore::wanted_library);
-        let library = interpreter.version_entry.versions.library.max(store.unwrap_or(0));
-        interpreter.version_entry.versions = Versions { library, service: newest };
+        let has_store = RehearsedStore::of(machine).is_some();
+        interpreter.version_entry.versions = Versions::supported(newest);
         let switched = interpreter.commit(machine).and_then(|()| interpreter.next_wake(machine));
         switched.map_err(|fault| match ReplayError::from(fault) {
             ReplayError::Failed { cause: Some(cause), .. } => cause,
             error => error.to_string(),
         })?;
-        if store.is_some() {
+        if has_store {
             return Ok((self, None));
         }
         let mut snapshot = Vec::new();

@@ -14,7 +14,7 @@
 //! | `troubles` | lists what is wrong with the replica |
 //! | `tasks` | tasks that end together |
 
-mod options;
+mod config;
 mod lifecycle;
 mod wiring;
 mod serving;
@@ -57,8 +57,8 @@ use crate::replica::stop::Stop;
 use crate::service::context::Context;
 use crate::service::machine::nanos_of;
 use crate::write::proposal::Proposal;
+pub use config::{AutoJoin, Config};
 pub(crate) use lifecycle::Lifecycle;
-pub use options::Options;
 use supervisor::LeaderContact;
 pub(crate) use tasks::{Tasks, spawn_critical};
 pub(crate) use wiring::{Foundation, GroupKind};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::supervisor::Supervisor;
-use super::{Instance, Options, Servers, Tasks, spawn_critical};
+use super::{Config, Instance, Servers, Tasks, spawn_critical};
 use crate::audit::Audited;
 use crate::ports::transport::Confirm;
 use crate::raft::snapshots::{Provenance, SnapshotInstaller};
@@ -57,11 +57,11 @@ pub(super) fn start_writes(
 pub(super) fn start_servers(
     instance: Arc<Instance>,
     receiving: SnapshotInstaller,
-    options: &Options,
+    config: &Config,
     tasks: &Tasks,
 ) -> Servers {
     let Instance { identity, group, consensus, peers, replica, reads, stop, .. } = &*instance;
-    let (election, lease_reads) = (options.election, Arc::new(ReadRounds::default()));
+    let (election, lease_reads) = (config.election, Arc::new(ReadRounds::default()));
     let own = instance.clone();
     let own_term = Box::new(move || {
         let vote = own.formation.takes_part().then(|| own.log.state().vote)??;
@@ -94,7 +94,7 @@ pub(super) fn start_servers(
         reads: lease_reads.clone(),
         trusts_leader,
     });
-    let audit = Audited::new(*group, identity.id, options.build, consensus.clone(), &source, stop.clone());
+    let audit = Audited::new(*group, identity.id, config.build, consensus.clone(), &source, stop.clone());
     let audit = Arc::new(audit);
     let asked = Arc::downgrade(&audit);
     let outvoted = move || asked.upgrade().map(|audit| audit.outvoted()).unwrap_or_default();

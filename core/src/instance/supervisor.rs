@@ -1,7 +1,7 @@
 //! Watches this node's role and membership in the cluster. Runs on every node:
 //!
 //! - It keeps the members' addresses up to date.
-//! - It finishes changes of the members that a former leader left incomplete.
+//! - It finishes changes of the members that a former leader left incomplete, and puts newer versions into force.
 //! - If this node had begun to replace its lost disk before a restart, it continues the replacement.
 //! - It notices when the node was removed, and stops the node.
 //! - If this node leads and its state machine is stuck or suspended, it hands leadership over to another node.
@@ -15,6 +15,7 @@ use std::time::Duration;
 use super::{Instance, failover, heirs, skips};
 use crate::error::Stopped;
 use crate::format::entry::EntryId;
+use crate::members::activation::NextAttempt;
 use crate::members::replace_lost_disk::{is_replacing, replace_lost_disk};
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
@@ -96,6 +97,9 @@ const TOLERANCE_RESET: Duration = Duration::from_secs(600);
 /// After such a handover, the group stays away from this node for this many election timeouts, times [`Progress::tolerance`].
 const DECLINE_ELECTION_TIMEOUTS: u32 = 20;
 
+/// Longest pause between two attempts to put newer versions into force. The first commands of a new group wait for that.
+const ACTIVATION_PAUSE_MAX: Duration = Duration::from_millis(250);
+
 /// The replica's progress, and this node's tolerance for a stuck replica.
 struct Progress {
     reached: u64,
@@ -156,13 +160,14 @@ impl Supervisor {
                 // The limit applies only to leaders. So the time without progress counts only while this node leads.
                 progress.at = Instant::now();
             }
+            let mut next_attempt = NextAttempt::AfterNews;
             match role {
                 // After a failure, the next round tries again.
                 Role::Leader if stop.suspension().is_some() => drop(changer.hand_over.run(None).await),
                 Role::Leader if self.is_stuck(&mut progress) => self.hand_over(&mut progress).await,
                 Role::Leader => {
                     changer.finish().await;
-                    changer.upgrade_versions().await;
+                    next_attempt = changer.activate_versions().await;
                 }
                 // After three election timeouts there should be a new leader, and a leader contacts every member. This node has heard from
                 // no leader, so it may have been removed.
@@ -176,7 +181,10 @@ impl Supervisor {
                 _ => {}
             }
             // The watch announces changes of the leadership and of the membership.
-            if consensus.is_asleep() {
+            if next_attempt == NextAttempt::Soon {
+                let _ =
+                    peers.patience().timeout(self.election.min(ACTIVATION_PAUSE_MAX), watch.changed()).await;
+            } else if consensus.is_asleep() {
                 tokio::select! {
                     biased;
                     _ = watch.changed() => {}
@@ -184,11 +192,7 @@ impl Supervisor {
                 }
                 progress.at = Instant::now();
             } else {
-                tokio::select! {
-                    biased;
-                    _ = peers.patience().timeout(self.election, watch.changed()) => {}
-                    () = self.instance.replica.need.urged() => {}
-                }
+                let _ = peers.patience().timeout(self.election, watch.changed()).await;
             }
             if watch.has_ended() || consensus.fatal().is_some() {
                 return;

@@ -7,14 +7,14 @@ use std::sync::{Arc, Mutex};
 
 use super::serving::{start_servers, start_writes};
 use super::supervisor::LeaderContact;
-use super::{Instance, Options, Servers, Tasks, spawn_critical};
+use super::{Config, Instance, Servers, Tasks, spawn_critical};
 use crate::audit::{Audit, stored_suspension};
 use crate::error::{StartError, Stopped};
 use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, Identity, NodeId};
-use crate::format::versions::{FORK_VERSION, KEYS_VERSION, SURVIVAL_VERSION, Versions};
 use crate::formation::{Formation, IfEmpty, listen_time};
 use crate::history::{History, KeepSettings, LivePast, MakeService, NodeHistory, Retention, origin_of};
+use crate::members::activation::FurtherGroup;
 use crate::members::changer::Changer;
 use crate::members::hand_over::HandOver;
 use crate::peers::Peers;
@@ -38,7 +38,7 @@ use crate::repair::{self, Mend, Upkeep};
 use crate::replica::digests::Digests;
 use crate::replica::guard::{Gate, Reload};
 use crate::replica::stop::Stop;
-use crate::replica::{Replica, SnapshotPolicy, Surroundings};
+use crate::replica::{Replica, Surroundings};
 use crate::service::Erased;
 use crate::service::machine::Machine;
 use crate::service::on_disk::live::Setting;
@@ -49,7 +49,7 @@ pub(crate) struct Foundation {
     pub(crate) identity: Identity,
     pub(crate) group: GroupId,
     pub(crate) kind: GroupKind,
-    pub(crate) options: Options,
+    pub(crate) config: Arc<Config>,
     pub(crate) log: Arc<dyn LogStore>,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) metadata: Arc<NodeMetadata>,
@@ -78,6 +78,7 @@ pub(crate) enum GroupKind {
         liveness: Arc<Liveness>,
         shares: Arc<Shares>,
         retention: Option<Retention>,
+        activation: Arc<FurtherGroup>,
     },
 }
 
@@ -168,7 +169,7 @@ impl Foundation {
             has_store: replica.store().is_some(),
         });
         self.attach_store(&replica, &room, stop.clone())?;
-        if self.options.applies_in_place && replica.store().is_none() {
+        if self.config.applies_in_place && replica.store().is_none() {
             replica.allow_in_place();
         }
 
@@ -191,7 +192,7 @@ impl Foundation {
     }
 
     fn build_replica(&self, machine: Box<dyn Machine>, stop: Arc<Stop>) -> Replica {
-        let Foundation { identity, group, options, log, shared_history: node, .. } = self;
+        let Foundation { identity, group, config, log, .. } = self;
         let surroundings = match &self.kind {
             GroupKind::First { .. } => Surroundings::of_first_group(identity),
             GroupKind::Further { first, label, worker, .. } => Surroundings {
@@ -200,12 +201,13 @@ impl Foundation {
                 telemetry: first.replica.telemetry().for_group(label.clone()),
             },
         };
-        let digests = (options.audit != Audit::Off).then(|| Digests::new(options.audit_states_every));
+        let digests = (config.audit != Audit::Off).then(|| Digests::new(config.audit_states_every));
         let mut replica =
-            Replica::new(identity, *group, machine, snapshot_policy(options), digests, stop, surroundings);
+            Replica::new(identity, *group, machine, config.snapshot_policy(), digests, stop, surroundings);
+        replica.library_version = config.library_version;
 
         // The directory and a topic run none of the user's code, so no record can fail there.
-        let failed_records = node.failed_records.filter(|_| !self.is_directory() && !replica.is_topic);
+        let failed_records = config.failed_records.filter(|_| !self.is_directory() && !replica.is_topic);
         replica.guard(
             Gate::new(self.metadata.book.clone(), *group, identity.id, failed_records, &log.state()),
             Reload {
@@ -215,18 +217,6 @@ impl Foundation {
                 initial: Mutex::default(),
             },
         );
-
-        // The group switches only to those versions of the library that the program needs.
-        replica.offers_links = node.extension.as_ref().is_some_and(|extension| extension.uses_links());
-        if node.expects_keys {
-            replica.need.raise(KEYS_VERSION);
-        }
-        if failed_records.is_some() {
-            replica.need.raise(SURVIVAL_VERSION);
-        }
-        if node.fork.is_some() {
-            replica.need.raise(FORK_VERSION);
-        }
         replica
     }
 
@@ -237,7 +227,6 @@ impl Foundation {
             StartError::Config("a state on disk needs the snapshot store of `lovebird-storage`".to_owned())
         })?;
         self.shared_history.migrations.add(replica, self.log.state().last);
-        replica.need.raise(store.library_version());
         let owner = Arc::downgrade(replica);
         store.attach(Setting {
             origin: replica.origin(),
@@ -246,7 +235,7 @@ impl Foundation {
             snapshots: self.snapshots.clone(),
             room: room.clone(),
             load: replica.telemetry().load.clone(),
-            streams_freely: self.shared_history.scaling.streams_freely,
+            streams_freely: self.config.streams_freely(),
             readers: self.shared_history.readers.clone(),
             stop: Box::new(move |reason| stop.set(reason)),
             release: Box::new(move || {
@@ -271,7 +260,7 @@ impl Foundation {
                     contacts.clone(),
                 )
                 .with_room(room.clone())
-                .sending_at(replica.store().map_or(u64::MAX, |_| self.options.move_bytes_per_second))
+                .sending_at(replica.store().map_or(u64::MAX, |_| self.config.move_bytes_per_second))
             }
             GroupKind::Further { first, liveness, shares, .. } => {
                 first.peers.for_group(*group, identity, liveness.clone(), shares.clone())
@@ -308,7 +297,7 @@ impl Foundation {
             base.replica.digests().inspect(|digests| digests.expect(receipt.copied()));
         }
         // A node with a diverged first group starts only if it can repair that group.
-        let diverged_at = stored_suspension(&self.metadata, self.group, self.identity.id, self.options.audit);
+        let diverged_at = stored_suspension(&self.metadata, self.group, self.identity.id, self.config.audit);
         if let Some(index) = diverged_at.filter(|_| self.scrub_signal().is_none() && !self.is_further()) {
             return Err(StartError::Stopped(Stopped::Diverged { index }));
         }
@@ -320,9 +309,8 @@ impl Foundation {
     }
 
     fn build_history(&self, base: &Base) -> Arc<History> {
-        let Options {
-            keep, history_log_bytes: log_bytes, keep_records, snapshot_records, wall_clock, ..
-        } = self.options;
+        let Config { keep, history_log_bytes: log_bytes, keep_records, snapshot_records, wall_clock, .. } =
+            *self.config;
         let past = LivePast {
             log: self.log.clone(),
             snapshots: self.snapshots.clone(),
@@ -342,13 +330,13 @@ impl Foundation {
     }
 
     async fn start_consensus(&self, base: &Base) -> Result<Consensus, StartError> {
-        let Options { heartbeat, election, wall_clock, .. } = self.options;
+        let Config { heartbeat, election, wall_clock, .. } = *self.config;
         let config = ConsensusConfig {
             heartbeat,
             election,
             wall_clock,
             may_sleep: self.is_further(),
-            has_fast_failover: self.shared_history.has_fast_failover,
+            has_fast_failover: self.config.has_fast_failover,
         };
         let starting = Consensus::start(
             (self.identity.cluster_name.clone(), self.group),
@@ -375,15 +363,15 @@ impl Foundation {
             self.log.clone(),
             self.metadata.clone(),
             if_empty,
-            Versions::followed(base.replica.supported().service),
-            listen_time(&self.identity, self.options.election, self.options.listens_before_founding),
+            base.replica.supported(),
+            listen_time(&self.identity, self.config.election, self.config.listens_before_founding),
         );
         if self.is_further() { formation.further() } else { formation }
     }
 
     /// Builds the part that changes the members, the versions and the leader.
     fn build_changer(&self, base: &Base, consensus: &Consensus) -> Changer {
-        let election = self.options.election;
+        let election = self.config.election;
         let hand_over = HandOver {
             consensus: consensus.clone(),
             peers: base.peers.clone(),
@@ -402,6 +390,10 @@ impl Foundation {
             hand_over: Arc::new(hand_over),
             version_upgrade: Arc::default(),
             migrations: self.shared_history.migrations.clone(),
+            further: match &self.kind {
+                GroupKind::First { .. } => None,
+                GroupKind::Further { activation, .. } => Some(activation.clone()),
+            },
             election,
             current_change: Mutex::new(None),
         }
@@ -411,9 +403,9 @@ impl Foundation {
         // Complete the instance with the parts that need consensus.
         let formation = Arc::new(self.build_formation(&base));
         let changer = Arc::new(self.build_changer(&base, &consensus));
-        let Foundation { identity, group, kind, options, log, snapshots, upkeep, .. } = self;
+        let Foundation { identity, group, kind, config, log, snapshots, upkeep, .. } = self;
         let Base { replica, peers, stop, room, provenance, .. } = base;
-        let fetcher = options.snapshot_fetch_timeout.filter(|_| replica.store().is_none()).map(|timeout| {
+        let fetcher = config.snapshot_fetch_timeout.filter(|_| replica.store().is_none()).map(|timeout| {
             SnapshotFetcher {
                 consensus: consensus.clone(),
                 replica: replica.clone(),
@@ -430,7 +422,7 @@ impl Foundation {
             consensus.clone(),
             history.clone(),
             peers.clone(),
-            options.keep_records,
+            config.keep_records,
             fetcher,
             room.clone(),
         );
@@ -461,23 +453,14 @@ impl Foundation {
             GroupKind::First { .. } => None,
             GroupKind::Further { door, .. } => door,
         };
-        start_writes(&instance, door, receiving.provenance.clone(), options.election, tasks);
+        start_writes(&instance, door, receiving.provenance.clone(), config.election, tasks);
         tasks.add(spawn_critical(&instance.stop, snapshot_manager.run()));
         if let Some(store) = instance.replica.store() {
             tasks.add(spawn_critical(&instance.stop, instance.replica.clone().keep_syncing(store.clone())));
         }
-        let servers = start_servers(instance, receiving, &options, tasks);
+        let servers = start_servers(instance, receiving, &config, tasks);
         super::healer::start(&servers, tasks);
         super::refill::start(&servers, tasks);
         servers
-    }
-}
-
-fn snapshot_policy(options: &Options) -> SnapshotPolicy {
-    SnapshotPolicy {
-        records: options.snapshot_records.max(1),
-        bytes: options.snapshot_bytes.max(1),
-        keep_bytes: options.keep_bytes,
-        catch_up_bytes: options.catch_up_bytes,
     }
 }

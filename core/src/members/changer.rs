@@ -10,6 +10,7 @@ use futures_util::stream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::activation::FurtherGroup;
 use super::catch_up::{LearnerProgress, Rounds, remaining};
 use super::goal::{Goal, Step, goal, next};
 use super::hand_over::HandOver;
@@ -58,6 +59,8 @@ pub(crate) struct Changer {
     pub(crate) hand_over: Arc<HandOver>,
     pub(crate) version_upgrade: Arc<VersionUpgrade>,
     pub(crate) migrations: Arc<Migrations>,
+    /// `None` in the first group.
+    pub(crate) further: Option<Arc<FurtherGroup>>,
     /// The election timeout. If the leader has not heard from a member for two election timeouts, the member counts as absent.
     pub(crate) election: Duration,
     /// The change in progress, as text.

@@ -1,4 +1,4 @@
-//! Writes the order of a [drain](crate::format::drain), after it has put its version into force.
+//! Writes the order of a [drain](crate::format::drain).
 
 use super::changer::Changer;
 use super::version_upgrade::VersionChange;
@@ -29,7 +29,7 @@ impl Changer {
         }
         let _awake = self.consensus.keep_awake();
         self.hand_over.confirm_leadership().await?;
-        self.switch_to(DRAIN_VERSION, "a reshape needs").await?;
+        self.require_version(DRAIN_VERSION, "a reshape needs")?;
         self.write_version_entry(VersionChange::Drain(order)).await?;
         Ok(self.replica.drain().order)
     }

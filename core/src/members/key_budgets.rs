@@ -1,4 +1,4 @@
-//! Raises a group's budgets for keys, after it has put their version into force.
+//! Raises a group's budgets for keys.
 
 use super::changer::Changer;
 use super::version_upgrade::VersionChange;
@@ -24,12 +24,11 @@ impl Changer {
         wish.check().map_err(Refusal::permanent)?;
         let _awake = self.consensus.keep_awake();
         self.hand_over.confirm_leadership().await?;
-        // A wish that raises nothing must not close the way back to an older release.
         let before = self.replica.key_usage().budgets;
         if before.raised_to(wish) == before {
             return Ok(before);
         }
-        self.switch_to(SURVIVAL_VERSION, "higher budgets need").await?;
+        self.require_version(SURVIVAL_VERSION, "higher budgets need")?;
         self.write_version_entry(VersionChange::KeyBudgets(wish)).await?;
         Ok(before.raised_to(wish))
     }

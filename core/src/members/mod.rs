@@ -56,3 +56,4 @@ pub(crate) mod placement;
 pub(crate) mod hand_over;
 pub(crate) mod replace_lost_disk;
 pub(crate) mod version_upgrade;
+pub(crate) mod activation;

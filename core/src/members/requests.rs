@@ -1,5 +1,4 @@
-//! The steps that an operator's requests for an entry have in common: finding the leader, and switching to the
-//! version that the entry needs.
+//! The steps that an operator's requests for an entry have in common: finding the leader, and asking it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,48 +34,5 @@ impl Changer {
             Ok(Err(error)) => Err(Refusal::unknown(format!("the request to the leader failed: {error}"))),
             Err(_) => Err(Refusal::unknown(format!("the leader, node {}, does not answer", leader.node))),
         }
-    }
-
-    /// Puts a version of the library's rules into force. `who_needs` begins the sentence of a refusal.
-    pub(super) async fn switch_to(&self, library: u32, who_needs: &str) -> Result<(), Refusal> {
-        let is_in_force = || self.replica.version_entry().versions.library >= library;
-        if !is_in_force() {
-            // A need stays. So check first, lest a refused request switch the version at some later time.
-            self.check_switch(library, &format!("{who_needs} version {library} of Lovebird's rules")).await?;
-            self.replica.need.raise(library);
-            self.upgrade_versions().await;
-        }
-        if !is_in_force() {
-            let reason = format!("the group has not switched to version {library} of Lovebird's rules yet");
-            return Err(Refusal::temporary(reason));
-        }
-        Ok(())
-    }
-
-    async fn check_switch(&self, library: u32, needs: &str) -> Result<(), Refusal> {
-        if self.replica.version_entry().hold.is_some() {
-            return Err(Refusal::permanent(format!(
-                "{needs}, but a hold is set: end it with `lovebird versions --release`, and add \
-                 --all in a cluster with many groups"
-            )));
-        }
-        let membership = self.consensus.membership();
-        for id in membership.members.keys().copied() {
-            if id == self.peers.local() {
-                continue;
-            }
-            let node = id.node;
-            let Some(answer) = self.peers.greet(id, &membership, REPLY_TIMEOUT).await else {
-                return Err(Refusal::temporary(format!(
-                    "{needs}, but node {node} does not answer: start or remove it"
-                )));
-            };
-            if answer.versions.library < library {
-                return Err(Refusal::permanent(format!(
-                    "{needs}, but node {node} runs an older release: upgrade it"
-                )));
-            }
-        }
-        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Puts newer versions into force ([`crate::format::versions`]).
+//! Passes the requests for version entries to the proposer ([`crate::format::versions`]).
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -9,16 +9,11 @@ use tokio::sync::{Notify, oneshot};
 
 use super::changer::Changer;
 use crate::format::drain::Order;
-use crate::format::identity::Membership;
-use crate::format::versions::{DELETION_VERSION, Versions, unsupported_reason};
-use crate::planted::{self, Bug};
-use crate::ports::runtime::{join_all, lock};
+use crate::format::versions::{VersionEntry, Versions, WAY_TO_VERSION, unsupported_reason};
+use crate::ports::runtime::lock;
 use crate::ports::transport::{Confirm, Role};
 use crate::raft::Refusal;
 use crate::session::KeyBudgets;
-
-/// Timeout for a member to say which versions it supports.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum time to wait until a version entry is applied. After this time, the outcome is unknown.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -31,6 +26,8 @@ pub(super) const UPGRADE_DESCRIPTION: &str = "put newer versions into force";
 pub(crate) enum VersionChange {
     /// All members support these versions. They come into force, as far as a hold allows it.
     Raise(Versions),
+    /// The first version entry of a further group. Changes nothing if the log has one.
+    Begin(VersionEntry),
     /// Sets the hold, or releases it.
     Hold(Option<u32>),
     /// Raises the budgets for keys. They are rules like the versions, but have an entry of their own.
@@ -64,7 +61,7 @@ pub(crate) struct VersionUpgrade {
 }
 
 /// Keeps commands and wakes out of the log until it is dropped.
-struct CommandHold<'a>(&'a VersionUpgrade);
+pub(super) struct CommandHold<'a>(&'a VersionUpgrade);
 
 impl Drop for CommandHold<'_> {
     fn drop(&mut self) {
@@ -78,7 +75,7 @@ impl VersionUpgrade {
         self.holds_commands.load(Ordering::SeqCst)
     }
 
-    fn hold_commands(&self) -> CommandHold<'_> {
+    pub(super) fn hold_commands(&self) -> CommandHold<'_> {
         self.holds_commands.store(true, Ordering::SeqCst);
         CommandHold(self)
     }
@@ -104,65 +101,6 @@ impl VersionUpgrade {
 }
 
 impl Changer {
-    /// Puts the newest versions into force that every member supports, and that a hold allows. The leader calls this regularly.
-    ///
-    /// The leader first asks the members which versions they support. After they have answered, it refuses all other changes until this
-    /// method ends. It writes the version entry only if the membership is still the same.
-    pub(crate) async fn upgrade_versions(&self) {
-        let would_rise = |supported| {
-            let entry = self.replica.version_entry();
-            entry.raised_to(supported) != entry.versions
-        };
-        if !would_rise(self.replica.wanted_versions()) || !self.is_idle() {
-            return;
-        }
-        let Ok((version, members)) = self.latest_membership().await else { return };
-        if members.is_joint() {
-            return;
-        }
-        let Some(common) = self.supported_by_all(&members).await else { return };
-        if !would_rise(common) {
-            return;
-        }
-        // The entry names no later version than the one that is tried, even if a hold ends meanwhile.
-        let common = self.replica.version_entry().raised_to(common);
-        let needs_trial = self.replica.needs_trial(common.service);
-        if needs_trial && !self.migrations.is_due(&self.replica, common.service).await {
-            return;
-        }
-        let Ok(_turn) = self.acquire_permit(UPGRADE_DESCRIPTION) else { return };
-        if !matches!(self.latest_membership().await, Ok((still, _)) if still == version) {
-            return;
-        }
-        let _hold = needs_trial.then(|| self.version_upgrade.hold_commands());
-        if needs_trial && !self.migration_passes(&members, common).await {
-            return;
-        }
-        if let Err(refusal) = self.write_version_entry(VersionChange::Raise(common)).await {
-            crate::sometimes!("a version entry does not get into the log, and is tried again");
-            tracing::debug!(reason = refusal.reason, "cannot put newer versions into force yet");
-        }
-    }
-
-    /// Tries the migration on exactly the state that the version entry will meet. The caller holds the commands.
-    async fn migration_passes(&self, members: &Membership, versions: Versions) -> bool {
-        let leadership = self.consensus.leadership();
-        // This request changes nothing, but is answered only when all entries in flight are applied.
-        if self.write_version_entry(VersionChange::Raise(Versions::default())).await.is_err() {
-            return false;
-        }
-        // A trial may take long. Meanwhile an operator may have gone back to the old build, or another leader may have written.
-        self.migrations.passes(&self.replica, versions).await
-            && self.supported_by_all(members).await.is_some_and(|supported| supported.supports(versions))
-            && self.consensus.leadership() == leadership
-    }
-
-    /// Puts the version for deletions into force, unless there is a hold. The caller has checked the releases of the members.
-    pub(crate) async fn allow_deletion(&self) -> Result<(), Refusal> {
-        self.write_version_entry(VersionChange::Raise(Versions { library: DELETION_VERSION, service: 0 }))
-            .await
-    }
-
     /// Asks the proposer for a version entry, and waits until this node has applied it.
     pub(super) async fn write_version_entry(&self, change: VersionChange) -> Result<(), Refusal> {
         let mut watch = self.consensus.watch();
@@ -183,19 +121,14 @@ impl Changer {
         }
     }
 
-    /// The newest versions that all members support. Returns `None` if a member does not answer.
-    async fn supported_by_all(&self, members: &Membership) -> Option<Versions> {
-        if planted::is(Bug::RaiseEarly) {
-            return Some(self.replica.wanted_versions());
+    /// Refuses a request unless this version of the library's rules is in force. `who_needs` begins the sentence.
+    pub(crate) fn require_version(&self, library: u32, who_needs: &str) -> Result<(), Refusal> {
+        let entry = self.replica.version_entry();
+        if entry.versions.library >= library {
+            return Ok(());
         }
-        let own = self.peers.local();
-        let asked = members
-            .members
-            .keys()
-            .filter(|id| **id != own)
-            .map(|id| async move { Some(self.peers.greet(*id, members, REPLY_TIMEOUT).await?.versions) });
-        let answers: Option<Vec<Versions>> = join_all(asked).await.into_iter().collect();
-        Some(answers?.into_iter().fold(self.replica.wanted_versions(), Versions::common))
+        let reason = format!("{who_needs} version {library} of Lovebird's rules, and {WAY_TO_VERSION}");
+        Err(if entry.hold.is_some() { Refusal::permanent(reason) } else { Refusal::temporary(reason) })
     }
 
     /// Refuses a node that does not support the versions in force.

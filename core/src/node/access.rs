@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use super::clients::OwnClients;
-pub use super::extras::Extras;
 use super::handler::Handler;
 use super::lifecycle::UntypedNode;
 use super::router::Router;

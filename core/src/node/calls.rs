@@ -11,7 +11,7 @@ use super::handler::Handler;
 use super::mender::Mender;
 use super::permissions::Origin;
 use crate::format::codec::{Bincode, Codec, Data};
-use crate::format::directory::{DIRECTORY_GROUP, LimitChange};
+use crate::format::directory::LimitChange;
 use crate::format::drain::{Drain, Order};
 use crate::format::fork::Ancestry;
 use crate::format::identity::{GroupId, Identity, NodeId, RaftId};
@@ -19,7 +19,6 @@ use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
 use crate::format::position::Position;
 use crate::format::skip::{RecordId, Verdict, Verdicts};
-use crate::format::versions::SURVIVAL_VERSION;
 use crate::ports::access::Action;
 use crate::ports::extension::{Backlog, Extension};
 use crate::ports::runtime::{self, lock};
@@ -143,7 +142,6 @@ impl Handler {
     }
 
     async fn need_survival_version(&self, _: Route) -> TransportResult<()> {
-        self.instance.replica.need.urge(SURVIVAL_VERSION);
         Ok(())
     }
 
@@ -275,15 +273,8 @@ impl Handler {
         })
     }
 
-    async fn allow_deletion(&self, route: Route) -> TransportResult<()> {
-        if route.group != DIRECTORY_GROUP {
-            return Err(TransportError::Refused("only the directory's group deletes names".to_owned()));
-        }
-        self.instance
-            .changer
-            .allow_deletion()
-            .await
-            .map_err(|refusal| TransportError::Refused(refusal.reason))
+    async fn allow_deletion(&self, _: Route) -> TransportResult<()> {
+        Ok(())
     }
 
     async fn change_limits(

@@ -17,7 +17,6 @@ use futures_util::future::{BoxFuture, OptionFuture};
 
 use super::clients::{OwnClients, local_client};
 use super::clock_jumps;
-use super::extras::Extras;
 use super::handler::Handler;
 use super::history::watch_subscribers;
 use super::life::Life;
@@ -26,12 +25,12 @@ use super::monitor::Monitor;
 use super::pacer::Pacer;
 use super::router::Router;
 use super::scrub::Scrub;
-use super::{Options, Parts, leader_zone, receipts};
+use super::{Config, Parts, leader_zone, receipts};
 use crate::audit::Auditor;
 use crate::client::{ClientOptions, NameClients};
 use crate::error::{GroupsError, StartError, Stopped};
 use crate::format::identity::{Identity, NodeId};
-use crate::groups::{self, Groups, Hosting, OpenStores, SharedParts};
+use crate::groups::{self, Groups, OpenStores, SharedParts};
 use crate::history::bookmarks::Bookmarks;
 use crate::history::{NodeHistory, ReplayPool};
 use crate::instance::{Foundation, GroupKind, Instance, Lifecycle, Servers};
@@ -75,11 +74,9 @@ impl UntypedNode {
     pub(super) fn open(
         service: Erased,
         parts: Parts,
-        options: Options,
-        hosting: Option<Hosting>,
-        extras: Extras,
+        config: Arc<Config>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(open(service, parts, options, hosting, extras))
+        Box::pin(open(service, parts, config))
     }
 
     /// The endpoint of all groups. `first` answers for the first group.
@@ -196,11 +193,11 @@ impl UntypedNode {
     }
 
     /// Starts the tasks that look at the history of all groups.
-    fn watch_history(&self, metadata: Arc<NodeMetadata>, options: &Options) {
+    fn watch_history(&self, metadata: Arc<NodeMetadata>, config: &Config) {
         let (first, all) = (self.handler.servers.audit.clone(), self.servers());
         let replicas = Arc::new(move || Vec::from_iter(all().iter().map(|servers| servers.audit.clone())));
         let peers = self.first.peers.clone();
-        let auditor = Auditor::new(first, peers, replicas, metadata, options.audit, options.election);
+        let auditor = Auditor::new(first, peers, replicas, metadata, config.audit, config.election);
         self.life.tasks.add(runtime::spawn(auditor.run()));
         self.life.tasks.add(runtime::spawn(watch_subscribers(self.first.clone(), self.servers())));
         self.life.tasks.add(runtime::spawn(self.first.history.node.replays.clone().tidy()));
@@ -231,32 +228,25 @@ impl Drop for UntypedNode {
     }
 }
 
-async fn open(
-    service: Erased,
-    parts: Parts,
-    options: Options,
-    hosting: Option<Hosting>,
-    Extras {
-        extension,
-        spare,
-        repairs,
-        failed_records,
-        make,
-        clock_jump_max,
-        log_bytes,
-        expects_keys,
-        admits_nodes,
-        zone,
-        leader_zone,
-        has_fast_failover,
-        scaling,
-        tenants,
-        fork,
-    }: Extras,
-) -> Result<UntypedNode, StartError> {
+async fn open(service: Erased, parts: Parts, config: Arc<Config>) -> Result<UntypedNode, StartError> {
     let model = service.0.model();
-    let Parts { identity, group, members, contacts, if_empty, log, snapshots, metadata, transport, guard } =
-        parts;
+    let Parts {
+        identity,
+        group,
+        members,
+        contacts,
+        if_empty,
+        log,
+        snapshots,
+        metadata,
+        transport,
+        guard,
+        hosting,
+        extension,
+        repairs,
+        make,
+        fork,
+    } = parts;
     let metadata = Arc::new(NodeMetadata::new(metadata));
     let stores = hosting.as_ref().map(|hosting| Arc::new(OpenStores::new(hosting.stores.clone())));
     let (first_log, first_snapshots) = (log.clone(), snapshots.clone());
@@ -270,19 +260,19 @@ async fn open(
     };
     // From here on, each error drops `storage`, and so closes the files.
     check(&identity, model, &members)?;
-    begin_run(&metadata, &identity, failed_records.is_some()).await?;
-    groups::check(hosting.as_ref(), !spare.is_empty(), group, &metadata)?;
+    begin_run(&metadata, &identity, config.failed_records.is_some()).await?;
+    groups::check(hosting.as_ref(), group, &metadata)?;
     let mended = repairs.as_ref().and_then(|repairs| repairs.mended.clone());
     let mend = if mended.is_some() { Mend::Files } else { Mend::Nothing };
     let upkeep = OptionFuture::from(repairs.map(Upkeep::open)).await;
     // Open the first group.
     let (replays, bookmarks) =
-        (Arc::new(ReplayPool::new(options.replays)), Bookmarks::load(metadata.clone()).await);
+        (Arc::new(ReplayPool::new(config.replays)), Bookmarks::load(metadata.clone()).await);
     let listing = metadata.clone();
     let held_groups = Box::new(move || Vec::from_iter(listing.get().replicas.keys().copied()));
-    let preference = zone.clone().zip(leader_zone);
+    let preference = config.zone.clone().zip(config.leader_zone.clone());
     let preference =
-        preference.map(|(own, preferred)| Arc::new(Preference::new(own, preferred, options.election)));
+        preference.map(|(own, preferred)| Arc::new(Preference::new(own, preferred, config.election)));
     let shared_history = Arc::new(NodeHistory {
         retentions: Default::default(),
         replays,
@@ -292,13 +282,9 @@ async fn open(
         backups: Arc::default(),
         is_log_crowded: false.into(),
         extension,
-        expects_keys,
-        failed_records,
-        migrations: Arc::new(Migrations::new(options.build, held_groups)),
-        zones: Zones::new(zone),
+        migrations: Arc::new(Migrations::new(config.build, held_groups)),
+        zones: Zones::new(config.zone.clone()),
         preference: preference.clone(),
-        has_fast_failover,
-        scaling,
         fork,
     });
     let kind = GroupKind::First { if_empty, transport: transport.clone(), members, contacts };
@@ -306,7 +292,7 @@ async fn open(
         identity,
         group,
         kind,
-        options,
+        config: config.clone(),
         log,
         snapshots,
         metadata: metadata.clone(),
@@ -319,17 +305,17 @@ async fn open(
     // Add the monitor and the node's own clients.
     let (publisher, states) = runtime::watch::channel(NodeState::at_start());
     let (first, mut handler) =
-        (life.instance.clone(), Handler::new(life.servers.clone(), options.limits, states.clone()));
-    handler.permissions.admits_nodes = admits_nodes;
-    handler.permissions.tenants = tenants.map(Arc::new);
+        (life.instance.clone(), Handler::new(life.servers.clone(), config.limits, states.clone()));
+    handler.permissions.admits_nodes = config.admits_nodes;
+    handler.permissions.tenants = config.tenants.clone().map(Arc::new);
     let budgets = [handler.budget.clone(), handler.operator_budget.clone()];
     let are_ready = Arc::new(AtomicBool::new(hosting.is_none()));
-    let monitor = Monitor::new(first.clone(), budgets, are_ready.clone(), publisher, &options);
+    let monitor = Monitor::new(first.clone(), budgets, are_ready.clone(), publisher, &config);
     life.tasks.add(runtime::spawn(monitor.run()));
     let open_groups = Arc::new(std::sync::OnceLock::new());
-    life.tasks.add(runtime::spawn(Pacer::new(first.clone(), &options).run(open_groups.clone())));
+    life.tasks.add(runtime::spawn(Pacer::new(first.clone(), &config).run(open_groups.clone())));
     let clients =
-        Arc::new(OwnClients::new(handler.clone(), transport.clone(), options.client, open_groups.clone()));
+        Arc::new(OwnClients::new(handler.clone(), transport.clone(), config.client, open_groups.clone()));
     let closing = clients.clone();
     life.watch(move |reason| closing.close(&reason));
     let mut node = UntypedNode {
@@ -339,17 +325,18 @@ async fn open(
         groups: None,
         life,
         phases: Life::default(),
-        election: options.election,
+        election: config.election,
         has_joined: AtomicBool::new(false),
     };
     // Open the directory. The other groups open after `join`, as the directory says.
     if let Some((hosting, stores)) = hosting.zip(stores) {
-        let parts = SharedParts::new(node.first.clone(), options, log_bytes, stores, metadata.clone(), mend);
+        let parts = SharedParts::new(node.first.clone(), config.clone(), stores, metadata.clone(), mend);
+        let limits = config.limits;
         let connect = Box::new(move |servers, only_in_term| {
-            let handler = Handler { only_in_term, ..Handler::new(servers, options.limits, states.clone()) };
+            let handler = Handler { only_in_term, ..Handler::new(servers, limits, states.clone()) };
             local_client(handler, ClientOptions::default())
         });
-        match Groups::open(parts, hosting, spare, transport, are_ready, connect).await {
+        match Groups::open(parts, hosting, transport, are_ready, connect).await {
             Ok(groups) => node.groups = Some(groups),
             Err(error) => {
                 node.end().await;
@@ -359,18 +346,22 @@ async fn open(
     }
     let groups =
         open_groups.get_or_init(|| node.groups.as_ref().map(Arc::downgrade).unwrap_or_default()).clone();
-    if !clock_jump_max.is_zero() {
-        node.life.tasks.add(runtime::spawn(clock_jumps::follow(node.first.clone(), groups, clock_jump_max)));
+    if !config.clock_jump_max.is_zero() {
+        node.life.tasks.add(runtime::spawn(clock_jumps::follow(
+            node.first.clone(),
+            groups,
+            config.clock_jump_max,
+        )));
     }
     if let Some(preference) = preference {
         node.life.tasks.add(runtime::spawn(leader_zone::follow(
             node.first.clone(),
             preference,
-            options.election,
+            config.election,
         )));
     }
     node.watch_room();
-    node.watch_history(metadata, &options);
+    node.watch_history(metadata, &config);
     node.watch_files(&mended.unwrap_or_default());
     Ok(node)
 }
@@ -387,9 +378,6 @@ fn check(identity: &Identity, model: Model, members: &BTreeMap<NodeId, String>) 
             "node {} is missing from the list of members: add it with its address",
             identity.id.node
         )));
-    }
-    if members.contains_key(&0) {
-        return Err(StartError::Config("node id 0 is not allowed: use 1 or higher".to_owned()));
     }
     Ok(())
 }

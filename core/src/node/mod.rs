@@ -19,7 +19,7 @@ mod receipts;
 mod room;
 mod endpoint;
 mod router;
-mod extras;
+mod parts;
 mod gateway;
 mod handler;
 mod calls;
@@ -32,8 +32,6 @@ mod leader_zone;
 #[doc(hidden)]
 pub mod access;
 
-use std::any::Any;
-use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -41,59 +39,25 @@ pub use crate::audit::Audit;
 use crate::client::operator::Operator;
 use crate::client::{Client, GroupClient, LazyGroups};
 use crate::error::{GroupsError, StartError, Stopped};
-use crate::format::identity::{GroupId, Identity, NodeId};
-use crate::format::versions::SURVIVAL_VERSION;
-use crate::formation::IfEmpty;
-use crate::groups::Hosting;
+use crate::format::identity::{GroupId, NodeId};
 use crate::history::{NoRetention, Retention};
-pub use crate::instance::Options;
 use crate::instance::Servers;
+pub use crate::instance::{AutoJoin, Config};
 use crate::monitoring::NodeWatch;
 use crate::ports::access::Authorizer;
-use crate::ports::log_store::LogStore;
-use crate::ports::metadata_store::MetadataStore;
-use crate::ports::runtime::{Task, lock, try_join_all};
-use crate::ports::snapshot_store::SnapshotStore;
-use crate::ports::transport::{
-    Divergence, Endpoint, GroupsReport, GroupsRequest, Health, Status, Transport,
-    calls::{binds_keys, need_survival_version},
-};
+use crate::ports::runtime::{Task, lock};
+use crate::ports::transport::{Divergence, Endpoint, GroupsReport, GroupsRequest, Health, Status, Transport};
 pub use crate::replica::guard::FailedRecords;
 use crate::service::{Erased, Service};
 pub use crate::{formation, groups};
-use access::{Extras, NodeAccess};
+use access::NodeAccess;
 pub use leader::Leader;
 #[doc(hidden)]
 pub use leader::Turn;
 use life::Phase;
 use lifecycle::UntypedNode;
 pub use local_state::LocalState;
-
-/// The parts from which [`Node::open`] builds a node. Programs use `lovebird::NodeBuilder` instead. Tests and simulators create these parts
-/// themselves.
-pub struct Parts {
-    /// The node's identity.
-    pub identity: Identity,
-    /// The node's group.
-    pub group: GroupId,
-    /// The members and their addresses, as the operator gave them. Must contain at least this node.
-    pub members: BTreeMap<NodeId, String>,
-    /// Addresses of some nodes of the cluster, for a node that does not know the members yet.
-    pub contacts: Vec<String>,
-    /// Whether a node with an empty log forms the cluster, waits to be added, or replaces a lost disk.
-    pub if_empty: IfEmpty,
-    /// The node's log.
-    pub log: Arc<dyn LogStore>,
-    /// The node's snapshots.
-    pub snapshots: Arc<dyn SnapshotStore>,
-    /// Stores the node's metadata: facts that are not in its log.
-    pub metadata: Arc<dyn MetadataStore>,
-    /// Connects to the other nodes.
-    pub transport: Arc<dyn Transport>,
-    /// A value that must live as long as the node, such as the lock on its directory. The node drops this value last. Log and snapshots are
-    /// closed by then, so the node cannot write any more.
-    pub guard: Box<dyn Any + Send + Sync>,
-}
+pub use parts::Parts;
 
 /// A running node. Clones refer to the same node. Many tasks and threads may use the node at the same time.
 ///
@@ -142,37 +106,19 @@ impl<S: Service> Node<S> {
     /// snapshots and its metadata. After that, nothing writes to them any more.
     ///
     /// # Errors
-    /// - [`StartError::Config`]: identity, service, members and options do not fit together.
+    /// - [`StartError::Config`]: the parts do not fit each other, or contradict the groups on the node's disk.
     /// - [`StartError::Storage`]: log or snapshots cannot be read, or they contradict each other.
     /// - [`StartError::Stopped`]: the state machine panicked on a record of the log or on the snapshot, or this build is too old.
     /// - [`StartError::OldCopy`]: an earlier start found that the directory is an older copy.
-    pub async fn open(service: S, parts: Parts, options: Options) -> Result<Self, StartError> {
-        Node::open_with(service, parts, options, None).await
-    }
-
-    /// Like [`Node::open`], but with `hosting` the node also holds further [`groups`]. They start in the background after [`Node::join`].
-    ///
-    /// # Errors
-    /// The errors of [`Node::open`]. [`StartError::Config`] also if `hosting` contradicts the groups on the node's disk.
-    pub async fn open_with(
-        service: S,
-        parts: Parts,
-        options: Options,
-        hosting: Option<Hosting>,
-    ) -> Result<Self, StartError> {
-        Node::open_erased(service.erase(), parts, options, hosting, Extras::default()).await
-    }
-
-    /// Like [`Node::open_with`], for a service whose types are erased, and with the further parts of a node.
     #[doc(hidden)]
-    pub async fn open_erased(
-        service: Erased,
-        parts: Parts,
-        options: Options,
-        hosting: Option<Hosting>,
-        extras: Extras,
-    ) -> Result<Self, StartError> {
-        let inner = Arc::new(UntypedNode::open(service, parts, options, hosting, extras).await?);
+    pub async fn open(service: S, parts: Parts, config: Config) -> Result<Self, StartError> {
+        Node::open_erased(service.erase(), parts, config).await
+    }
+
+    /// Like [`Node::open`], for a service whose types are erased.
+    #[doc(hidden)]
+    pub async fn open_erased(service: Erased, parts: Parts, config: Config) -> Result<Self, StartError> {
+        let inner = Arc::new(UntypedNode::open(service, parts, Arc::new(config)).await?);
         inner.end_with_runtime();
         Ok(Node { inner, types: PhantomData })
     }
@@ -329,36 +275,6 @@ impl<S: Service> Node<S> {
     pub fn next_wakes_ns(&self) -> Vec<(GroupId, u64, Option<u64>)> {
         let instances = self.inner.instances().into_iter();
         instances.map(|of| (of.group, of.replica.applied_index(), of.replica.next_wake())).collect()
-    }
-
-    /// Whether all members answer, and run a release that knows [bound keys](crate::client::OnceKey::for_request).
-    #[doc(hidden)]
-    pub async fn all_members_bind_keys(&self) -> bool {
-        let (consensus, peers) = (&self.inner.first.consensus, &self.inner.first.peers);
-        let membership = &consensus.membership();
-        let others = membership.members.keys().filter(|id| id.node != peers.local().node);
-        let asked = others.map(|id| async { binds_keys(&*peers.endpoint_of(*id, membership), 0).await });
-        !membership.members.is_empty() && try_join_all(asked).await.is_ok()
-    }
-
-    /// The version of the library's rules that is in force in the first group. All nodes support it.
-    #[doc(hidden)]
-    pub fn library_version(&self) -> u32 {
-        self.inner.first.replica.version_entry().versions.library
-    }
-
-    /// Asks the present leader of the first group for version 6. The switch comes when all members support it,
-    /// and no hold is set. [`Node::library_version`] shows the outcome.
-    #[doc(hidden)]
-    pub async fn ask_for_survival_version(&self) {
-        let first = &self.inner.first;
-        first.replica.need.urge(SURVIVAL_VERSION);
-        let membership = first.consensus.membership();
-        let leader = first.consensus.leadership().leader.filter(|id| membership.members.contains_key(id));
-        if let Some(leader) = leader.filter(|leader| *leader != first.peers.local()) {
-            let node = first.peers.endpoint_of(leader, &membership);
-            let _ = need_survival_version(&*node, first.peers.route(leader)).await;
-        }
     }
 
     /// Says why a state of this node does not fit its encoding, if its last snapshot has shown that. For tests.

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 
 use crate::collections::SmallMap;
 use crate::format::identity::{NodeId, Standing};
-use crate::instance::{Instance, Options};
+use crate::instance::{Config, Instance};
 use crate::members::replace_lost_disk::is_replacing;
 use crate::monitoring::freshness::{Freshness, LogEnd};
 use crate::monitoring::journal::{Journal, Severity};
@@ -83,7 +83,7 @@ impl Monitor {
         budgets: [Budget; 2],
         groups_are_ready: Arc<AtomicBool>,
         states: watch::Sender<NodeState>,
-        &Options { heartbeat, election, .. }: &Options,
+        &Config { heartbeat, election, .. }: &Config,
     ) -> Self {
         Monitor {
             telemetry: instance.replica.telemetry().clone(),

@@ -16,7 +16,7 @@ use crate::format::identity::NodeId;
 use crate::peers::pipeline::BusyGroups;
 use crate::ports::runtime::{self, Instant, lock};
 
-/// Lowest value of [`Options::move_bytes_per_second`]. At a lower rate, a transfer would seem to be stuck.
+/// Lowest value of [`Config::move_bytes_per_second`]. At a lower rate, a transfer would seem to be stuck.
 const MOVE_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
 /// Number of groups of one name that begin a snapshot at the same time.

@@ -11,9 +11,6 @@ use crate::format::position::Position;
 /// Code outside this crate that runs within a node, and follows its logs.
 #[async_trait]
 pub trait Extension: Send + Sync + 'static {
-    /// Whether the node offers the version of the library's rules that links need.
-    fn uses_links(&self) -> bool;
-
     /// The holds on the log of a group. `label` is that of [`Directory::label`](crate::format::directory::Directory::label). The node asks
     /// from its start on, before each purge. Must not block.
     fn holds(&self, label: &str) -> Vec<(Holder, Hold)>;

@@ -24,6 +24,18 @@ use crate::ports::past::Base;
 use crate::ports::store_folders::StoreFolders;
 use crate::session::SessionTable;
 
+/// Whether to compress the chunks of new snapshot files. A node can read all existing files with either setting.
+///
+/// The default is [`Compression::Lz4`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Compression {
+    /// Chunks are stored uncompressed. Every version of this library can read such files.
+    Off,
+    /// Chunks are compressed with LZ4 if that makes them smaller.
+    #[default]
+    Lz4,
+}
+
 /// Everything that a replica needs to continue from a snapshot, except the user's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotMeta {

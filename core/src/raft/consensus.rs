@@ -66,9 +66,9 @@ const PARKED_COMMITS_MAX: u64 = 1 << 20;
 pub(crate) struct ConsensusConfig {
     /// Interval of the leader's heartbeats.
     pub(crate) heartbeat: Duration,
-    /// The election timeout, as [`crate::node::Options::election`] describes it. A leader's lease has the same length.
+    /// The election timeout, as [`crate::node::Config::election`] describes it. A leader's lease has the same length.
     pub(crate) election: Duration,
-    /// The wall clock, as [`crate::node::Options::wall_clock`] describes it.
+    /// The wall clock, as [`crate::node::Config::wall_clock`] describes it.
     pub(crate) wall_clock: fn() -> u64,
     /// Whether the group runs without regular heartbeats ([`super::on_demand`]).
     pub(crate) may_sleep: bool,

@@ -266,7 +266,7 @@ impl Interpreter {
 
 /// Checks that this build supports the versions of a version entry or of a snapshot.
 pub(crate) fn check_versions(versions: Versions, machine: &dyn Machine) -> Result<(), Fault> {
-    unsupported_reason(Versions::followed(machine.version()), versions)
+    unsupported_reason(Versions::supported(machine.version()), versions)
         .map(Fault::outdated)
         .map_or(Ok(()), Err)
 }

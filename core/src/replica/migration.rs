@@ -87,7 +87,7 @@ impl Migrations {
                 continue;
             };
             let entry = other.version_entry();
-            let versions = entry.raised_to(other.wanted_versions());
+            let versions = entry.raised_to(other.supported());
             let next = versions.service;
             if next > entry.versions.service && other.position().last < log_end {
                 return false;

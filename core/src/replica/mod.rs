@@ -43,7 +43,6 @@ mod replies;
 mod state;
 mod rebuild;
 pub(crate) mod stop;
-pub(crate) mod need;
 
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -59,7 +58,7 @@ use crate::format::fence::{FenceState, Token};
 use crate::format::identity::{ClusterId, GroupId, Identity, Membership};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::record::Number;
-use crate::format::versions::{LINKS_VERSION, VersionEntry, Versions};
+use crate::format::versions::{VersionEntry, Versions};
 use crate::monitoring::Telemetry;
 use crate::monitoring::metrics::Labels;
 use crate::ports::runtime::lock;
@@ -225,10 +224,8 @@ pub(crate) struct Replica {
     pub(crate) describer: Describer,
     /// Whether the service is a log without a state.
     pub(crate) is_topic: bool,
-    /// Whether the node's program uses links.
-    pub(crate) offers_links: bool,
-    /// The version of the library's rules that this node asks for when it leads.
-    pub(crate) need: Arc<need::Need>,
+    /// The newest version of the library's rules that this node reports.
+    pub(crate) library_version: u32,
     /// `None` after the node has ended.
     worker: Mutex<Option<Worker>>,
     applying: Arc<AppliedState>,
@@ -270,8 +267,7 @@ impl Replica {
             store: machine.store().cloned(),
             describer: machine.describer(),
             is_topic: machine.is_topic(),
-            offers_links: false,
-            need: Arc::default(),
+            library_version: supported.library,
             worker: Mutex::new(Some(worker)),
             applying: Arc::new(AppliedState {
                 machine: Mutex::new(Some(machine)),
@@ -337,17 +333,13 @@ impl Replica {
         self.validator
     }
 
-    /// The versions that this node's program offers. A group that needs no later one can still go back to release 0.2.0.
+    /// The newest versions that this node's program supports.
     pub(crate) fn supported(&self) -> Versions {
-        let library =
-            self.version_entry().versions.library.max(if self.offers_links { LINKS_VERSION } else { 0 });
-        self.applying.supported.latest(Versions { library, service: 0 })
+        Versions { library: self.library_version, ..self.applying.supported }
     }
 
-    /// The versions to which this replica switches its group if it leads.
-    pub(crate) fn wanted_versions(&self) -> Versions {
-        let wanted = self.supported().latest(Versions { library: self.need.version(), service: 0 });
-        wanted.common(Versions::followed(wanted.service))
+    pub(crate) fn snapshot_policy(&self) -> SnapshotPolicy {
+        self.growth.policy
     }
 
     /// The cursor of a link into this group.

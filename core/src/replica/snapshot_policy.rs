@@ -18,6 +18,10 @@ pub(crate) struct SnapshotPolicy {
     pub(crate) keep_bytes: u64,
     /// The leader's log keeps entries for a follower that lags behind, up to this total size in bytes.
     pub(crate) catch_up_bytes: u64,
+    /// Whether a large snapshot delays the next one.
+    pub(crate) delays_snapshots: bool,
+    /// Whether the log stays for a member that is away.
+    pub(crate) waits_for_members: bool,
 }
 
 /// Says when a node takes or fetches its next snapshot. All replicas apply the same records. So without turns, they would all take their
@@ -84,7 +88,7 @@ pub(crate) struct Amount {
 /// Counts the records and bytes that were applied since the start of the node. Also stores how many of these records and bytes the newest
 /// snapshot covers.
 pub(super) struct Growth {
-    policy: SnapshotPolicy,
+    pub(super) policy: SnapshotPolicy,
     state: Mutex<State>,
     due: Arc<Notify>,
     review_due: Arc<Notify>,
@@ -231,6 +235,8 @@ mod tests {
     fn followers_take_their_snapshots_at_different_records_and_before_the_leader() {
         let due_at = |turn| {
             let growth = Growth::new(SnapshotPolicy {
+                delays_snapshots: false,
+                waits_for_members: false,
                 records: 100_000,
                 bytes: u64::MAX,
                 keep_bytes: 1 << 20,

@@ -5,7 +5,7 @@ use std::io;
 use super::{empty_like, open_state};
 use crate::format::codec;
 use crate::format::directory::{DIRECTORY_GROUP, Directory, GROUPS_MAX, NAMES_MAX, Name, Placement};
-use crate::format::versions::Versions;
+use crate::format::versions::{DRAIN_VERSION, Versions};
 use crate::groups::GroupDefinition;
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, SnapshotStore};
 
@@ -51,7 +51,7 @@ pub fn write_directory(
 ) -> io::Result<()> {
     let mut meta = SnapshotMeta { group: DIRECTORY_GROUP, ..empty_like(old) };
     if old.group != DIRECTORY_GROUP {
-        meta.version_entry.versions = Versions::supported(1);
+        meta.version_entry.versions = Versions { library: DRAIN_VERSION, service: 1 };
     }
     meta.version_entry.hold = None;
     let mut writer = store.create(&meta)?;

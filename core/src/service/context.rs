@@ -17,7 +17,7 @@ use crate::format::codec::{CodecError, Data, Encoding};
 use crate::format::identity::ClusterId;
 use crate::format::link::LinkId;
 use crate::format::record::Number;
-use crate::format::versions::{SURVIVAL_VERSION, Versions};
+use crate::format::versions::{LIBRARY_VERSION, Versions};
 use crate::planted::{self, Bug};
 use crate::ports::runtime;
 
@@ -180,7 +180,7 @@ impl Context {
     pub fn for_test(index: u64, time: SystemTime) -> Self {
         let time = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         Context::new(ClusterId::default(), index, 1, time)
-            .with_library_version(SURVIVAL_VERSION)
+            .with_library_version(LIBRARY_VERSION)
             .emitting_to(&Arc::new(Events::for_test()))
     }
 

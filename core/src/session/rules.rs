@@ -174,10 +174,6 @@ impl Sessions {
             && self.names.iter_from(&key.to_owned()).next().is_some_and(|(other, _)| other.starts_with(key))
     }
 
-    pub(crate) fn has_names(&self) -> bool {
-        !self.names.is_empty()
-    }
-
     /// Number of open sessions.
     pub(crate) fn open_count(&self) -> usize {
         self.live.len()

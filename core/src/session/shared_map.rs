@@ -123,10 +123,6 @@ impl<K, V> SharedMap<K, V> {
         self.len
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
     pub(super) fn first_key(&self) -> Option<&K> {
         let mut node = &*self.root;
         loop {

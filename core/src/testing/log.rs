@@ -91,6 +91,8 @@ impl<F: Fn() -> Storage + Send + Sync>
     ) -> Result<(Box<dyn Any + Send + Sync>, LogAdapter, SuiteMachine), StorageError<Types>> {
         let Storage { log, snapshots, guard } = (self.0)();
         let policy = SnapshotPolicy {
+            delays_snapshots: false,
+            waits_for_members: false,
             records: u64::MAX,
             bytes: u64::MAX,
             keep_bytes: u64::MAX,

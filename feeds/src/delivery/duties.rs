@@ -25,7 +25,7 @@ const CLAIM_TIME: Duration = Duration::from_secs(5);
 /// Why a feed cannot run at all.
 #[derive(Debug, thiserror::Error)]
 enum CannotStart {
-    #[error("the program of every node must have a feed, or call `NodeBuilder::allow_feeds`")]
+    #[error("the program of every node must have a feed, or call `NodeBuilder::live_feeds`")]
     NoRegistry,
     #[error("the cluster has no groups with the name {0:?}")]
     NoSource(String),

@@ -115,7 +115,7 @@ impl Place {
     /// The registry's commands are safe to repeat. So its client needs no session, whose upkeep would wake the group.
     pub(crate) async fn registry(&self) -> Result<Client<Registry>, String> {
         let advice = |error| {
-            format!("{error}; the program of every node must have a feed, or call `NodeBuilder::allow_feeds`")
+            format!("{error}; the program of every node must have a feed, or call `NodeBuilder::live_feeds`")
         };
         Ok(self.groups(FEEDS_NAME).await.map_err(advice)?.client(0)?.without_session())
     }

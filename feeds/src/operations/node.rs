@@ -11,12 +11,11 @@ use futures_util::future::join3;
 use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::groups::{GroupDefinition, Hosting};
 use lovebird_core::node::Parts;
-use lovebird_core::node::access::{Extras, NodeAccess};
+use lovebird_core::node::access::NodeAccess;
 use lovebird_core::ports::extension::{Extension, Hold, Holder};
 use lovebird_core::ports::runtime;
 
 use super::plan::Plan;
-use crate::Kind;
 use crate::delivery::beginnings::{BEGINNINGS_NAME, Beginnings};
 use crate::delivery::board::Board;
 use crate::delivery::place::Place;
@@ -35,7 +34,6 @@ pub struct Runner {
     plan: Plan,
     board: Arc<Board>,
     jobs: Arc<Jobs>,
-    has_spare: bool,
     /// Whether the node has the registry, if only from an earlier build. Until its directory is open: whether it may.
     has_registry: AtomicBool,
     /// Weak, because the node refers to this value.
@@ -43,30 +41,27 @@ pub struct Runner {
 }
 
 impl Plan {
-    /// Adds the registry to a node's groups. `hosting` is taken out if the node needs no further groups.
-    pub fn prepare(&self, parts: &Parts, mut hosting: Hosting) -> (Arc<Runner>, Option<Hosting>) {
-        let has_spare = !self.has_registry()
-            && hosting.definitions.iter().all(|definition| definition.name != FEEDS_NAME);
-        hosting.definitions.extend(self.has_registry().then(registry));
-        hosting.definitions.extend(self.has_catalog.then(catalog));
-        hosting.definitions.extend(self.has_beginnings().then(beginnings));
-        hosting.definitions.extend(self.has_staging.then(staging));
+    /// Gives a node the library's groups and the runner of its feeds. The node gets `hosting` only if it needs further groups.
+    pub fn prepare(&self, parts: &mut Parts, mut hosting: Hosting) -> Arc<Runner> {
+        for (definition, is_needed) in [
+            (registry(), self.has_registry()),
+            (catalog(), self.has_catalog),
+            (beginnings(), self.has_beginnings()),
+            (staging(), self.has_staging),
+        ] {
+            let list = if is_needed { &mut hosting.definitions } else { &mut hosting.spare };
+            list.push(definition);
+        }
         // A node that has had feeds keeps their group.
         let had_groups =
             parts.metadata.load().is_ok_and(|known| known.directory_index > 0 || !known.replicas.is_empty());
-        let hosting = (!hosting.definitions.is_empty() || had_groups).then_some(hosting);
         let (board, jobs) = self.new_board();
-        (
-            Arc::new(Runner {
-                plan: self.clone(),
-                board,
-                jobs,
-                has_spare,
-                has_registry: had_groups.into(),
-                place: OnceLock::new(),
-            }),
-            hosting,
-        )
+        let has_registry = had_groups.into();
+        let runner =
+            Arc::new(Runner { plan: self.clone(), board, jobs, has_registry, place: OnceLock::new() });
+        parts.hosting = (!hosting.definitions.is_empty() || had_groups).then_some(hosting);
+        parts.extension = Some(runner.clone());
+        runner
     }
 }
 
@@ -87,18 +82,6 @@ fn staging() -> GroupDefinition {
 }
 
 impl Runner {
-    /// The parts with which the node must be opened.
-    pub fn extras(self: &Arc<Self>) -> Extras {
-        let spare = [
-            self.has_spare.then(registry),
-            (!self.plan.has_catalog).then(catalog),
-            (!self.plan.has_beginnings()).then(beginnings),
-            (!self.plan.has_staging).then(staging),
-        ];
-        let spare = spare.into_iter().flatten().collect();
-        Extras { extension: Some(self.clone()), spare, ..Extras::default() }
-    }
-
     /// Notes how much log a group of this node can hold. Returns whether a feed asks for more.
     pub fn limit_holds(&self, bytes: u64) -> bool {
         self.board.hold_bytes_max.get_or_init(|| bytes);
@@ -147,12 +130,6 @@ impl Runner {
 
 #[async_trait]
 impl Extension for Runner {
-    fn uses_links(&self) -> bool {
-        self.plan.allows_others
-            || !self.plan.sources.is_empty()
-            || self.plan.feeds.iter().any(|feed| matches!(feed.definition.kind, Kind::Link(_)))
-    }
-
     fn holds(&self, label: &str) -> Vec<(Holder, Hold)> {
         let has_registry = self.plan.has_registry() || self.has_registry.load(Ordering::Relaxed);
         if has_registry || !self.plan.feeds.is_empty() {

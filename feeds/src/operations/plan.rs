@@ -32,7 +32,6 @@ pub struct Plan {
     pub(crate) sources: Vec<SourceFeed>,
     pub(crate) jobs: Vec<Arc<Declared>>,
     pub(super) live: Option<LiveFeeds>,
-    pub(super) allows_others: bool,
     pub(super) has_catalog: bool,
     keeps_registry: bool,
     keeps_beginnings: bool,
@@ -64,7 +63,7 @@ impl Plan {
     /// Lets the program add feeds and sources later. The groups that they need must exist from the start.
     pub fn add_live(&mut self, live: LiveFeeds) {
         self.live = Some(live);
-        self.allows_others = true;
+        self.keeps_registry = true;
         self.has_staging = true;
     }
 
@@ -90,30 +89,17 @@ impl Plan {
         self.tasks.leader_tasks.push(LeaderTask { name, work: Arc::new(move |turn| work(turn).boxed()) });
     }
 
-    /// Prepares the node for the feeds and links of other processes.
-    pub fn allow_others(&mut self) {
-        self.allows_others = true;
-    }
-
-    /// Gives the node the library's groups for feeds and jobs, even without a job.
-    pub fn allow_jobs(&mut self) {
-        (self.allows_others, self.has_catalog) = (true, true);
-    }
-
-    /// Gives a node with an empty disk those of the library's groups that its cluster has.
-    ///
-    /// Only a node that `returns` from a repair gets the registry so. Any other may lack its feeds by mistake, and is refused. A missing
-    /// job shows anyway, because it has groups of its own.
-    pub fn adopt(&mut self, names: &BTreeSet<String>, returns: bool) {
+    /// Gives the node those of the library's groups that its cluster has, even if the program has dropped its last feed or job.
+    pub fn adopt(&mut self, names: &BTreeSet<String>) {
         self.has_catalog |= names.contains(JOBS_NAME);
-        self.keeps_beginnings = names.contains(BEGINNINGS_NAME);
+        self.keeps_beginnings |= names.contains(BEGINNINGS_NAME);
         self.has_staging |= names.contains(SOURCES_NAME);
-        self.keeps_registry |= returns && names.contains(FEEDS_NAME);
+        self.keeps_registry |= names.contains(FEEDS_NAME);
     }
 
     /// Whether the node needs the registry's group.
     pub fn has_registry(&self) -> bool {
-        self.allows_others || self.keeps_registry || self.feeds.iter().any(|feed| feed.view.is_none())
+        self.keeps_registry || self.feeds.iter().any(|feed| feed.view.is_none())
     }
 
     pub(super) fn has_beginnings(&self) -> bool {

@@ -103,7 +103,7 @@ impl Plan {
             _ => definitions.iter().find(|it| it.name == name && it.count > 0).map(|it| it.count),
         };
         // Operators can create further names.
-        let is_open = self.allows_others || definitions.iter().any(|definition| definition.count == 0);
+        let is_open = self.live.is_some() || definitions.iter().any(|definition| definition.count == 0);
         let is_unknown = |name: &str| !is_open && count_of(name).is_none();
         if let Some(task) = self.tasks.leader_tasks.iter().find(|task| is_unknown(&task.name)) {
             return Err(InvalidPlan::TaskWithoutGroups(task.name.clone()));
@@ -181,7 +181,7 @@ mod tests {
             plan.check_groups(&[]),
             Err(InvalidPlan::UnknownGroups { feed: "mail".into(), groups: "orders".into() })
         );
-        plan.allow_others();
+        plan.add_live(crate::LiveFeeds::new());
         assert_eq!(plan.check_groups(&[]), Ok(()));
     }
 }

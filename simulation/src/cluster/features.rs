@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use lovebird::FailedRecords;
 use lovebird::host::{AutoJoin, Config};
-use lovebird_core::node::Options;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::sometimes::unobserved;
 
@@ -13,6 +12,7 @@ use super::node_settings::has_entries;
 use super::{Environment, NodeState};
 use crate::lock;
 use crate::plan::{Feature, Rng};
+use crate::service::Build;
 
 /// The floor of a disk with a size. A node keeps a fiftieth of its disk free.
 pub(crate) const FLOOR_BYTES: u64 = 256 << 10;
@@ -26,19 +26,20 @@ pub(super) fn apply(config: &mut Config, env: &Environment, state: &NodeState, r
     let mut election = None;
     if env.has_all_incidents {
         // A few dozen commands cause snapshots and purges. With a long log, a new member meets all records.
-        config.options = Options {
-            snapshot_records: *of_cluster.one_of(&[6, 12, 12, 40, 1000]),
-            keep_records: 4,
-            audit: config.options.audit,
-            applies_in_place: config.options.applies_in_place,
-            ..Options::default()
-        };
+        let usual = Config::default();
+        config.snapshot_records = *of_cluster.one_of(&[6, 12, 12, 40, 1000]);
+        config.keep_records = 4;
+        config.heartbeat = usual.heartbeat;
+        config.election = usual.election;
+        config.snapshot_fetch_timeout = usual.snapshot_fetch_timeout;
+        config.keep = usual.keep;
+        config.audit_states_every = usual.audit_states_every;
         // Heartbeats are most of the work of a run.
         election = Some(600).filter(|_| !has(Feature::DefaultTimeouts));
     }
     if env.has_diaries {
-        config.options.audit = Options::default().audit;
-        config.options.audit_states_every = Some(40);
+        config.audit = Config::default().audit;
+        config.audit_states_every = Some(40);
         config.clock_jump_max = Duration::from_hours(if has(Feature::FollowsClocks) { 24 } else { 0 });
     }
     if has(Feature::MixedTimeouts) {
@@ -46,8 +47,8 @@ pub(super) fn apply(config: &mut Config, env: &Environment, state: &NodeState, r
             Some(*of_start.one_of(if env.has_all_incidents { &[400, 600, 2000] } else { &[200, 250, 600] }));
     }
     if let Some(election) = election.map(Duration::from_millis) {
-        config.options.election = election;
-        config.options.heartbeat = config.options.heartbeat.max(Duration::from_millis(150)).min(election / 4);
+        config.election = election;
+        config.heartbeat = config.heartbeat.max(Duration::from_millis(150)).min(election / 4);
     }
     if has(Feature::DefaultTimeouts) {
         config.has_fast_failover = is_fast_in_drill(env.seed, state.id);
@@ -58,13 +59,18 @@ pub(super) fn apply(config: &mut Config, env: &Environment, state: &NodeState, r
         if all_skip(env.seed) || of_node.once_in(3) { FailedRecords::skip() } else { FailedRecords::park() }
     });
     if has(Feature::LargeStates) {
-        config.scaling.delays_snapshots = of_cluster.coin_flip();
-        config.scaling.waits_for_members = !of_start.once_in(6);
+        config.delays_snapshots = Some(of_cluster.coin_flip());
+        config.waits_for_members = Some(!of_start.once_in(6));
     }
     if has(Feature::SmallDisks) {
         // These are the defaults of a program.
-        config.scaling.delays_snapshots = true;
-        config.scaling.waits_for_members = true;
+        config.delays_snapshots = Some(true);
+        config.waits_for_members = Some(true);
+    }
+    if has(Feature::OlderLibrary) && env.has_diaries && *lock(&state.build) == Build::Older {
+        // Each of these versions lacks another feature: links, keys, skips or drains. A job's operators delete groups, which needs version 5.
+        let version = *Rng::new(env.seed, 55).one_of(&[2, 2, 3, 5, 6]);
+        config.library_version = if has(Feature::Jobs) { version.max(5) } else { version };
     }
     if has(Feature::AutoJoin) {
         config.admits_nodes = true;

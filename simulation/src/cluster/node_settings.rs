@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use lovebird::host::{Config, Program};
 use lovebird_core::history::Keep;
+use lovebird_core::node::Audit;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::{Group, GroupDefinition};
-use lovebird_core::node::{Audit, Options};
 use lovebird_core::sometimes::unobserved;
 use lovebird_storage::log::Prepare;
 use lovebird_storage::{Log, LogOptions};
@@ -26,18 +26,17 @@ const REPLICAS_PER_RUN: u64 = 1000;
 /// The settings that an operator would give the node for this run.
 pub(super) fn config(env: &Environment, state: &NodeState, run: u64) -> Config {
     let mut config = Config {
-        options: options(env, state.id, run),
         rebalances: env.groups.is_some_and(|groups| groups.rebalances),
         zone: env.zone_of(state.id).map(zone_name),
         leader_zone: env.leader_zone_of(state.id, run).map(zone_name),
         has_fast_failover: has_fast_failover(env.seed, state.id, run),
-        ..state.machine.config()
+        ..with_small_limits(state.machine.config(), env, run)
     };
     if matches!(env.software, Software::Shipped(_)) {
         // Such a run lets hours and days pass by setting all wall clocks ahead.
         config.clock_jump_max = Duration::MAX;
         // The audit compares bytes. The run compares values itself, and names the cause of a difference.
-        config.options.audit = Audit::Warn;
+        config.audit = Audit::Warn;
     }
     let if_empty = *lock(&state.if_empty);
     // A member that has lost its disk needs this setting while its log is empty. Later, the operator may remove it.
@@ -82,15 +81,15 @@ pub(super) fn log_options(env: &Environment, node: u64, run: u64) -> LogOptions 
     }
 }
 
-/// Creates options with small limits. So even a run of a few seconds has elections, new segments, snapshots and purges. Users may change a
-/// node's configuration when they restart the node. So later starts of a simulated node may also get other options.
-fn options(env: &Environment, node: u64, run: u64) -> Options {
-    let mut rng = Rng::new(env.seed, 1_000_000 * node + run);
+/// Gives a node small limits. So even a run of a few seconds has elections, new segments, snapshots and purges. Users may change a
+/// node's configuration when they restart the node. So later starts of a simulated node may also get other limits.
+fn with_small_limits(config: Config, env: &Environment, run: u64) -> Config {
+    let mut rng = Rng::new(env.seed, 1_000_000 * config.id + run);
     let usual = run == 1 || rng.coin_flip();
     let (snapshot_records, keep_records) =
         if usual { (150, 40) } else { (rng.between(20, 400), rng.below(100)) };
     let divisor = limit_divisor(env);
-    Options {
+    Config {
         snapshot_records: snapshot_records / divisor,
         keep_records: keep_records / divisor,
         heartbeat: Duration::from_millis(50),
@@ -103,7 +102,7 @@ fn options(env: &Environment, node: u64, run: u64) -> Options {
             records: rng.between(20, 400) / divisor,
         }),
         audit_states_every: env.software.has_equal_snapshots().then_some(100 / divisor),
-        ..Options::default()
+        ..config
     }
 }
 

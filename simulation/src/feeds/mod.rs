@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::service::Service;
@@ -115,7 +116,7 @@ impl Setup {
     pub(crate) fn plan(&self, node: u64) -> runner::Plan {
         let mut plan = runner::Plan::default();
         // The registry then exists even if there are only views.
-        plan.allow_others();
+        plan.adopt(&[FEEDS_NAME.to_owned()].into());
         self.makers.iter().for_each(|make| plan.add(make(node)));
         plan
     }

@@ -19,8 +19,6 @@ thread_local! {
     static SERVICE_FAULTS: RefCell<BTreeMap<NodeId, ServiceFaults>> = const { RefCell::new(BTreeMap::new()) };
     static TIMERS_END: RefCell<BTreeMap<GroupId, u64>> = const { RefCell::new(BTreeMap::new()) };
     static EMITS_USER_EVENTS: Cell<bool> = const { Cell::new(false) };
-    #[cfg(feature = "planted")]
-    static OLDER_LIBRARY: Cell<u32> = const { Cell::new(u32::MAX) };
 }
 
 /// The build of the service that a node runs.
@@ -56,16 +54,6 @@ fn change(node: NodeId, change: impl FnOnce(&mut ServiceFaults)) {
 /// Installs a build on `node`. The node uses this build after its next start.
 pub(crate) fn deploy(node: NodeId, build: Build) {
     change(node, |faults| faults.build = build);
-}
-
-/// Gives the older build this version of the library's rules as its newest.
-#[cfg(feature = "planted")]
-pub(crate) fn set_older_library(version: u32) {
-    OLDER_LIBRARY.set(version);
-    lovebird_core::planted::limit_library_version(|| match build() {
-        Build::Older => OLDER_LIBRARY.get(),
-        Build::Newer => u32::MAX,
-    });
 }
 
 /// Makes the next `times` snapshots of `node` panic while they are written.

@@ -105,9 +105,6 @@ impl Programs {
     fn assemble(&self, release: &Release, for_replicas: impl Fn(&mut Program, &Family) -> Make) -> Program {
         let mut program = Program::of(NoService::default);
         program.feeds = release.plan();
-        if has_registry(&self.lives.first().definition) && !program.feeds.has_registry() {
-            program.feeds.allow_others();
-        }
         for family in &release.families {
             let of_replica = for_replicas(&mut program, family);
             let Family { name, count, types, make, .. } = family.clone();

@@ -47,8 +47,6 @@ pub(super) async fn play(plan: Plan, lives: Arc<Lives>, companion: Option<Arc<dy
         .iter()
         .flat_map(|groups| DIRECTORY_GROUP..groups.ids().end)
         .for_each(|id| checker.add_group(id));
-    #[cfg(feature = "planted")]
-    limit_older_library(&plan);
     let programs = Arc::new(Programs::new(&plan, lives.clone(), companion.clone()));
     let cluster = Cluster::start(&plan, Software::Shipped(programs.clone()), checker.clone(), None);
     if checker.keeps_events() {
@@ -75,17 +73,6 @@ pub(super) async fn play(plan: Plan, lives: Arc<Lives>, companion: Option<Arc<dy
     cluster.end();
     // The killed tasks close their stores.
     runtime::sleep(Duration::from_millis(1)).await;
-}
-
-/// Each of these versions lacks another feature: keys, skips or drains.
-#[cfg(feature = "planted")]
-fn limit_older_library(plan: &Plan) {
-    if plan.has(plan::Feature::OlderLibrary) {
-        let version = *Rng::new(plan.seed, 55).one_of(&[3, 5, 5, 6]);
-        // A job's operators delete groups, which needs version 5. A node that only poses as older would still offer that.
-        let lowest = if plan.has(plan::Feature::Jobs) { 5 } else { 3 };
-        crate::service::faults::set_older_library(u32::max(version, lowest));
-    }
 }
 
 struct Story<'a> {

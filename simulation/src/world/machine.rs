@@ -126,7 +126,7 @@ impl Machine {
         self.previous_incarnation.store(previous, Ordering::Relaxed);
     }
 
-    /// The settings that follow from the machine. The caller adds the members and the options.
+    /// The settings that follow from the machine. The caller adds the members and the limits.
     pub(crate) fn config(&self) -> Config {
         Config {
             cluster: CLUSTER.to_owned(),

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use lovebird_core::format::identity::ClusterId;
-use lovebird_core::format::versions::SURVIVAL_VERSION;
+use lovebird_core::format::versions::LIBRARY_VERSION;
 use lovebird_core::service::detached::{Content, Place};
 
 use super::Summary;
@@ -258,5 +258,5 @@ impl<'a> World<'a> {
 }
 
 fn switch_to(service: u32) -> Action {
-    Action::Switch(Versions { library: SURVIVAL_VERSION, service })
+    Action::Switch(Versions { library: LIBRARY_VERSION, service })
 }

@@ -63,7 +63,6 @@ impl Host {
         transport: &dyn Transport,
         survey: &Survey,
     ) -> Result<ControlFlow<Entrance, Obstacle>, StartError> {
-        let was_emptied = self.on_disk(|disk, path| was_emptied(&*disk, path)).await?;
         let is_init_requested = self.take_init_request().await?;
         let exists = self.on_disk(|disk, path| DataDirectory::exists(&*disk, path)).await?;
         if self.on_disk(|disk, path| is_unfinished(&*disk, path)).await {
@@ -74,7 +73,6 @@ impl Host {
             if_empty,
             contacts: self.config.contacts(),
             names: BTreeSet::new(),
-            was_emptied,
         };
 
         let mut leftover = None;

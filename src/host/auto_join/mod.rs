@@ -26,12 +26,3 @@ use std::time::Duration;
 
 /// Pause between two looks at the other nodes.
 const PAUSE: Duration = Duration::from_secs(1);
-
-/// The settings of a node that finds its cluster by itself.
-#[derive(Clone)]
-pub struct AutoJoin {
-    /// Where other nodes may be, besides the configured ones. These hosts need not exist.
-    pub candidates: Vec<String>,
-    /// The number of nodes that form a new cluster.
-    pub initial_nodes: usize,
-}

@@ -81,7 +81,7 @@ impl Survey {
 
 /// A node counts as absent after this time.
 pub(super) fn silence_max(config: &Config) -> Duration {
-    ANSWER_TIMEOUT_MIN.max(config.options.election * SILENT_ELECTIONS)
+    ANSWER_TIMEOUT_MIN.max(config.election * SILENT_ELECTIONS)
 }
 
 async fn ask_all(

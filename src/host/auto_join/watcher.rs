@@ -11,7 +11,7 @@ use super::survey::{Answer, Survey, standings};
 use super::{AutoJoin, PAUSE, former_disk};
 use crate::Operator;
 use crate::host::contacts::agree;
-use crate::host::{AnyNode, Host};
+use crate::host::{AutoJoin, AnyNode, Host};
 
 struct Watcher {
     host: Host,

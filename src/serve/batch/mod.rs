@@ -62,9 +62,7 @@ async fn propose<S: Service>(State(app): State<App<S>>, call: Call) -> Result<An
         // shards may know that an earlier request has used the key. In the other order, that group would bind the key to a different
         // request that reuses it, and then refuse a retry of the original.
         sessions = open_all(&call, &clients, key).await?;
-        if app.binds_keys().await {
-            app.claim(&call, claim).await?;
-        }
+        app.claim(&call, claim).await?;
     }
 
     // All groups work at the same time.

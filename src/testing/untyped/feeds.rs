@@ -42,7 +42,7 @@ impl UntypedCluster {
                     if done.is_some() && std::mem::replace(&mut earlier, done.clone()) == done {
                         return;
                     }
-                    runtime::sleep(POLL_INTERVAL.max(3 * self.options.heartbeat)).await;
+                    runtime::sleep(POLL_INTERVAL.max(3 * self.config.heartbeat)).await;
                 }
             };
             if runtime::timeout(TIMEOUT, waiting).await.is_err() {

@@ -44,8 +44,6 @@ impl UntypedCluster {
             }
             let (_, removed) = self.jobs.remove(place);
             self.feeds.retain(|declare| !Arc::ptr_eq(declare, &removed));
-            // The cluster keeps its catalog of jobs, even after the last one.
-            self.feeds.push(Arc::new(|_, plan| plan.allow_jobs()));
             self.undefine_groups(name);
             self.deploy().await;
         })

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use futures_util::future::BoxFuture;
 use lovebird_core::error::StartError;
 use lovebird_core::format::identity::NodeId;
-use lovebird_core::node::Options;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::runtime;
 
@@ -67,11 +66,11 @@ impl UntypedCluster {
     pub(crate) fn start_nodes(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             // A new network holds no former cluster, so the founder need not listen for one.
-            let listens = std::mem::replace(&mut self.options.listens_before_founding, false);
+            let listens = std::mem::replace(&mut self.config.listens_before_founding, false);
             for id in self.ids() {
                 self.restart(id).await;
             }
-            self.options.listens_before_founding = listens;
+            self.config.listens_before_founding = listens;
         })
     }
 
@@ -143,27 +142,20 @@ impl UntypedCluster {
     }
 
     fn config(&self, id: NodeId, if_empty: IfEmpty) -> Config {
-        let wall_clock = self.clocks.get(&id).copied().unwrap_or(self.options.wall_clock);
+        let wall_clock = self.clocks.get(&id).copied().unwrap_or(self.config.wall_clock);
         let mut config = Config {
             cluster: CLUSTER.to_owned(),
             id,
             listen: self.address(id),
             replaces: if_empty == IfEmpty::Replace,
             data_dir: DATA_DIR.into(),
-            options: Options { wall_clock, ..self.options },
-            repairs: self.repairs,
-            failed_records: self.failed_records,
-            has_fast_failover: self.has_fast_failover,
-            scaling: self.scaling,
-            log_bytes: self.log_budget,
-            rebalances: self.rebalances,
+            wall_clock,
             admits_nodes: self.joins_automatically,
             auto_join: self
                 .joins_automatically
                 .then(|| AutoJoin { candidates: Vec::new(), initial_nodes: self.initial_members.len() }),
-            zone: self.zone_of.as_ref().map(|zone_of| zone_of(id)),
-            leader_zone: self.leader_zone.clone(),
-            ..Config::default()
+            zone: self.zone_of.as_ref().map(|zone_of| zone_of(id)).or_else(|| self.config.zone.clone()),
+            ..self.config.clone()
         };
         // An initial member names the initial members. A node that joins has all others as its contacts.
         if self.initial_members.contains(&id) && if_empty != IfEmpty::Wait {

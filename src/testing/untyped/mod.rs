@@ -19,9 +19,8 @@ use std::time::Duration;
 use lovebird_core::client::{Client, ClientOptions};
 use lovebird_core::collections::SmallMap;
 use lovebird_core::format::identity::NodeId;
-use lovebird_core::history::Scaling;
+use lovebird_core::node::Config;
 use lovebird_core::node::groups::GroupDefinition;
-use lovebird_core::node::{FailedRecords, Options};
 use lovebird_core::ports::runtime;
 use lovebird_core::service::{Erased, Model, NoService};
 use lovebird_feeds::runner::Plan;
@@ -48,10 +47,10 @@ pub struct UntypedCluster {
     pub initial_members: BTreeSet<NodeId>,
     /// The running nodes.
     pub nodes: BTreeMap<NodeId, AnyNode>,
-    pub options: Options,
+    /// The settings of all nodes, apart from their places in the cluster.
+    pub config: Config,
     /// Returns the groups that the program of a node defines.
     pub define: Box<dyn Fn(NodeId) -> Vec<GroupDefinition> + Send + Sync>,
-    pub rebalances: bool,
     /// Whether the nodes behave as with `--auto-join`. Set this only after the cluster has formed.
     pub joins_automatically: bool,
     pub feeds: Vec<DeclareFeeds>,
@@ -63,17 +62,6 @@ pub struct UntypedCluster {
     pub(super) replicas: Option<u32>,
     /// Returns the zone of a node, if the nodes have any.
     pub(super) zone_of: Option<Box<dyn Fn(NodeId) -> String + Send + Sync>>,
-    /// The zone in which the nodes want the leaders.
-    pub leader_zone: Option<String>,
-    pub(super) repairs: bool,
-    /// What the nodes that start from now on do at a record that fails.
-    pub failed_records: Option<FailedRecords>,
-    /// Whether the nodes have short leases.
-    pub has_fast_failover: bool,
-    /// The limits of the log that grow with a large state.
-    pub scaling: Scaling,
-    /// The budget for the logs of all named groups on a node, if it is not the default.
-    pub log_budget: Option<u64>,
     model: Model,
     /// The names from [`Cluster::with_groups`](super::Cluster::with_groups).
     names: Vec<(String, StateReader)>,
@@ -97,9 +85,8 @@ impl UntypedCluster {
             network: MemoryNetwork::new(),
             initial_members: (1..=size).collect(),
             nodes: BTreeMap::new(),
-            options: quick(),
+            config: quick(),
             define: Box::new(|_| Vec::new()),
-            rebalances: false,
             joins_automatically: false,
             feeds: Vec::new(),
             sources: Vec::new(),
@@ -107,12 +94,6 @@ impl UntypedCluster {
             make,
             replicas: None,
             zone_of: None,
-            leader_zone: None,
-            repairs: false,
-            failed_records: None,
-            has_fast_failover: false,
-            scaling: Scaling::default(),
-            log_budget: None,
             model,
             names: Vec::new(),
             machines: (1..=size).map(|id| (id, Machine::new(format!("node-{id}"), id))).collect(),
@@ -172,11 +153,6 @@ impl UntypedCluster {
     /// Gives a node another wall clock. The node uses the new clock after its next start.
     pub fn set_clock(&mut self, id: NodeId, clock: fn() -> u64) {
         self.clocks.insert(id, clock);
-    }
-
-    /// Changes the options of all nodes that start from now on.
-    pub fn set_options(&mut self, options: Options) {
-        self.options = options;
     }
 
     /// A node chooses between real and virtual time at its start.

@@ -71,7 +71,8 @@ impl UntypedCluster {
                     let leader = self.leader().await;
                     // With a preferred zone, even a node that leads already must learn that it is the chosen one.
                     if leader == id
-                        && (self.leader_zone.is_none() || self.node(id).hand_over(Some(id)).await.is_ok())
+                        && (self.config.leader_zone.is_none()
+                            || self.node(id).hand_over(Some(id)).await.is_ok())
                     {
                         return;
                     }

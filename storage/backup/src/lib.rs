@@ -1,4 +1,4 @@
-//! Backups and archives of a Lovebird cluster. The tool and the simulator use this crate. Its interface may change in any release.
+//! Backups and archives of a Lovebird cluster. The tool and the simulator use this crate. It is internal: its interface may change in any release.
 //!
 //! A *cut* is the ends of all logs at one instant. Any node finds one on request. A backup is a snapshot of each group, and all entries
 //! from there up to a cut. If readers or a retention need older records, the entries begin at an older snapshot. An *archive* adds the

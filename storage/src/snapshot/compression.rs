@@ -19,22 +19,10 @@
 use std::fmt;
 use std::io;
 
+pub use lovebird_core::ports::snapshot_store::Compression;
 use lz4_flex::block::{CompressTable, compress_into_with_table, decompress_into, get_maximum_output_size};
 
 use super::format::{CHUNK_BYTES, invalid};
-
-/// Whether to compress the chunks of new snapshot files. A node can read all existing files with either setting.
-///
-/// The default is [`Compression::Lz4`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Compression {
-    /// Chunks are stored uncompressed. Every version of this library can read such files.
-    Off,
-    /// Chunks are compressed with LZ4 if that makes them smaller.
-    #[default]
-    Lz4,
-}
 
 /// Compresses chunks one after another. Uses the same buffers for all chunks.
 pub(super) struct Compressor {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use lovebird_core::client::Key;
 use lovebird_core::format::identity::{ClusterId, Membership};
 use lovebird_core::node::formation::IfEmpty;
-use lovebird_core::node::{Node, Options, Parts};
+use lovebird_core::node::{Config, Node, Parts};
 use lovebird_core::ports::transport::{Endpoint, Read, Standing, Transport};
 use lovebird_core::service::Model;
 use lovebird_core::service::context::Context;
@@ -83,13 +83,18 @@ async fn start(path: &Path, expected: &ExpectedIdentity) -> Node<RandomMachine> 
         metadata: Arc::new(directory.metadata()),
         transport: Arc::new(NoNetwork),
         guard: Box::new((log, directory)),
+        hosting: None,
+        extension: None,
+        repairs: None,
+        make: None,
+        fork: None,
     };
-    let options = Options {
+    let options = Config {
         snapshot_records: 10,
         keep_records: 0,
         heartbeat: Duration::from_millis(20),
         election: Duration::from_millis(100),
-        ..Options::default()
+        ..Config::default()
     };
     let node = Node::open(RandomMachine::default(), parts, options).await.unwrap();
     node.join().await.unwrap();

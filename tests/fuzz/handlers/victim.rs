@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures_util::future::{join_all, select_all};
 use futures_util::{FutureExt, StreamExt, stream};
+use lovebird::settings::Config;
 use lovebird::testing::{Cluster, quick};
-use lovebird::{Client, Options, Read, Service};
+use lovebird::{Client, Read, Service};
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::format::record::{Number, push_record};
@@ -35,7 +36,7 @@ pub struct Victim<S> {
 impl<S: Service<Proposal = String, Reply = u64, Query = (), Answer = u64> + Default> Victim<S> {
     /// Starts the cluster.
     pub async fn start() -> Self {
-        let options = Options { snapshot_records: 200, keep_records: 50, ..quick() };
+        let options = Config { snapshot_records: 200, keep_records: 50, ..quick() };
         let cluster = Cluster::start_with(3, options, |_| S::default()).await;
         let attacker_sessions =
             [open_session(&cluster, Order::Ordered).await, open_session(&cluster, Order::Unordered).await];

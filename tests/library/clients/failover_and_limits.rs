@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
-use lovebird::{Client, Options, Read, Role};
+use lovebird::settings::Config;
+use lovebird::{Client, Read, Role};
 use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::transport::{Outcome, ProposalKind, ProposeOpen, ProposeRequest};
 use lovebird_tests::in_memory::{Cluster, Sum, on_machine, until};
@@ -15,8 +16,8 @@ use lovebird_transport::GrpcTransport;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_client_leaves_a_node_that_is_cut_off_from_the_others() {
-    let mut cut_off = on_machine::<Sum>(3, Options::default()).await;
-    let mut healthy = on_machine::<Sum>(1, Options::default()).await;
+    let mut cut_off = on_machine::<Sum>(3, Config::default()).await;
+    let mut healthy = on_machine::<Sum>(1, Config::default()).await;
     let survivor = cut_off.leader().await;
     for id in (1..=3).filter(|id| *id != survivor) {
         cut_off.kill(id).await;
@@ -46,7 +47,7 @@ fn request(id: u64, batch: Bytes, count: u32) -> ProposeRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_is_too_large_for_an_entry_is_refused() {
-    let mut cluster = on_machine::<Sum>(1, Options::default()).await;
+    let mut cluster = on_machine::<Sum>(1, Config::default()).await;
     until("the single node leads", || (cluster.node(1).status().role == Role::Leader).then_some(())).await;
     let mut batch = BytesMut::new();
     for _ in 0..5 {
@@ -65,7 +66,7 @@ async fn a_request_that_is_too_large_for_an_entry_is_refused() {
 #[tokio::test]
 async fn a_sender_that_never_reads_its_replies_is_slowed_down() {
     const REQUESTS: usize = 100_000;
-    let mut cluster = on_machine::<Sum>(1, Options::default()).await;
+    let mut cluster = on_machine::<Sum>(1, Config::default()).await;
     let taken = Arc::new(AtomicUsize::new(0));
     let counter = taken.clone();
     let requests = stream::iter(0..REQUESTS as u64).map(move |id| {

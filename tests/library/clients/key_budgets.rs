@@ -38,8 +38,8 @@ async fn raised_budgets_reach_all_replicas_and_never_fall() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_raises_nothing_keeps_the_way_back_open() {
-    let mut cluster = three_nodes::<Sum>(steady()).await;
+async fn budgets_cannot_rise_under_an_old_version() {
+    let cluster = three_nodes::<Sum>(lovebird::settings::Config { library_version: 2, ..steady() }).await;
     cluster.client().propose(1).await.unwrap();
     let leader = cluster.leader().await;
     let operator = operator(&cluster, &[leader]).with_timeout(Duration::from_secs(1));
@@ -52,11 +52,6 @@ async fn a_request_that_raises_nothing_keeps_the_way_back_open() {
     assert!(!held.is_retryable() && held.to_string().contains("hold"), "{held}");
     operator.change(Change::Release, None, drop).await.unwrap();
 
-    let absent = cluster.others(leader)[0];
-    cluster.kill(absent).await;
     let error = operator.raise_key_budgets(wish()).await.unwrap_err().to_string();
-    assert!(error.contains(&format!("node {absent} does not answer")), "{error}");
-    cluster.restart(absent).await;
-    tokio::time::sleep(cluster.options.election * 3).await;
-    assert_eq!(cluster.node(leader).status().versions.library, 2);
+    assert!(error.contains("need version 6") && error.contains("lovebird versions"), "{error}");
 }

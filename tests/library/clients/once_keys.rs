@@ -68,7 +68,7 @@ async fn a_name_continues_in_a_group_in_which_it_has_expired() {
         client.propose_as(&Key { name: "caller".to_owned(), number }, 1).await.map(|done| done.reply)
     };
     assert_eq!(add(5).await.unwrap(), 1);
-    tokio::time::sleep(cluster.options.election * 3).await;
+    tokio::time::sleep(cluster.config.election * 3).await;
     cluster.advance_time(HOUR * 25).await;
     assert_eq!(add(6).await.unwrap(), 2);
     assert!(matches!(add(5).await, Err(ProposeError::KeyTooOld)));
@@ -100,22 +100,4 @@ async fn only_a_key_that_waits_for_a_version_speaks_of_releases() {
     }
     let error = failure(2000).await;
     assert!(!error.contains("upgrade") && !error.contains("release"), "{error}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_first_key_waits_for_no_timer() {
-    let options = lovebird::Options { heartbeat: HOUR / 600, election: HOUR / 120, ..steady() };
-    for size in [1, 3] {
-        let cluster = Cluster::start_with(size, options, Sum::for_node).await;
-        let leader = cluster.leader().await;
-        let client = cluster.node(leader).client();
-        client.propose(1).await.unwrap();
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        if let Some(&member) = cluster.others(leader).first() {
-            cluster.cut(leader, member);
-            client.propose_once(&OnceKey::plain("first"), 10).await.unwrap_err();
-            cluster.heal(leader, member);
-        }
-        assert_eq!(add(&client, &OnceKey::plain("first")).await, (2, 11));
-    }
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::{Options, QueryError, Read};
+use lovebird::settings::Config;
+use lovebird::{QueryError, Read};
 use lovebird_tests::in_memory::{ALL, LONG, Sum, increment, quick, three_nodes};
 
 #[tokio::test(start_paused = true)]
@@ -69,7 +70,7 @@ async fn a_leader_that_is_cut_off_answers_no_lease_read_once_its_lease_is_over()
 /// A leader with a lease answers reads at once, even if it can reach no other node at the moment.
 #[tokio::test(start_paused = true)]
 async fn a_lease_read_needs_no_messages() {
-    let options = Options { election: Duration::from_secs(5), ..quick() };
+    let options = Config { election: Duration::from_secs(5), ..quick() };
     let mut cluster = three_nodes::<Sum>(options).await;
     increment(&cluster, &ALL, 1).await;
     let leader = cluster.leader().await;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::{StreamExt, stream};
-use lovebird::{ClientOptions, KEYS_KEPT, Key, Options, ProposeError, Read, SubscribeError};
+use lovebird::settings::Config;
+use lovebird::{ClientOptions, KEYS_KEPT, Key, ProposeError, Read, SubscribeError};
 use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::transport::{Outcome, ProposalKind, ProposeOpen, ProposeRequest};
 use lovebird_tests::in_memory::{ALL, Cluster, LONG, List, quick, restart_all, steady, three_nodes, until};
@@ -164,7 +165,7 @@ async fn the_same_attempt_can_find_out_an_unknown_outcome() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn the_same_key_gives_the_same_answer_at_any_node_even_after_a_snapshot_and_a_restart() {
-    let options = Options { snapshot_records: 10, keep_records: 1, ..quick() };
+    let options = Config { snapshot_records: 10, keep_records: 1, ..quick() };
     let mut cluster = three_nodes::<List>(options).await;
     let first = cluster.client_at("one", &[1]).propose_as(&key("alice", 1), 10).await.unwrap();
     let again = cluster.client_at("other", &[2]).propose_as(&key("alice", 1), 10).await.unwrap();

@@ -5,7 +5,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lovebird::{Client, Options, Read};
+use lovebird::settings::Config;
+use lovebird::{Client, Read};
 use lovebird_tests::in_memory::{Cluster, LONG, Sum};
 use lovebird_tests::network::{Fault, faulty_network};
 use tokio::time::{Instant, sleep};
@@ -13,7 +14,7 @@ use tokio::time::{Instant, sleep};
 const ELECTION: Duration = Duration::from_millis(500);
 
 fn three_nodes() -> Cluster<Sum> {
-    Cluster::new(3, Sum::for_node).with_options(Options { election: ELECTION, ..Options::default() })
+    Cluster::new(3, Sum::for_node).with_config(Config { election: ELECTION, ..Config::default() })
 }
 
 /// The time from the leader's death until the next write, in election timeouts.
@@ -166,8 +167,8 @@ async fn a_short_pause_after_a_false_alarm_causes_no_election() {
 
 #[tokio::test(start_paused = true)]
 async fn lease_reads_work_at_any_moment_between_two_heartbeats() {
-    let options = Options { heartbeat: ELECTION * 2 / 5, ..Options::default() };
-    let cluster = three_nodes().with_options(options).with_fast_failover().started().await;
+    let options = Config { heartbeat: ELECTION * 2 / 5, ..Config::default() };
+    let cluster = three_nodes().with_config(options).with_fast_failover().started().await;
     let reader = cluster.client_at("reader", &[settled_leader(&cluster).await]);
     for _ in 0..100 {
         let asked = Instant::now();

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::{Options, Read};
+use lovebird::Read;
+use lovebird::settings::Config;
 use lovebird_core::format::identity::{ClusterId, RaftId};
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::transport::{Route, VoteReply, VoteRequest};
@@ -35,7 +36,7 @@ async fn would_vote(cluster: &Cluster<Sum>, from: u64, to: u64, leadership_trans
 
 #[tokio::test(start_paused = true)]
 async fn restarted_voter_refuses_other_candidates_until_its_lease_has_ended() {
-    let options = Options { election: ELECTION, ..quick() };
+    let options = Config { election: ELECTION, ..quick() };
     let mut cluster = Cluster::start_with(3, options, Sum::for_node).await;
     let leader = cluster.leader().await;
     cluster.client_at("client", &cluster.ids()).propose(1).await.unwrap();
@@ -63,7 +64,7 @@ async fn restarted_voter_refuses_other_candidates_until_its_lease_has_ended() {
 
 #[tokio::test(start_paused = true)]
 async fn restarted_voter_votes_at_once_when_its_leader_hands_over() {
-    let options = Options { election: ELECTION, ..quick() };
+    let options = Config { election: ELECTION, ..quick() };
     let mut cluster = Cluster::start_with(3, options, Sum::for_node).await;
     let leader = cluster.leader().await;
     let [restarts, other] = cluster.others(leader)[..] else { unreachable!() };
@@ -79,13 +80,13 @@ async fn restarted_voter_votes_at_once_when_its_leader_hands_over() {
 #[tokio::test(start_paused = true)]
 async fn a_lease_read_is_fresh_although_the_followers_have_a_shorter_election_timeout() {
     let timeout =
-        |ms| Options { heartbeat: Duration::from_millis(20), election: Duration::from_millis(ms), ..quick() };
+        |ms| Config { heartbeat: Duration::from_millis(20), election: Duration::from_millis(ms), ..quick() };
     for (leaders_ms, followers_ms, is_fast) in [(10_000, 500, true), (3_000, 600, false), (500, 100, false)] {
-        let mut cluster = Cluster::new(3, Sum::for_node).with_options(timeout(leaders_ms));
-        cluster.has_fast_failover = is_fast;
+        let mut cluster = Cluster::new(3, Sum::for_node).with_config(timeout(leaders_ms));
+        cluster.config.has_fast_failover = is_fast;
         let mut cluster = cluster.started().await;
         cluster.make_leader(1).await;
-        cluster.options = timeout(followers_ms);
+        cluster.config = timeout(followers_ms);
         for follower in [2, 3] {
             cluster.kill(follower).await;
             cluster.restart(follower).await;
@@ -110,19 +111,19 @@ async fn a_voter_that_restarts_with_a_shorter_election_timeout_keeps_the_lease_o
     let (firewall, network) =
         Firewall::closed(Fault::Loss, |message| matches!(message.kind, "append" | "pre-vote" | "lease"));
     firewall.open();
-    let mut cluster = Cluster::start_on(network, 3, Options::default(), Sum::for_node).await;
+    let mut cluster = Cluster::start_on(network, 3, Config::default(), Sum::for_node).await;
     cluster.make_leader(1).await;
     cluster.client().propose(1).await.unwrap();
     cluster.applied(1).await;
     // The peers answer the starting node, so that it need not wait. But nobody renews the lease, or names its length.
     firewall.close();
     cluster.kill(2).await;
-    cluster.options = Options { election: Duration::from_millis(100), ..quick() };
+    cluster.config = Config { election: Duration::from_millis(100), ..quick() };
     let restarted = Instant::now();
     cluster.restart(2).await;
     while !would_vote(&cluster, 3, 2, false).await.granted {
         assert!(restarted.elapsed() < ELECTION, "the lease should end");
         sleep(Duration::from_millis(10)).await;
     }
-    assert!(restarted.elapsed() >= Options::default().election, "{:?}", restarted.elapsed());
+    assert!(restarted.elapsed() >= Config::default().election, "{:?}", restarted.elapsed());
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::{Options, Read};
+use lovebird::Read;
+use lovebird::settings::Config;
 use lovebird_storage::disk::Call;
 use tokio::time::Instant;
 
@@ -12,10 +13,10 @@ use lovebird_tests::network::{Fault, faulty_network};
 /// A read at a follower takes two round trips, which are 600 ms here.
 #[tokio::test(start_paused = true)]
 async fn distant_followers_answer_linearizable_reads() {
-    let options = Options {
+    let options = Config {
         heartbeat: Duration::from_millis(700),
         election: Duration::from_millis(1400),
-        ..Options::default()
+        ..Config::default()
     };
     let network = faulty_network(|sending| {
         let is_between_nodes = sending.from.starts_with("node") && sending.to.starts_with("node");
@@ -38,7 +39,7 @@ async fn node_that_has_not_applied_the_log_is_not_made_leader() {
             shared.pass();
         }
     });
-    let mut cluster = Cluster::start_with(3, Options::default(), make).await;
+    let mut cluster = Cluster::start_with(3, Config::default(), make).await;
     cluster.make_leader(2).await;
     let client = cluster.client_at("client", &cluster.ids());
     let closed = gate.close();
@@ -92,7 +93,7 @@ async fn write_for_a_vanished_leader_goes_to_the_next_leader_at_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn new_client_can_write_if_a_commit_takes_longer_than_its_first_timeout() {
-    let mut cluster = Cluster::start_with(1, Options::default(), Sum::for_node).await;
+    let mut cluster = Cluster::start_with(1, Config::default(), Sum::for_node).await;
     cluster.client_at("old client", &[1]).propose(1).await.unwrap();
     cluster.disk(1).on_call(|call| {
         if matches!(call, Call::Sync(_)) {

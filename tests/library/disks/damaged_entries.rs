@@ -24,7 +24,7 @@ fn damage_mark(disk: &MemoryDisk) {
 async fn a_follower_that_waits_for_a_damaged_entry_gets_a_snapshot() {
     // With no entry before the damaged one, the leader can send the follower nothing at all.
     for sound_entries in [0, 5] {
-        let mut cluster = Cluster::new(3, Sum::for_node).with_automatic_repairs().started().await;
+        let mut cluster = Cluster::new(3, Sum::for_node).started().await;
         increment(&cluster, &[1], 5).await;
         cluster.assert_equal_states().await;
         cluster.kill(3).await;

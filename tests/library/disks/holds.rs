@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use lovebird::ProposeError;
 use lovebird::feeds::{FIRST, FeedOperator};
-use lovebird::{Options, ProposeError};
-use lovebird_core::history::Scaling;
+use lovebird::settings::Config;
 use lovebird_core::ports::transport::backups::BackupHold;
 use lovebird_core::ports::transport::calls;
 use lovebird_tests::in_memory::{ALL, Cluster, steady};
@@ -19,8 +19,8 @@ const DISK_BYTES: u64 = 2 << 20;
 const COMMAND_BYTES: u64 = 8 << 10;
 
 fn small_node() -> Cluster<Shop> {
-    let options = Options { snapshot_records: 10, keep_records: 2, ..steady() };
-    let cluster = Cluster::new(1, Shop::for_node).with_options(options);
+    let options = Config { snapshot_records: 10, keep_records: 2, ..steady() };
+    let cluster = Cluster::new(1, Shop::for_node).with_config(options);
     cluster.disk(1).set_size(Some(DISK_BYTES));
     cluster
 }
@@ -116,7 +116,7 @@ enum Trouble {
     LostEntries,
 }
 
-async fn writes_outgrow_the_disks_despite(trouble: Trouble, options: Options) {
+async fn writes_outgrow_the_disks_despite(trouble: Trouble, options: Config) {
     let busy_until = Mutex::new(Instant::now());
     let has_begun = Arc::new(AtomicBool::new(false));
     let is_troubled = has_begun.clone();
@@ -138,9 +138,10 @@ async fn writes_outgrow_the_disks_despite(trouble: Trouble, options: Options) {
             _ => None,
         }
     });
-    let mut cluster = Cluster::new(3, Shop::for_node).with_options(options);
+    let mut cluster = Cluster::new(3, Shop::for_node).with_config(options);
     cluster.network = network;
-    cluster.scaling = Scaling { delays_snapshots: true, waits_for_members: true, streams_freely: true };
+    cluster.config.delays_snapshots = Some(true);
+    cluster.config.waits_for_members = Some(true);
     ALL.iter().for_each(|id| cluster.disk(*id).set_size(Some(DISK_BYTES)));
     let mut cluster = cluster.started().await;
     cluster.make_leader(1).await;
@@ -178,7 +179,7 @@ async fn no_trouble_of_one_follower_costs_a_command() {
     use Trouble::*;
     for trouble in [SlowLink, LostEntries, FullDisk, Down] {
         for (snapshot_records, keep_records) in [(10, 2), (100_000, 10_000)] {
-            writes_outgrow_the_disks_despite(trouble, Options { snapshot_records, keep_records, ..steady() })
+            writes_outgrow_the_disks_despite(trouble, Config { snapshot_records, keep_records, ..steady() })
                 .await;
         }
     }
@@ -187,8 +188,8 @@ async fn no_trouble_of_one_follower_costs_a_command() {
 #[tokio::test(start_paused = true)]
 async fn a_promise_that_fills_the_disk_is_not_blamed_on_keep_records() {
     let keep = Some(lovebird::Keep { time: Duration::MAX, bytes: u64::MAX, records: u64::MAX });
-    let options = Options { keep, snapshot_records: 100_000, keep_records: 10_000, ..steady() };
-    let cluster = small_node().with_options(options).started().await;
+    let options = Config { keep, snapshot_records: 100_000, keep_records: 10_000, ..steady() };
+    let cluster = small_node().with_config(options).started().await;
     let refusal = write(&cluster, DISK_BYTES).await.unwrap_err().to_string();
     assert!(refusal.contains("the history") && !refusal.contains("keep_records"), "{refusal}");
 }

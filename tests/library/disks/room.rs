@@ -4,7 +4,8 @@ use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use lovebird::{Client, Health, OnceKey, Options, ProposeError, Read};
+use lovebird::settings::Config;
+use lovebird::{Client, Health, OnceKey, ProposeError, Read};
 use lovebird_storage::Disk;
 use lovebird_tests::in_memory::{ALL, Cluster, List, Sizes, Sum, increment, on_machine, operator, steady};
 
@@ -20,7 +21,7 @@ async fn on_small_disks(cluster: Cluster<Sum>) -> Cluster<Sum> {
 }
 
 fn nodes(count: u64) -> Cluster<Sum> {
-    Cluster::new(count, Sum::for_node).with_options(steady())
+    Cluster::new(count, Sum::for_node).with_config(steady())
 }
 
 /// Lets another program take all but this many floors, and gives the nodes the virtual time to notice.
@@ -99,8 +100,8 @@ async fn an_operator_opens_the_reserve_of_all_groups() {
 
 #[tokio::test(start_paused = true)]
 async fn a_log_that_outgrows_its_disk_is_purged_early() {
-    let options = Options { snapshot_records: 100_000, keep_records: 10_000, ..steady() };
-    let cluster = on_small_disks(nodes(1).with_options(options)).await;
+    let options = Config { snapshot_records: 100_000, keep_records: 10_000, ..steady() };
+    let cluster = on_small_disks(nodes(1).with_config(options)).await;
     leave(&cluster, &[1], 5.0).await;
     let client = cluster.client();
     let mut sum = 0;
@@ -214,7 +215,7 @@ async fn a_node_starts_on_a_disk_that_is_full_to_the_last_byte() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_has_no_room_for_one_large_command_says_so_and_hands_over() {
-    let cluster = Cluster::new(3, Sizes::for_node).with_options(steady());
+    let cluster = Cluster::new(3, Sizes::for_node).with_config(steady());
     ALL.iter().for_each(|id| cluster.disk(*id).set_size(Some(50 * FLOOR)));
     let cluster = cluster.started().await;
     cluster.make_leader(1).await;
@@ -229,7 +230,7 @@ async fn a_leader_that_has_no_room_for_one_large_command_says_so_and_hands_over(
 
 #[tokio::test(start_paused = true)]
 async fn a_command_that_fits_on_no_node_harms_no_smaller_one() {
-    let cluster = Cluster::new(3, Sizes::for_node).with_options(steady());
+    let cluster = Cluster::new(3, Sizes::for_node).with_config(steady());
     ALL.iter().for_each(|id| cluster.disk(*id).set_size(Some(50 * FLOOR)));
     let mut cluster = cluster.started().await;
     ALL.iter().for_each(|id| cluster.disk(*id).leave_free(6 * FLOOR));
@@ -276,8 +277,8 @@ async fn a_node_tells_the_room_that_a_majority_has() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_has_no_room_for_its_snapshot_says_so() {
-    let options = Options { snapshot_records: 5000, keep_records: 2, ..steady() };
-    let cluster = Cluster::new(3, |_| List::default()).with_options(options);
+    let options = Config { snapshot_records: 5000, keep_records: 2, ..steady() };
+    let cluster = Cluster::new(3, |_| List::default()).with_config(options);
     cluster.disk(3).set_size(Some(50 * FLOOR));
     let mut cluster = cluster.started().await;
     cluster.make_leader(1).await;

@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use lovebird::{Audit, Options, Read};
+use lovebird::settings::Config;
+use lovebird::{Audit, Read};
 use lovebird_core::formation::IfEmpty;
 use lovebird_storage::{Disk, MemoryDisk};
 use lovebird_tests::in_memory::{Cluster, Sum, increment, quick, three_nodes};
@@ -21,7 +22,7 @@ fn end_of_log(disk: &MemoryDisk) -> u64 {
 
 #[tokio::test(start_paused = true)]
 async fn a_shortened_log_and_a_lagging_node_do_not_outvote_the_good_copy() {
-    let cluster = Cluster::new(3, Sum::for_node).with_automatic_repairs();
+    let cluster = Cluster::new(3, Sum::for_node);
     let mut cluster = cluster.started().await;
     cluster.make_leader(2).await;
     cluster.kill(1).await;
@@ -44,7 +45,7 @@ async fn a_shortened_log_and_a_lagging_node_do_not_outvote_the_good_copy() {
 
 #[tokio::test(start_paused = true)]
 async fn receipts_show_a_zeroed_end_without_the_audit() {
-    let mut cluster = three_nodes::<Sum>(Options { audit: Audit::Off, ..quick() }).await;
+    let mut cluster = three_nodes::<Sum>(Config { audit: Audit::Off, ..quick() }).await;
     let end = end_of_log(cluster.disk(2));
     increment(&cluster, &[2], 10).await;
     tokio::time::sleep(Duration::from_secs(2)).await;

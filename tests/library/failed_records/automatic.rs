@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lovebird::feeds::{FIRST, InMemory, commands, events};
-use lovebird::{Change, Event, FailedRecords, OnceKey, Options, Read, Standing};
+use lovebird::settings::Config;
+use lovebird::{Change, Event, FailedRecords, OnceKey, Read, Standing};
 use lovebird_tests::in_memory::{ALL, Cluster, Gate, HookedSum, ServiceCall, restart_all};
 use lovebird_tests::network::{Fault, faulty_network};
 use tokio::time::Instant;
@@ -66,7 +67,7 @@ async fn a_new_member_that_could_apply_the_record_skips_it_even_without_the_sett
     let mut cluster = three(&Weak::new(&ALL), FailedRecords::skip()).started().await;
     let client = cluster.client();
     join_all([1, POISON, 2].map(|number| client.propose(number))).await;
-    cluster.failed_records = None;
+    cluster.config.failed_records = None;
     cluster.join(4).await;
     let add = Change::Add { node: 4, address: cluster.address(4), standing: Standing::Voter };
     cluster.operator().change(add, None, |_| ()).await.unwrap();
@@ -181,7 +182,7 @@ async fn a_waiting_replica_that_can_ask_nobody_takes_the_leaders_snapshot() {
     // Node 4 waits as a newcomer, or before a record that fails on it.
     for lost in ["verdicts", "testify"] {
         let mut cluster = three(&Weak::new(&[4]), FailedRecords::skip());
-        cluster.options = Options { snapshot_records: 10, keep_records: 0, ..cluster.options };
+        cluster.config = Config { snapshot_records: 10, keep_records: 0, ..cluster.config.clone() };
         cluster.network = faulty_network(move |message| (message.kind == lost).then_some(Fault::Loss));
         let mut cluster = cluster.started().await;
         let client = cluster.client_at("client", &ALL);

@@ -88,11 +88,11 @@ async fn an_absent_member_that_applies_the_record_gives_its_state_up_after_a_ski
 #[tokio::test(start_paused = true)]
 async fn a_cluster_that_has_stopped_without_the_setting_gets_it_and_goes_on() {
     let mut cluster = three(&Weak::new(&ALL), FailedRecords::park());
-    cluster.failed_records = None;
+    cluster.config.failed_records = None;
     let mut cluster = cluster.started().await;
     cluster.client().propose(1).await.unwrap();
     poison(&cluster).await;
-    cluster.failed_records = Some(FailedRecords::skip());
+    cluster.config.failed_records = Some(FailedRecords::skip());
     restart_all(&mut cluster).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     until_trouble(&cluster.operator(), "--accept-risk").await;
@@ -100,7 +100,7 @@ async fn a_cluster_that_has_stopped_without_the_setting_gets_it_and_goes_on() {
     assert_eq!(numbers(&cluster).await, [1]);
 
     // A new member without the setting could apply the record.
-    cluster.failed_records = None;
+    cluster.config.failed_records = None;
     cluster.join(4).await;
     let add = Change::Add { node: 4, address: cluster.address(4), standing: Standing::Learner };
     cluster.operator().change(add, None, |_| ()).await.unwrap();

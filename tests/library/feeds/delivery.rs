@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird::feeds::{FIRST, FeedOperator, InMemory, commands, events};
-use lovebird::{ClientOptions, Options, Primary, Read, ReplicaActivity};
+use lovebird::settings::Config;
+use lovebird::{ClientOptions, Primary, Read, ReplicaActivity};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_feeds::runner::Plan;
 use lovebird_tests::harness::soak::Rng;
@@ -21,7 +22,7 @@ async fn a_chain_survives_faults<S: AnyShop>(seed: u64, replicas: u32) {
         events::<S, u64>(from).link::<S, _>(format!("to-{to}"), to, |number| [sell([number])])
     };
     let mut cluster = Cluster::new(replicas.into(), Shop::for_node)
-        .with_options(Options { snapshot_records: 20, keep_records: 2, ..quick() })
+        .with_config(Config { snapshot_records: 20, keep_records: 2, ..quick() })
         .with_replicas(3)
         .with_groups("a", 2, |_| S::default())
         .with_groups("b", 3, |_| S::default())
@@ -96,7 +97,7 @@ async fn a_feed_spreads_over_the_nodes_and_continues_within_three_seconds_of_a_k
     let ledger = Ledger::new();
     let sink = ledger.clone();
     let cluster =
-        Cluster::new(3, Shop::for_node).with_options(Options::default()).with_groups("a", 3, Shop::for_group);
+        Cluster::new(3, Shop::for_node).with_config(Config::default()).with_groups("a", 3, Shop::for_group);
     let mut cluster =
         cluster.with_feed(move |_| sales("a").exactly_once("report", sink.clone())).started().await;
     let (operator, a) = (cluster.operator(), cluster.groups::<Shop>("a").await);
@@ -170,7 +171,10 @@ async fn two_processes_that_are_no_nodes_run_the_same_feeds_without_a_repeat() {
         2,
         Shop::for_group,
     );
-    let (cluster, ledger) = (cluster.with_plan(|_, plan| plan.allow_others()).started().await, Ledger::new());
+    let (cluster, ledger) = (
+        cluster.with_plan(|_, plan| plan.add_live(lovebird::feeds::LiveFeeds::new())).started().await,
+        Ledger::new(),
+    );
     for host in ["one", "two"] {
         let mut plan = Plan::default();
         plan.add(sales("a").exactly_once("report", ledger.clone()));

@@ -96,7 +96,7 @@ async fn a_sink_that_panics_or_blocks_its_thread_harms_only_its_feed() {
         async { Ok(()) }
     });
     let cluster = Cluster::new(1, Shop::for_node)
-        .with_options(steady())
+        .with_config(steady())
         .with_feed(move |_| blocks.clone().timeout(Duration::from_millis(200)))
         .with_feed(|_| {
             sales(FIRST).at_least_once("panics", |_, number| async move { panic!("not\n{number}") })
@@ -190,7 +190,7 @@ async fn a_call_that_blocks_for_good_stops_only_its_group_and_can_be_skipped() {
         }
         async { Ok(()) }
     });
-    let cluster = Cluster::new(1, Shop::for_node).with_options(steady()).with_groups("a", 2, Shop::for_group);
+    let cluster = Cluster::new(1, Shop::for_node).with_config(steady()).with_groups("a", 2, Shop::for_group);
     let cluster =
         cluster.with_feed(move |_| feed.clone().timeout(Duration::from_millis(300))).started().await;
     let (operator, a) = (cluster.operator(), cluster.groups::<Shop>("a").await);

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use lovebird::feeds::{FIRST, FeedOperator, Start};
-use lovebird::{Client, Options, Standing};
+use lovebird::settings::Config;
+use lovebird::{Client, Standing};
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::in_memory::{ALL, Cluster, quick, until};
@@ -14,7 +15,7 @@ use tokio::time::sleep;
 use lovebird_tests::services::shop::*;
 
 fn purging(size: u64) -> Cluster<Shop> {
-    Cluster::new(size, Shop::for_node).with_options(Options {
+    Cluster::new(size, Shop::for_node).with_config(Config {
         snapshot_records: 20,
         keep_records: 2,
         ..quick()
@@ -104,7 +105,8 @@ async fn a_new_disk_gets_the_held_records_although_a_repair_has_taken_the_snapsh
 async fn a_feed_of_another_process_holds_the_log_while_that_process_is_down() {
     let (ledger, mut plan) = (Ledger::new(), lovebird_feeds::runner::Plan::default());
     plan.add(ledger.at_least_once("report", sales(FIRST)));
-    let mut cluster = purging(1).with_plan(|_, plan| plan.allow_others()).started().await;
+    let mut cluster =
+        purging(1).with_plan(|_, plan| plan.add_live(lovebird::feeds::LiveFeeds::new())).started().await;
     let (transport, address) = (Arc::new(cluster.network.transport("outside")), cluster.address(1));
     let start = || {
         tokio::spawn(plan.clone().run_outside(transport.clone(), vec![address.clone()], Default::default()))

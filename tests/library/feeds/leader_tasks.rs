@@ -37,7 +37,7 @@ impl Turns {
 async fn start() -> (Cluster<Sum>, Turns) {
     let turns = Turns::default();
     (
-        Cluster::new(3, Sum::for_node).with_options(steady()).with_leader_task(turns.task()).started().await,
+        Cluster::new(3, Sum::for_node).with_config(steady()).with_leader_task(turns.task()).started().await,
         turns,
     )
 }
@@ -108,7 +108,7 @@ async fn a_task_waits_until_its_replica_has_applied_the_earlier_terms() {
     let gate = Gate::default();
     let terms = Arc::new(Mutex::new(Vec::new()));
     let noted = terms.clone();
-    let cluster = Cluster::new(3, HookedSum::blocked_in(ServiceCall::Apply(7), &gate)).with_options(steady());
+    let cluster = Cluster::new(3, HookedSum::blocked_in(ServiceCall::Apply(7), &gate)).with_config(steady());
     let task = move |_, leader: Leader<HookedSum>| {
         noted.lock().unwrap().push(leader.term());
         async {}
@@ -165,7 +165,7 @@ async fn a_task_that_has_panicked_plans_again_only_when_its_last_plan_is_decided
     let runs = Turns::default();
     let note = runs.task();
     let cluster = Cluster::new(3, Sum::for_node)
-        .with_options(lovebird::Options { election: Duration::from_secs(3), ..steady() });
+        .with_config(lovebird::settings::Config { election: Duration::from_secs(3), ..steady() });
     let noting = move |id, leader: Leader<Sum>| {
         drop(note(id, leader.clone()));
         task(id, leader)
@@ -221,7 +221,7 @@ async fn a_task_ends_without_a_quorum_and_begins_again_if_that_returns_in_its_te
         let running = Running::default();
         let cluster = Cluster::new(3, Sum::for_node).with_groups("sums", 1, Sum::for_group);
         let mut cluster =
-            cluster.with_options(steady()).with_shard_leader_task(name, running.task()).started().await;
+            cluster.with_config(steady()).with_shard_leader_task(name, running.task()).started().await;
         // A shard that sleeps keeps its task.
         tokio::time::sleep(Duration::from_secs(20)).await;
         let [(id, term)] = running.now()[..] else { panic!("{name}: {:?}", running.now()) };
@@ -252,8 +252,7 @@ async fn a_task_can_shut_its_own_node_down() {
         let known = known.clone();
         async move { until("the test asks", || known.lock().unwrap().remove(&id)).await.shutdown().await }
     };
-    let cluster =
-        Cluster::new(3, Sum::for_node).with_options(steady()).with_leader_task(task).started().await;
+    let cluster = Cluster::new(3, Sum::for_node).with_config(steady()).with_leader_task(task).started().await;
     let id = cluster.leader().await;
     // An open query makes the stop outlast the task's term.
     let client = cluster.node(id).client();

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::{Event, Keep, Key, Options, Read};
+use lovebird::settings::Config;
+use lovebird::{Event, Keep, Key, Read};
 use lovebird_tests::in_memory::{ALL, Cluster, quick, until};
 use tokio::time::sleep;
 
@@ -14,7 +15,7 @@ const FOREVER: Keep = Keep { time: Duration::MAX, bytes: u64::MAX, records: u64:
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_node_that_hears_no_peer_does_not_call_a_record_purged() {
-    let mut cluster = Cluster::start_with(3, Options { keep_records: 10, ..quick() }, Shop::for_node).await;
+    let mut cluster = Cluster::start_with(3, Config { keep_records: 10, ..quick() }, Shop::for_node).await;
     cluster.make_leader(2).await;
     for number in 1..=100 {
         cluster.node(2).client().propose(sell([number])).await.unwrap();
@@ -74,7 +75,7 @@ async fn no_event_of_a_large_wake_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn a_past_state_has_the_time_of_its_record_also_on_a_node_with_a_snapshot_there() {
-    let cluster = Cluster::start_with(3, Options { keep: Some(FOREVER), ..quick() }, LOCK.factory()).await;
+    let cluster = Cluster::start_with(3, Config { keep: Some(FOREVER), ..quick() }, LOCK.factory()).await;
     let key = Key { name: "take-the-lock".into(), number: 1 };
     let index = cluster.client().propose_as(&key, 60).await.unwrap().index;
     cluster.advance_time(Duration::from_secs(600)).await;
@@ -93,7 +94,7 @@ async fn a_past_state_has_the_time_of_its_record_also_on_a_node_with_a_snapshot_
 
 #[tokio::test(start_paused = true)]
 async fn subscribers_that_begin_with_the_state_push_no_history_out() {
-    let options = Options { keep: Some(Keep { bytes: 400_000, ..FOREVER }), keep_records: 10, ..quick() };
+    let options = Config { keep: Some(Keep { bytes: 400_000, ..FOREVER }), keep_records: 10, ..quick() };
     let cluster = Cluster::start_with(1, options, Shop::for_node).await;
     let (client, mut rng) = (cluster.client(), lovebird_tests::harness::soak::Rng(1));
     client.propose(sell((0..3_000).map(|_| rng.next_u64()))).await.unwrap();

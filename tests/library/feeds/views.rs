@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lovebird::Options;
 use lovebird::feeds::{FIRST, InMemory, View};
+use lovebird::settings::Config;
 use lovebird_tests::in_memory::{Cluster, quick, until};
 
 use lovebird_tests::services::shop::*;
@@ -20,7 +20,7 @@ fn index() -> Index {
 #[ignore = "slow"]
 async fn a_reader_on_any_node_waits_for_its_write_and_then_sees_it_in_each_view() {
     let views = Arc::new(Mutex::new(BTreeMap::<_, (View, Index)>::new()));
-    let mut cluster = Cluster::new(3, Shop::for_node).with_options(Options {
+    let mut cluster = Cluster::new(3, Shop::for_node).with_config(Config {
         snapshot_records: 10,
         keep_records: 2,
         ..quick()
@@ -65,7 +65,7 @@ async fn a_view_that_is_behind_a_purged_log_begins_with_the_state_or_says_that_i
     let plain = sales(FIRST).view("plain", ledger.clone()).with_timeout(Duration::from_secs(3));
     let with_state = sales(FIRST).starting_with_state(|numbers| numbers).view("with-state", index.clone());
     let feeds = [plain.feed(), with_state.feed()];
-    let cluster = Cluster::new(1, Shop::for_node).with_options(Options {
+    let cluster = Cluster::new(1, Shop::for_node).with_config(Config {
         snapshot_records: 10,
         keep_records: 2,
         ..quick()
@@ -101,7 +101,7 @@ async fn a_view_that_is_behind_a_purged_log_begins_with_the_state_or_says_that_i
 async fn a_view_whose_last_records_had_no_events_survives_a_restart() {
     let ledger = Ledger::new();
     let sink = ledger.clone();
-    let cluster = Cluster::new(1, Shop::for_node).with_options(Options {
+    let cluster = Cluster::new(1, Shop::for_node).with_config(Config {
         snapshot_records: 10,
         keep_records: 2,
         ..quick()

@@ -238,7 +238,7 @@ async fn a_stuck_primary_hands_its_quiet_group_over_and_declines_to_get_it_back(
         .until("another node leads", || cluster.leaders().get(&FIRST).is_some_and(|leader| *leader != 1))
         .await;
     // Without a refusal, the group would return within two election timeouts.
-    tokio::time::sleep(cluster.options.election * 6).await;
+    tokio::time::sleep(cluster.config.election * 6).await;
     client.propose(1).await.unwrap();
     assert_eq!(gate.arrivals(), 1);
 }

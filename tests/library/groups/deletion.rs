@@ -55,10 +55,6 @@ async fn until_erased(cluster: &Cluster) {
     cluster.until_in_place().await;
 }
 
-async fn directory_version(cluster: &Cluster) -> u32 {
-    cluster.node(1).endpoint().status(1).await.unwrap().versions.library
-}
-
 fn log_bytes(cluster: &Cluster, id: NodeId) -> u64 {
     let (disk, log) = (cluster.disk(id), Path::new("log"));
     disk.list(log).unwrap().iter().map(|name| disk.open(&log.join(name)).unwrap().len().unwrap()).sum()
@@ -188,7 +184,7 @@ async fn a_deletion_ends_the_moves_of_its_groups() {
 /// Writes 1.5 MB to each name, in turns. The log's usual rule would then keep all its segments after the deletion.
 async fn with_full_log() -> Cluster {
     let mut cluster = with_old(1);
-    cluster.options.keep_records = 1000;
+    cluster.config.keep_records = 1000;
     let cluster = cluster.in_place().await;
     let clients = [cluster.counts().await, cluster.groups(OLD).await];
     for client in clients.iter().cycle().take(100) {
@@ -269,41 +265,32 @@ impl FakeHandler for OlderRelease {
     }
 }
 
-fn pose_as_older(cluster: &Cluster, id: NodeId) {
-    cluster.network.unregister(&address(id));
-    cluster.network.register(&address(id), Arc::new(FakeNode(OlderRelease(cluster.node(id).endpoint()))));
-}
-
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
-async fn the_way_back_to_an_older_release_stays_open_until_a_deletion_succeeds() {
-    let mut cluster = with_old(3).in_place().await;
+async fn a_deletion_needs_a_name_of_the_program_and_its_version() {
+    let mut cluster = with_old(3);
+    cluster.config.library_version = 2;
+    let mut cluster = cluster.in_place().await;
     assert!(refusal(&cluster, "odl").await.contains("no such name"));
     assert!(refusal(&cluster, "old/1").await.contains("invalid name"));
     for own in ["lovebird.feeds", "lovebird.jobs", "lovebird.kafka"] {
         assert!(refusal(&cluster, own).await.contains("belongs to the library"));
     }
-    cluster.change(Change::Hold { version: 1 }).await;
-    assert!(refusal(&cluster, OLD).await.contains("release the hold"));
-    cluster.change(Change::Release).await;
-
-    cluster.shut_down(3).await;
-    cluster.restart(3).await;
-    pose_as_older(&cluster, 3);
-    sleep(Duration::from_secs(3)).await;
-    assert!(refusal(&cluster, OLD).await.contains("node 3 runs an older release"));
-    cluster.kill(3).await;
-    sleep(Duration::from_secs(3)).await;
-    cluster.operator().with_timeout(Duration::from_secs(1)).delete_groups(OLD).await.unwrap_err();
-    assert_eq!(directory_version(&cluster).await, 2);
-
-    cluster.restart(3).await;
+    let directory = cluster.operator().for_group(1);
+    directory.change(Change::Hold { version: 1 }, None, drop).await.unwrap();
+    cluster.config.library_version = lovebird_core::format::versions::LIBRARY_VERSION;
+    for id in 1..=3 {
+        cluster.shut_down(id).await;
+        cluster.restart(id).await;
+    }
+    assert!(refusal(&cluster, OLD).await.contains("a deletion needs version 5"));
+    directory.change(Change::Release, None, drop).await.unwrap();
     delete(&cluster).await;
     until_erased(&cluster).await;
-    assert_eq!(directory_version(&cluster).await, 5);
+
+    cluster.config.library_version = 2;
     cluster.join(4).await;
-    pose_as_older(&cluster, 4);
     let add = Change::Add { node: 4, address: address(4), standing: Standing::Learner };
     let error = cluster.operator().change(add, None, |_| {}).await.unwrap_err();
-    assert!(error.to_string().contains("node 4 runs an older release"), "{error}");
+    assert!(error.to_string().contains("node 4 runs an older build"), "{error}");
 }

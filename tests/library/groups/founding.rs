@@ -92,8 +92,8 @@ async fn no_running_node_is_removed_while_a_possible_founder_is_down() {
         .until("all are ready", || cluster.nodes.values().all(|node| node.health() == Health::Ready))
         .await;
     cluster.shut_down(4).await;
-    tokio::time::sleep(cluster.options.election * 4).await;
-    let operator = cluster.operator().with_timeout(cluster.options.election * 4);
+    tokio::time::sleep(cluster.config.election * 4).await;
+    let operator = cluster.operator().with_timeout(cluster.config.election * 4);
     let refusal = operator.change(Change::Remove { node: 3 }, None, |_| {}).await.unwrap_err().to_string();
     assert!(refusal.contains("while node 4 is down and the groups are not created yet"), "{refusal}");
     cluster.change(Change::Remove { node: 4 }).await;

@@ -223,7 +223,7 @@ async fn a_transfer_to_the_present_leader_keeps_it_outside_the_zone() {
 #[tokio::test(start_paused = true)]
 async fn a_transferred_shard_returns_only_after_a_rebalance_or_a_restart_of_its_node() {
     let mut cluster = zoned(3, GROUPS).with_leader_zone("c");
-    cluster.rebalances = true;
+    cluster.config.rebalances = true;
     let mut cluster = cluster.in_place().await;
     for restarts in [false, true] {
         until_led(&cluster, "zone c leads", |node| node == 3).await;

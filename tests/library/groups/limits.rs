@@ -107,7 +107,7 @@ async fn a_state_that_is_too_large_takes_no_commands_until_the_limit_is_raised()
         definition.limits.state_bytes = Some(20_000);
         vec![definition]
     });
-    cluster.options.snapshot_records = u64::MAX;
+    cluster.config.snapshot_records = u64::MAX;
     let cluster = cluster.in_place().await;
     let client = cluster.counts().await;
     let key = || {

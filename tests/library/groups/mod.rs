@@ -9,6 +9,7 @@ mod deletion;
 mod empty_disks;
 mod founding;
 mod leader_zone;
+mod library_version;
 mod limits;
 mod moves;
 mod neighbours;

@@ -130,7 +130,7 @@ async fn without_a_number_of_replicas_each_group_has_the_members_of_the_cluster(
 #[ignore = "slow"]
 async fn a_rebalance_starts_by_itself_and_continues_after_crashes() {
     let mut cluster = defining(3, |_| vec![counts(24, Some(3))]);
-    cluster.rebalances = true;
+    cluster.config.rebalances = true;
     let mut cluster = cluster.in_place().await;
     let client = cluster.counts().await;
     write_to_all(&client, 1).await;
@@ -342,7 +342,7 @@ async fn a_node_can_be_removed_after_its_new_disk_has_died_while_it_caught_up() 
 #[ignore = "slow"]
 async fn the_groups_of_a_node_share_the_rate_at_which_they_move() {
     let mut cluster = defining(1, |_| vec![counts(8, None)]);
-    cluster.options.move_bytes_per_second = 1 << 20;
+    cluster.config.move_bytes_per_second = 1 << 20;
     let mut cluster = cluster.in_place().await;
     let client = cluster.counts().await;
     // Random text does not compress. Each snapshot has a mebibyte, and the log no longer has this key.

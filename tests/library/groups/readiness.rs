@@ -15,7 +15,7 @@ use super::support::{Cluster, Groups, NAME, counts, defining, with_counts, write
 async fn assert_stays_unready(cluster: &Cluster, id: NodeId) {
     let mut states = cluster.nodes[&id].watch();
     let is_ready = async { while states.next().await.unwrap().health != Health::Ready {} };
-    let waited = tokio::time::timeout(cluster.options.election * 5, is_ready).await;
+    let waited = tokio::time::timeout(cluster.config.election * 5, is_ready).await;
     assert!(waited.is_err(), "node {id} is ready: {:?}", cluster.nodes[&id].groups_report().replicas);
 }
 
@@ -121,7 +121,7 @@ async fn a_new_disk_is_not_ready_before_it_votes_in_the_directory() {
     }
     firewall.close();
     let votes = || cluster.nodes[&3].groups_report().replicas[0].role != Role::Learner;
-    tokio::time::sleep(cluster.options.election * 5).await;
+    tokio::time::sleep(cluster.config.election * 5).await;
     assert!(cluster.nodes[&3].health() != Health::Ready || votes());
     firewall.open();
     until_ready(&cluster, 3).await;
@@ -140,14 +140,14 @@ async fn a_node_that_was_rolled_back_keeps_the_directory_from_being_founded() {
         cluster.restart(id).await;
         until_ready(&cluster, id).await;
     }
-    tokio::time::sleep(cluster.options.election).await;
+    tokio::time::sleep(cluster.config.election).await;
     let back = (1..=3).find(|id| cluster.nodes[id].status().role == Role::Follower).unwrap();
     cluster.shut_down(back).await;
     cluster.define = Box::new(|_| Vec::new());
     cluster.restart(back).await;
     cluster.change(Change::Release).await;
     // A cluster that may found its directory does so well within this time.
-    tokio::time::sleep(cluster.options.election * 6).await;
+    tokio::time::sleep(cluster.config.election * 6).await;
     assert!(cluster.directory().nodes.is_empty(), "{:?}", cluster.directory());
 }
 
@@ -169,11 +169,11 @@ async fn a_cluster_that_has_lost_its_directory_does_not_start_its_names_again() 
         }
     }
     firewall.open();
-    tokio::time::sleep(cluster.options.election * 2).await;
+    tokio::time::sleep(cluster.config.election * 2).await;
     cluster.kill(1).await;
-    let operator = cluster.operator().with_timeout(cluster.options.election * 10);
+    let operator = cluster.operator().with_timeout(cluster.config.election * 10);
     let removal = tokio::time::timeout(
-        cluster.options.election * 12,
+        cluster.config.election * 12,
         operator.change(Change::Remove { node: 1 }, None, |_| {}),
     )
     .await;

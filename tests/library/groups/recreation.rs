@@ -19,7 +19,7 @@ async fn a_monotonic_handle_continues_in_the_new_log() {
     cluster.kill(holder).await;
     cluster.lose_disk(holder);
     cluster.start_again(holder, IfEmpty::Replace).await.unwrap();
-    tokio::time::sleep(cluster.options.election * 20).await;
+    tokio::time::sleep(cluster.config.election * 20).await;
     cluster.operator().arrange(Arrangement::Recreate { group: FIRST }).await.unwrap();
     cluster.until_in_place().await;
 

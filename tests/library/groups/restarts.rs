@@ -33,7 +33,7 @@ async fn leaders_leave_and_come_back_in_a_rolling_restart_without_an_error() {
 #[ignore = "slow"]
 async fn a_node_hands_its_groups_over_before_it_shuts_down() {
     let mut cluster = defining(3, |_| vec![counts(9, None)]);
-    cluster.options.election = Duration::from_secs(1);
+    cluster.config.election = Duration::from_secs(1);
     let mut cluster = cluster.in_place().await;
     cluster.until_asleep().await;
     cluster.shut_down(1).await;
@@ -165,7 +165,7 @@ async fn a_build_that_breaks_or_lacks_the_groups_of_its_node_stops_a_rolling_res
         })
         .await;
     // A sound node is ready well within this time.
-    tokio::time::sleep(cluster.options.election * 4).await;
+    tokio::time::sleep(cluster.config.election * 4).await;
     assert_eq!(cluster.nodes[&1].health(), Health::CatchingUp);
 }
 
@@ -181,7 +181,7 @@ async fn a_hold_delays_the_first_groups_so_that_the_old_program_can_return() {
         cluster.restart(1).await;
         cluster.node(1).client().propose(1).await.unwrap();
         // One node founds its directory well within this time.
-        tokio::time::sleep(cluster.options.election * 2).await;
+        tokio::time::sleep(cluster.config.election * 2).await;
     }
     cluster.change(Change::Release).await;
     write_to_all(&cluster.counts().await, 1).await;
@@ -199,16 +199,16 @@ async fn the_only_replica_of_a_group_does_not_believe_its_wrong_clock_after_a_re
     // A follower of group 0 learns log time soonest, however busy the machine is.
     let id = (1..=3).find(|id| cluster.nodes[id].status().role == Role::Follower).unwrap();
     cluster.shut_down(id).await;
-    cluster.options.wall_clock = || unix_time() + 24 * HOUR.as_nanos() as u64;
+    cluster.config.wall_clock = || unix_time() + 24 * HOUR.as_nanos() as u64;
     cluster.restart(id).await;
     assert_no_timer_has_fired(&client, 1).await;
     // After a restart of all nodes, the group can elect its leader before group 0 knows the time. It waits for up to 30 heartbeats.
     for id in 1..=3 {
         cluster.kill(id).await;
     }
-    cluster.options.heartbeat = cluster.options.election / 2;
+    cluster.config.heartbeat = cluster.config.election / 2;
     let mut opened = vec![cluster.open(id, IfEmpty::Form).await.unwrap()];
-    cluster.options.wall_clock = unix_time;
+    cluster.config.wall_clock = unix_time;
     for other in (1..=3).filter(|other| *other != id) {
         opened.push(cluster.open(other, IfEmpty::Form).await.unwrap());
     }

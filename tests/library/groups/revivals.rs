@@ -25,7 +25,7 @@ async fn an_operator_revives_a_group_only_after_naming_all_lost_nodes() {
     for id in lost {
         cluster.kill(*id).await;
     }
-    tokio::time::sleep(cluster.options.election * 10).await;
+    tokio::time::sleep(cluster.config.election * 10).await;
     assert!(cluster.leaders().is_empty(), "silence alone must not revive a group");
     let refusal = operator.revive(&lost[..1]).await.unwrap_err().to_string();
     assert!(refusal.contains(&format!("node {} does not answer", lost[1])), "{refusal}");
@@ -65,7 +65,7 @@ async fn the_directory_continues_from_its_last_replica() {
         cluster.until("the new disk votes", || super::readiness::votes_in_group_0(&cluster, id)).await;
     }
     firewall.open();
-    tokio::time::sleep(cluster.options.election * 10).await;
+    tokio::time::sleep(cluster.config.election * 10).await;
     assert_ne!(cluster.nodes[&2].health(), Health::Ready);
     until_trouble(&cluster.operator(), "`lovebird groups revive directory").await;
     for group in [1, FIRST] {
@@ -96,7 +96,7 @@ async fn after_a_revival_neither_the_lost_nodes_nor_their_positions_count() {
         cluster.kill(*id).await;
     }
     cluster.restart(holders[2]).await;
-    tokio::time::sleep(cluster.options.election * 10).await;
+    tokio::time::sleep(cluster.config.election * 10).await;
     cluster.operator().for_group(FIRST).revive(lost).await.unwrap();
     let client = cluster.counts().await;
     for nth in 2..=4 {
@@ -129,13 +129,13 @@ async fn nodes_name_a_lost_majority_until_it_is_revived_and_do_not_call_it_lag()
     let operator = cluster.operator();
     until_trouble(&operator, &format!("`lovebird groups revive {}`", cluster.directory().label(FIRST))).await;
     until_trouble(&operator, "it waits for some of its groups").await;
-    tokio::time::sleep(cluster.options.election * 10).await;
+    tokio::time::sleep(cluster.config.election * 10).await;
     let said = troubles(&operator).await.concat();
     assert!(!said.contains("has not applied"), "{said}");
 
     cluster.operator().for_group(FIRST).revive(&[]).await.unwrap();
     cluster.until_in_place().await;
-    tokio::time::sleep(cluster.options.election * 5).await;
+    tokio::time::sleep(cluster.config.election * 5).await;
     let said = troubles(&operator).await.concat();
     assert!(!said.contains("revive"), "{said}");
 }
@@ -154,7 +154,7 @@ async fn a_revival_that_another_one_overtakes_has_succeeded() {
     write_to_all(&client, 1).await;
     let lost = [cluster.leaders()[&FIRST]];
     cluster.kill(lost[0]).await;
-    tokio::time::sleep(cluster.options.election * 10).await;
+    tokio::time::sleep(cluster.config.election * 10).await;
     cluster.make_leader(3).await;
     let operator = cluster.operator().for_group(FIRST);
     let said = operator.revive(&lost).await.unwrap();

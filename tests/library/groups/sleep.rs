@@ -16,8 +16,8 @@ async fn quiet_groups_send_no_messages_even_with_subscribers() {
     let sent = Arc::new(Mutex::new(BTreeMap::<&str, u64>::new()));
     let counter = sent.clone();
     let mut cluster = defining(3, |_| vec![counts(40, None)]);
-    cluster.options.election = Duration::from_secs(1);
-    cluster.options.heartbeat = Duration::from_millis(200);
+    cluster.config.election = Duration::from_secs(1);
+    cluster.config.heartbeat = Duration::from_millis(200);
     cluster.network = faulty_network(move |envelope| {
         if envelope.from != "client" && envelope.to != "client" {
             *counter.lock().unwrap().entry(envelope.kind).or_default() += 1;
@@ -65,9 +65,9 @@ async fn one_lost_heartbeat_does_not_mute_a_quiet_leader() {
     let (firewall, network) = Firewall::closed(Fault::Loss, |message| message.kind == "append reply");
     firewall.open();
     let mut cluster = defining(3, |_| vec![counts(1, None)]).on(network);
-    cluster.options = lovebird::Options::default();
+    cluster.config = lovebird::settings::Config::default();
     let cluster = cluster.in_place().await;
-    let (leader, lease) = (cluster.leaders()[&FIRST], cluster.options.election);
+    let (leader, lease) = (cluster.leaders()[&FIRST], cluster.config.election);
     let client = cluster.nodes[&leader].groups(super::support::NAME).await.unwrap().with_timeout(lease / 10);
     let key = keys(&client).remove(0);
     tokio::time::sleep(lease * 10).await;
@@ -85,7 +85,7 @@ async fn one_lost_heartbeat_does_not_mute_a_quiet_leader() {
 #[ignore = "slow"]
 async fn a_request_wakes_its_group_without_an_election_or_an_error() {
     let mut cluster = defining(3, |_| vec![counts(3, None)]);
-    cluster.options.election = Duration::from_secs(1);
+    cluster.config.election = Duration::from_secs(1);
     let cluster = cluster.in_place().await;
     let terms = || cluster.replicas(1).iter().map(|replica| replica.term).collect::<Vec<_>>();
     let before = terms();
@@ -94,7 +94,7 @@ async fn a_request_wakes_its_group_without_an_election_or_an_error() {
     for read in [None, Some(Read::Lease), Some(Read::Linearizable)] {
         cluster.until_asleep().await;
         // The leases end.
-        tokio::time::sleep(cluster.options.election).await;
+        tokio::time::sleep(cluster.config.election).await;
         for key in keys(&client) {
             match read {
                 None => assert_eq!(
@@ -217,7 +217,7 @@ async fn a_leader_that_has_slept_fetches_its_snapshot() {
     let fetched = Arc::new(Mutex::new(0));
     let counter = fetched.clone();
     let mut cluster = defining(3, |_| vec![counts(1, None)]);
-    cluster.options.snapshot_fetch_timeout = Some(Duration::from_secs(60));
+    cluster.config.snapshot_fetch_timeout = Some(Duration::from_secs(60));
     cluster.network = faulty_network(move |envelope| {
         *counter.lock().unwrap() += u32::from(envelope.kind == "snapshot piece");
         None
@@ -225,7 +225,7 @@ async fn a_leader_that_has_slept_fetches_its_snapshot() {
     let cluster = cluster.in_place().await;
     write_to_all(&cluster.counts().await, 1).await;
     // A leader gives up on a follower that is silent for ten election timeouts.
-    tokio::time::sleep(cluster.options.election * 14).await;
+    tokio::time::sleep(cluster.config.election * 14).await;
     let leader = Operator::over(&cluster.network.transport("operator"), [address(cluster.leaders()[&FIRST])]);
     leader.for_group(FIRST).take_snapshot().await.unwrap();
     assert!(*fetched.lock().unwrap() > 0);
@@ -236,7 +236,7 @@ async fn a_leader_that_has_slept_fetches_its_snapshot() {
 #[ignore = "slow"]
 async fn leaders_without_a_majority_give_way_to_the_only_node_that_reaches_one() {
     let cluster = defining(5, |_| vec![counts(5, None)]).with_fast_failover().in_place().await;
-    let election = cluster.options.election;
+    let election = cluster.config.election;
     let client = &cluster.nodes[&5].groups(super::support::NAME).await.unwrap().with_timeout(election * 2);
     write_to_all(client, 1).await;
     for from in 1..5 {
@@ -263,14 +263,14 @@ async fn a_node_with_a_long_election_timeout_does_not_seem_down_to_the_others() 
     let openings = Arc::new(Mutex::new(0));
     let counter = openings.clone();
     let mut cluster = defining(3, |_| vec![counts(1, None)]);
-    cluster.options.election = Duration::from_millis(500);
+    cluster.config.election = Duration::from_millis(500);
     cluster.network = faulty_network(move |envelope| {
         *counter.lock().unwrap() += u32::from(envelope.kind == "watch");
         None
     });
     let mut cluster = cluster.in_place().await;
     cluster.shut_down(3).await;
-    cluster.options.election = Duration::from_secs(5);
+    cluster.config.election = Duration::from_secs(5);
     cluster.restart(3).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lovebird::Options;
+use lovebird::settings::Config;
 use lovebird_tests::in_memory::LONG;
 use lovebird_tests::network::{Fault, faulty_network};
 use tokio::time::{Instant, sleep};
@@ -32,7 +32,7 @@ async fn start() -> (Cluster, Arc<Mutex<Processors>>) {
         Some(Fault::Delay(*done - now + (pause.unwrap_or(now) - now)))
     });
     let mut cluster = defining(3, |_| vec![counts(64, None)]).on(network);
-    cluster.options = Options::default();
+    cluster.config = Config::default();
     let cluster = cluster.in_place().await;
     cluster.until_asleep().await;
     (cluster, processors)

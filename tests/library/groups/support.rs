@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, join_all, try_join_all};
+use lovebird::settings::Config;
 use lovebird::{
-    Change, Directory, GroupClient, GroupId, Health, Node, NodeId, Options, Read, ReplicaActivity,
-    ReplicaStatus, Role, Standing,
+    Change, Directory, GroupClient, GroupId, Health, Node, NodeId, Read, ReplicaActivity, ReplicaStatus,
+    Role, Standing,
 };
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
@@ -40,7 +41,7 @@ pub fn defining(
     define: impl Fn(NodeId) -> Vec<GroupDefinition> + Send + Sync + 'static,
 ) -> Cluster {
     let mut cluster = Cluster::new(size, Sum::for_node);
-    cluster.options = Options { snapshot_records: 20, keep_records: 5, ..Options::default() };
+    cluster.config = Config { snapshot_records: 20, keep_records: 5, ..Config::default() };
     cluster.define = Box::new(define);
     cluster
 }

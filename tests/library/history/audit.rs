@@ -4,7 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use lovebird::{Audit, Divergence, Health, Options, Read, Service, StartError, Stopped};
+use lovebird::settings::Config;
+use lovebird::{Audit, Divergence, Health, Read, Service, StartError, Stopped};
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::transport::{
@@ -17,9 +18,9 @@ use tokio::time::Instant;
 use super::service::{Command, KEYS, Mixer, Probes, alarms, keeping, start, state_at, write};
 
 /// The default timeouts, for which the audit promises its speed.
-pub(super) fn options() -> Options {
-    let Options { heartbeat, election, .. } = Options::default();
-    Options { heartbeat, election, ..keeping(None) }
+pub(super) fn options() -> Config {
+    let Config { heartbeat, election, .. } = Config::default();
+    Config { heartbeat, election, ..keeping(None) }
 }
 
 /// Flips a bit after record 50. Record 53 is the first one whose reply shows it.
@@ -149,7 +150,7 @@ async fn an_extra_event_is_a_difference() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_node_goes_on_if_its_audit_only_warns() {
-    let cluster = with_damage_on_a_node_with(Options { audit: Audit::Warn, ..options() }).await;
+    let cluster = with_damage_on_a_node_with(Config { audit: Audit::Warn, ..options() }).await;
     for node in ALL {
         assert!(!finding(&cluster, node, |found| found.outvoted == [3]).await.has_stopped);
         wait_for_alarm(&cluster, node, |text| text.contains("node 3 differs from a majority at record 53"))
@@ -162,7 +163,7 @@ async fn a_node_goes_on_if_its_audit_only_warns() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_repair_borrows_no_state_from_an_outvoted_leader() {
-    let (cluster, probes) = start(3, Options { audit: Audit::Warn, ..options() }).await;
+    let (cluster, probes) = start(3, Config { audit: Audit::Warn, ..options() }).await;
     cluster.make_leader(1).await;
     flip(&probes, 1);
     write(&cluster.client(), 1..=60).await;
@@ -177,14 +178,14 @@ async fn a_repair_borrows_no_state_from_an_outvoted_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replay_convicts_a_damaged_node_during_an_upgrade() {
-    let cluster = with_damage_on_a_node_with(Options { build: 7, ..options() }).await;
+    let cluster = with_damage_on_a_node_with(Config { build: 7, ..options() }).await;
     assert_eq!(finding(&cluster, 3, |found| found.has_stopped).await.first, 53);
 }
 
-async fn with_damage_on_a_node_with(other: Options) -> Cluster<Mixer> {
+async fn with_damage_on_a_node_with(other: Config) -> Cluster<Mixer> {
     let (mut cluster, probes) = start(3, options()).await;
     cluster.kill(3).await;
-    cluster.set_options(other);
+    cluster.config = other;
     cluster.restart(3).await;
     flip(&probes, 3);
     write(&cluster.client(), 1..=60).await;
@@ -208,7 +209,7 @@ async fn two_nodes_cannot_tell_who_is_wrong_until_the_third_returns() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_digest_of_the_state_finds_what_no_reply_shows() {
-    let (cluster, probes) = start(3, Options { audit_states_every: Some(100), ..options() }).await;
+    let (cluster, probes) = start(3, Config { audit_states_every: Some(100), ..options() }).await;
     probes.flips.lock().unwrap().insert(2, (150, KEYS));
     let client = cluster.client();
     for index in 1..=200 {
@@ -231,7 +232,7 @@ async fn an_outvoted_replica_starts_again_only_if_the_audit_merely_warns() {
     cluster.kill(3).await;
     let refusal = cluster.start_again(3, IfEmpty::Form).await.unwrap_err();
     assert!(matches!(refusal, StartError::Stopped(Stopped::Diverged { index: 53 })), "{refusal:?}");
-    cluster.set_options(Options { audit: Audit::Warn, ..options() });
+    cluster.config = Config { audit: Audit::Warn, ..options() };
     cluster.restart(3).await;
     cluster.applied(60).await;
 }
@@ -240,7 +241,7 @@ async fn an_outvoted_replica_starts_again_only_if_the_audit_merely_warns() {
 #[ignore = "slow"]
 async fn the_audit_keeps_up_with_marks_that_come_faster_than_its_rounds() {
     let election = Duration::from_secs(4);
-    let (cluster, probes) = start(3, Options { audit_states_every: Some(1), election, ..options() }).await;
+    let (cluster, probes) = start(3, Config { audit_states_every: Some(1), election, ..options() }).await;
     probes.flips.lock().unwrap().insert(2, (15, KEYS));
     let client = cluster.client();
     for index in 1..=16 {
@@ -272,7 +273,7 @@ async fn a_difference_that_nobody_can_decide_does_not_block_later_verdicts() {
 #[ignore = "slow"]
 async fn a_replica_waits_for_the_marks_of_slower_ones() {
     let make = |node| OddState::Slow(SlowToWrite(node != 2));
-    let cluster = Cluster::start_with(3, Options { audit_states_every: Some(1), ..options() }, make).await;
+    let cluster = Cluster::start_with(3, Config { audit_states_every: Some(1), ..options() }, make).await;
     let client = cluster.client_at("writer", &[1]).with_timeout(LONG);
     while cluster.node(2).health() != Health::Stopped {
         assert!(client.propose(String::new()).await.unwrap().index < 100, "node 2 still serves");

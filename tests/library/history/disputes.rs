@@ -3,7 +3,8 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use lovebird::{Audit, Event, Health, Options, Read};
+use lovebird::settings::Config;
+use lovebird::{Audit, Event, Health, Read};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::disk::{Call, Fault};
 use lovebird_tests::in_memory::{ALL, Cluster, Gate, LONG, until};
@@ -69,12 +70,12 @@ async fn a_difference_is_found_again_after_a_restart_and_ends_when_the_others_ar
 async fn a_restart_does_not_turn_a_copy_into_a_witness() {
     let mut cluster = cluster_with_a_dispute(51).await;
     // Node 3 must remember its snapshot although its audit is off, and although its first attempt to store that fails.
-    cluster.set_options(Options { audit: Audit::Off, ..options() });
+    cluster.config = Config { audit: Audit::Off, ..options() };
     cluster.disk(3).fail_within(Path::new("audit.new"), Fault::Create, 1, ErrorKind::StorageFull);
     cluster.restart(3).await;
     cluster.applied(60).await;
     assert_eq!(cluster.disk(3).pending_failures(), 0);
-    cluster.set_options(options());
+    cluster.config = options();
     for node in [3, 2] {
         cluster.kill(node).await;
         cluster.restart(node).await;
@@ -113,11 +114,11 @@ async fn a_snapshot_that_is_offered_before_a_difference_but_installed_after_it_m
 #[ignore = "slow"]
 async fn an_old_dispute_and_own_snapshots_do_not_protect_a_damaged_replica() {
     for snapshot_fetch_timeout in [None, Some(LONG)] {
-        damage_a_replica_after_an_old_dispute(Options { snapshot_fetch_timeout, ..options() }).await;
+        damage_a_replica_after_an_old_dispute(Config { snapshot_fetch_timeout, ..options() }).await;
     }
 }
 
-async fn damage_a_replica_after_an_old_dispute(options: Options) {
+async fn damage_a_replica_after_an_old_dispute(options: Config) {
     let (mut cluster, probes) = start(3, options).await;
     let client = cluster.client();
     cluster.make_leader(1).await;
@@ -172,7 +173,7 @@ async fn a_node_that_returns_from_its_own_snapshot_decides_a_dispute_and_ends_it
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_replaces_the_snapshot_that_it_has_fetched_from_a_damaged_follower() {
-    let (cluster, probes) = start(3, Options { snapshot_fetch_timeout: Some(LONG), ..options() }).await;
+    let (cluster, probes) = start(3, Config { snapshot_fetch_timeout: Some(LONG), ..options() }).await;
     cluster.make_leader(1).await;
     flip(&probes, 2);
     let client = cluster.client_at("writer", &[1]);
@@ -185,7 +186,7 @@ async fn a_leader_replaces_the_snapshot_that_it_has_fetched_from_a_damaged_follo
 
 #[tokio::test(start_paused = true)]
 async fn a_fetched_snapshot_is_replaced_even_if_no_record_follows() {
-    let (mut cluster, probes) = start(3, Options { snapshot_fetch_timeout: Some(LONG), ..options() }).await;
+    let (mut cluster, probes) = start(3, Config { snapshot_fetch_timeout: Some(LONG), ..options() }).await;
     cluster.make_leader(1).await;
     flip(&probes, 2);
     write(&cluster.client_at("writer", &[1]), 1..=53).await;
@@ -204,7 +205,7 @@ async fn a_fetched_snapshot_is_replaced_even_if_no_record_follows() {
 async fn a_leader_that_starts_from_a_fetched_snapshot_is_a_copy() {
     let (mut cluster, probes) = start(3, options()).await;
     // Without its audit, node 1 does not notice the damage. So it keeps the snapshot that it fetches from node 2.
-    cluster.set_options(Options { audit: Audit::Off, snapshot_fetch_timeout: Some(LONG), ..options() });
+    cluster.config = Config { audit: Audit::Off, snapshot_fetch_timeout: Some(LONG), ..options() };
     cluster.kill(1).await;
     cluster.restart(1).await;
     cluster.make_leader(1).await;
@@ -213,7 +214,7 @@ async fn a_leader_that_starts_from_a_fetched_snapshot_is_a_copy() {
     finding(&cluster, 3, |_| true).await;
     snapshot(&cluster, &[1], 60).await;
     probes.flips.lock().unwrap().clear();
-    cluster.set_options(options());
+    cluster.config = options();
     cluster.kill(1).await;
     cluster.restart(1).await;
     write(&cluster.client(), 61..=70).await;
@@ -224,7 +225,7 @@ async fn a_leader_that_starts_from_a_fetched_snapshot_is_a_copy() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_leader_that_has_agreed_and_then_starts_from_an_older_fetched_snapshot_is_a_copy() {
-    let (mut cluster, probes) = start(3, Options { snapshot_fetch_timeout: Some(LONG), ..options() }).await;
+    let (mut cluster, probes) = start(3, Config { snapshot_fetch_timeout: Some(LONG), ..options() }).await;
     cluster.make_leader(1).await;
     flip(&probes, 2);
     let client = cluster.client_at("writer", &[1]);
@@ -250,7 +251,7 @@ async fn a_leader_that_has_agreed_and_then_starts_from_an_older_fetched_snapshot
     write(&client, 53..=60).await;
     finding(&cluster, 3, |_| true).await;
     probes.flips.lock().unwrap().clear();
-    cluster.set_options(options());
+    cluster.config = options();
     cluster.restart(1).await;
     cluster.applied(60).await;
     // The copy must remember where its state comes from, even after it has written a snapshot itself.
@@ -265,9 +266,9 @@ async fn a_leader_that_has_agreed_and_then_starts_from_an_older_fetched_snapshot
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_start_from_a_fetched_snapshot_makes_a_copy_for_all_records_in_the_log() {
-    let options = Options { keep_records: 1000, ..options() };
+    let options = Config { keep_records: 1000, ..options() };
     let (mut cluster, probes) = start(3, options).await;
-    cluster.set_options(Options { audit: Audit::Off, snapshot_fetch_timeout: Some(LONG), ..options });
+    cluster.config = Config { audit: Audit::Off, snapshot_fetch_timeout: Some(LONG), ..options };
     cluster.kill(1).await;
     cluster.restart(1).await;
     cluster.make_leader(1).await;
@@ -277,7 +278,7 @@ async fn a_start_from_a_fetched_snapshot_makes_a_copy_for_all_records_in_the_log
     write(&client, 1..=51).await;
     snapshot(&cluster, &[1], 51).await;
     write(&client, 52..=60).await;
-    cluster.set_options(options);
+    cluster.config = options;
     cluster.kill(1).await;
     cluster.restart(1).await;
     cluster.applied(60).await;

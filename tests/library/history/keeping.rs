@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lovebird::{Client, Keep, Options, Read};
+use lovebird::settings::Config;
+use lovebird::{Client, Keep, Read};
 use lovebird_core::ports::runtime;
 use lovebird_storage::disk::Call;
 use lovebird_tests::in_memory::{ALL, Cluster, HookedSum, LONG, ServiceCall, restart_all, until};
@@ -131,7 +132,7 @@ async fn each_node_warns_before_it_deletes_what_a_registered_subscriber_needs() 
 
 #[tokio::test(start_paused = true)]
 async fn a_subscriber_of_outputs_needs_a_snapshot_and_many_subscribers_share_one_warning() {
-    let (cluster, _) = start(3, Options { keep_records: 50, ..keeping(None) }).await;
+    let (cluster, _) = start(3, Config { keep_records: 50, ..keeping(None) }).await;
     let client = cluster.client();
     write(&client, 1..=100).await;
     client.subscribe(95).register("records").await.unwrap();
@@ -160,7 +161,7 @@ async fn a_start_deletes_nothing_by_age_even_if_both_clocks_are_wrong() {
 
 #[tokio::test(start_paused = true)]
 async fn the_log_has_a_limit_of_its_own() {
-    let (cluster, _) = start(1, Options { history_log_bytes: 1, ..keeping(Some(EVERYTHING)) }).await;
+    let (cluster, _) = start(1, Config { history_log_bytes: 1, ..keeping(Some(EVERYTHING)) }).await;
     stretches(&cluster, &cluster.client(), 0..3).await;
     assert_history_begins(&cluster, 300).await;
 }
@@ -172,7 +173,7 @@ async fn old_history_goes_even_while_snapshots_fail() {
     let keep = Some(Keep { time: Duration::from_secs(2), ..EVERYTHING });
     let make =
         HookedSum::factory(|_, call| assert!(call != ServiceCall::Snapshot || !FAILS.load(Ordering::SeqCst)));
-    let cluster = Cluster::start_with(1, Options { snapshot_records: 10, ..keeping(keep) }, make).await;
+    let cluster = Cluster::start_with(1, Config { snapshot_records: 10, ..keeping(keep) }, make).await;
     let status = || cluster.node(1).status();
     for fails in [false, true] {
         FAILS.store(fails, Ordering::SeqCst);

@@ -49,7 +49,7 @@ async fn a_leader_with_a_short_history_lets_another_voter_fill_the_disk() {
     // Node 1 runs for a while with a lower limit.
     for keep in [Keep { records: 1, ..KEEP }, KEEP] {
         cluster.shut_down(1).await;
-        cluster.set_options(keeping(Some(keep)));
+        cluster.config = keeping(Some(keep));
         cluster.restart(1).await;
         until("its history is short", || (cluster.node(1).status().first > FIRST + 1).then_some(())).await;
     }

@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use lovebird::{Context, Options, Outputs, Read, SubscribeError};
+use lovebird::settings::Config;
+use lovebird::{Context, Outputs, Read, SubscribeError};
 use lovebird_tests::in_memory::{ALL, Cluster, LONG, until};
 use lovebird_tests::services::scripted::{COUNTING, Rules, State};
 use tokio::time::Instant;
@@ -241,7 +242,7 @@ async fn a_watch_continues_a_list_on_any_node() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_from_just_before_a_snapshot_is_told_to_keep_history_and_then_works() {
     for keep in [None, Some(EVERYTHING)] {
-        let (cluster, _) = start(1, Options { keep_records: 30, ..keeping(keep) }).await;
+        let (cluster, _) = start(1, Config { keep_records: 30, ..keeping(keep) }).await;
         write(&cluster.client(), 1..=100).await;
         snapshot(&cluster, &[1], 100).await;
         let mut outputs = cluster.client().outputs(99);

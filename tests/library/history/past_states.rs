@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lovebird::{Cause, Change, Client, NodeBuilder, Options, QueryError, Read, ReplayLimits, Standing};
+use lovebird::settings::Config;
+use lovebird::{Cause, Change, Client, NodeBuilder, QueryError, Read, ReplayLimits, Standing};
 use lovebird_core::ports::runtime::random_u64;
 use lovebird_core::ports::transport::Question;
 use lovebird_tests::harness::ports;
@@ -41,7 +42,7 @@ async fn disturb(cluster: &mut Cluster<Mixer>, step: u64) {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn random_past_states_equal_an_independent_replay_while_members_change_and_die() {
-    let options = Options { keep: Some(EVERYTHING), snapshot_records: 150, keep_records: 10, ..quick() };
+    let options = Config { keep: Some(EVERYTHING), snapshot_records: 150, keep_records: 10, ..quick() };
     let (mut cluster, _) = start(3, options).await;
     let (log, stop) = (Arc::new(Mutex::new(BTreeMap::new())), Arc::new(AtomicBool::new(false)));
     let writers = [0; 4].map(|_| {
@@ -143,7 +144,7 @@ async fn stuck_replays_are_bounded_and_stop_neither_writes_nor_reads() {
 #[tokio::test(start_paused = true)]
 async fn a_replay_that_panics_or_is_too_large_fails_only_its_caller() {
     let replays = ReplayLimits { state_bytes: 20, ..ReplayLimits::default() };
-    let (cluster, probes) = start(1, Options { replays, ..keeping(None) }).await;
+    let (cluster, probes) = start(1, Config { replays, ..keeping(None) }).await;
     let client = cluster.client();
     let refusal = async |index| match client.query((), Read::AsOf(index)).await.unwrap_err() {
         QueryError::Unavailable { reason, cause: Cause::Refused, .. } => reason,

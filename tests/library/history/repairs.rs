@@ -69,7 +69,7 @@ async fn damaged_memory_is_repaired_without_an_operator() {
     let probes = Arc::new(Probes::default());
     flip(&probes, 2);
     let cluster = Cluster::new(3, move |node| Mixer::new(node, &probes));
-    let cluster = cluster.with_options(options()).with_automatic_repairs().started().await;
+    let cluster = cluster.with_config(options()).started().await;
     write(&cluster.client(), 1..=60).await;
     until("the old state is aside", || cluster.disk(2).exists("aside".as_ref()).unwrap().then_some(())).await;
     write(&cluster.client(), 61..=70).await;

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lovebird::{Client, Context, Keep, Options, Service, StateMachine};
+use lovebird::settings::Config;
+use lovebird::{Client, Context, Keep, Service, StateMachine};
 use lovebird_tests::in_memory::{Cluster, Gate, operator, steady};
 use serde::{Deserialize, Serialize};
 
@@ -116,11 +117,11 @@ impl StateMachine for Mixer {
 }
 
 /// Options under which a node takes snapshots only on request, and keeps no records beyond its history.
-pub fn keeping(keep: Option<Keep>) -> Options {
-    Options { keep, snapshot_records: u64::MAX, keep_records: 0, ..steady() }
+pub fn keeping(keep: Option<Keep>) -> Config {
+    Config { keep, snapshot_records: u64::MAX, keep_records: 0, ..steady() }
 }
 
-pub async fn start(size: u64, options: Options) -> (Cluster<Mixer>, Arc<Probes>) {
+pub async fn start(size: u64, options: Config) -> (Cluster<Mixer>, Arc<Probes>) {
     let probes = Arc::new(Probes::default());
     let shared = probes.clone();
     let make = move |node| Mixer::new(node, &shared);

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-use lovebird::{Health, Options, Read};
+use lovebird::settings::Config;
+use lovebird::{Health, Read};
 use lovebird_tests::in_memory::{ALL, Cluster};
 use lovebird_tests::services::account::Account;
 
@@ -28,7 +29,7 @@ async fn a_reply_with_two_forms_stops_no_node() {
 async fn an_upgrade_that_changes_a_reply_stops_no_node() {
     let mut cluster = Cluster::start_with(3, options(), |_| Account::default()).await;
     cluster.set_service(|_| Account::with_fee(1));
-    cluster.options.build = 7;
+    cluster.config.build = 7;
     for node in ALL {
         cluster.shut_down(node).await;
         cluster.restart(node).await;
@@ -57,7 +58,7 @@ async fn a_changed_rule_without_a_new_version_is_noticed_at_the_next_start() {
 async fn a_replay_does_not_rewind_a_shared_state() {
     let account = Account::default();
     let cluster =
-        Cluster::start_with(1, Options { keep: Some(EVERYTHING), ..options() }, move |_| account.clone())
+        Cluster::start_with(1, Config { keep: Some(EVERYTHING), ..options() }, move |_| account.clone())
             .await;
     let client = cluster.client();
     for _ in 0..5 {

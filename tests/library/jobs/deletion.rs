@@ -61,16 +61,12 @@ async fn a_program_that_has_dropped_its_last_job_adds_a_node() {
     first.shutdown().await;
     let first = builder(1).start().await.unwrap();
 
-    let second = builder(2).allow_feeds().start().await.unwrap();
+    let second = builder(2).start().await.unwrap();
     add(2).await.unwrap();
 
-    // Only a node with an empty disk asks the cluster for its names.
-    builder(3).allow_feeds().start().await.unwrap().shutdown().await;
-    let third = builder(3).allow_feeds().start().await.unwrap();
-    let text = add(3).await.unwrap_err().to_string();
-    assert!(text.contains("`NodeBuilder::allow_jobs`"), "{text}");
-    third.shutdown().await;
-    let third = builder(3).allow_jobs().start().await.unwrap();
+    // This node restarts before it is added.
+    builder(3).start().await.unwrap().shutdown().await;
+    let third = builder(3).start().await.unwrap();
     add(3).await.unwrap();
     tokio::join!(first.abort(), second.abort(), third.abort());
 }

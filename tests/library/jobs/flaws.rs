@@ -1,8 +1,8 @@
 //! A version that has missed or repeated input says so.
 
-use lovebird::Options;
 use lovebird::feeds::{FIRST, FeedOperator, Start};
 use lovebird::jobs::{JobOperator, JobVersion, VersionStatus};
+use lovebird::settings::Config;
 use lovebird_tests::in_memory::{Cluster, quick, restart_all, until};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
@@ -33,7 +33,7 @@ fn assert_says(status: &VersionStatus, text: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn a_job_that_is_added_after_a_purge_names_what_it_has_missed() {
-    let options = Options { keep_records: 0, ..quick() };
+    let options = Config { keep_records: 0, ..quick() };
     let mut cluster = Cluster::start_with(1, options, Shop::for_node).await;
     for sale in 1..=8 {
         cluster.client().propose(sell([sale])).await.unwrap();

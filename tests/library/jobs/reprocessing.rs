@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use lovebird::feeds::{FIRST, FeedOperator, Start};
 use lovebird::jobs::{JobOperator, Stage};
-use lovebird::{OperatorError, Options, Primary};
+use lovebird::settings::Config;
+use lovebird::{OperatorError, Primary};
 use lovebird_tests::harness::soak::Rng;
 use lovebird_tests::in_memory::{Cluster, quick, until};
 use tokio::time::{sleep, timeout};
@@ -229,7 +230,7 @@ async fn a_log_that_is_too_short_is_named_before_anything_begins() {
         without_inputs(number, 1)
             .stream_by_log_time(sales.clone(), |_, sale| [Input::Click(click("home", sale))])
     };
-    let cluster = Cluster::new(1, |_| Primary::<Shop>::default()).with_options(Options {
+    let cluster = Cluster::new(1, |_| Primary::<Shop>::default()).with_config(Config {
         snapshot_records: 20,
         keep_records: 2,
         ..quick()

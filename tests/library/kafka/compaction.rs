@@ -8,9 +8,9 @@ use super::*;
 type Rows = Table<String, String>;
 
 async fn with_table() -> (Cluster, TableClient<String, String>) {
-    let options = Options { snapshot_records: 20, keep_records: 0, ..Options::default() };
+    let options = Config { snapshot_records: 20, keep_records: 0, ..Config::default() };
     let cluster =
-        Cluster::new(1, Sum::for_node).with_options(options).with_groups(NAME, 1, |_| Rows::default());
+        Cluster::new(1, Sum::for_node).with_config(options).with_groups(NAME, 1, |_| Rows::default());
     let cluster = cluster.with_groups(Offsets::NAME, 1, |_| Offsets::default()).started().await;
     let rows = TableClient::from(cluster.groups::<Rows>(NAME).await);
     (cluster, rows)

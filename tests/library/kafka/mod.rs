@@ -6,9 +6,10 @@ mod failover;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use lovebird::settings::Config;
 use lovebird::tables::{Change, Table, TableClient};
 use lovebird::topics::{Retention, Topic};
-use lovebird::{Action, Caller, Client, Denied, Limits, Options};
+use lovebird::{Action, Caller, Client, Denied, Limits};
 use lovebird_kafka::{Offsets, Port, commands, events};
 use lovebird_tests::in_memory::{ALL, Sum};
 use lovebird_tests::kafka::Consumer;
@@ -30,7 +31,7 @@ const INVALID_COMMIT_OFFSET_SIZE: i16 = 28;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
 fn nodes(size: u64, groups: u32) -> Cluster {
-    Cluster::new(size, Sum::for_node).with_options(Options::default()).with_topic::<String>(
+    Cluster::new(size, Sum::for_node).with_config(Config::default()).with_topic::<String>(
         NAME,
         groups,
         Retention::forever(),
@@ -99,8 +100,8 @@ async fn only_a_search_for_the_coordinator_ends_a_long_poll_early() {
 #[tokio::test(start_paused = true)]
 async fn all_messages_arrive_within_the_size_limit_with_any_budget() {
     for held_bytes in [1, Limits::default().held_bytes] {
-        let options = Options { limits: Limits { held_bytes, ..Limits::default() }, ..Options::default() };
-        let cluster = nodes(1, 3).with_options(options).in_place().await;
+        let options = Config { limits: Limits { held_bytes, ..Limits::default() }, ..Config::default() };
+        let cluster = nodes(1, 3).with_config(options).in_place().await;
         let large = "x".repeat(100_000);
         for group in 0..3 {
             for lines in [&["small"; 100][..], &[&large], &["small"; 100]] {

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lovebird::{Change, Node, Operator, Options, Read, Role, Standing, connect};
+use lovebird::settings::Config;
+use lovebird::{Change, Node, Operator, Read, Role, Standing, connect};
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::ports::transport::{Endpoint, Transport};
 use lovebird_storage::{LogOptions, MemoryDisk};
@@ -37,7 +38,7 @@ async fn no_connection_stays_open_to_an_address_from_a_refused_change() {
     let mut parts = in_memory::parts(&network, disk, id, members, &LogOptions::default());
     let made = Arc::new(Mutex::new(Vec::new()));
     parts.transport = Arc::new(TrackingTransport { inner: network.transport("alone"), made: made.clone() });
-    let options = Options { listens_before_founding: false, ..in_memory::quick() };
+    let options = Config { listens_before_founding: false, ..in_memory::quick() };
     let node = Node::open(Sum::default(), parts, options).await.unwrap();
     network.register("alone", node.endpoint());
     node.join().await.unwrap();

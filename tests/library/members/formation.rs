@@ -277,7 +277,7 @@ async fn a_dropped_leader_stops_although_its_client_exists() {
 
 #[tokio::test(start_paused = true)]
 async fn a_founder_that_is_outbid_while_it_listens_claims_again() {
-    let mut cluster = Cluster::start_with(3, lovebird::Options::default(), Sum::for_node).await;
+    let mut cluster = Cluster::start_with(3, lovebird::settings::Config::default(), Sum::for_node).await;
     // The founder of a test cluster does not listen at its first start. So start again on empty disks.
     cluster.kill_all().await;
     (1..=3).for_each(|id| cluster.lose_disk(id));

@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
-use lovebird::{Change, Options, Read};
+use lovebird::settings::Config;
+use lovebird::{Change, Read};
 
 use lovebird_tests::in_memory::{Cluster, Sum, operator, quick, steady};
 
 /// Starts another cluster, whose nodes have the same ids but other disks.
 async fn another(size: u64) -> Cluster<Sum> {
-    let options = Options { listens_before_founding: false, ..quick() };
+    let options = Config { listens_before_founding: false, ..quick() };
     let mut cluster = Cluster::start_with(size, options, Sum::for_node).await;
     cluster.kill_all().await;
     for node in 1..=size {

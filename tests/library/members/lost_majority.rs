@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::{Change, OperatorError, Options, Read, Standing};
+use lovebird::settings::Config;
+use lovebird::{Change, OperatorError, Read, Standing};
 use lovebird_core::node::formation::IfEmpty;
 
 use lovebird_tests::in_memory::{Cluster, Sum, operator, steady, three_nodes, until};
@@ -28,7 +29,7 @@ async fn an_uncommitted_change_is_reported_neither_as_done_nor_as_refused() {
     let (firewall, network) =
         Firewall::closed(Fault::Loss, |message| message.kind == "append" && message.bytes > 140);
     firewall.open();
-    let options = Options { election: Duration::from_secs(3), ..steady() };
+    let options = Config { election: Duration::from_secs(3), ..steady() };
     let mut cluster = Cluster::start_on(network, 3, options, Sum::for_node).await;
     cluster.make_leader(1).await;
     cluster.client().propose(1).await.unwrap();

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use lovebird::{Options, StartError, Stopped};
+use lovebird::settings::Config;
+use lovebird::{StartError, Stopped};
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
@@ -21,7 +22,7 @@ use lovebird_tests::fake_node::empty_append;
 use lovebird_tests::in_memory::{Cluster, LONG, Sum, increment, quick, steady, stop_reason, until};
 
 /// Returns three nodes that have applied `writes` records. Also returns the ids of the leader and of one follower.
-async fn cluster(options: Options, writes: u64) -> (Cluster<Sum>, u64, u64) {
+async fn cluster(options: Config, writes: u64) -> (Cluster<Sum>, u64, u64) {
     let cluster = Cluster::start_with(3, options, Sum::for_node).await;
     increment(&cluster, &cluster.ids(), writes).await;
     cluster.applied(writes).await;
@@ -66,7 +67,7 @@ async fn copy_from_before_the_last_start_is_refused_by_a_node_that_saw_that_star
 #[tokio::test(start_paused = true)]
 async fn copy_of_the_running_directory_is_refused_by_the_leader_that_got_acknowledgements_since() {
     // With this long election timeout, the same node stays the leader. A new leader would not know the follower's acknowledgements.
-    let options = Options { election: Duration::from_secs(3), ..quick() };
+    let options = Config { election: Duration::from_secs(3), ..quick() };
     let (mut cluster, leader, follower) = cluster(options, 2).await;
     let copy = cluster.disk(follower).copy();
     increment(&cluster, &[leader], 3).await;
@@ -201,7 +202,7 @@ async fn node_that_crashes_repeatedly_can_always_rejoin() {
 /// Returns three nodes and an older copy of the leader's disk. After the copy was made, the leader and the first follower stored more
 /// entries. Then the leader was stopped. The second follower does not have these entries, so it would vote for a node on the older copy.
 async fn outdated_leader() -> (Cluster<Sum>, u64, [u64; 2], MemoryDisk) {
-    let (mut cluster, leader, witness) = cluster(Options::default(), 1).await;
+    let (mut cluster, leader, witness) = cluster(Config::default(), 1).await;
     let behind = cluster.others(leader)[1];
     let known = || cluster.remembers(witness, leader).and(cluster.remembers(behind, leader));
     until("the others know of the leader's start", known).await;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lovebird::{Change, ClientOptions, Committed, Node, Options, Read, Standing};
+use lovebird::settings::Config;
+use lovebird::{Change, ClientOptions, Committed, Node, Read, Standing};
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::LogOptions;
@@ -121,7 +122,7 @@ async fn older_copy_does_not_become_leader_before_it_has_asked_the_others() {
 
 #[tokio::test(start_paused = true)]
 async fn older_copy_of_the_leader_is_refused_even_if_it_lacks_only_the_last_write() {
-    let mut cluster = Cluster::start_with(3, Options::default(), Sum::for_node).await;
+    let mut cluster = Cluster::start_with(3, Config::default(), Sum::for_node).await;
     let leader = cluster.leader().await;
     let [witness, behind] = cluster.others(leader)[..] else { unreachable!() };
     let client = cluster.client_at("client", &[leader]);
@@ -152,7 +153,7 @@ async fn older_copy_of_the_leader_is_refused_even_if_it_lacks_only_the_last_writ
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn replicas_stay_equal_if_an_older_copy_starts_just_before_the_node_that_can_refuse_it() {
-    let mut cluster = Cluster::start_with(3, Options::default(), Sum::for_node).await;
+    let mut cluster = Cluster::start_with(3, Config::default(), Sum::for_node).await;
     cluster.client_at("client", &[1, 2, 3]).propose(1).await.unwrap();
     cluster.applied(1).await;
     // Stops node 3 first. Then node 1 restarts, and node 2 records this restart on its disk.
@@ -170,7 +171,7 @@ async fn replicas_stay_equal_if_an_older_copy_starts_just_before_the_node_that_c
     let log_options = LogOptions { missing: IfMissing::Refuse, ..LogOptions::default() };
     let mut parts = parts(&cluster.network, Arc::new(copy), RaftId::new(1, 1), members, &log_options);
     parts.identity.starts = 100;
-    let older = Node::open(Sum::default(), parts, Options::default()).await.unwrap();
+    let older = Node::open(Sum::default(), parts, Config::default()).await.unwrap();
     cluster.network.register(&cluster.address(1), older.endpoint());
     let joining = older.clone();
     let joined = tokio::spawn(async move {

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::{Caller, CallerRole, Change, ClientOptions, NodeBuilder, Options, Read, Standing, Stopped};
+use lovebird::settings::Config;
+use lovebird::{Caller, CallerRole, Change, ClientOptions, NodeBuilder, Read, Standing, Stopped};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::MemoryDisk;
 
@@ -14,7 +15,7 @@ async fn change(cluster: &Cluster<Sum>, change: Change) {
 }
 
 /// Node 1 formed this cluster alone. Nodes 2 and 3 were added later.
-async fn cluster_grown_from_one(options: Options) -> Cluster<Sum> {
+async fn cluster_grown_from_one(options: Config) -> Cluster<Sum> {
     let mut cluster = Cluster::start_with(1, options, Sum::for_node).await;
     for node in [2, 3] {
         cluster.join(node).await;
@@ -43,7 +44,7 @@ async fn node_that_founded_alone_does_not_found_again_on_an_empty_disk() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn lone_founder_does_not_found_again_after_a_power_cut() {
-    let mut cluster = cluster_grown_from_one(Options::default()).await;
+    let mut cluster = cluster_grown_from_one(Config::default()).await;
     cluster.client_at("client", &[1]).propose(5).await.unwrap();
     cluster.applied(1).await;
     cluster.kill_all().await;

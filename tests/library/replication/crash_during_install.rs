@@ -5,7 +5,8 @@ use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 
-use lovebird::{Model, Node, Options};
+use lovebird::settings::Config;
+use lovebird::{Model, Node};
 use lovebird_core::format::entry::{Entry, EntryKind};
 use lovebird_core::format::fence::FenceState;
 use lovebird_core::format::identity::{ClusterId, Identity, Membership, RaftId};
@@ -104,7 +105,7 @@ async fn snapshot_wins(entries: Vec<Entry>, last: (u64, u64)) {
         transport: Arc::new(GrpcTransport::new()),
         guard: Box::new(log),
     };
-    let node = Node::open(Sum::default(), parts, Options::default()).await.unwrap();
+    let node = Node::open(Sum::default(), parts, Config::default()).await.unwrap();
     let status = node.status();
     assert_eq!((status.applied, status.first, status.last), (17, 18, 17));
     let state = group.state();

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use lovebird::{Event, Options, Read};
+use lovebird::settings::Config;
+use lovebird::{Event, Read};
 use lovebird_storage::Disk;
 
 use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
@@ -21,7 +22,7 @@ pub fn damage_newest_snapshot(cluster: &Cluster<Sum>, id: u64) {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_replica_gets_another_snapshot_if_the_first_one_is_damaged() {
-    let options = Options { snapshot_records: 10, keep_records: 0, ..quick() };
+    let options = Config { snapshot_records: 10, keep_records: 0, ..quick() };
     let mut cluster = Cluster::start_with(3, options, Sum::for_node).await;
     let leader = cluster.leader().await;
     let late = cluster.others(leader)[0];
@@ -46,7 +47,7 @@ async fn a_replica_gets_another_snapshot_if_the_first_one_is_damaged() {
 
 #[tokio::test(start_paused = true)]
 async fn a_subscriber_gets_the_state_from_another_snapshot_if_one_is_damaged() {
-    let options = Options { snapshot_records: 10, keep_records: 0, ..quick() };
+    let options = Config { snapshot_records: 10, keep_records: 0, ..quick() };
     let mut cluster = Cluster::start_with(1, options, Sum::for_node).await;
     let client = cluster.client_at("client", &[1]);
     for _ in 0..10 {

@@ -9,7 +9,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird::{Node, Options, ProposeError, Read, Stopped};
+use lovebird::settings::Config;
+use lovebird::{Node, ProposeError, Read, Stopped};
 use lovebird_core::format::identity::RaftId;
 use lovebird_storage::disk::{Call, Fault};
 use lovebird_storage::{Disk, LogOptions, MemoryDisk};
@@ -41,7 +42,7 @@ async fn start_with(
     let disk = Arc::new(disk.clone());
     let members: BTreeMap<u64, String> = (1..=size).map(|id| (id, format!("node-{id}"))).collect();
     let parts = lovebird_tests::in_memory::parts(network, disk, RaftId::new(id, id), members, log_options);
-    let options = Options { listens_before_founding: false, ..Options::default() };
+    let options = Config { listens_before_founding: false, ..Config::default() };
     let node = Node::open(Sum::default(), parts, options).await.unwrap();
     network.register(&format!("node-{id}"), node.endpoint());
     node.join().await.unwrap();
@@ -164,8 +165,7 @@ async fn a_node_with_a_damaged_log_does_not_start_and_reports_the_position() {
     let members = BTreeMap::from([(1, "node-1".to_owned())]);
     let parts =
         lovebird_tests::in_memory::parts(&network, Arc::new(disk), RaftId::new(1, 1), members, &options);
-    let error =
-        Node::open(Sum::default(), parts, Options::default()).await.map(drop).unwrap_err().to_string();
+    let error = Node::open(Sum::default(), parts, Config::default()).await.map(drop).unwrap_err().to_string();
     assert!(error.contains("0000000000000001.segment is damaged at byte"), "{error}");
     assert!(error.contains("lovebird repair --data"), "{error}");
 }

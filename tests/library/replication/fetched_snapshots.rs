@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lovebird::{Options, Read, Service};
+use lovebird::settings::Config;
+use lovebird::{Read, Service};
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::ports::transport::{Route, TransportError};
@@ -16,9 +17,9 @@ use lovebird_tests::in_memory::{
 use lovebird_tests::network::{Fault, faulty_network};
 
 /// Node 1 stays the leader. A snapshot is due after ten records.
-fn fetching(timeout: Duration) -> Options {
+fn fetching(timeout: Duration) -> Config {
     let election = Duration::from_secs(5);
-    Options {
+    Config {
         snapshot_records: 10,
         keep_records: 0,
         snapshot_fetch_timeout: Some(timeout),
@@ -60,7 +61,7 @@ async fn reports<S: Service>(cluster: &Cluster<S>, text: &str) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn followers_take_their_snapshots_before_the_leader() {
-    let options = Options { snapshot_records: 3000, snapshot_fetch_timeout: None, ..fetching(LONG) };
+    let options = Config { snapshot_records: 3000, snapshot_fetch_timeout: None, ..fetching(LONG) };
     let cluster = Cluster::start_with(3, options, Sum::for_node).await;
     add(&cluster, 2999).await;
     let has_snapshot = |id: &u64| cluster.node(*id).status().snapshot > 0;
@@ -102,7 +103,7 @@ async fn a_leader_that_never_captures_purges_its_log_serves_a_late_follower_and_
 async fn a_leader_without_followers_takes_its_own_snapshot() {
     let (captures, make) = counting(|_| {});
     let cluster =
-        Cluster::start_with(1, Options { election: steady().election, ..fetching(LONG) }, make).await;
+        Cluster::start_with(1, Config { election: steady().election, ..fetching(LONG) }, make).await;
     add(&cluster, 10).await;
     until_purged(&cluster, 10).await;
     assert_eq!(captures.load(Ordering::SeqCst), 1);
@@ -167,7 +168,7 @@ async fn a_leader_does_not_fetch_the_same_snapshot_twice() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_refuses_a_damaged_snapshot() {
-    let options = Options { snapshot_records: 1000, ..fetching(LONG) };
+    let options = Config { snapshot_records: 1000, ..fetching(LONG) };
     let cluster = Cluster::start_with(3, options, Sum::for_node).await;
     add(&cluster, 10).await;
     cluster.applied(10).await;
@@ -211,7 +212,7 @@ async fn a_leader_keeps_no_snapshot_beyond_its_applied_records() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_serves_only_its_leader_and_captures_no_state_twice() {
     let (captures, make) = counting(|_| {});
-    let cluster = Cluster::start_with(3, Options { snapshot_records: 1000, ..fetching(LONG) }, make).await;
+    let cluster = Cluster::start_with(3, Config { snapshot_records: 1000, ..fetching(LONG) }, make).await;
     cluster.make_leader(2).await;
     cluster.client().propose(1).await.unwrap();
     cluster.applied(1).await;
@@ -251,7 +252,7 @@ async fn a_former_leader_stops_waiting_for_its_followers() {
         }
     });
     let cluster =
-        Cluster::start_with(3, Options { election: steady().election, ..fetching(LONG * 10) }, make).await;
+        Cluster::start_with(3, Config { election: steady().election, ..fetching(LONG * 10) }, make).await;
     let _closed = gate.close();
     add(&cluster, 10).await;
     gate.until_blocking().await;

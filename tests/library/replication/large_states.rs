@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lovebird::{Client, GroupId, Options, Read, Status};
-use lovebird_core::history::Scaling;
+use lovebird::settings::Config;
+use lovebird::{Client, GroupId, Read, Status};
 use lovebird_tests::in_memory::{
     Cluster, HookedSum, LONG, ServiceCall, SnapshotFormat, operator, steady, until,
 };
@@ -22,9 +22,10 @@ async fn start(size: u64, snapshot_records: u64, format: SnapshotFormat) -> (Clu
     let make = HookedSum::factory(move |id, call| {
         noted.lock().unwrap().extend((call == ServiceCall::Restore).then_some(id))
     });
-    let options = Options { snapshot_records, keep_records: 2, ..steady() };
-    let mut cluster = Cluster::new(size, move |id| make(id).with_format(format)).with_options(options);
-    cluster.scaling = Scaling { delays_snapshots: true, waits_for_members: true, streams_freely: true };
+    let options = Config { snapshot_records, keep_records: 2, ..steady() };
+    let mut cluster = Cluster::new(size, move |id| make(id).with_format(format)).with_config(options);
+    cluster.config.delays_snapshots = Some(true);
+    cluster.config.waits_for_members = Some(true);
     (1..=size).for_each(|id| cluster.disk(id).set_size(Some(1 << 30)));
     (cluster.started().await, restores)
 }
@@ -169,10 +170,11 @@ async fn the_budget_of_the_shards_ends_both_the_wait_for_a_member_and_the_delay_
     const SHARD: GroupId = 2;
     const BUDGET_RECORDS: u64 = 4000;
     let mut cluster = Cluster::new(3, |_| HookedSum::new(|_| {}))
-        .with_options(Options { snapshot_records: 100, keep_records: 2, ..steady() })
+        .with_config(Config { snapshot_records: 100, keep_records: 2, ..steady() })
         .with_groups("large", 1, |_| HookedSum::new(|_| {}).with_format(SnapshotFormat::Padded));
-    cluster.scaling = Scaling { delays_snapshots: true, waits_for_members: true, streams_freely: true };
-    cluster.log_budget = Some(BUDGET_RECORDS * 21);
+    cluster.config.delays_snapshots = Some(true);
+    cluster.config.waits_for_members = Some(true);
+    cluster.config.log_bytes = Some(BUDGET_RECORDS * 21);
     let mut cluster = cluster.started().await;
     let shard = cluster.groups::<HookedSum>("large").await.group(0);
     write_through(&shard, 10).await;

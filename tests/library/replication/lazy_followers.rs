@@ -42,7 +42,7 @@ async fn only_a_follower_with_a_subscriber_applies_each_write_by_itself() {
 
 #[tokio::test(start_paused = true)]
 async fn no_read_on_a_lazy_follower_waits_for_a_timer() {
-    let cluster = Cluster::new(3, Sum::for_node).with_options(steady());
+    let cluster = Cluster::new(3, Sum::for_node).with_config(steady());
     let cluster = cluster.with_groups("sums", 1, |_| Sum::default()).started().await;
     sleep(QUIET).await;
     let first = cluster.node(cluster.leader().await % 3 + 1);

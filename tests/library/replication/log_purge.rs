@@ -3,7 +3,8 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use lovebird::{Event, Options};
+use lovebird::Event;
+use lovebird::settings::Config;
 use lovebird_tests::in_memory::{Cluster, LONG, Sizes, Sum, quick, until, without_timers};
 use lovebird_tests::network::{Fault, faulty_network};
 use tokio::time::Instant;
@@ -13,7 +14,7 @@ const COMMAND_BYTES: usize = 1000;
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn the_log_keeps_at_most_keep_bytes_before_a_snapshot() {
-    let options = Options { snapshot_records: 20, keep_records: u64::MAX, keep_bytes: 5_000, ..quick() };
+    let options = Config { snapshot_records: 20, keep_records: u64::MAX, keep_bytes: 5_000, ..quick() };
     let mut cluster = Cluster::start_with(1, options, Sum::for_node).await;
     let client = cluster.client_at("client", &[1]);
     for _ in 0..200 {
@@ -28,7 +29,7 @@ async fn the_log_keeps_at_most_keep_bytes_before_a_snapshot() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn the_log_is_also_purged_if_snapshots_are_taken_early() {
-    let options = Options { snapshot_records: 50, keep_records: 10, ..quick() };
+    let options = Config { snapshot_records: 50, keep_records: 10, ..quick() };
     let mut cluster = Cluster::start_with(1, options, Sum::for_node).await;
     let client = cluster.client_at("client", &[1]);
     for round in 1..=10 {
@@ -47,7 +48,7 @@ async fn the_log_is_also_purged_if_snapshots_are_taken_early() {
 }
 
 /// Starts a cluster that node 1 leads. The link to node 3 needs `per_command` for each command. It never breaks or times out.
-async fn cluster_with_slow_follower(per_command: Duration, options: Options) -> Cluster<Sizes> {
+async fn cluster_with_slow_follower(per_command: Duration, options: Config) -> Cluster<Sizes> {
     let busy_until = Mutex::new(Instant::now());
     let network = faulty_network(move |message| {
         let (mut busy_until, now) = (busy_until.lock().unwrap(), Instant::now());
@@ -60,7 +61,7 @@ async fn cluster_with_slow_follower(per_command: Duration, options: Options) -> 
         }
         Some(Fault::Delay(*busy_until - now))
     });
-    let options = Options { snapshot_records: 5, keep_records: 0, ..options };
+    let options = Config { snapshot_records: 5, keep_records: 0, ..options };
     let cluster = Cluster::start_on(network, 3, options, Sizes::for_node).await;
     cluster.client_at("client", &[1]).propose(Sizes::command(0)).await.unwrap();
     until("node 3 holds the log", || (cluster.last_entry(3) == cluster.last_entry(1)).then_some(())).await;
@@ -87,7 +88,7 @@ async fn the_leader_purges_the_records_that_a_slow_follower_has_received() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_slow_follower_holds_back_at_most_catch_up_bytes_of_the_leaders_log() {
-    let options = Options { catch_up_bytes: 10 * COMMAND_BYTES as u64, ..without_timers() };
+    let options = Config { catch_up_bytes: 10 * COMMAND_BYTES as u64, ..without_timers() };
     let cluster = cluster_with_slow_follower(Duration::from_secs(2), options).await;
     // The first purge ends at record 5. The second one would wait longer than `LONG` for the follower.
     write_until_purged(&cluster, 10).await;

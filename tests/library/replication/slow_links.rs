@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lovebird::{Options, Read, Role};
+use lovebird::settings::Config;
+use lovebird::{Read, Role};
 use tokio::time::{Instant, sleep, timeout};
 
 use lovebird_tests::in_memory::{Cluster, LONG, Sizes, Sum, increment, until};
@@ -14,7 +15,7 @@ const LARGE: usize = 300_000;
 /// Starts a cluster in which each large message takes `delay`.
 async fn start(size: u64, delay: Duration) -> Cluster<Sizes> {
     let network = faulty_network(move |message| (message.bytes >= LARGE).then_some(Fault::Delay(delay)));
-    Cluster::start_on(network, size, Options::default(), Sizes::for_node).await
+    Cluster::start_on(network, size, Config::default(), Sizes::for_node).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -36,7 +37,7 @@ async fn a_subscriber_gets_a_large_record() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_hands_over_at_its_shutdown_although_round_trips_are_long() {
     let network = faulty_network(|_| Some(Fault::Delay(Duration::from_millis(400))));
-    let cluster = Cluster::start_on(network, 3, Options::default(), Sum::for_node).await;
+    let cluster = Cluster::start_on(network, 3, Config::default(), Sum::for_node).await;
     cluster.client().with_timeout(LONG).propose(1).await.unwrap();
     let old = cluster.leader().await;
     cluster.node(old).shutdown().await;
@@ -47,7 +48,7 @@ async fn a_leader_hands_over_at_its_shutdown_although_round_trips_are_long() {
 #[ignore = "slow"]
 async fn a_cluster_with_round_trips_of_a_second_serves_fails_over_and_says_what_is_slow() {
     let network = faulty_network(|_| Some(Fault::Delay(Duration::from_millis(550))));
-    let mut cluster = Cluster::start_on(network, 3, Options::default(), Sum::for_node).await;
+    let mut cluster = Cluster::start_on(network, 3, Config::default(), Sum::for_node).await;
     let client = cluster.client().with_timeout(LONG * 4);
     client.propose(1).await.unwrap();
     cluster.kill(cluster.leader().await).await;
@@ -64,7 +65,7 @@ async fn a_cluster_with_round_trips_of_a_second_serves_fails_over_and_says_what_
 async fn a_follower_gets_a_snapshot_whose_offer_waits_behind_other_data() {
     let late = Fault::Delay(Duration::from_secs(4));
     let network = faulty_network(move |message| (message.kind == "snapshot opening").then_some(late));
-    let options = Options { snapshot_records: 5, keep_records: 0, ..Options::default() };
+    let options = Config { snapshot_records: 5, keep_records: 0, ..Config::default() };
     let mut cluster = Cluster::start_on(network, 3, options, Sum::for_node).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];
@@ -81,7 +82,7 @@ async fn a_follower_gets_a_snapshot_whose_offer_waits_behind_other_data() {
 async fn a_write_to_one_of_many_distant_shards_does_not_wait_for_the_round_before_it() {
     const SHARDS: u32 = 9;
     const ROUND_TRIP: Duration = Duration::from_millis(80);
-    let mut cluster = Cluster::new(3, Sum::for_node).with_options(Options::default());
+    let mut cluster = Cluster::new(3, Sum::for_node).with_config(Config::default());
     cluster.network =
         faulty_network(|message| message.kind.starts_with("append").then_some(Fault::Delay(ROUND_TRIP / 2)));
     let cluster = cluster.with_groups("sums", SHARDS, |_| Sum::default()).started().await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lovebird::Options;
+use lovebird::settings::Config;
 
 use lovebird_tests::in_memory::{Cluster, HookedSum, ServiceCall, SnapshotFormat, quick, until};
 
@@ -30,7 +30,7 @@ async fn a_follower_that_needs_a_snapshot_catches_up_under_load() {
 }
 
 async fn catch_up_under_load(keep: Option<lovebird::Keep>) {
-    let options = Options { snapshot_records: 200, keep_records: 20, keep, ..quick() };
+    let options = Config { snapshot_records: 200, keep_records: 20, keep, ..quick() };
     let mut cluster = Cluster::start_with(3, options, slow_to_restore).await;
     let leader = cluster.leader().await;
     let away = cluster.others(leader)[0];

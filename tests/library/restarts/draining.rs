@@ -54,7 +54,7 @@ async fn each_accepted_command_gets_its_outcome_and_each_new_one_is_turned_away(
             let blocked = || HookedSum::blocked_in(ServiceCall::Apply(SLOW), &gate);
             let of_shard = blocked();
             let cluster = Cluster::new(3, blocked()).with_groups("sums", 1, move |_| of_shard(0));
-            let cluster = cluster.with_options(steady()).started().await;
+            let cluster = cluster.with_config(steady()).started().await;
             let shard = cluster.groups::<HookedSum>("sums").await.group(0);
             let (leader, observer) = match caller {
                 Caller::OfAShard => (cluster.group_leader("sums", 0).await, shard),
@@ -70,9 +70,6 @@ async fn each_accepted_command_gets_its_outcome_and_each_new_one_is_turned_away(
             let client = client.with_timeout(Duration::from_secs(20));
             let (names, slow): (Vec<_>, Vec<_>) =
                 calls(&client, SLOW).into_iter().map(|it| (it.0, it.2)).unzip();
-
-            // The first key of a group needs all members.
-            client.propose_once(&OnceKey::plain("first"), 0).await.unwrap();
 
             let closed = gate.close();
             let stop = async {
@@ -108,7 +105,7 @@ async fn each_accepted_command_gets_its_outcome_and_each_new_one_is_turned_away(
 async fn a_remote_client_passes_its_new_commands_on_to_another_node() {
     let gate = Gate::default();
     let cluster = Cluster::new(3, HookedSum::blocked_in(ServiceCall::Apply(SLOW), &gate));
-    let cluster = cluster.with_options(steady()).started().await;
+    let cluster = cluster.with_config(steady()).started().await;
     let leader = cluster.leader().await;
     let id = cluster.others(leader)[0];
     let remote = cluster.client_at("remote", &[id, leader]).without_session();
@@ -149,7 +146,7 @@ async fn without_a_quorum_a_node_does_not_wait_for_its_callers() {
 async fn a_command_that_never_ends_holds_up_no_stop() {
     let gate = Gate::default();
     let cluster = Cluster::new(3, HookedSum::blocked_in(ServiceCall::Apply(SLOW), &gate));
-    let cluster = cluster.with_options(steady()).started().await;
+    let cluster = cluster.with_config(steady()).started().await;
     let node = cluster.node(cluster.leader().await);
     let client = node.client().with_timeout(Duration::from_secs(600));
     let _closed = gate.close();

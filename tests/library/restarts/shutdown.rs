@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use lovebird::{Node, Options, ProposeError, QueryError, Read, Stopped};
+use lovebird::settings::Config;
+use lovebird::{Node, ProposeError, QueryError, Read, Stopped};
 use lovebird_core::format::entry::{Entry, EntryId, EntryKind};
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::ports::log_store::Vote;
@@ -151,7 +152,7 @@ async fn a_follower_shuts_down_while_openraft_waits_for_its_busy_state_machine()
     let route =
         Route { cluster: parts.identity.cluster, cluster_key: 0, group: 0, from: leader, to: follower };
     let machine = GatedSum::default();
-    let node = Node::open(machine.service(), parts, Options::default()).await.unwrap();
+    let node = Node::open(machine.service(), parts, Config::default()).await.unwrap();
     node.join().await.unwrap();
     block_with_query(&node, &machine).await;
 

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird::{Model, Node, NodeBuilder, Options, Read};
+use lovebird::settings::Config;
+use lovebird::{Model, Node, NodeBuilder, Read};
 use lovebird_core::node::Parts;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::{
@@ -110,13 +111,18 @@ impl NodeSetup {
             metadata: Arc::new(directory.metadata()),
             transport: Arc::new(MemoryNetwork::new().transport(&self.address)),
             guard: Box::new(directory),
+            hosting: None,
+            extension: None,
+            repairs: None,
+            make: None,
+            fork: None,
         };
-        let options = Options {
+        let options = Config {
             heartbeat: HEARTBEAT,
             election: ELECTION,
             snapshot_records,
             listens_before_founding: false,
-            ..Options::default()
+            ..Config::default()
         };
         let node = Node::open(machine.service(), parts, options).await.unwrap();
         node.join().await.unwrap();

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use lovebird::{Client, Options, Read, Stopped};
+use lovebird::settings::Config;
+use lovebird::{Client, Read, Stopped};
 
 use lovebird_tests::in_memory::{Cluster, HookedSum, LONG, ServiceCall, steady, stop_reason};
 
@@ -34,7 +35,7 @@ impl OneNode {
                 _ => {}
             }
         });
-        let cluster = Cluster::start_with(1, Options { applies_in_place, ..steady() }, factory).await;
+        let cluster = Cluster::start_with(1, Config { applies_in_place, ..steady() }, factory).await;
         OneNode { client: cluster.node(1).client().with_timeout(LONG), cluster, was_in_place }
     }
 

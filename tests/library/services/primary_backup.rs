@@ -7,7 +7,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use lovebird::{Context, Options, Primary, PrimaryBackup, Read, StateMachine};
+use lovebird::settings::Config;
+use lovebird::{Context, Primary, PrimaryBackup, Read, StateMachine};
 use lovebird_tests::in_memory::{Cluster, LONG, Sizes, quick, restart_all, steady, until};
 use serde::{Deserialize, Serialize};
 
@@ -107,7 +108,7 @@ impl PrimaryBackup for Sum {
     }
 }
 
-async fn start(options: Options) -> (Cluster<Primary<Sum>>, Arc<Gate>) {
+async fn start(options: Config) -> (Cluster<Primary<Sum>>, Arc<Gate>) {
     let gate = Arc::new(Gate::default());
     let shared = gate.clone();
     let cluster =

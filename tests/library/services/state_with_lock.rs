@@ -1,7 +1,7 @@
 //! A state whose methods `read`, `write` and `apply` use the same lock. In this test, the lock protects a global table of names, and the
 //! state refers to names in this table.
 
-use lovebird::Options;
+use lovebird::settings::Config;
 use lovebird_tests::in_memory::{Cluster, quick, until};
 use lovebird_tests::services::odd_state::{Name, OddState};
 
@@ -9,7 +9,7 @@ use lovebird_tests::services::odd_state::{Name, OddState};
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn snapshot_of_a_large_state_with_a_lock_is_written_and_the_node_goes_on() {
-    let options = Options { snapshot_records: 100, ..quick() };
+    let options = Config { snapshot_records: 100, ..quick() };
     let make =
         |_| OddState::Names((0..50_000).map(|n| Name::of(format!("{n:05}{}", "0".repeat(995)))).collect());
     let mut cluster = Cluster::start_with(1, options, make).await;

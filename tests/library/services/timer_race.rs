@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::FutureExt;
-use lovebird::{Context, Options};
+use lovebird::Context;
+use lovebird::settings::Config;
 use lovebird_tests::in_memory::{Cluster, LONG, steady, until};
 use lovebird_tests::services::scripted::{COUNTING, Rules, State};
 
@@ -54,7 +55,7 @@ fn next_wake(state: &State) -> Option<SystemTime> {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_timer_that_appears_while_the_leader_looks_gets_no_wake_after_its_cancellation() {
-    let options = Options { wall_clock: releasing_clock, ..steady() };
+    let options = Config { wall_clock: releasing_clock, ..steady() };
     let cluster = Cluster::start_with(1, options, Rules { apply, next_wake, ..COUNTING }.factory()).await;
     let (node, client) = (cluster.node(1), cluster.node(1).client().with_timeout(LONG));
     until("timers are in force", || (node.status().versions.library >= 2).then_some(())).await;

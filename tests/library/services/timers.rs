@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::select_all;
-use lovebird::{
-    Client, Context, Event, Options, Primary, PrimaryBackup, Read, Service, StateMachine, Stopped,
-};
+use lovebird::settings::Config;
+use lovebird::{Client, Context, Event, Primary, PrimaryBackup, Read, Service, StateMachine, Stopped};
 use lovebird_tests::in_memory::{ALL, Cluster, Gate, quick, restart_all, steady, stop_reason, until};
 use serde::{Deserialize, Serialize};
 
@@ -167,11 +166,11 @@ in_both_models!(
     a_wake_that_changes_nothing_does_not_block_commands,
 );
 
-async fn start<S: AlarmService>(options: Options, gate: Gate) -> (Cluster<S>, Client<S>) {
+async fn start<S: AlarmService>(options: Config, gate: Gate) -> (Cluster<S>, Client<S>) {
     start_from(options, Alarms { gate, ..Alarms::default() }).await
 }
 
-async fn start_from<S: AlarmService>(options: Options, alarms: Alarms) -> (Cluster<S>, Client<S>) {
+async fn start_from<S: AlarmService>(options: Config, alarms: Alarms) -> (Cluster<S>, Client<S>) {
     let make = move |_| S::of(alarms.clone());
     let cluster = Cluster::start_with(3, options, make).await;
     let leader = cluster.leader().await;
@@ -303,7 +302,7 @@ async fn a_late_leader_catches_up_before_it_takes_commands<S: AlarmService>() {
 
 async fn timers_survive_a_restart_from_snapshots<S: AlarmService>() {
     let (mut cluster, client) =
-        start::<S>(Options { snapshot_records: 1, keep_records: 0, ..quick() }, Gate::default()).await;
+        start::<S>(Config { snapshot_records: 1, keep_records: 0, ..quick() }, Gate::default()).await;
     client.propose(Command::Set(1, HOUR)).await.unwrap();
     until("all have a snapshot", || {
         ALL.iter().all(|id| cluster.node(*id).status().snapshot == 1).then_some(())

@@ -1,13 +1,13 @@
 //! A node may write a snapshot that it cannot read again. Such a snapshot must never replace the log.
 
-use lovebird::Options;
+use lovebird::settings::Config;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::in_memory::{Cluster, quick, until};
 use lovebird_tests::services::odd_state::{OddState, Order};
 
 #[tokio::test(start_paused = true)]
 async fn a_state_that_cannot_be_decoded_does_not_replace_the_log() {
-    let options = Options { snapshot_records: 10, keep_records: 0, ..quick() };
+    let options = Config { snapshot_records: 10, keep_records: 0, ..quick() };
     let mut cluster = Cluster::start_with(1, options, |_| OddState::Notes(Vec::new())).await;
     let client = cluster.client_at("client", &[1]);
     for number in 1..=50 {
@@ -27,7 +27,7 @@ async fn a_state_that_cannot_be_decoded_does_not_replace_the_log() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_large_state_that_cannot_be_decoded_does_not_replace_an_older_snapshot() {
-    let options = Options { snapshot_records: 20, keep_records: 0, ..quick() };
+    let options = Config { snapshot_records: 20, keep_records: 0, ..quick() };
     let mut cluster = Cluster::start_with(1, options, |_| OddState::Notes(Vec::new())).await;
     let client = cluster.client_at("client", &[1]);
     client.propose(String::new()).await.unwrap();

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use lovebird::{Options, Read};
+use lovebird::Read;
+use lovebird::settings::Config;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::ports::log_store::Vote;
@@ -26,7 +27,7 @@ fn route(cluster: &Cluster<Sum>, id: u64) -> Route {
 #[ignore = "slow"]
 async fn a_follower_ignores_the_commit_index_of_a_rejected_append() {
     // An election would hide the defect.
-    let options = Options { election: Duration::from_secs(1), ..quick() };
+    let options = Config { election: Duration::from_secs(1), ..quick() };
     let mut cluster = Cluster::start_with(3, options, Sum::for_node).await;
     cluster.client().propose(1).await.unwrap();
     cluster.applied(1).await;
@@ -132,7 +133,7 @@ async fn a_leader_steps_down_after_a_false_vote_request_in_its_name() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_snapshot_that_a_follower_rejects_does_not_count_as_installed() {
-    let options = Options { snapshot_records: 10, keep_records: 0, ..Options::default() };
+    let options = Config { snapshot_records: 10, keep_records: 0, ..Config::default() };
     let mut cluster = Cluster::start_with(3, options, Sum::for_node).await;
     cluster.make_leader(1).await;
     increment(&cluster, &[1], 1).await;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::{Event, Options, SubscribeError};
+use lovebird::settings::Config;
+use lovebird::{Event, SubscribeError};
 use lovebird_tests::in_memory::{ALL, Sum, increment, quick, steady, three_nodes, until};
 
 /// Returns the log indexes of the next `count` events and checks their contents. An event is a record or a whole state.
@@ -81,7 +82,7 @@ async fn a_subscriber_never_sees_uncommitted_records() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_subscriber_that_comes_too_late_gets_an_error_or_the_state_at_an_exact_index() {
-    let options = Options { snapshot_records: 10, keep_records: 3, ..quick() };
+    let options = Config { snapshot_records: 10, keep_records: 3, ..quick() };
     let mut cluster = three_nodes::<Sum>(options).await;
     increment(&cluster, &ALL, 50).await;
     until("all logs are purged", || ALL.iter().all(|id| cluster.node(*id).status().first > 12).then_some(()))
@@ -122,7 +123,7 @@ async fn a_subscriber_that_comes_too_late_gets_an_error_or_the_state_at_an_exact
 
 #[tokio::test(start_paused = true)]
 async fn a_subscriber_that_does_not_read_blocks_nobody() {
-    let options = Options { snapshot_records: 500, keep_records: 10, ..quick() };
+    let options = Config { snapshot_records: 500, keep_records: 10, ..quick() };
     let mut cluster = three_nodes::<Sum>(options).await;
     let reader = cluster.client_at("reader", &ALL);
     let mut idle = reader.subscribe(1).or_state();

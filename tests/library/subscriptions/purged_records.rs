@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::{Client, Event, Options, Service, SubscribeError};
+use lovebird::settings::Config;
+use lovebird::{Client, Event, Service, SubscribeError};
 use lovebird_transport::MemoryNetwork;
 use tokio::time::timeout;
 
@@ -21,7 +22,7 @@ async fn assert_purged<S: Service>(cluster: &Cluster<S>, reader: &Client<S>, nex
 /// Returns a cluster in which one follower's log begins later than the logs of the other nodes. This follower was cut off, and then got a
 /// snapshot.
 async fn cluster_with_a_short_log(network: MemoryNetwork) -> (Cluster<Sum>, u64) {
-    let options = Options { snapshot_records: 20, keep_records: 60, ..quick() };
+    let options = Config { snapshot_records: 20, keep_records: 60, ..quick() };
     let cluster = Cluster::start_on(network, 3, options, Sum::for_node).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];
@@ -83,7 +84,7 @@ async fn a_record_counts_as_purged_only_if_a_majority_says_so() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lagging_node_does_not_count_as_a_source_of_later_records() {
-    let options = Options { snapshot_records: 20, keep_records: 0, ..quick() };
+    let options = Config { snapshot_records: 20, keep_records: 0, ..quick() };
     let (leader, other, lagging) = (1, 2, 3);
     let gate = Gate::default();
     let shared = gate.clone();

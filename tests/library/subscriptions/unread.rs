@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::{Client, Options, connect, operate};
+use lovebird::settings::Config;
+use lovebird::{Client, connect, operate};
 use lovebird_tests::in_memory::{Cluster, LONG, on_machine, quick, until};
 
 use lovebird_tests::services::shop::{Sell, Shop, sell};
@@ -58,7 +59,7 @@ async fn a_client_writes_beside_its_own_unread_subscriptions_over_grpc() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn subscribers_whose_records_come_from_a_peer_do_not_depose_the_leader() {
-    let options = Options {
+    let options = Config {
         keep_records: 2,
         heartbeat: Duration::from_millis(200),
         election: Duration::from_secs(5),

@@ -8,8 +8,9 @@ mod shortfalls;
 use std::ops::Range;
 use std::time::Duration;
 
+use lovebird::settings::Config;
 use lovebird::topics::{Retention, Topic};
-use lovebird::{Client, Event, GroupId, Options, Status};
+use lovebird::{Client, Event, GroupId, Status};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::in_memory::{LONG, Sum};
 use tokio::time::{sleep, timeout};
@@ -25,14 +26,14 @@ const GROUP: GroupId = 2;
 
 /// Nodes whose own settings keep almost no log, with a topic of one group.
 fn nodes(size: u64, retention: Retention) -> Cluster {
-    let options = Options {
+    let options = Config {
         snapshot_records: 20,
         keep_records: 1,
         keep_bytes: 1,
         catch_up_bytes: 1,
-        ..Options::default()
+        ..Config::default()
     };
-    Cluster::new(size, Sum::for_node).with_options(options).with_topic::<String>(NAME, 1, retention)
+    Cluster::new(size, Sum::for_node).with_config(options).with_topic::<String>(NAME, 1, retention)
 }
 
 async fn client(cluster: &Cluster) -> Client<Lines> {

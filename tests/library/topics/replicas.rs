@@ -87,7 +87,7 @@ async fn the_only_replica_moves_to_another_node() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_damaged_entry_waits_for_a_good_copy_and_takes_no_earlier_record() {
-    let mut cluster = nodes(3, Retention::forever()).with_automatic_repairs().in_place().await;
+    let mut cluster = nodes(3, Retention::forever()).in_place().await;
     append(&cluster, 1..200).await;
     cluster.kill_all().await;
     damage(&cluster, 1, 50);

@@ -19,7 +19,7 @@ fn segments(cluster: &Cluster) -> usize {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_sleeping_topic_frees_its_disk_after_its_time_and_not_before() {
-    let cluster = nodes(3, EIGHT_SECONDS).with_options(Options::default()).in_place().await;
+    let cluster = nodes(3, EIGHT_SECONDS).with_config(Config::default()).in_place().await;
     let writer = client(&cluster).await;
     for batch in Vec::from_iter((1..500).map(line)).chunks(25) {
         writer.propose_all(batch).await.unwrap();
@@ -66,7 +66,7 @@ async fn one_clock_that_is_years_ahead_deletes_nothing() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_small_limit_keeps_at_least_its_bytes_and_not_much_more() {
-    let cluster = nodes(1, Retention::bytes(65_000)).with_options(Options::default()).in_place().await;
+    let cluster = nodes(1, Retention::bytes(65_000)).with_config(Config::default()).in_place().await;
     for next in (6..100).step_by(5) {
         append(&cluster, next - 5..next).await;
         pass(if next == 6 { 30 } else { 1 }).await;
@@ -93,7 +93,7 @@ async fn a_reader_from_the_oldest_record_skips_nothing_later() {
 async fn the_limits_of_the_node_take_nothing_and_snapshots_do_not_pile_up() {
     let mut cluster = nodes(1, Retention::forever());
     let keep = Some(Keep { time: Duration::ZERO, bytes: 0, records: 0 });
-    cluster.options = Options { keep, history_log_bytes: 1, snapshot_records: 2, ..cluster.options };
+    cluster.config = Config { keep, history_log_bytes: 1, snapshot_records: 2, ..cluster.config.clone() };
     let mut cluster = cluster.in_place().await;
     append(&cluster, 1..100).await;
     restart_all(&mut cluster).await;

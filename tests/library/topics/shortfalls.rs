@@ -68,8 +68,8 @@ async fn records_that_went_before_the_retention_grew_raise_no_alarm() {
 
 /// A service with a state, whose retained records need a snapshot from before them.
 async fn with_purged_log() -> Cluster {
-    let options = Options { keep_records: 1, keep_bytes: 1, catch_up_bytes: 1, ..Options::default() };
-    let cluster = Cluster::new(3, Sum::for_node).with_options(options).with_groups(NAME, 1, Sum::for_group);
+    let options = Config { keep_records: 1, keep_bytes: 1, catch_up_bytes: 1, ..Config::default() };
+    let cluster = Cluster::new(3, Sum::for_node).with_config(options).with_groups(NAME, 1, Sum::for_group);
     let cluster = cluster.with_retention(NAME, Retention::time(Duration::from_secs(16))).started().await;
     let client = cluster.groups::<Sum>(NAME).await.group(0);
     client.propose(1).await.unwrap();

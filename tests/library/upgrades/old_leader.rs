@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::{StreamExt, stream};
-use lovebird::{Node, Options, Primary, Read, Service, Versions};
+use lovebird::settings::Config;
+use lovebird::{Node, Primary, Read, Service, Versions};
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::entry::{Entry, EntryId, EntryKind};
 use lovebird_core::format::fence::{Fence, Token};
@@ -34,7 +35,7 @@ async fn replicated<S: Service>(service: S, command: &[u8], query: S::Query) -> 
     let parts = parts(&MemoryNetwork::new(), disk, follower, members, &LogOptions::default());
     let route =
         Route { cluster: parts.identity.cluster, cluster_key: 0, group: 0, from: leader, to: follower };
-    let node = Node::open(service, parts, Options::default()).await.unwrap();
+    let node = Node::open(service, parts, Config::default()).await.unwrap();
     node.join().await.unwrap();
     let mut batch = BytesMut::new();
     push_record(&mut batch, Number::NONE, command);

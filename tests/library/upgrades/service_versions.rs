@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird::security::{Action, Caller, Denied};
+use lovebird::settings::Config;
 use lovebird::{
-    Cause, Change, Client, ClientOptions, OnceKey, Options, ProposeError, Read, Standing, Stopped, Versions,
+    Cause, Change, Client, ClientOptions, OnceKey, ProposeError, Read, Standing, Stopped, Versions,
 };
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::transport::{Transport, TransportError, calls};
@@ -25,7 +26,7 @@ async fn start(builds: [Build; 3]) -> Cluster<Build> {
     start_on(MemoryNetwork::new(), steady(), builds).await
 }
 
-async fn start_on(network: MemoryNetwork, options: Options, builds: [Build; 3]) -> Cluster<Build> {
+async fn start_on(network: MemoryNetwork, options: Config, builds: [Build; 3]) -> Cluster<Build> {
     Cluster::start_on(network, 3, options, move |id| builds[id as usize - 1]).await
 }
 
@@ -170,7 +171,7 @@ async fn a_command_may_be_large_but_not_deeply_nested() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_hold_survives_snapshots_and_restarts_and_keeps_the_way_back_open_until_it_is_released() {
-    let options = Options { snapshot_records: 1, keep_records: 0, ..quick() };
+    let options = Config { snapshot_records: 1, keep_records: 0, ..quick() };
     let mut cluster = start_on(MemoryNetwork::new(), options, [Older; 3]).await;
     await_version(&cluster, 1, 1).await;
     change(&cluster, Change::Hold { version: 1 }).await.unwrap();

@@ -209,10 +209,13 @@ impl Site {
         nodes: u64,
         add_jobs: impl FnOnce(Cluster<NoService>) -> Cluster<NoService>,
     ) -> Site {
-        let options =
-            lovebird::Options { snapshot_records: 50, keep_records: 2, ..lovebird::testing::quick() };
+        let options = lovebird::settings::Config {
+            snapshot_records: 50,
+            keep_records: 2,
+            ..lovebird::testing::quick()
+        };
         let cluster = Cluster::new(nodes, |_| NoService::default())
-            .with_options(options)
+            .with_config(options)
             .with_topic::<Click>("clicks", 2, Retention::forever())
             .with_groups("owners", 1, |_| Owners::default());
         let cluster = add_jobs(cluster).started().await;

@@ -369,7 +369,7 @@ pub(crate) enum Online {
         hold_all: bool,
     },
     /// Shows how much of their budgets the idempotency keys and the stored replies use. The options raise these
-    /// budgets. A budget never falls, and the first raise activates library version 6, which cannot be undone.
+    /// budgets. A budget never falls.
     Keys(Keys),
     /// Shows how far back each node keeps old snapshots and records, and lists the registered subscribers.
     History {

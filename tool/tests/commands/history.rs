@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 
-use lovebird::{Audit, Context, Options, StateMachine};
+use lovebird::settings::Config;
+use lovebird::{Audit, Context, StateMachine};
 use lovebird_tests::harness::{Cluster, ports, program, until};
 use serde_json::json;
 
@@ -213,7 +214,7 @@ impl StateMachine for Unordered {
 #[tokio::test(flavor = "multi_thread")]
 async fn replays_find_the_record_with_a_hash_map_even_if_the_nodes_do_not_audit() {
     let mut cluster = lovebird::testing::Cluster::new(3, |_| Unordered)
-        .with_options(Options::default())
+        .with_config(Config::default())
         .on_machine(tempfile::tempdir().unwrap(), ports::free_address, |_, builder| {
             builder.audit(Audit::Off).build_id("one")
         })

@@ -19,15 +19,6 @@ fn add(cluster: &Cluster, key: &str, parameters: &str) -> (u16, Value) {
     })
 }
 
-fn library_version(cluster: &Cluster, id: u64) -> u32 {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    until("the node answers", || {
-        let mut statuses =
-            runtime.block_on(async { lovebird::operate([address(cluster, id)]).statuses().await });
-        Some(statuses.pop()?.1.ok()?.versions.library)
-    })
-}
-
 fn restore(cluster: &mut Cluster, backup: &Path) {
     let node = cluster.node(1);
     fs::remove_dir_all(&node.data).unwrap();
@@ -107,33 +98,16 @@ fn the_budgets_of_many_groups_are_raised_and_survive_a_restore() {
 
 #[test]
 #[ignore = "slow"]
-fn a_key_is_bound_to_its_parameters_and_a_retry_crosses_the_switch() {
+fn a_key_is_bound_to_its_parameters() {
     for flags in [&[][..], &["--groups", "2"]] {
         let cluster = Cluster::start_shared(1, flags);
-        let versions = format!("versions --group 0 {}", at(&cluster, &[1]));
         assert_eq!(add(&cluster, "first", "?timeout_ms=30000").0, 200);
-        json(&format!("{versions} --hold 1"));
-        let before = add(&cluster, "old", "?to=ada&timeout_ms=1000");
-        assert_eq!(library_version(&cluster, 1), 4, "the way back is open");
-        json(&format!("{versions} --release"));
-        until("the server has switched", || (library_version(&cluster, 1) == 6).then_some(()));
-        assert_eq!(add(&cluster, "old", "?to=ada"), before);
-
         let first = add(&cluster, "new", "?to=ada&fee=1");
-        assert_eq!(first.1["value"], 3);
+        assert_eq!(first.1["value"], 2);
         assert_eq!(add(&cluster, "new", "?fee=1&timeout_ms=9000&to=%61da"), first);
-        assert_eq!(add(&cluster, "bare", "").1["value"], 4);
+        assert_eq!(add(&cluster, "bare", "").1["value"], 3);
         for (key, parameters) in [("new", "?to=bob&fee=1"), ("new", ""), ("bare", "?to=ada")] {
             assert_eq!(add(&cluster, key, parameters).0, 422, "{key} {parameters}");
         }
     }
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_follower_asks_for_the_version_that_binds_parameters() {
-    let cluster = Cluster::start_shared(3, &["--election-ms", "1000"]);
-    let follower = cluster.others(cluster.leader())[0];
-    cluster.http(follower).post_keyed("/?to=ada", "\"first\"", "x+=1").unwrap();
-    until("the cluster has switched", || (library_version(&cluster, follower) == 6).then_some(()));
 }

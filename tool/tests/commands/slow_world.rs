@@ -39,19 +39,16 @@ fn hours_ahead(cluster: &Cluster) -> [u64; 4] {
 
 #[test]
 #[ignore = "slow"]
-fn log_time_follows_a_short_jump_by_itself_and_a_long_one_by_the_command_in_its_warning() {
+fn log_time_follows_a_jump_only_by_the_command_in_its_warning() {
     let mut cluster = Cluster::stopped_shared(3, &Layout::FewGroups.flags(&[]));
     let shim = Shim::load(&mut cluster);
     cluster.start_all();
     assert_eq!(hours_ahead(&cluster), [0; 4]);
 
-    shim.set("ahead_s", 100 * 3600);
+    shim.set("ahead_s", 8 * 3600);
     cluster.node(1).wait_for_line("run `lovebird correct-time`");
     assert_eq!(hours_ahead(&cluster), [0; 4]);
     let command = format!("correct-time --node {}", cluster.node(2).raft);
     run(&command).done();
-    assert_eq!(hours_ahead(&cluster), [100; 4]);
-
-    shim.set("ahead_s", 108 * 3600);
-    until("log time has followed", || (hours_ahead(&cluster) == [108; 4]).then_some(()));
+    assert_eq!(hours_ahead(&cluster), [8; 4]);
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use lovebird::Options;
+use lovebird::settings::Config;
 use lovebird_benchmark::{Goal, Spread, Table, duration, lock};
 
 use crate::load::Value;
@@ -52,7 +52,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
             trials[at].push(kill(&dir.join(format!("{trial}-{at}")), mode, scale).await?);
         }
     }
-    let election = Options::default().election;
+    let election = Config::default().election;
     let mut table = Table::new(
         format!("the leader is killed during writes from {CALLERS} callers, {} times", scale.rounds),
         &["until a new write is acknowledged", "median", "min", "max", "worst gap"],

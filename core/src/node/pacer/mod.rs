@@ -28,7 +28,7 @@ use futures_util::stream::FuturesUnordered;
 use crate::collections::{SharedSort, SmallMap};
 use crate::format::identity::NodeId;
 use crate::groups::Groups;
-use crate::instance::{Instance, Options};
+use crate::instance::{Config, Instance};
 use crate::peers::Peers;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::refusal::Code;
@@ -84,7 +84,7 @@ enum Cause {
 }
 
 impl Pacer {
-    pub(super) fn new(first: Arc<Instance>, &Options { heartbeat, election, .. }: &Options) -> Self {
+    pub(super) fn new(first: Arc<Instance>, &Config { heartbeat, election, .. }: &Config) -> Self {
         let (none, (peers, probes)) = (Delay::new(election / 4, Instant::now()), Default::default());
         Pacer { first, heartbeat, election, disk: none, processor: none, peers, probes }
     }

@@ -139,7 +139,7 @@ macro_rules! table_of_calls {
                 /// Whether the replica runs, and has lately heard from a leader or, as the leader, from a majority. Wakes no group.
                 has_majority(group: GroupId) -> Reply<bool>,
                     Status, REPEATABLE, "has majority";
-                /// Succeeds on each release that knows keys which are bound to a request.
+                /// Only release 0.2.4 asks this. It succeeds, because this release knows keys which are bound to a request.
                 binds_keys(group: GroupId) -> Reply<()>,
                     Status, REPEATABLE, "binds keys";
                 /// The group's budgets for keys and their use, after all commands that were acknowledged before the call.
@@ -176,7 +176,7 @@ macro_rules! table_of_calls {
                 /// Tells a member that an operator wants it to lead `group`, in whichever zone. `term` counts only for the first group.
                 choose_leader(route: Route, group: GroupId, term: u64) -> Reply<()>,
                     Replicate, ONCE, "choose leader";
-                /// Asks the leader to put version 6 of the library's rules into force as soon as it may.
+                /// Only release 0.2.4 asks for a version. This release puts it into force without a request.
                 need_survival_version(route: Route) -> Reply<()>,
                     Replicate, REPEATABLE, "need version";
                 /// The number of groups and of replicas, and the model, with which a member's program defines a name.
@@ -286,7 +286,7 @@ macro_rules! table_of_calls {
                 /// Deletes a name. The error is a sentence, and whether a later call may succeed. A late call could hit a new name.
                 delete_groups(first: GroupId, name: String) -> Reply<Result<(), (String, bool)>>,
                     ChangeMembers, ONCE, "delete groups";
-                /// Asks the directory's leader to put the version for deletions into force.
+                /// Like `need_survival_version`, for the version that deletions need.
                 allow_deletion(route: Route) -> Reply<()>,
                     Replicate, ONCE, "allow deletion";
                 /// Changes some limits of a name, and returns the directory's index. The error is a sentence, and

@@ -51,8 +51,14 @@ fn server() -> QueryServer {
         model: Model::StateMachine,
         starts: 1,
     };
-    let policy =
-        SnapshotPolicy { records: u64::MAX, bytes: u64::MAX, keep_bytes: u64::MAX, catch_up_bytes: u64::MAX };
+    let policy = SnapshotPolicy {
+        delays_snapshots: false,
+        waits_for_members: false,
+        records: u64::MAX,
+        bytes: u64::MAX,
+        keep_bytes: u64::MAX,
+        catch_up_bytes: u64::MAX,
+    };
     let stop: Arc<Stop> = Arc::default();
     let replica = Replica::new(
         &identity,

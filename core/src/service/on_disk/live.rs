@@ -102,11 +102,6 @@ impl LiveStore {
         }
     }
 
-    /// The version of the library's rules that this kind of store asks for.
-    pub(crate) fn library_version(&self) -> u32 {
-        self.service.library_version
-    }
-
     /// The size of the replies and events since the last call. The store keeps them until the log drops their records.
     pub(crate) fn take_output_bytes(&self) -> u64 {
         self.output_bytes.swap(0, Ordering::Relaxed)

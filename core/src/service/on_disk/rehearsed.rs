@@ -82,11 +82,6 @@ impl RehearsedStore {
         self.store.borrow().folder()
     }
 
-    /// The version of the library's rules that a group with this store asks for.
-    pub(crate) fn wanted_library(&self) -> u32 {
-        self.live.service.library_version
-    }
-
     fn seed(&self) -> ClusterId {
         self.token.seed(self.origin, self.library)
     }

@@ -44,10 +44,6 @@ pub trait Store: Sized + Send + Sync + 'static {
     #[doc(hidden)]
     const OPENS_ON_ANY_DISK: bool = false;
 
-    /// The version of the library's rules that a group with this store asks for.
-    #[doc(hidden)]
-    const LIBRARY_VERSION: u32 = 0;
-
     /// Opens the store in an existing folder, or creates an empty store there. This must not take longer for a larger store, not even
     /// after a crash.
     fn open(folder: &Path) -> io::Result<Self>;

@@ -70,7 +70,6 @@ type OpenOn = dyn Fn(Arc<dyn Disk>) -> Box<Open> + Send + Sync;
 pub(super) struct AnyService {
     pub(super) format: &'static str,
     pub(super) has_no_files: bool,
-    pub(super) library_version: u32,
     pub(super) validator: Validator,
     pub(super) describer: Describer,
     pub(super) open: Box<Open>,
@@ -132,7 +131,6 @@ pub(super) fn erase<S: DiskStateMachine>(service: S) -> AnyService {
     AnyService {
         format: S::Store::FORMAT,
         has_no_files: S::Store::HAS_NO_FILES,
-        library_version: S::Store::LIBRARY_VERSION,
         validator: validate::<OnDisk<S>>,
         describer: Describer::of::<OnDisk<S>>(),
         open: keeping_commits(opener(service.clone(), S::Store::open, S::Store::import)),

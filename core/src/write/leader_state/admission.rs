@@ -7,7 +7,6 @@ use crate::format::codec::CodecError;
 use crate::format::link::LinkId;
 use crate::format::once::Once;
 use crate::format::record::{Number, PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, RecordRef, push_record};
-use crate::format::versions::KEYS_VERSION;
 use crate::planted::{self, Bug};
 use crate::ports::limits::BATCH_BYTES_MAX;
 use crate::ports::runtime::Instant;
@@ -29,8 +28,8 @@ const OUTCOME_BYTES_MAX: usize = BATCH_BYTES_MAX - PAYLOAD_BYTES_MAX - RECORD_HE
 const KEYS_FULL: &str =
     "the budget for plain and timed keys is full: try again later, or raise it with `lovebird keys`";
 
-const NO_LINKS_YET: &str = "links need version 3 of Lovebird's rules: every node must run a program that has a link or calls \
-                            `NodeBuilder::allow_feeds`, and no hold may be set";
+const NO_LINKS_YET: &str = "links need version 3 of Lovebird's rules: all members of the group must run this release and answer, and no \
+                            hold may be set";
 
 impl LeaderState {
     /// Decides whether a record enters the log. `index` is the log index that the record gets if it enters the log. A primary also executes
@@ -164,7 +163,6 @@ impl LeaderState {
             if self.version_entry.hold.is_some() {
                 return Err(Decision::Refused(final_refusal(NO_KEYS_YET)));
             }
-            self.need.urge(KEYS_VERSION);
             return Err(Decision::Refused(not_committed(NO_KEYS_YET)));
         }
         if let Some(stored) = self.sessions.once.other_form(key.id) {

@@ -22,13 +22,12 @@ use crate::format::identity::{ClusterId, GroupId};
 use crate::format::link::LinkId;
 use crate::format::once::Once;
 use crate::format::record::{Number, RecordRef, push_record, records_in};
-use crate::format::versions::{FORK_VERSION, KEYS_VERSION, VersionEntry};
+use crate::format::versions::VersionEntry;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;
 use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{Outcome, ProposalKind};
 use crate::replica::LeaderStart;
-use crate::replica::need::Need;
 use crate::service::Model;
 use crate::service::context::Context;
 use crate::service::machine::{Validator, WorkingCopy};
@@ -65,8 +64,6 @@ pub(crate) struct LeaderState {
     is_poisoned: bool,
     /// `None` in a group without a name.
     door: Option<Arc<Door>>,
-    /// Asks the supervisor for the version that keys need.
-    need: Arc<Need>,
 }
 
 /// The decision about one record, or about several consecutive records that enter the log.
@@ -138,13 +135,12 @@ impl LeaderState {
             executes_until: Instant::now(),
             is_poisoned: false,
             door: None,
-            need: Arc::default(),
         }
     }
 
-    /// Makes the leader keep the limits of a name, and report its need for a version.
-    pub(crate) fn behind(self, door: Option<Arc<Door>>, need: Arc<Need>) -> Self {
-        LeaderState { door, need, ..self }
+    /// Makes the leader keep the limits of a name.
+    pub(crate) fn behind(self, door: Option<Arc<Door>>) -> Self {
+        LeaderState { door, ..self }
     }
 
     /// Whether the leader needs a new working copy. The plans that the leader has already made remain valid.
@@ -159,10 +155,6 @@ impl LeaderState {
         self.time = if planted::is(Bug::TurnTimeBack) { now } else { self.time.max(now) };
         self.sessions.advance(self.time);
         self.sessions.once.advance(self.time);
-        // A busy caller may use one of many groups only seldom. Its name must outlive an expiry there.
-        if self.door.is_some() && self.sessions.has_names() {
-            self.need.raise(KEYS_VERSION);
-        }
         match batch.kind {
             ProposalKind::Openings => self.openings(batch),
             ProposalKind::Commands => self.commands(batch, executing),
@@ -171,7 +163,7 @@ impl LeaderState {
 
     /// Whether the log has neither records nor a version entry yet.
     pub(crate) fn is_new(&self) -> bool {
-        self.last_index == 0 && self.has_no_version()
+        self.last_index == 0 && self.version_entry.is_missing()
     }
 
     /// Plans a batch of which nothing may enter the log. Each record that is certainly new gets `refusal`, and a
@@ -193,18 +185,6 @@ impl LeaderState {
         };
         let decisions = records_in(&batch.batch).filter_map(Result::ok).map(decide).collect();
         Plan { batch, decisions, entry: None }
-    }
-
-    /// Whether the log has no version entry, like a log of release 0.1.
-    pub(crate) fn has_no_version(&self) -> bool {
-        self.version_entry == VersionEntry::default()
-    }
-
-    /// Whether new records could get the random numbers of those that a fork has lost, although no hold forbids a new seed.
-    pub(crate) fn lacks_own_seed(&self) -> bool {
-        self.need.version() >= FORK_VERSION
-            && self.version_entry.versions.library < FORK_VERSION
-            && self.version_entry.hold.is_none()
     }
 
     /// The content of the latest version entry, committed or not.

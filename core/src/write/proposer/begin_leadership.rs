@@ -54,7 +54,7 @@ impl Proposer {
                             start,
                         )
                         .in_cluster(self.replica.cluster())
-                        .behind(self.door.clone(), self.replica.need.clone()),
+                        .behind(self.door.clone()),
                     );
                 }
                 Err(ProposeFailure::NotYet) => {

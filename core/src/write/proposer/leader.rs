@@ -27,9 +27,11 @@ use crate::write::leader_state::{LeaderState, Plan};
 use crate::write::planner::ExecutionTimer;
 use crate::write::proposal::Batch;
 
-/// The first commands of a new log wait for the log's version entry, but at most for this time. The commands wait this long only if a
-/// member does not answer.
+/// The first commands wait for a version entry that is about to come, but at most for this time.
 const FIRST_VERSION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Replaces that time in a new further group, which gets its version entry even if a member does not answer.
+const INHERITED_VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A plan, and the result of its entry. The result is `None` if the plan has no entry.
 type Finished = (Plan, Option<Result<AppliedEntry, ProposeFailure>>);
@@ -60,13 +62,12 @@ impl Proposer {
         let Some(working) = self.begin(term, watch).await else {
             return self.replica.cancel_leader_start();
         };
-        // A new log begins with a version entry, so that the newest rules apply to all commands in this log. If this node is the only
-        // member, a log of release 0.1 also gets a version entry. In this case, there is no older member that needs the old rules. This
-        // case occurs after a cluster was restored from a backup of release 0.1. A forked log also needs its new seed first.
+        // A new log begins with a version entry, so that the newest rules apply to all its commands. So does a leader that is the only
+        // member, as after a restore: under an old version, new records could get the random numbers of those that the fork has lost.
         let is_alone = self.consensus.membership().members.len() == 1;
-        let needs_version =
-            working.is_new() || (is_alone && (working.has_no_version() || working.lacks_own_seed()));
-        let first_version = needs_version.then(|| Instant::now() + FIRST_VERSION_TIMEOUT);
+        let inherits = working.is_new() && self.consensus.on_demand().is_some();
+        let timeout = if inherits { INHERITED_VERSION_TIMEOUT } else { FIRST_VERSION_TIMEOUT };
+        let first_version = (working.is_new() || is_alone).then(|| Instant::now() + timeout);
         let (working, in_flight, pace) = (Some(working), FuturesOrdered::new(), WakePace::default());
         let (departures, pipeline) = (VecDeque::new(), Pipeline::new(&self.peers.shares().busy_groups));
         let mut leader =
@@ -104,8 +105,7 @@ impl Leader<'_> {
             let takes_entries = !is_handing_over && (has_room || disks_are_full());
 
             // Commands also wait for the version entry of a new log, and while a migration is tried on the state.
-            let lacks_version = self.working()?.has_no_version() || self.working()?.lacks_own_seed();
-            first_version = first_version.filter(|until| lacks_version && *until > Instant::now());
+            first_version = first_version.filter(|until| self.awaits_version() && *until > Instant::now());
             let takes_commands = takes_entries
                 && first_version.is_none()
                 && !proposer.upgrade.holds_commands()
@@ -146,6 +146,13 @@ impl Leader<'_> {
 
     pub(super) fn working(&self) -> Result<&LeaderState, Ended> {
         self.working.as_ref().ok_or(Ended)
+    }
+
+    /// Whether the log lacks a version entry, or has an older version of the library's rules than this node could put into force alone.
+    fn awaits_version(&self) -> bool {
+        let Some(entry) = self.working.as_ref().map(LeaderState::version_entry) else { return false };
+        let is_outdated = entry.raised_to(self.proposer.replica.supported()).library > entry.versions.library;
+        entry.is_missing() || (is_outdated && self.proposer.consensus.membership().members.len() == 1)
     }
 
     /// Whether a timer is due while no majority answers. Its wake would take effect only after the outage, but with the time
@@ -229,6 +236,7 @@ impl Leader<'_> {
             VersionChange::Raise(supported) => {
                 Ok(VersionEntry { versions: before.raised_to(supported), ..before })
             }
+            VersionChange::Begin(first) => Ok(if before.is_missing() { first } else { before }),
             VersionChange::Hold(hold) => before.with_hold(hold),
             VersionChange::KeyBudgets(wish) => {
                 let plan = working.raise_budgets(wish);
@@ -241,7 +249,6 @@ impl Leader<'_> {
                 return self.drain().await.map(|()| request.answer(Ok(())));
             }
         };
-        // An entry that changes nothing must not be written: nodes of release 0.1 cannot read any version entry.
         if let Ok(mut after) = changed
             && after != before
         {

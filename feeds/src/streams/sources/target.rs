@@ -8,6 +8,7 @@ use lovebird_core::client::{Keyed, group_of_command};
 use lovebird_core::collections::SmallMap;
 use lovebird_core::format::codec::{Bincode, Codec, Data};
 use lovebird_core::format::link::{LinkCursor, LinkId};
+use lovebird_core::format::versions::LINKS_VERSION;
 use lovebird_core::ports::runtime::{self, try_join_all};
 use lovebird_core::ports::transport::Status;
 use lovebird_core::service::Service;
@@ -24,9 +25,6 @@ use crate::{FIRST, SourceId};
 
 /// So many groups are asked at the same time.
 pub(super) const GROUPS_AT_ONCE: usize = 16;
-
-/// From this version of the library's rules on, a group takes the commands of links and sources.
-const LINKS_VERSION: u32 = 3;
 
 /// How long a source waits for that version before it tells operators, and how often it asks meanwhile.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -27,7 +27,6 @@ use growth::Growth;
 use guard::Database;
 pub(crate) use guard::Guard;
 pub use handles::{Transaction, View};
-use lovebird_core::format::versions::SURVIVAL_VERSION;
 use lovebird_core::service::context::Context;
 use lovebird_core::service::on_disk::{CallEnd, Error, Store};
 use lovebird_storage::synced::sqlite::{CHECKSUMS, DATABASE, WAL};
@@ -216,7 +215,6 @@ impl Store for SqliteStore {
 
     const FORMAT: &'static str = "sqlite";
     const OPENS_ON_ANY_DISK: bool = true;
-    const LIBRARY_VERSION: u32 = SURVIVAL_VERSION;
 
     fn open(folder: &Path) -> io::Result<Self> {
         Self::open_for(real(folder)?, Lifetime::Lasting)

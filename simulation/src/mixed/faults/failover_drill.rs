@@ -15,7 +15,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use lovebird::{GroupId, NodeId, Read};
-use lovebird_core::node::Options;
+use lovebird_core::node::Config;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::runtime::Instant;
 use lovebird_core::ports::transport::Role;
@@ -33,7 +33,7 @@ pub(crate) const KIND: Kind = Kind {
         plan.has(Feature::DefaultTimeouts)
             && plan.nodes == 3
             && plan.steps.is_empty()
-            && plan.faults_at_marks().is_empty()
+            && plan.at_marks.is_empty()
     },
     play: |scene, rng| Box::pin(play(scene, rng)),
 };
@@ -63,7 +63,7 @@ async fn play(scene: &Scene, mut rng: Rng) -> Result<(), Broken> {
         let round = Round::begin(scene, group, &mut rng).await?;
         round.beside_clients(round.restart_within_lease(&mut rng)).await?;
     }
-    let election = Options::default().election;
+    let election = Config::default().election;
     let are_all_fast = scene.cluster.ids().iter().all(|node| is_fast_in_drill(scene.plan.seed, *node));
     let allowed = election.mul_f64(if are_all_fast { 0.7 } else { 1.4 });
     if quickest > allowed {

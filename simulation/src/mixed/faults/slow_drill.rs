@@ -26,7 +26,7 @@ pub(crate) const KIND: Kind = Kind {
             && plan.has(Feature::FollowsClocks)
             && plan.nodes == 3
             && plan.steps.is_empty()
-            && plan.faults_at_marks().is_empty()
+            && plan.at_marks.is_empty()
     },
     play: |scene, rng| Box::pin(play(scene, rng)),
 };

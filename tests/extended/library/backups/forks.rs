@@ -100,7 +100,7 @@ async fn each_point_around_a_revival_is_a_state_of_the_cluster() {
             cluster.kill(id).await;
         }
         cluster.restart(survivor).await;
-        sleep(cluster.options.election * 10).await;
+        sleep(cluster.config.election * 10).await;
         cluster.operator().for_group(SHARD).revive(&lost).await.unwrap();
         archive.point().await;
         write(&archive, shard(&cluster).await, 3).await;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use lovebird::Options;
+use lovebird::settings::Config;
 use lovebird::topics::{Retention, Topic};
 use lovebird_backup::{Event, Until, find};
 use lovebird_tests::in_memory::{Cluster, LONG, List, quick};
@@ -170,7 +170,7 @@ async fn a_place_that_is_emptied_in_the_middle_of_a_point_gets_a_new_base() {
 
 #[tokio::test(start_paused = true)]
 async fn an_archive_whose_place_fails_lets_the_log_go_and_later_takes_a_new_base() {
-    let cluster = Cluster::start_with(1, Options { keep_records: 0, ..quick() }, |_| List::default()).await;
+    let cluster = Cluster::start_with(1, Config { keep_records: 0, ..quick() }, |_| List::default()).await;
     let archive = Remote::new();
     let is_log_held = async || {
         let index = cluster.client().propose(0).await.unwrap().index;
@@ -194,7 +194,7 @@ async fn an_archive_whose_place_fails_lets_the_log_go_and_later_takes_a_new_base
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_base_after_a_failure_keeps_its_hold() {
-    let cluster = Cluster::start_with(1, Options { keep_records: 0, ..quick() }, |_| List::default()).await;
+    let cluster = Cluster::start_with(1, Config { keep_records: 0, ..quick() }, |_| List::default()).await;
     let archive = Remote::new();
     // The first upload fails, and each later one takes longer than a failing archive holds the log.
     let mut first = Some(Fate::Refused(ErrorKind::StorageFull));

@@ -15,7 +15,7 @@ use lovebird_tests::services::shop::*;
 
 async fn feeding(url: &str) -> Cluster<Shop> {
     let feed = sales(FIRST).dead_letters("refused").exactly_once("report", postgres(url));
-    shop_with(&[feed]).with_options(steady()).started().await
+    shop_with(&[feed]).with_config(steady()).started().await
 }
 
 async fn restart_after(server: &mut PostgresServer, line: &str) {
@@ -51,7 +51,7 @@ async fn each_sslmode_checks_what_libpq_checks() {
         let settings = settings.replace("DIR", server.folder().to_str().unwrap());
         sales(FIRST).exactly_once(format!("case{number}"), postgres(&format!("{url}?{settings}")))
     });
-    let cluster = shop_with(&Vec::from_iter(feeds)).with_options(steady()).started().await;
+    let cluster = shop_with(&Vec::from_iter(feeds)).with_config(steady()).started().await;
     cluster.client().propose(sell([7])).await.unwrap();
     for (number, (_, _, error)) in cases.into_iter().enumerate() {
         let is_decided = |at: &lovebird::feeds::GroupProgress| match error {

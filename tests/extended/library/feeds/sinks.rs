@@ -146,7 +146,7 @@ async fn a_webhook_posts_until_the_status_is_2xx() {
         .unwrap();
     let feed = webhook.at_least_once("hook", sales(FIRST), |id, number| (id.index(), number));
     let cluster = Cluster::new(1, |_| Shop::default())
-        .with_options(steady())
+        .with_config(steady())
         .with_feed(move |_| feed.clone())
         .started()
         .await;
@@ -182,7 +182,7 @@ async fn a_locked_table_costs_postgres_no_further_connections() {
     let server = PostgresServer::new().await;
     let feed = sales("a").exactly_once("report", postgres(&server.url())).timeout(Duration::from_secs(1));
     let cluster =
-        Cluster::new(1, |_| Shop::default()).with_options(steady()).with_groups("a", 4, |_| Shop::default());
+        Cluster::new(1, |_| Shop::default()).with_config(steady()).with_groups("a", 4, |_| Shop::default());
     let cluster = cluster.with_feed(move |_| feed.clone()).started().await;
     let (a, locker, watcher) =
         (cluster.groups::<Shop>("a").await, server.client().await, server.client().await);

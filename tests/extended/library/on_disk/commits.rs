@@ -3,8 +3,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use lovebird::settings::Config;
 use lovebird::store::Store;
-use lovebird::{FailedRecords, NodeBuilder, Options, Read};
+use lovebird::{FailedRecords, NodeBuilder, Read};
 use lovebird_sqlite::SqliteStore;
 use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{Cluster, LONG, quick, restart_all, until};
@@ -14,7 +15,7 @@ use tokio::time::sleep;
 use super::till::*;
 
 fn one_till(till: &Till) -> Cluster<Service> {
-    tills(1, till).with_options(quick())
+    tills(1, till).with_config(quick())
 }
 
 /// The last record that the store has committed.
@@ -49,8 +50,8 @@ async fn only_a_query_a_snapshot_or_the_sync_makes_a_store_commit() {
 /// They may have filled the disk, so that no command comes.
 #[tokio::test(start_paused = true)]
 async fn a_store_removes_the_replies_to_purged_records_without_a_further_command() {
-    let options = Options { keep_records: 0, ..quick() };
-    let cluster = tills(1, &Till::default()).with_options(options).started().await;
+    let options = Config { keep_records: 0, ..quick() };
+    let cluster = tills(1, &Till::default()).with_config(options).started().await;
     let first_reply = || {
         let store = cluster.node(1).access().store(0).unwrap();
         let note = store.read(|view| SqliteStore::note_from(view.downcast_ref().unwrap(), 1)).unwrap().1;

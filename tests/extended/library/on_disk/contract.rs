@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use lovebird::{Audit, Client, OnceKey, Options, QueryError, Read, Stopped};
+use lovebird::settings::Config;
+use lovebird::{Audit, Client, OnceKey, QueryError, Read, Stopped};
 use lovebird_core::ports::transport::{HistoryReply, Question};
 use lovebird_tests::in_memory::{Cluster, LONG, operator, restart_all, stop_reason, until};
 use tokio::time::sleep;
@@ -135,9 +136,9 @@ async fn what_cannot_work_is_refused_and_leaves_the_store_alone() {
 async fn the_audit_finds_a_wrong_row_and_a_repair_replaces_the_store() {
     let (faulty, sound) = (Till::default(), Till::default());
     let error = faulty.error.clone();
-    let options = Options { audit: Audit::Stop, audit_states_every: Some(5), ..purging() };
+    let options = Config { audit: Audit::Stop, audit_states_every: Some(5), ..purging() };
     let mut cluster = Cluster::new(3, move |id| service(if id == 3 { &faulty } else { &sound }))
-        .with_options(options)
+        .with_config(options)
         .started()
         .await;
     let client = cluster.client();

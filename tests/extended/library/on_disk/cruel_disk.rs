@@ -4,8 +4,9 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
+use lovebird::settings::Config;
 use lovebird::store::Store;
-use lovebird::{OnDisk, Options, Read};
+use lovebird::{OnDisk, Read};
 use lovebird_redb::RedbStore;
 use lovebird_sqlite::SqliteStore;
 use lovebird_storage::disk::{Call, Fault, Space};
@@ -197,9 +198,9 @@ fn a_full_disk_is_a_failure_of_the_machine_and_no_error_of_the_sql() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_leader_replaces_a_store_with_a_sector_that_cannot_be_read() {
-    let options = Options { keep_records: 5, ..steady() };
-    let cluster = Cluster::new(3, |_| OnDisk::new(Sql::default())).with_options(options);
-    let mut cluster = cluster.with_automatic_repairs().started().await;
+    let options = Config { keep_records: 5, ..steady() };
+    let cluster = Cluster::new(3, |_| OnDisk::new(Sql::default())).with_config(options);
+    let mut cluster = cluster.started().await;
     let client = cluster.client();
     run(&client, "INSERT INTO orders VALUES (1, 'PAY 1000') RETURNING 'done'").await;
     cluster.applied(1).await;

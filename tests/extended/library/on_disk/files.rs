@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use lovebird::settings::Config;
 use lovebird::{
-    KeyBudgets, Model, NodeBuilder, OnceKey, Options, Read, Stopped, SubscribeError, operate, remove_data,
+    KeyBudgets, Model, NodeBuilder, OnceKey, Read, Stopped, SubscribeError, operate, remove_data,
 };
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::node::formation::IfEmpty;
@@ -21,7 +22,7 @@ use crate::promises::data::unpack as copy;
 
 /// The nodes take snapshots only on request.
 async fn started(size: u64) -> Cluster<Service> {
-    let cluster = tills(size, &Till::default()).with_options(Options { keep_records: 2, ..steady() });
+    let cluster = tills(size, &Till::default()).with_config(Config { keep_records: 2, ..steady() });
     cluster.on_machine(tempfile::tempdir().unwrap(), free_address, |_, builder| builder).started().await
 }
 
@@ -142,7 +143,7 @@ async fn a_lone_node_rebuilds_its_store_from_a_whole_log_and_otherwise_waits_for
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_outputs_of_a_foreign_store_can_be_read_from_its_first_one_between_two_checkpoints() {
-    let cluster = tills(2, &Till::default()).with_options(Options { keep_records: 5, ..steady() });
+    let cluster = tills(2, &Till::default()).with_config(Config { keep_records: 5, ..steady() });
     let keeping = |id, builder: NodeBuilder<Service>| match id {
         1 => builder.keep(Duration::from_secs(3600), 1 << 30, 1000),
         _ => builder,

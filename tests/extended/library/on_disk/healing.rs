@@ -4,8 +4,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use lovebird::settings::Config;
 use lovebird::store::Store;
-use lovebird::{Options, Read, Stopped, operate};
+use lovebird::{Read, Stopped, operate};
 use lovebird_core::format::identity::ClusterId;
 use lovebird_sqlite::SqliteStore;
 use lovebird_storage::rescue::{rescue, survey};
@@ -18,7 +19,7 @@ use super::sql::{Service, Sql, run, started};
 const SELECT: &str = "SELECT text FROM orders";
 
 async fn with_order(size: u64) -> Cluster<Service> {
-    let cluster = started(size, &Sql::default(), Options { keep_records: 5, ..steady() }).await;
+    let cluster = started(size, &Sql::default(), Config { keep_records: 5, ..steady() }).await;
     run(&cluster.node(1).client(), "INSERT INTO orders VALUES (1, 'PAY 1000') RETURNING 'done'").await;
     cluster.applied(1).await;
     cluster

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use lovebird::feeds::{FIRST, FeedOperator, events};
-use lovebird::{Arrangement, Change, Options, Standing};
+use lovebird::settings::Config;
+use lovebird::{Arrangement, Change, Standing};
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
@@ -146,10 +147,10 @@ async fn a_follower_does_not_take_an_image_that_it_has_applied() {
 async fn a_starting_node_asks_again_if_its_request_for_a_store_is_lost() {
     let requests = Arc::new(AtomicUsize::new(0));
     let counted = requests.clone();
-    let mut cluster = tills(2, &Till::default()).with_options(Options {
+    let mut cluster = tills(2, &Till::default()).with_config(Config {
         snapshot_records: 20,
         keep_records: 2,
-        ..Options::default()
+        ..Config::default()
     });
     cluster.network = faulty_network(move |message| {
         (message.kind.starts_with("fetch") && counted.fetch_add(1, Ordering::SeqCst) == 0)

@@ -42,7 +42,7 @@ pub fn on_small_disk<S: DiskStateMachine>(
         assert!(Command::new("mount").args(options).arg(disk.path()).status().unwrap().success());
         tokio::runtime::Runtime::new().unwrap().block_on(async {
             let cluster = Cluster::new(1, move |_| make())
-                .with_options(steady())
+                .with_config(steady())
                 .on_machine(tempfile::tempdir_in(&disk).unwrap(), free_address, move |_, builder| {
                     builder
                         .groups("shards", shard_count, move |_| make())

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use lovebird::settings::Config;
 use lovebird::store::Result;
-use lovebird::{Client, Context, DiskStateMachine, OnDisk, Options, Read};
+use lovebird::{Client, Context, DiskStateMachine, OnDisk, Read};
 use lovebird_sqlite::{SqliteStore, Transaction, View};
 use lovebird_storage::{Disk, RealDisk};
 use lovebird_tests::harness::ports::free_address;
@@ -56,9 +57,9 @@ impl DiskStateMachine for Sql {
 pub type Service = OnDisk<Sql>;
 
 /// Nodes on real disks, which repair themselves.
-pub async fn started(size: u64, service: &Sql, options: Options) -> Cluster<Service> {
+pub async fn started(size: u64, service: &Sql, options: Config) -> Cluster<Service> {
     let service = service.clone();
-    let cluster = Cluster::new(size, move |_| OnDisk::new(service.clone())).with_options(options);
+    let cluster = Cluster::new(size, move |_| OnDisk::new(service.clone())).with_config(options);
     cluster
         .on_machine(tempfile::tempdir().unwrap(), free_address, |_, builder| builder.repair_automatically())
         .started()
@@ -104,7 +105,7 @@ async fn a_query_ends_at_its_deadline() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_replies_leave_the_store_although_their_commands_are_small() {
-    let options = Options { snapshot_bytes: 500_000, keep_bytes: 500_000, ..steady() };
+    let options = Config { snapshot_bytes: 500_000, keep_bytes: 500_000, ..steady() };
     let mut cluster = started(1, &Sql::default(), options).await;
     let node = cluster.node(1);
     for _ in 0..50 {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use lovebird::settings::Config;
 use lovebird::store::Result;
-use lovebird::{Client, Context, DiskStateMachine, OnDisk, Options, Read};
+use lovebird::{Client, Context, DiskStateMachine, OnDisk, Read};
 use lovebird_core::service::OfBuild;
 use lovebird_sqlite::rusqlite::{self, ffi};
 use lovebird_sqlite::{SqliteStore, Transaction, View};
@@ -146,13 +147,13 @@ pub fn service(till: &Till) -> Service {
     OfBuild { service: OnDisk::new(till.clone()), newest: 1 }
 }
 
-pub fn purging() -> Options {
-    Options { snapshot_records: 20, keep_records: 2, ..quick() }
+pub fn purging() -> Config {
+    Config { snapshot_records: 20, keep_records: 2, ..quick() }
 }
 
 pub fn tills(size: u64, till: &Till) -> Cluster<Service> {
     let till = till.clone();
-    Cluster::new(size, move |_| service(&till)).with_options(purging())
+    Cluster::new(size, move |_| service(&till)).with_config(purging())
 }
 
 /// Sells these amounts, which continue the amounts from 0 on.

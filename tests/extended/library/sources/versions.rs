@@ -18,6 +18,7 @@ use crate::reshapes::site::{Site, becomes};
 async fn with_undecided_target() -> Cluster<NoService> {
     let queue = Queue::default();
     let cluster = Cluster::new(3, |_| NoService::default())
+        .with_config(lovebird::settings::Config { library_version: 2, ..lovebird::testing::quick() })
         .with_groups("owners", 1, |_| Owners::default())
         .started()
         .await;
@@ -26,6 +27,7 @@ async fn with_undecided_target() -> Cluster<NoService> {
     target.change(Change::Hold { version: 1 }, None, drop).await.unwrap();
 
     let mut cluster = cluster.with_source(queue.to_owners());
+    cluster.config = lovebird::testing::quick();
     restart_all(&mut cluster).await;
     until_feed(&cluster.operator(), SOURCE, 0, |at| at.lag_records == Some(0)).await;
     cluster.shut_down(3).await;

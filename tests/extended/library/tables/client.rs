@@ -48,7 +48,7 @@ async fn hashed_collections_floats_and_json_pass_comparisons_and_the_audit() {
             serde_json::json!({"a": [null, -1]}),
         )
     };
-    let options = Options { audit_states_every: Some(2), snapshot_records: 4, ..quick() };
+    let options = Config { audit_states_every: Some(2), snapshot_records: 4, ..quick() };
     let mut cluster = Cluster::start_with(3, options, |_| Table::<(String, i8), Value>::default()).await;
     let (table, key) = (TableClient::from(cluster.client()), ("a".to_owned(), 0));
     for (expected, new, succeeds) in [

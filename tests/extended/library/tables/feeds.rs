@@ -247,7 +247,6 @@ async fn a_delete_is_not_lost_when_a_feed_dies_right_after_its_first_row() {
         with_late_feeds(purging::<InMemory>(1), vec![mail.at_least_once::<InMemory>()]).await;
     until("a row has arrived", || mail.brief().pop()).await;
     let feeds = std::mem::take(&mut cluster.feeds);
-    cluster = cluster.with_plan(|_, plan| plan.allow_others());
     restart_all(&mut cluster).await;
     table.delete(&0).await.unwrap();
     cluster.feeds = feeds;

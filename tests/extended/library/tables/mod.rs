@@ -10,7 +10,7 @@ mod search;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use lovebird::Options;
+use lovebird::settings::Config;
 use lovebird::tables::{AnyTable, Change, DiskTable, Step, Table, TableClient};
 use lovebird_tests::in_memory::{Cluster, quick, until};
 
@@ -25,7 +25,7 @@ trait Backend: AnyTable<Key = u32, Value = String> + Default {}
 impl<T: AnyTable<Key = u32, Value = String> + Default> Backend for T {}
 
 fn purging<T: Backend>(size: u64) -> Cluster<T> {
-    Cluster::new(size, |_| T::default()).with_options(Options {
+    Cluster::new(size, |_| T::default()).with_config(Config {
         snapshot_records: 20,
         keep_records: 2,
         ..quick()

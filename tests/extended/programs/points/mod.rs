@@ -26,7 +26,7 @@ enum Build {
 
 /// The arguments that the test harness gives to each node, and `--build`.
 #[derive(Parser)]
-struct Options {
+struct Config {
     #[arg(value_parser = ["node"])]
     _command: String,
     #[arg(long)]
@@ -52,7 +52,7 @@ struct Options {
 
 #[tokio::main]
 pub async fn main() -> ExitCode {
-    let options = Options::parse();
+    let options = Config::parse();
     tracing_subscriber::fmt().finish().with(Targets::new().with_target("lovebird", Level::INFO)).init();
     let outcome = match options.build {
         Build::Old => run(old::Points::default, options).await,
@@ -68,7 +68,7 @@ pub async fn main() -> ExitCode {
 }
 
 /// Runs a node until SIGTERM, or until it fails.
-async fn run<S: StateMachine>(service: fn() -> S, options: Options) -> Result<(), Box<dyn Error>> {
+async fn run<S: StateMachine>(service: fn() -> S, options: Config) -> Result<(), Box<dyn Error>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut builder = NodeBuilder::new(service)
         .cluster(options.cluster)

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use lovebird::{Options, Read};
+use lovebird::Read;
+use lovebird::settings::Config;
 use lovebird_storage::disk::Space;
 
 use lovebird_tests::in_memory::{Cluster, HookedSum, ServiceCall, quick, until};
@@ -14,7 +15,7 @@ async fn start(panics_in: Option<ServiceCall>) -> (Cluster<HookedSum>, impl FnOn
     let shared = is_repaired.clone();
     let make =
         HookedSum::factory(move |_, call| assert!(Some(call) != panics_in || shared.load(Ordering::SeqCst)));
-    let options = Options { snapshot_records: 10, keep_records: 0, ..quick() };
+    let options = Config { snapshot_records: 10, keep_records: 0, ..quick() };
     (Cluster::start_with(1, options, make).await, move || is_repaired.store(true, Ordering::SeqCst))
 }
 

@@ -13,7 +13,7 @@ const APPLY: Duration = Duration::from_millis(2);
 #[tokio::test(start_paused = true)]
 async fn a_stale_read_does_not_wait_until_a_whole_entry_is_applied() {
     const COMMANDS: u64 = 1000;
-    let options = lovebird::Options { snapshot_records: 100, ..quick() };
+    let options = lovebird::settings::Config { snapshot_records: 100, ..quick() };
     let make = HookedSum::factory(|_, call| {
         if matches!(call, ServiceCall::Apply(_)) {
             rest(APPLY);

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lovebird::{Options, Primary, Read};
+use lovebird::settings::Config;
+use lovebird::{Primary, Read};
 
 use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, quick, rest, until};
 
@@ -131,7 +132,7 @@ async fn a_client_stops_retrying_a_request_that_never_returns() {
 async fn two_blocked_nodes_of_five_hand_over_to_a_healthy_node() {
     let gate = Gate::default();
     let (make, _closed) = (HookedSum::blocked_in(ServiceCall::Query, &gate), gate.close());
-    let cluster = Cluster::start_with(5, Options::default(), make).await;
+    let cluster = Cluster::start_with(5, Config::default(), make).await;
     cluster.make_leader(1).await;
     cluster.client().propose(1).await.unwrap();
     cluster.applied(1).await;
@@ -151,7 +152,7 @@ async fn a_leader_that_cannot_clone_its_state_steps_down() {
             std::panic::resume_unwind(Box::new("no clone"));
         }
     });
-    let cluster = Cluster::start_with(3, Options::default(), move |node| Primary(make(node))).await;
+    let cluster = Cluster::start_with(3, Config::default(), move |node| Primary(make(node))).await;
     cluster.make_leader(2).await;
     cluster.client().propose(1).await.unwrap();
 }

@@ -5,12 +5,13 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::{join_all, ready};
 use futures_util::stream::FuturesUnordered;
-use lovebird::{ClientOptions, Options, Primary, ProposeError};
+use lovebird::settings::Config;
+use lovebird::{ClientOptions, Primary, ProposeError};
 
 use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, quick, rest, steady};
 
 /// Starts three nodes whose service sleeps in the call `slow`. A leader steps down after three election timeouts without progress.
-async fn start(options: Options, slow: ServiceCall, delay_ms: u64) -> Cluster<Primary<HookedSum>> {
+async fn start(options: Config, slow: ServiceCall, delay_ms: u64) -> Cluster<Primary<HookedSum>> {
     let make = HookedSum::factory(move |_, call| {
         if call == slow {
             rest(Duration::from_millis(delay_ms));
@@ -24,7 +25,7 @@ async fn start(options: Options, slow: ServiceCall, delay_ms: u64) -> Cluster<Pr
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn one_primary_executes_many_short_requests_without_stepping_down() {
-    let mut cluster = start(Options::default(), ServiceCall::Execute(1), 10).await;
+    let mut cluster = start(Config::default(), ServiceCall::Execute(1), 10).await;
     let term = cluster.node(1).status().term;
     let client = cluster.client_at("client", &[1, 2, 3]);
     for committed in join_all((0..300).map(|_| client.propose(1))).await {

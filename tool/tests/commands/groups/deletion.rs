@@ -35,14 +35,13 @@ fn a_name_is_deleted_after_its_feed_and_stays_deleted_in_a_restore_and_a_rescue(
     assert_eq!(nodes.json(delete)["done"], "delete");
     nodes.tool(delete).done();
 
-    let check = |nodes: &Nodes, library: u32| {
+    let check = |nodes: &Nodes| {
         nodes.wait_until_settled();
         assert_eq!(column(&nodes.json("groups")["names"], "name"), json!(["kept", "lovebird.feeds"]));
         assert!(nodes.tool("groups orders/1").refused().contains("orders was deleted"));
-        assert_eq!(nodes.json("versions --group directory")["in_force"]["library"], library);
         assert_eq!(nodes.sums("kept"), kept);
     };
-    check(&nodes, 5);
+    check(&nodes);
     for command in ["status", "rebalance", "feeds", "audit", "history"] {
         let text = nodes.tool(command).done();
         assert!(!text.contains("deleted") && !text.contains('!'), "{text}");
@@ -54,7 +53,7 @@ fn a_name_is_deleted_after_its_feed_and_stays_deleted_in_a_restore_and_a_rescue(
     let (backup, data) = (backup["file"].as_str().unwrap(), data.display());
     run(&format!("import {backup} --data {data} --cluster test --id 1 --address {address}")).done();
     nodes.resume(1);
-    check(&nodes, 8);
+    check(&nodes);
     nodes.join(2);
     nodes.tool(&format!("add 2={}", nodes.cluster.address(2))).done();
     nodes.stop_all();
@@ -62,5 +61,5 @@ fn a_name_is_deleted_after_its_feed_and_stays_deleted_in_a_restore_and_a_rescue(
     assert_eq!(look["groups"]["lost_in_rescue"], json!([]), "deleted groups are no loss");
     run(&format!("rescue --data {data} --confirm test")).done();
     nodes.resume(1);
-    check(&nodes, 8);
+    check(&nodes);
 }

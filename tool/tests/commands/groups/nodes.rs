@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use lovebird::settings::Config;
 use lovebird::testing::Cluster;
-use lovebird::{GroupClient, Health, Node, NodeBuilder, Options, Read};
+use lovebird::{GroupClient, Health, Node, NodeBuilder, Read};
 use lovebird_tests::harness::{WAIT_TIMEOUT, ports, until};
 use lovebird_tests::in_memory::{HookedSum, ServiceCall};
 use serde_json::Value;
@@ -40,7 +41,7 @@ impl Nodes {
         let runtime = Builder::new_multi_thread().worker_threads(10).enable_all().build().unwrap();
         let directory = tempfile::tempdir().unwrap();
         let cluster = Cluster::new(size, sum)
-            .with_options(Options { election: Duration::from_secs(1), ..Options::default() })
+            .with_config(Config { election: Duration::from_secs(1), ..Config::default() })
             .on_machine(directory.path().to_owned(), ports::free_address, move |node, builder| {
                 adjust(node, builder.groups("orders", count, move |_| sum(node)))
             });

@@ -37,12 +37,11 @@ fn beyond_loopback_http_needs_tls_and_a_role() {
         assert_eq!(statuses("client-app", "http"), ([403, 403], [403, 403, 200]));
         assert_eq!(send(curl().args(["--insecure", "https://localhost:8001/status"])).0, 0);
 
-        let seats = (program::named("seats"), "--insecure-http --fresh");
-        for (program, flags) in [seats, (program::arithmetic(), "--fresh")] {
+        for program in [program::named("seats"), program::arithmetic()] {
             cluster.node(1).kill();
             let before = cluster.node(1).output().len();
             cluster.node(1).program = program;
-            certificates.give_to(&mut cluster, 1, flags);
+            certificates.give_to(&mut cluster, 1, "--insecure-http --fresh");
             start(&mut cluster);
             assert_eq!(cluster.http(1).get("/status").unwrap().status, 200);
             assert!(cluster.node(1).output()[before..].contains("plain HTTP"));

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
-use lovebird::{GroupsReport, NodeId, Options};
+use lovebird::settings::Config;
+use lovebird::{GroupsReport, NodeId};
 use lovebird_benchmark::{Goal, Spread, Table, duration, grouped};
 
 use super::{check, write, write_all};
@@ -57,7 +58,7 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         measured: format!("{} (median), {} (worst)", cell(spread.median), cell(spread.max)),
         met: spread.max <= limit.as_secs_f64(),
     };
-    let failover_max = Options::default().election * 2 + Duration::from_secs(1);
+    let failover_max = Config::default().election * 2 + Duration::from_secs(1);
     let goals = vec![
         goal(format!("node killed, until all of {groups} groups take writes"), failover_max, writes),
         goal(format!("node with {groups} groups restarted, until it serves"), RESTART_MAX, serves),

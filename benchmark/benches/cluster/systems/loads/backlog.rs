@@ -56,7 +56,9 @@ impl Backlog {
 
 /// Runs in the node's process until its standard input ends.
 pub(crate) async fn run(TopicNodeOptions { address, data }: TopicNodeOptions) -> Outcome<()> {
-    let builder = NodeBuilder::only_groups().topic::<Sale>(SALES, 1, Retention::forever()).allow_feeds();
+    let builder = NodeBuilder::only_groups()
+        .topic::<Sale>(SALES, 1, Retention::forever())
+        .live_feeds(lovebird::feeds::LiveFeeds::new());
     let node =
         builder.cluster(CLUSTER).id(1).listen(&address).member(1, &address).data_dir(data).start().await?;
     tokio::select! {

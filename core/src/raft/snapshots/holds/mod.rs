@@ -140,7 +140,7 @@ impl Holds {
         if !replica.is_snapshot_due(turn) {
             return Schedule::NotDue;
         }
-        let may_wait = self.history.node.scaling.delays_snapshots
+        let may_wait = replica.snapshot_policy().delays_snapshots
             && !self.needs_regular_snapshots.load(Ordering::Relaxed);
         let tail_bytes = log.bytes_from(first_uncovered).max(self.output_bytes_from(first_uncovered));
         match may_wait && replica.delay_snapshot(turn, self.past().snapshot_bytes(), tail_bytes) {

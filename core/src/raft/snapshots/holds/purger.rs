@@ -41,7 +41,7 @@ impl Purger {
     pub(in crate::raft::snapshots) fn new(holds: Arc<Holds>) -> Self {
         let history = &holds.history;
         // A retention says exactly how long records stay.
-        let absent = (history.node.scaling.waits_for_members && !history.keeper.retains())
+        let absent = (history.past.replica.snapshot_policy().waits_for_members && !history.keeper.retains())
             .then(|| AbsentMembers::new(holds.consensus.clone(), holds.peers.clone(), history.past.clone()));
         Purger {
             holds,

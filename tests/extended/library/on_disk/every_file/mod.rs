@@ -14,7 +14,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};
-use lovebird::{FailedRecords, OnDisk, Options, Read, Service};
+use lovebird::settings::Config;
+use lovebird::{FailedRecords, OnDisk, Read, Service};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::log::inspect::{self, Verdict};
 use lovebird_storage::snapshot::inspect::{Depth, State, inspect_directory};
@@ -58,8 +59,8 @@ struct Used {
 }
 
 fn cluster<S: Rows>(make: fn() -> S) -> Cluster<S> {
-    let options = Options { keep_records: 2, election: Duration::from_millis(500), ..quick() };
-    Cluster::new(3, move |_| make()).with_options(options).with_failed_records(FailedRecords::skip())
+    let options = Config { keep_records: 2, election: Duration::from_millis(500), ..quick() };
+    Cluster::new(3, move |_| make()).with_config(options).with_failed_records(FailedRecords::skip())
 }
 
 impl Used {
