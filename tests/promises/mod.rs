@@ -1,41 +1,41 @@
-//! The two promises of each release: programs keep working, and data keeps opening. `.ci/promises` runs all checks that need more than
-//! `cargo test --workspace`. The releases are 0.2.0 (commit f63b0d3f), 0.2.1 (commit ed78cb42), 0.2.2 (commit c6d1059e) and
-//! 0.2.3 (commit bd48c8b6).
+//! The two promises of each release: programs that follow the last release's manual keep working, and all data keeps opening.
+//! `.ci/promises` runs the checks that need more than `cargo test --workspace`. The last release is 0.2.4 (commit 84495003).
 //!
 //! | promise | check |
 //! |---|---|
-//! | the public items of all crates | `api/`, a program that uses each of them. `scripts/api.py` type-checks it |
-//! | the releases' examples | `scripts/examples.py` builds them against the present crates, and runs their tests |
+//! | the code in the manual and the examples | `scripts/manual.py` takes it from git, applies the changelog's upgrade steps, and compiles it against the present crates. The part `manual` of `.ci/run` also runs its tests |
 //! | flags, routes, exit codes, JSON fields | `interface/` lists them. `scripts/interface.py` uses the programs, and compares |
-//! | no new closed type | `tests/rules/open_types.rs` |
 //! | data directories, backups and archives | [`data`], `format_5` to `format_14`, `kafka_members`, `release_0_2_2` and `release_0_2_3` open `fixtures/`. Those of 0.1 are in `tests/library/upgrades`. `tests/extended/library/feeds` opens format 3, and `tool/tests/commands/feeds_restored.rs` format 4 |
-//! | old and new nodes in one cluster | `.ci/upgrade` builds the old programs, and runs `tool/tests/commands/upgrades` |
-//! | the same with feeds, a stream job and states on disk | `.ci/upgrade` also runs `scripts/test_upgrade.py`, from 0.2.1 on |
-//! | the same with sources, a job on disk, consumer groups and an archive | `scripts/test_upgrade.py`, from 0.2.2 on |
-//! | the same with a mirror, loads and a shared port | `scripts/test_upgrade.py` runs `relay.rs`, from 0.2.3 on |
+//! | the last release's nodes and tool in one cluster with the present ones | `.ci/upgrade` builds the old programs, and runs `tool/tests/commands/upgrades/releases.rs` |
+//! | a rollback while a pin is set, with states on disk, feeds, jobs, sources, consumer groups, an archive, a mirror, loads and a shared port | `.ci/upgrade` also runs `scripts/test_upgrade.py` |
+//! | no failed write while a thousand idle shards are upgraded | `.ci/upgrade` also runs `scripts/idle_shards.py` |
 //!
-//! Release 0.2.1 writes formats up to 8, 0.2.2 up to 12, and 0.2.3 up to 13. The fixtures of formats 3 to 13 come from commits before
-//! these releases. The releases themselves have written `fixtures/0.2.2` and `fixtures/0.2.3`. `scripts/test_upgrade.py` also opens the
-//! directories that these three releases write, and restores their backups and archives.
+//! Release 0.2.1 writes formats up to 8, 0.2.2 up to 12, 0.2.3 up to 13, and 0.2.4 up to 14. The fixtures of formats 3 to 14 come from
+//! commits before these releases. The releases themselves have written `fixtures/0.2.0`, `fixtures/0.2.2` and `fixtures/0.2.3`.
+//! `scripts/test_upgrade.py` also opens the directories that the last release writes, and restores its backups and archives.
+//!
+//! # To break a program
+//!
+//! Do so only where users gain. Describe the gain and the upgrade step in the changelog. If the step changes code, add it to `STEPS` in
+//! `scripts/manual.py`, which fails unless the changelog names it. If it changes a flag, a route or a field, change those lines in
+//! `interface/`. No step can excuse a fixture: never change or delete one.
 //!
 //! # Not checked
 //!
-//! - The API of the integrations and of the tool in the simulated build.
-//! - The routes of `job-views`, and the consoles of the other examples.
+//! - Blocks in the manual that are no doctests, unless they quote an example, `tests/extended/library/guide` or the program `shop`.
+//! - The routes of `job-views` and `log-server`, and the consoles of the other examples.
 //! - The simulator of the released example `scheduler`.
 //! - Upgrades with TLS, with an archive in S3, in the middle of a reshape, with loads into SQLite, or with the ready-made sinks for SQLite,
 //!   PostgreSQL and webhooks.
 //!
 //! # After a release
 //!
-//! 1. `python3 tests/promises/scripts/generate.py COMMIT` adds the release to `api/`. Add a new crate to
-//!    `api/lib.rs` and `tests/rules/open_types.rs` first. If a crate exports a type from a hidden module, use it in `api/lib.rs`.
+//! 1. Put its commit into `.ci/promises`. Replace `STEPS` in `scripts/manual.py` by the step to the next version of the dependency.
 //! 2. Extend `scripts/tours.py` by the new commands and routes. `scripts/interface.py record` adds what the release's programs do.
 //!    Delete the new facts that depend on timing, such as a latency that is `null` in an idle second.
 //! 3. If the release writes a new format, extend `fixtures/writer`, and run `fixtures/write COMMIT VERSION`. For a cluster with
 //!    a source, run `fixtures/writer/write_source.py`.
-//! 4. Add the commit to `.ci/promises`, and to `newest` in `.ci/upgrade`, whose previous release moves to `older`. Give it two tests in
-//!    `tool/tests/commands/upgrades/releases.rs`, and a workload for its new features in `scripts/test_upgrade.py`.
+//! 4. Give its new features a workload in `scripts/test_upgrade.py`, and put the two library versions into `scripts/idle_shards.py`.
 
 pub mod data;
 mod format_5;

@@ -1,7 +1,7 @@
 //! A server with topics, a table, a stream job and a view, for `scripts/test_upgrade.py`.
 //!
-//! `.ci/upgrade` builds it with the crates of each release from 0.2.1 on, and with the present ones. So it may use
-//! only what 0.2.1 has. It stands in for the example `job-views`, whose Parquet takes long to build.
+//! `.ci/upgrade` builds this file, and the last release's copy of it with that release's crates. It stands in for the
+//! example `job-views`, whose Parquet takes long to build.
 //!
 //! | request | effect |
 //! |---|---|

@@ -1,8 +1,7 @@
 //! An embedded node that mirrors a table of PostgreSQL, and loads it back into two other tables.
 //!
-//! `.ci/upgrade` builds it with the crates of each release from 0.2.3 on, and with the present ones. So it may use
-//! only what 0.2.3 has. One port carries the cluster's traffic, the probes, the metrics and `GET /accounts`, which
-//! lists the rows that this node has.
+//! `.ci/upgrade` builds this file, and the last release's copy of it with that release's crates. One port carries the
+//! cluster's traffic, the probes, the metrics and `GET /accounts`, which lists the rows that this node has.
 //!
 //! | table in PostgreSQL | feed | content |
 //! |---|---|---|

@@ -8,7 +8,6 @@ import json
 import os
 import subprocess
 import tomllib
-from graphlib import TopologicalSorter
 from pathlib import Path
 from typing import Any
 
@@ -26,30 +25,14 @@ def read_toml(path: Path) -> dict[str, Any]:
     return tomllib.loads(path.read_text())
 
 
-def find_published(root: Path) -> dict[str, str]:
-    """The published packages and their folders. Each package depends only on earlier ones."""
-    folders: dict[str, str] = {}
-    order: TopologicalSorter[str] = TopologicalSorter()
-    for folder in [".", *read_toml(root / "Cargo.toml")["workspace"]["members"]]:
-        manifest = read_toml(root / folder / "Cargo.toml")
-        if manifest["package"].get("publish", True):
-            package = manifest["package"]["name"]
-            folders[package] = folder
-            for section in [manifest, *manifest.get("target", {}).values()]:
-                order.add(package, *section.get("dependencies", {}))
-    return {package: folders[package] for package in order.static_order() if package in folders}
-
-
 class Built:
     """The libraries of one cargo command in the workspace `root`."""
 
     def __init__(self, root: Path, command: list[str]) -> None:
-        self.root = root
-        # A release may have its packages in other folders than the present commit.
-        self.published = find_published(root)
         self.locked: list[dict[str, Any]] = read_toml(root / "Cargo.lock")["package"]
         self.libraries: dict[tuple[str, str], tuple[str, Path]] = {}
         self.flags: list[str] = ["--edition", "2024", *os.environ.get("RUSTFLAGS", "").split()]
+        self.is_simulated = any("madsim" in flag for flag in self.flags)
         printed = subprocess.run(
             [*command, "--message-format", "json-render-diagnostics"], check=True, stdout=subprocess.PIPE, text=True
         )
@@ -62,9 +45,9 @@ class Built:
                 if message["target"]["kind"][0] in ("lib", "rlib", "proc-macro"):
                     name, version = message["target"]["name"], message["package_id"].replace("#", "@").split("@")[-1]
                     file = Path(message["filenames"][0])
-                    # For a library that the command has selected, cargo names a link in the folder above `deps`.
-                    if file.parent.name != "deps":
-                        file = next(other for other in file.parent.glob(f"deps/lib{name}-*") if other.samefile(file))
+                    # For a library that the command has selected, cargo names a link in the folder above `build`.
+                    if file.parent.name != "out":
+                        file = next(other for other in file.parent.glob(f"build/*/*/out/lib{name}-*") if other.samefile(file))
                     builds.setdefault((name, version), []).append(file)
                     folders.add(f"dependency={file.parent}")
         # A build script may have its own build of a library. The metadata of `lovebird` names the builds that it uses.
@@ -89,25 +72,3 @@ class Built:
         """The command that compiles `source`."""
         externs = [f"--extern={name}={file}" for name, file in crates.items()]
         return ["rustc", str(source), *self.flags, *externs, *arguments]
-
-    def environment(self, package: str) -> dict[str, str]:
-        """The variables with which cargo compiles a published package."""
-        version = read_toml(self.root / "Cargo.toml")["workspace"]["package"]["version"]
-        folder = self.root / self.published[package]
-        return os.environ | {"CARGO_PKG_NAME": package, "CARGO_PKG_VERSION": version, "CARGO_MANIFEST_DIR": str(folder)}
-
-    def features(self, package: str) -> list[str]:
-        """All features that a published package declares."""
-        return list(read_toml(self.root / self.published[package] / "Cargo.toml").get("features", {}))
-
-    def without_features(self, out: Path) -> Crates:
-        """Type-checks the published crates without their features. The tests turn the features on, so cargo has not done that."""
-        plain: Crates = {}
-        for package, folder in self.published.items():
-            name = crate_of(package)
-            crates = {other: file for other, file in self.crates(package).items() if not other.startswith("lovebird")}
-            arguments = ["--crate-type=lib", f"--crate-name={name}", "--emit=metadata", "--cap-lints=allow", "-Cmetadata=plain"]
-            command = self.rustc(self.root / folder / "src/lib.rs", crates | plain, *arguments, f"--out-dir={out}", f"-L{out}")
-            subprocess.run(command, check=True, env=self.environment(package))
-            plain[name] = out / f"lib{name}.rmeta"
-        return self.crates() | plain

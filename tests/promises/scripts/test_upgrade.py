@@ -1,11 +1,10 @@
 """Upgrades clusters with feeds, stream jobs, a source and states on disk under load, and rolls them back.
 
-    test_upgrade.py RELEASE OLD_FOLDER NEW_FOLDER [WORKLOAD …]
+    test_upgrade.py OLD_FOLDER NEW_FOLDER [WORKLOAD …]
 
-Each folder has the programs `lovebird`, `ledger`, `sql-service` and `pipeline`. `.ci/upgrade` builds them.
-From release 0.2.2 on, an archive follows each cluster, and there is the workload `source`. That one needs
-the program `pgbench`, and Debian's packages postgresql and kcat. From 0.2.3 on, there is also the workload
-`mirror`, with the program `relay`. PYTHONPATH must have `tests/python`.
+Each folder has the programs `lovebird`, `test-program`, `sql-service`, `pipeline` and `relay`. `.ci/upgrade`
+builds them. An archive follows each cluster. The workloads `source` and `mirror` need Debian's package
+postgresql, and `source` also kcat. PYTHONPATH must have `tests/python`.
 
 A client repeats each write with its key until it is acknowledged, so each result can be checked exactly.
 """
@@ -71,9 +70,6 @@ class Workload:
     def check_at_rest(self, cluster):
         """Runs once after each period of load, and after each restore."""
 
-    def check_new_rules(self, cluster):
-        """Runs after the hold has ended."""
-
     def end_clients(self):
         """Runs before the upgraded cluster stops. Only restores follow."""
 
@@ -127,22 +123,11 @@ class Sql(Workload):
         assert_equal(row, self.rows[number])
 
     def operate(self, cluster):
-        is_refused = "error" in self.defer(cluster)
-        assert_equal(is_refused, cluster.operate("versions")["in_force"]["library"] < 6)
-        assert_equal(is_refused, cluster.release == "0.2.1")
         assert_equal(cluster.operate("audit", build="old")["difference"], None)
 
     def check(self, cluster, node, count):
         answer = cluster.call("/db/query?level=none", ["SELECT * FROM draws ORDER BY id"], node=node)
         assert_equal(answer["results"][0].get("values"), [self.rows[at] for at in range(1, count + 1)])
-
-    def defer(self, cluster):
-        """Only version 6 of the library's rules allows this statement."""
-        create = "CREATE TABLE IF NOT EXISTS notes (draw REFERENCES draws DEFERRABLE INITIALLY DEFERRED)"
-        return cluster.post("/db/execute", [create])["results"][0]
-
-    def check_new_rules(self, cluster):
-        eventually(lambda: assert_equal(self.defer(cluster), {}))
 
 
 class Pipeline(Workload):
@@ -392,9 +377,8 @@ class Moment:
 class Deployment(Cluster):
     """The nodes of one workload, its client, and the steps of an operator."""
 
-    def __init__(self, release, folders, workload):
+    def __init__(self, folders, workload):
         super().__init__(program(workload.program, folders["old"]), tool=program("lovebird", folders["new"]))
-        self.release = release
         self.folders = folders
         self.workload = workload
         self.written = 0
@@ -426,13 +410,8 @@ class Deployment(Cluster):
     def stop_node(self, node):
         assert_equal(self.stop(node), 0)
 
-    def has_archive(self):
-        return self.release != "0.2.1"
-
     def follow(self, build):
         """Lets the tool of a build continue the archive, in the place of the one that runs."""
-        if not self.has_archive():
-            return
         self.stop_following()
         arguments = ["export", "--follow", "--out=archive", "--every=1s", f"--metrics={self.metrics}"]
         command = self.tool_command(*arguments, program=program("lovebird", self.folders[build]))
@@ -456,8 +435,7 @@ class Deployment(Cluster):
             ages = re.findall(r"^lovebird_archive_restore_point_age_seconds (.+)", metrics, re.MULTILINE)
             return ages and float(ages[0]) < waited
 
-        if self.follower:
-            until("the archive is up to date", is_archived)
+        until("the archive is up to date", is_archived)
         shutil.copytree(self.folder / "sink", self.folder / f"sink-{name}")
         return Moment(name, self.written, datetime.now(UTC))
 
@@ -525,6 +503,11 @@ class Deployment(Cluster):
             return ["0"]
         return ["0", "directory", *(group["group"] for group in self.operate("groups --all")["groups"])]
 
+    def library_versions(self):
+        """The active library version of each group."""
+        versions = {group: self.operate(f"versions --group {group}") for group in self.groups()}
+        return {group: found["in_force"]["library"] for group, found in versions.items()}
+
     def check(self):
         """Without load: repeated writes have no effect, and each node has exactly the acknowledged ones."""
         for number in (1, self.written):
@@ -568,6 +551,7 @@ def upgrade_and_roll_back(cluster):
     else:
         in_force = cluster.operate("versions", build="old")["in_force"]["service"]
         cluster.operate(f"versions --hold {in_force}", build="old")
+    pinned = cluster.library_versions()
 
     # The old tool keeps the archive throughout the upgrade.
     with cluster.under_load():
@@ -584,7 +568,9 @@ def upgrade_and_roll_back(cluster):
         cluster.switch(3, "new")
     cluster.check()
 
-    # The hold allows the way back, even after all nodes have run the new build.
+    # The pin keeps the way back open, even after all nodes have run the new build.
+    found = cluster.library_versions()
+    assert_equal({group: found[group] for group in pinned}, pinned)
     cluster.follow("new")
     with cluster.under_load():
         for node in NODES:
@@ -597,8 +583,10 @@ def upgrade_and_roll_back(cluster):
             cluster.switch(node, "new")
         cluster.follow("new")
         cluster.operate("versions --all --release" if has_many_groups else "versions --release")
+        newest = cluster.operate("versions --group 0")["members"][0]["supported"]["library"]
+        assert newest > min(pinned.values()), f"the pin has held nothing back: {pinned}"
+        eventually(lambda: assert_equal(set(cluster.library_versions().values()), {newest}))
         cluster.wait_for_writes()
-        cluster.workload.check_new_rules(cluster)
     cluster.check()
     after = cluster.remember("after")
     cluster.stop_following()
@@ -608,27 +596,24 @@ def upgrade_and_roll_back(cluster):
     print(f"upgraded, rolled back and upgraded again, with {cluster.written} writes", flush=True)
 
     # Both tools have written the archive. Its point from before the upgrade is all the work of the old build.
-    if cluster.has_archive():
-        run(cluster.lovebird(), "backups", cluster.folder / "archive", "--check")
-        cluster.continue_from(after, "archive")
-        cluster.continue_from(before, "archive", f"--until={before.time.isoformat(timespec='milliseconds')}")
+    run(cluster.lovebird(), "backups", cluster.folder / "archive", "--check")
+    cluster.continue_from(after, "archive")
+    cluster.continue_from(before, "archive", f"--until={before.time.isoformat(timespec='milliseconds')}")
     cluster.continue_from(before, backup)
 
 
-def main(release, old, new, *names):
+def main(old, new, *names):
     workloads = {
         "redb": Ledger("--store redb", "0"),
         "sqlite": Ledger("--store sqlite --groups 1", "accounts/0"),
         "sql": Sql(),
         "job": Pipeline(),
+        "source": Source(),
+        "mirror": Mirror(),
     }
-    if release != "0.2.1":
-        workloads["source"] = Source()
-    if release not in ("0.2.1", "0.2.2"):
-        workloads["mirror"] = Mirror()
     for name in names or workloads:
-        print(f"the workload {name}, from release {release}", flush=True)
-        with Deployment(release, {"old": Path(old), "new": Path(new)}, workloads[name]) as cluster:
+        print(f"the workload {name}", flush=True)
+        with Deployment({"old": Path(old), "new": Path(new)}, workloads[name]) as cluster:
             upgrade_and_roll_back(cluster)
 
 

@@ -210,6 +210,15 @@ def status(tour: Tour) -> Any:
     return json.loads(tour.quietly("lovebird status --json --node {raft1}").stdout)
 
 
+def batches(tour: Tour, path: str, item: str) -> None:
+    tour.ask("http1", f"POST {path} [{item},{item}]")
+    tour.ask("http1", f"POST {path} [{item}]", "with a key", {"Idempotency-Key": "import-1"})
+    tour.ask("http1", f"POST {path} [{item},{item}]", "the key is used", {"Idempotency-Key": "import-1"})
+    for case, body in (("lines", f"{item}\n{item}\n"), ("an invalid item", f"{item}\n[]\n")):
+        code, content, text = tour.send("http1", f"POST {path} {body}")
+        tour.note(f"POST {path} ({case})", [f"answers {code} with {content}", *shape(json.loads(text))])
+
+
 def server(tour: Tour) -> None:
     """The flags and routes of `lovebird::serve`, and a table as JSON."""
     tour.flags("table")
@@ -233,6 +242,10 @@ def server(tour: Tour) -> None:
     for key in ("plain", '"quoted"', "ann/1"):
         for request in (put, put, put.replace("1", "2")):
             tour.ask("http1", request, f"Idempotency-Key: {key}", {"Idempotency-Key": key})
+    batches(tour, "/batch", put.split(" ", 2)[2])
+    record = json.loads(tour.send("http1", put.replace("1", "null"))[2])["index"]
+    event = json.loads(tour.send("http1", f"GET /events?group=0&from={record}")[2])
+    tour.note("GET /events (the value is null)", shape(json.loads(event["data"]), "data"))
     tool(tour, "correct-time", "groups delete rows", "groups delete rows --destroy-data", "groups")
     until("the name is deleted", lambda: tour.send("http1", put)[0] == 403)
     tour.ask("http1", put, "deleted")
@@ -331,7 +344,7 @@ def jobs(tour: Tour) -> None:
 
 def mounts(tour: Tour) -> None:
     """The routes of a topic, a table, a job and a further service, and the rule for web pages."""
-    start_server(tour, "market", "--zone west --trusted-origin https://shop.example")
+    start_server(tour, "market", "--zone west --leader-zone west --trusted-origin https://shop.example")
     order = 'POST /topics/orders {"item":"tea","count":1}'
     price = "PUT /tables/prices/rows/tea 3"
     visit = 'POST /services/visits/commands "tea"'
@@ -351,6 +364,9 @@ def mounts(tour: Tour) -> None:
         tour.ask("http1", request)
     for origin in ("https://shop.example", "https://other.example"):
         tour.ask("http1", order, f"Origin: {origin}", {"Origin": origin})
+    batches(tour, "/topics/orders/batch", '{"item":"tea","count":1}')
+    batches(tour, "/tables/prices/batch", '{"put":{"key":"tea","value":5}}')
+    batches(tour, "/services/visits/batch", '"tea"')
     tool(tour, "keys --all", "keys --group orders --max-keys 2000000", "keys --max-keys 2000000", "use-reserve")
     tool(tour, "status", "members", "groups --all", case="with zones")
     openapi(tour)
@@ -372,6 +388,10 @@ def archives(tour: Tour) -> None:
     until_taken(tour, "POST / x+=1")
     tour.start("follower", "lovebird export --follow --out archive --every 1s --metrics {metrics} --json --node {raft1}")
     until("the archive has a point", lambda: '"event":"point"' in (tour.folder / "follower.log").read_text())
+    # A rehearsal needs a record after the archive's base.
+    until_taken(tour, "POST / x+=1")
+    points = (tour.folder / "follower.log").read_text().count('"event":"point"')
+    until("the archive has the record", lambda: (tour.folder / "follower.log").read_text().count('"event":"point"') > points + 1)
     tour.ask("metrics", "GET /metrics", "archive")
     tour.note("GET /metrics (archive)", metric_names(tour.send("metrics", "GET /metrics")[2]))
     tour.stop("follower", "lovebird export --follow")
@@ -386,8 +406,39 @@ def archives(tour: Tour) -> None:
     new_node = "--json --cluster copy --id 1 --address {copy}"
     for data, until_flag in (("newest", ""), ("by-index", "--until 1 "), ("too-early", "--until 2020-01-01T00:00:00Z ")):
         tour.run(f"lovebird import archive {until_flag}--data {data} {new_node}")
+    rehearsals(tour)
     next((tour.folder / "archive").glob("*/snapshots/*.0")).write_text("damaged")
     tour.run("lovebird backups archive --check --json", "damaged")
+
+
+def rehearsals(tour: Tour) -> None:
+    for arguments in ("archive", "archive --write-digests digests", "archive --digests digests", "archive --digests nowhere", "nowhere"):
+        tour.run(f"arithmetic history rehearse {arguments}")
+    tour.run("arithmetic history rehearse archive --write-digests each --each-state 1..2")
+    tour.run("table history rehearse archive --digests digests", "another program")
+
+
+def restores(tour: Tour) -> None:
+    """A restored node replaces a cluster, whose feed has delivered more than the backup has."""
+    (tour.folder / "sink").mkdir()
+    start_server(tour, "ledger", "--sink sink", nodes=(1, 2))
+    until_taken(tour, ENTRY)
+    (tour.folder / tool(tour, "export --out backups")[-1]["file"]).rename(tour.folder / "backup")
+    until_taken(tour, ENTRY)
+    events = tour.folder / "sink/events.json"
+    until("the feed delivers both", lambda: events.exists() and len(json.loads(events.read_text())[1]) >= 2)
+    for node in (1, 2):
+        tour.kill(f"node{node}")
+    shutil.rmtree(tour.folder / "data1")
+    tour.run("lovebird import backup --json --data data1 --cluster tour --id 1 --address {raft1} --retire-old")
+    start_server(tour, "ledger", "--sink sink")
+    until_shown(tour, "feeds", '"state":"lost"')
+    tool(tour, "feeds", "feeds reset entries --from fork", case="after a restore")
+
+    old = "--id 2 --data data2 --http {http2} --raft {raft2} --peer 1={raft1} --peer 2={raft2} --cluster tour --sink sink"
+    tour.run(f"ledger node {old}", "it retires")
+    tour.run("lovebird unretire --json --data data2")
+    tour.run("lovebird unretire --json --data nowhere")
 
 
 def metric_names(text: str) -> list[str]:
@@ -398,7 +449,8 @@ def skips(tour: Tour) -> None:
     """A command panics, and its replica waits until the operator skips it."""
     start_server(tour, "ledger", "--failed-records park")
     until_taken(tour, ENTRY)
-    until_shown(tour, "versions", '"in_force":{"service":1,"library":6')
+    versions = "lovebird versions --json --node {raft1}"
+    until("the group can skip", lambda: json.loads(tour.quietly(versions).stdout)["in_force"]["library"] >= 6)
     record = json.loads(tour.send("http1", ENTRY)[2])["index"] + 1
     tour.addresses["record"] = str(record)
     fails = '{"account":"panic","bytes":1}'

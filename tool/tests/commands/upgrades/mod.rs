@@ -4,7 +4,6 @@
 //! groups, the steps follow one of them, `variables/0`. The load and the restarts reach all groups.
 
 mod service;
-mod library;
 mod releases;
 
 use std::path::PathBuf;
@@ -24,13 +23,6 @@ struct Build {
     flags: &'static str,
 }
 
-/// A program that `.ci/upgrade` has built from an older commit.
-fn older_program(release: &str, name: &str) -> PathBuf {
-    let folder =
-        std::env::var_os("LOVEBIRD_OLDER_PROGRAMS").expect("`.ci/upgrade` sets LOVEBIRD_OLDER_PROGRAMS");
-    PathBuf::from(folder).join(release).join(name)
-}
-
 /// A cluster of three nodes, and the steps of an operator who upgrades it.
 struct Deployment {
     runtime: Runtime,
@@ -39,11 +31,10 @@ struct Deployment {
 
 impl Deployment {
     fn start(build: &Build) -> Self {
-        Deployment::start_with(build, Layout::OneGroup, true)
+        Deployment::start_with(build, Layout::OneGroup)
     }
 
-    /// Release 0.1 writes no version entries.
-    fn start_with(build: &Build, layout: Layout, has_versions: bool) -> Self {
+    fn start_with(build: &Build, layout: Layout) -> Self {
         let mut cluster = Cluster::stopped_shared(3, &[]);
         cluster.layout = layout;
         let mut deployment = Deployment { runtime: Runtime::new().unwrap(), cluster };
@@ -54,7 +45,7 @@ impl Deployment {
         // Before its first version entry, a cluster has version 0 of the library.
         for id in NODES {
             deployment.wait_for(id, "has formed the cluster", |status| {
-                status.leader.is_some() && (status.versions.library > 0 || !has_versions)
+                status.leader.is_some() && status.versions.library > 0
             });
         }
         deployment

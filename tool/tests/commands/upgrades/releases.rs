@@ -1,4 +1,4 @@
-//! Nodes of earlier releases and new nodes work together in one cluster, under load.
+//! Nodes of the last release and new nodes work together in one cluster, under load.
 //!
 //! `.ci/upgrade` builds the older programs from the history of this repository.
 
@@ -9,13 +9,18 @@ use lovebird_tests::harness::{Load, program};
 
 use super::*;
 
-/// Upgrades the nodes one by one, but takes a step back on the way. `meanwhile` runs in the mixed cluster, when a new node leads.
-fn upgrade_from(release: &str, layout: Layout, meanwhile: impl Fn(&Deployment)) -> Deployment {
-    // Release 0.1 purges its log only after the snapshots that it takes by itself.
-    let flags = if release == "0.1" { "--snapshot-records 5" } else { "" };
-    let old = Build { program: older_program(release, "arithmetic"), flags };
+/// A program of the last release.
+fn older_program(name: &str) -> PathBuf {
+    let folder =
+        std::env::var_os("LOVEBIRD_OLDER_PROGRAMS").expect("`.ci/upgrade` sets LOVEBIRD_OLDER_PROGRAMS");
+    PathBuf::from(folder).join(name)
+}
+
+/// Upgrades the nodes one by one, but takes a step back on the way.
+fn upgrade(layout: Layout) -> Deployment {
+    let old = Build { program: older_program("arithmetic"), flags: "" };
     let new = Build { program: program::arithmetic(), flags: "" };
-    let mut deployment = Deployment::start_with(&old, layout, release != "0.1");
+    let mut deployment = Deployment::start_with(&old, layout);
     let load = Load::with_timeout(&deployment.cluster, 3, LONG);
     load.run(1);
 
@@ -32,7 +37,7 @@ fn upgrade_from(release: &str, layout: Layout, meanwhile: impl Fn(&Deployment)) 
     deployment.elect(3, 1);
     deployment.catch_up_by_snapshot(3, &old);
     deployment.lead(2);
-    meanwhile(&deployment);
+    use_the_older_tool(&deployment);
 
     // The old build reads the directory that the new one has written.
     deployment.switch(2, &old);
@@ -50,13 +55,13 @@ fn upgrade_from(release: &str, layout: Layout, meanwhile: impl Fn(&Deployment)) 
     deployment
 }
 
-/// The tool of a release operates the cluster through node 1, which runs the new build.
-fn use_the_older_tool(release: &str, deployment: &Deployment) {
+/// The tool of the last release operates the cluster through node 1, which runs the new build.
+fn use_the_older_tool(deployment: &Deployment) {
     let older_tool = |command: &str| {
         let arguments = format!("{command} --json {}", at(&deployment.cluster, &[1]));
         // The leader refuses a successor that was silent for a while, which happens on a busy machine.
         until(&format!("the older tool does `{arguments}`"), || {
-            let mut tool = Command::new(older_program(release, "lovebird"));
+            let mut tool = Command::new(older_program("lovebird"));
             let output = tool.args(arguments.split_whitespace()).output().unwrap();
             eprint!("{}", String::from_utf8_lossy(&output.stderr));
             json_lines(&String::from_utf8(output.stdout).unwrap()).pop().filter(|_| output.status.success())
@@ -83,65 +88,13 @@ fn use_the_older_tool(release: &str, deployment: &Deployment) {
 }
 
 #[test]
-#[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
-fn an_older_program_of_0_2_3_is_upgraded_with_one_group() {
-    let use_its_tool = |deployment: &Deployment| use_the_older_tool("0.2.3", deployment);
-    use_its_tool(&upgrade_from("0.2.3", Layout::OneGroup, use_its_tool));
+#[ignore = "needs the programs of the last release; `.ci/upgrade` runs it"]
+fn an_older_program_is_upgraded_with_one_group() {
+    use_the_older_tool(&upgrade(Layout::OneGroup));
 }
 
 #[test]
-#[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
-fn an_older_program_of_0_2_3_is_upgraded_with_many_groups() {
-    let use_its_tool = |deployment: &Deployment| use_the_older_tool("0.2.3", deployment);
-    upgrade_from("0.2.3", Layout::FewGroups, use_its_tool);
-}
-
-#[test]
-#[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
-fn an_older_program_of_0_2_2_is_upgraded_with_one_group() {
-    let use_its_tool = |deployment: &Deployment| use_the_older_tool("0.2.2", deployment);
-    use_its_tool(&upgrade_from("0.2.2", Layout::OneGroup, use_its_tool));
-}
-
-#[test]
-#[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
-fn an_older_program_of_0_2_2_is_upgraded_with_many_groups() {
-    let use_its_tool = |deployment: &Deployment| use_the_older_tool("0.2.2", deployment);
-    upgrade_from("0.2.2", Layout::FewGroups, use_its_tool);
-}
-
-#[test]
-#[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
-fn an_older_program_of_0_2_1_is_upgraded_with_one_group() {
-    let use_its_tool = |deployment: &Deployment| use_the_older_tool("0.2.1", deployment);
-    use_its_tool(&upgrade_from("0.2.1", Layout::OneGroup, use_its_tool));
-}
-
-#[test]
-#[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
-fn an_older_program_of_0_2_1_is_upgraded_with_many_groups() {
-    let use_its_tool = |deployment: &Deployment| use_the_older_tool("0.2.1", deployment);
-    upgrade_from("0.2.1", Layout::FewGroups, use_its_tool);
-}
-
-#[test]
-#[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
-fn an_older_program_of_0_2_0_is_upgraded_with_one_group() {
-    let use_its_tool = |deployment: &Deployment| use_the_older_tool("0.2.0", deployment);
-    use_its_tool(&upgrade_from("0.2.0", Layout::OneGroup, use_its_tool));
-}
-
-#[test]
-#[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
-fn an_older_program_of_0_2_0_is_upgraded_with_many_groups() {
-    let use_its_tool = |deployment: &Deployment| use_the_older_tool("0.2.0", deployment);
-    upgrade_from("0.2.0", Layout::FewGroups, use_its_tool);
-}
-
-#[test]
-#[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
-fn an_older_program_of_0_1_is_upgraded() {
-    let keeps_the_old_rules =
-        |deployment: &Deployment| assert_eq!(deployment.versions()["in_force"]["library"], 0);
-    upgrade_from("0.1", Layout::OneGroup, keeps_the_old_rules);
+#[ignore = "needs the programs of the last release; `.ci/upgrade` runs it"]
+fn an_older_program_is_upgraded_with_many_groups() {
+    upgrade(Layout::FewGroups);
 }
