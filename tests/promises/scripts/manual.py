@@ -31,7 +31,7 @@ STEPS = [
 QUOTED = ["tests/extended/library/guide/mod.rs", "tests/extended/programs/shop.rs"]
 TEMPLATE = "simulation/examples/template"
 
-BLOCK = re.compile(r"^```(.*?)\n(.*?)^```$", re.S | re.M)
+BLOCK = re.compile(r"^```(.*?)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 VERSION = read_toml(ROOT / "Cargo.toml")["workspace"]["package"]["version"]
 
 
@@ -120,13 +120,9 @@ class Compiler:
         command = self.built.rustc(source, self.crates, *own, *arguments)
         subprocess.run(command, check=True, env=self.environment)
 
-    def run(self, name: str) -> None:
-        done = subprocess.run(
-            [self.out / name], cwd=self.folder, env=self.environment, capture_output=True, text=True, timeout=600
-        )
-        if done.returncode:
-            print(done.stdout, done.stderr, flush=True)
-        done.check_returncode()
+    def run(self, name: str, *arguments: str, stdout: int | None = None) -> None:
+        command = [str(self.out / name), *arguments]
+        subprocess.run(command, cwd=self.folder, env=self.environment, stdout=stdout, check=True, timeout=600)
 
     def program(self, source: Path) -> None:
         """Takes a program with its tests. Linking is slow, so only the tests are ever built."""
@@ -136,7 +132,7 @@ class Compiler:
             self.compile(source, "program", "--test", "--emit=metadata")
         elif has_tests(source.parent):
             self.compile(source, "tests", "--test")
-            self.run("tests")
+            self.run("tests", "--quiet")
 
     def package(self) -> None:
         name = crate_of(self.folder.name)
@@ -144,12 +140,14 @@ class Compiler:
         self.crates.pop(name, None)
         if (self.folder / "build.rs").exists():
             self.compile(self.folder / "build.rs", "build_script")
-            self.run("build_script")
+            self.run("build_script", stdout=subprocess.DEVNULL)
         library = self.folder / "src/lib.rs"
         if library.exists():
             if has_tests(library.parent) and not self.built.is_simulated:
                 self.program(library)
-            self.compile(library, name, "--crate-type=lib", "--emit=link" if self.runs_tests else "--emit=metadata")
+            self.compile(
+                library, name, "--crate-type=lib", "--emit=link" if self.runs_tests else "--emit=metadata"
+            )
             self.crates[name] = next(self.out.glob(f"lib{name}.*"))
         self.program(self.folder / "src/main.rs")
         if not self.built.is_simulated:
@@ -164,7 +162,9 @@ def has_tests(folder: Path) -> bool:
 def is_kept(built: Built, release: Path, source: Path, runs_tests: bool) -> bool:
     """`source` is the manifest of a package, or the first file of a program."""
     is_package = source.name == "Cargo.toml"
-    faults = [f"the present crates lack {unmet}" for unmet in unmet_dependencies(source)] if is_package else []
+    faults = (
+        [f"the present crates lack {unmet}" for unmet in unmet_dependencies(source)] if is_package else []
+    )
     with tempfile.TemporaryDirectory() as out:
         package = source.parent.name if is_package else "lovebird"
         compiler = Compiler(built, package, source.parent, Path(out), runs_tests)

@@ -387,11 +387,12 @@ def archives(tour: Tour) -> None:
     start_server(tour, "arithmetic")
     until_taken(tour, "POST / x+=1")
     tour.start("follower", "lovebird export --follow --out archive --every 1s --metrics {metrics} --json --node {raft1}")
-    until("the archive has a point", lambda: '"event":"point"' in (tour.folder / "follower.log").read_text())
-    # A rehearsal needs a record after the archive's base.
-    until_taken(tour, "POST / x+=1")
-    points = (tour.folder / "follower.log").read_text().count('"event":"point"')
-    until("the archive has the record", lambda: (tour.folder / "follower.log").read_text().count('"event":"point"') > points + 1)
+    until("the archive has a point", lambda: count_points(tour))
+    # A rehearsal needs a record after the archive's base. The cut of the next point may have begun before the first of these.
+    for _ in range(2):
+        points = count_points(tour)
+        until_taken(tour, "POST / x+=1")
+        until("the archive has a further point", lambda: count_points(tour) > points)
     tour.ask("metrics", "GET /metrics", "archive")
     tour.note("GET /metrics (archive)", metric_names(tour.send("metrics", "GET /metrics")[2]))
     tour.stop("follower", "lovebird export --follow")
@@ -409,6 +410,10 @@ def archives(tour: Tour) -> None:
     rehearsals(tour)
     next((tour.folder / "archive").glob("*/snapshots/*.0")).write_text("damaged")
     tour.run("lovebird backups archive --check --json", "damaged")
+
+
+def count_points(tour: Tour) -> int:
+    return (tour.folder / "follower.log").read_text().count('"event":"point"')
 
 
 def rehearsals(tour: Tour) -> None:

@@ -24,7 +24,6 @@ def program(name: str, build: Path | None = None) -> Path:
         with suppress(FileExistsError):
             link.symlink_to("../test-program")
         return link
-    # In the builds of releases up to 0.2.2, each program for tests is an example too.
     if (folder / "examples" / name).is_file():
         return folder / "examples" / name
     raise FileNotFoundError(f"{folder} has no program {name}. CONTRIBUTING.md says how to build the tests.")
