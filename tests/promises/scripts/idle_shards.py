@@ -14,10 +14,14 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from harness.cluster import WRITE_TIMEOUT_MS, Cluster
+from harness.cluster import Cluster
 from harness.programs import program
 
 SHARDS = 1000
+
+# The programs are not optimized, and three nodes share one machine. So a restart can take a minute.
+PATIENCE_SECONDS = 300
+WRITE_TIMEOUT_MS = 120_000
 
 # The library versions that the old and the new program activate.
 OLD_VERSION = 2
@@ -81,8 +85,7 @@ def upgrade(cluster: Cluster, clients: list[Client], new: Path) -> None:
 def main(old: Path, new: Path) -> None:
     flags = [f"--groups={SHARDS}", "--election-ms=2000"]
     with Cluster(program("arithmetic", old), *flags, tool=program("lovebird", new)) as cluster:
-        # The programs are not optimized, and three nodes share one machine.
-        cluster.patience = 300
+        cluster.patience = PATIENCE_SECONDS
         cluster.start().ready()
         cluster.until("all groups have the old version", lambda: library_versions(cluster) == {OLD_VERSION})
         cluster.until("the shards sleep", lambda: sleeping_shards(cluster) >= SHARDS)
