@@ -1,7 +1,6 @@
 //! Accepts HTTP connections, with and without TLS. Limits their number, and closes idle ones. Otherwise clients could use up the file
 //! descriptors that the node needs for its log.
 
-use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -14,10 +13,13 @@ use axum::extract::connect_info::Connected;
 use axum::serve::{self, IncomingStream};
 use lovebird_core::ports::access::Rejection;
 use lovebird_core::ports::transport::Endpoint;
+use lovebird_transport::admission::{
+    Admission, Audience, Greeted, Limits, NewConnection, Port, Socket, WhenFull,
+};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, Sleep, sleep};
 
 use super::places::{Place, Places};
 use super::refusals::Refusals;
@@ -35,8 +37,7 @@ const NEW_GRACE: Duration = Duration::from_millis(500);
 const STRANGERS_MAX: usize = 32;
 const STRANGER_TIME: Duration = Duration::from_secs(5);
 
-/// The first byte of a TLS handshake. HTTP begins with a letter.
-const TLS_HANDSHAKE: u8 = 0x16;
+const TLS_REQUIRED: &str = "this port requires TLS: use https, with a certificate of this cluster";
 
 /// If a connection carries no data in either direction for this time, it is closed. Streams of the log stay open, because they send
 /// keep-alive messages at shorter intervals.
@@ -69,12 +70,8 @@ impl Connected<IncomingStream<'_, Listener>> for Visitor {
 }
 
 pub(super) struct Listener {
-    listener: TcpListener,
+    admission: Admission<Door>,
     door: Arc<Door>,
-    /// The connections that are silent so far, or in their handshake.
-    new: JoinSet<Option<Arrival>>,
-    /// Their tasks, each with the time from which it may be aborted.
-    oldest: VecDeque<(AbortHandle, Instant)>,
     /// The callers that wait for a place.
     waiting: JoinSet<(Connection, SocketAddr)>,
 }
@@ -89,8 +86,7 @@ struct Door {
 
 /// A connection whose caller is known.
 struct Arrival {
-    stream: Box<dyn Socket>,
-    address: SocketAddr,
+    greeted: Greeted,
     caller: Result<Caller, String>,
     /// `None` if the caller must wait for one.
     place: Option<Place>,
@@ -108,7 +104,9 @@ impl Listener {
         // A stranger is counted when its request is refused, and a probe is no refused caller.
         let strangers = Places::new(STRANGERS_MAX, Refusals::default());
         let door = Arc::new(Door { tls, allows_plain, callers, strangers, refusals });
-        Listener { listener, door, new: JoinSet::new(), oldest: VecDeque::new(), waiting: JoinSet::new() }
+        let grace = if allows_plain { NEW_GRACE } else { Duration::ZERO };
+        let limits = Limits { new_max: NEW_MAX, timeout: IDLE_MAX, when_full: WhenFull::CloseOldest(grace) };
+        Listener { admission: Admission::new(listener, door.clone(), limits), door, waiting: JoinSet::new() }
     }
 
     /// Lets the node count and log the callers that this port refuses.
@@ -119,34 +117,11 @@ impl Listener {
     /// On all interfaces, the host is that of `node_address`.
     pub(super) fn url(&self, node_address: &str) -> io::Result<String> {
         let scheme = if self.door.allows_plain { "http" } else { "https" };
-        let own = self.listener.local_addr()?;
+        let own = self.admission.local_addr()?;
         Ok(match node_address.rsplit_once(':').filter(|_| own.ip().is_unspecified()) {
             Some((host, _)) => format!("{scheme}://{host}:{}", own.port()),
             None => format!("{scheme}://{own}"),
         })
-    }
-
-    fn is_full(&self) -> bool {
-        self.oldest.len() + self.waiting.len() >= NEW_MAX
-    }
-
-    fn identify(&mut self, socket: TcpStream, address: SocketAddr) {
-        if self.is_full()
-            && let Some((task, _)) = self.oldest.pop_front()
-        {
-            task.abort();
-            self.door.refusals.count(Rejection::Connections, "there are too many new connections");
-        }
-        let door = self.door.clone();
-        let grace = if door.allows_plain { NEW_GRACE } else { Duration::ZERO };
-        let task = self.new.spawn(async move {
-            timeout(IDLE_MAX, door.identify(socket, address)).await.unwrap_or_else(|_| {
-                door.refusals
-                    .count(Rejection::Timeout, &format!("{address} has connected, but stays silent"));
-                None
-            })
-        });
-        self.oldest.push_back((task, Instant::now() + grace));
     }
 
     fn let_wait(&mut self, arrival: Arrival) {
@@ -161,36 +136,36 @@ impl Listener {
     }
 }
 
-impl Door {
-    async fn identify(&self, socket: TcpStream, address: SocketAddr) -> Option<Arrival> {
-        let mut first = [0; 16];
-        let count = socket.peek(&mut first).await.ok().filter(|count| *count > 0)?;
-        let (stream, mut caller): (Box<dyn Socket>, _) = match &self.tls {
-            Some(tls) if first[0] == TLS_HANDSHAKE => match tls.accept_http(socket).await {
-                Ok((stream, caller)) => (Box::new(stream), caller),
-                Err(error) => {
-                    // Any other error says that the caller has closed the connection, as a probe of the port does.
-                    if error.kind() == io::ErrorKind::InvalidData {
-                        let text = format!("the TLS handshake with {address} failed: {error}");
-                        self.refusals.count(Rejection::Certificate, &text);
-                    }
-                    return None;
-                }
-            },
-            _ if self.allows_plain => (Box::new(socket), Ok(Caller::default())),
-            _ => (
-                Box::new(socket),
-                Err("this port requires TLS: use https, with a certificate of this cluster".to_owned()),
-            ),
-        };
+impl Port for Door {
+    type Arrival = Arrival;
+
+    /// Without TLS, all callers are alike, so a free place need not wait for the first byte.
+    fn admit_at_once(&self, new: NewConnection) -> Result<Arrival, NewConnection> {
+        if self.tls.is_none()
+            && self.allows_plain
+            && let Some(place) = self.callers.try_take()
+        {
+            let greeted = new.into_plain();
+            return Ok(Arrival { caller: greeted.caller(None), greeted, place: Some(place) });
+        }
+        Err(new)
+    }
+
+    async fn identify(&self, new: NewConnection) -> io::Result<Arrival> {
+        let greeted = new.greet(self.tls.as_ref(), Audience::Http).await?;
+        let mut caller = greeted.caller((!self.allows_plain).then_some(TLS_REQUIRED));
         let mut place = caller.as_ref().ok().and_then(|_| self.callers.try_take());
-        if place.is_none() && is_probe(&first[..count]) {
+        if place.is_none() && is_probe(&greeted.first_bytes) {
             caller = Err("this connection serves only one health check".to_owned());
         }
         if caller.is_err() {
             place = Some(self.strangers.take().await);
         }
-        Some(Arrival { stream, address, caller, place })
+        Ok(Arrival { greeted, caller, place })
+    }
+
+    fn reject(&self, reason: Rejection, text: &str) {
+        self.refusals.count(reason, text);
     }
 }
 
@@ -202,10 +177,8 @@ fn is_probe(request: &[u8]) -> bool {
 
 impl Arrival {
     fn enter(self, place: Place, door: &Door) -> (Connection, SocketAddr) {
-        let Arrival { stream, address, mut caller, .. } = self;
-        if let Ok(caller) = &mut caller {
-            caller.address = Some(address);
-        }
+        let Arrival { greeted, caller, .. } = self;
+        let address = greeted.address;
         let idle = Box::pin(sleep(if caller.is_ok() { IDLE_MAX } else { STRANGER_TIME }));
         let visitor = Visitor {
             caller,
@@ -215,7 +188,7 @@ impl Arrival {
             address,
             refusals: door.refusals.clone(),
         };
-        (Connection { stream, visitor, idle, _place: place }, address)
+        (Connection { stream: greeted.into_socket(), visitor, idle, _place: place }, address)
     }
 }
 
@@ -225,57 +198,26 @@ impl serve::Listener for Listener {
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
         loop {
-            self.oldest.retain(|(task, _)| !task.is_finished());
-            let is_full = self.is_full();
-            // Until there is room, further clients wait in the kernel's queue.
-            let next = async {
-                match self.oldest.front() {
-                    _ if !is_full => {}
-                    Some((_, protected_until)) => sleep_until(*protected_until).await,
-                    None => std::future::pending().await,
-                }
-                serve::Listener::accept(&mut self.listener).await
-            };
-            let (socket, address) = tokio::select! {
+            let waiting = self.waiting.len();
+            tokio::select! {
                 biased;
-                Some(admitted) = self.waiting.join_next() => match admitted {
-                    Ok(admitted) => return admitted,
-                    Err(_) => continue,
-                },
-                Some(identified) = self.new.join_next() => {
-                    let Ok(Some(mut arrival)) = identified else { continue };
-                    match arrival.place.take() {
-                        Some(place) => return arrival.enter(place, &self.door),
-                        None => self.let_wait(arrival),
+                Some(admitted) = self.waiting.join_next() => {
+                    if let Ok(admitted) = admitted {
+                        return admitted;
                     }
-                    continue;
                 }
-                accepted = next => accepted,
-            };
-            if socket.set_nodelay(true).is_err() {
-                continue;
+                mut arrival = self.admission.next(waiting) => match arrival.place.take() {
+                    Some(place) => return arrival.enter(place, &self.door),
+                    None => self.let_wait(arrival),
+                },
             }
-            // Without TLS, all callers are alike, so a free place need not wait for the first byte.
-            if self.door.tls.is_none()
-                && self.door.allows_plain
-                && let Some(place) = self.door.callers.try_take()
-            {
-                let caller = Ok(Caller::default());
-                return Arrival { stream: Box::new(socket), address, caller, place: None }
-                    .enter(place, &self.door);
-            }
-            self.identify(socket, address);
         }
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
+        self.admission.local_addr()
     }
 }
-
-trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 /// A client connection. It holds its place until it is dropped.
 pub(super) struct Connection {

@@ -71,6 +71,9 @@
 #[cfg(any(test, feature = "testing"))]
 pub mod conformance;
 #[cfg(not(madsim))]
+#[doc(hidden)]
+pub mod admission;
+#[cfg(not(madsim))]
 mod grpc;
 #[cfg(not(madsim))]
 mod tls;

@@ -9,7 +9,8 @@ use std::time::Duration;
 use lovebird_core::ports::access::{Action, Caller, CallerRole, Rejection};
 use lovebird_core::ports::budget::{Account, BUSY, Reservation};
 use lovebird_core::ports::transport::Endpoint;
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use lovebird_transport::admission::Socket;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::Notify;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -36,10 +37,6 @@ const CROWDED_IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// Interval at which a waiting connection is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 type Stream = BufReader<Box<dyn Socket>>;
 

@@ -1,21 +1,16 @@
 //! Gives a node's certificate to a server whose other callers need none.
 
 use std::error::Error;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird_core::ports::runtime;
 use rustls::crypto::CryptoProvider;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use tonic::transport::{Certificate, Identity, Server, ServerTlsConfig};
-use webpki::KeyUsage;
 
 use super::credentials::{read_text, unusable};
 use super::provider::crypto_provider;
-use super::{PeerCertificate, Tls, TlsError};
+use super::{Tls, TlsError};
 use crate::sync::lock;
 
 /// The interval at which a server looks for renewed files.
@@ -36,16 +31,6 @@ impl Tls {
         server
             .tls_config(config)
             .map_err(|error| unusable(&files.certificate, error.source().unwrap_or(&error)))
-    }
-
-    /// Like [`Tls::accept`], but also for HTTP/1.1, and for a caller without a certificate.
-    pub(crate) async fn accept_anybody(
-        &self,
-        stream: TcpStream,
-    ) -> io::Result<(TlsStream<TcpStream>, PeerCertificate)> {
-        let stream = TlsAcceptor::from(self.credentials().open_server.clone()).accept(stream).await?;
-        let peer = PeerCertificate::new(self, stream.get_ref().1, KeyUsage::client_auth());
-        Ok((stream, peer))
     }
 
     /// Reloads the files whenever they have changed. Never returns.

@@ -2,7 +2,7 @@
 //!
 //! Each certificate names its owner in a URI (`owner`), or has a name that `identities` maps.
 //! Host names do not matter, so a node keeps its certificate when it moves.
-//! `credentials` reads and checks the files, `connect` opens connections, and `grpc/accept.rs` accepts them.
+//! `credentials` reads and checks the files, `connect` opens connections, and `admission` accepts them.
 //!
 //! A connection lasts only as long as the other side's certificate is valid. It closes when that certificate expires, or when a reload
 //! removes its CA. Sessions are never resumed, so each connection shows its certificate.
@@ -25,14 +25,12 @@ use lovebird_core::ports::access::Caller;
 use lovebird_core::ports::runtime;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use thiserror::Error;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use webpki::KeyUsage;
 
-use crate::connection::Connection;
 use crate::sync::lock;
 pub(crate) use connect::{Connector, HandshakeRefused};
 use credentials::{Credentials, Files};
@@ -77,6 +75,18 @@ pub enum Security {
     Mixed(Tls),
     /// Both sides of each connection need a certificate.
     Tls(Tls),
+}
+
+/// The callers that a port's handshake is for.
+#[derive(Clone, Copy, Debug)]
+pub enum Audience {
+    /// HTTP/2, with a certificate.
+    Grpc,
+    /// HTTP/1.1, with a certificate.
+    Http,
+    /// Either version of HTTP, with or without a certificate.
+    #[cfg(feature = "shared-port")]
+    Anybody,
 }
 
 impl Security {
@@ -161,28 +171,25 @@ impl Tls {
         self.current.borrow().clone()
     }
 
-    /// Does the server's part of a handshake. Fails unless a trusted CA has signed the caller's certificate.
+    /// Does the server's part of a handshake. Fails if the caller shows a certificate that no trusted CA has signed.
     pub(crate) async fn accept(
         &self,
         stream: TcpStream,
+        audience: Audience,
     ) -> io::Result<(TlsStream<TcpStream>, PeerCertificate)> {
-        let stream = TlsAcceptor::from(self.credentials().server.clone()).accept(stream).await?;
-        let peer = PeerCertificate::new(self, stream.get_ref().1, KeyUsage::client_auth());
-        Ok((stream, peer))
-    }
-
-    /// The same for HTTP/1.1. Returns the caller, or the reason why it is a stranger.
-    #[doc(hidden)]
-    pub async fn accept_http(
-        &self,
-        stream: TcpStream,
-    ) -> io::Result<(impl AsyncRead + AsyncWrite + Send + Unpin + use<>, Result<Caller, String>)> {
-        let mut server = self.credentials().server.clone();
-        Arc::make_mut(&mut server).alpn_protocols = vec![b"http/1.1".to_vec()];
+        let server = match audience {
+            Audience::Grpc => self.credentials().server.clone(),
+            Audience::Http => {
+                let mut server = self.credentials().server.clone();
+                Arc::make_mut(&mut server).alpn_protocols = vec![b"http/1.1".to_vec()];
+                server
+            }
+            #[cfg(feature = "shared-port")]
+            Audience::Anybody => self.credentials().open_server.clone(),
+        };
         let stream = TlsAcceptor::from(server).accept(stream).await?;
         let peer = PeerCertificate::new(self, stream.get_ref().1, KeyUsage::client_auth());
-        let caller = peer.caller();
-        Ok((Connection::new(Box::new(stream), (), peer.distrusted()), caller))
+        Ok((stream, peer))
     }
 }
 
@@ -195,7 +202,7 @@ impl fmt::Debug for Tls {
 /// The certificate that the other side of a connection has shown.
 pub(crate) struct PeerCertificate {
     tls: Tls,
-    chain: Vec<CertificateDer<'static>>,
+    pub(crate) chain: Vec<CertificateDer<'static>>,
     usage: KeyUsage,
 }
 

@@ -2,7 +2,6 @@
 //! its traffic needs.
 
 use std::io;
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,23 +16,24 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
+use lovebird_core::ports::access::Rejection;
 use lovebird_core::ports::runtime;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tonic::codegen::Service;
 
 use super::{ConnectionInfo, SharedPort};
-use crate::connection::Socket;
+use crate::admission::{Admission, Audience, Greeted, Limits, NewConnection, Port, WhenFull};
 use crate::gathering::Gathering;
-use crate::grpc::accept::{ACCEPT_PAUSE, TLS_HANDSHAKE, files_max};
+use crate::grpc::accept::files_max;
 use crate::grpc::codec::PACKAGE;
 use crate::limits::{
     CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT,
     LISTEN_BACKLOG, NEW_CONNECTIONS_MAX, RESETS_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX,
 };
 use crate::sync::lock;
-use crate::tls::{ALPN, Security};
+use crate::tls::Security;
 
 /// A connection that has brought no request for this long since it opened is closed.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -61,15 +61,6 @@ struct Site {
     closing: Shared<BoxFuture<'static, ()>>,
     /// Resolves when the node's connections must close, too.
     ending: Shared<BoxFuture<'static, ()>>,
-}
-
-/// A connection after its handshake.
-struct Visitor {
-    socket: Box<dyn Socket>,
-    info: ConnectionInfo,
-    is_node: bool,
-    /// Whether it lacks the TLS that the port requires.
-    is_stranger: bool,
 }
 
 impl WebServer {
@@ -145,65 +136,54 @@ fn http() -> Builder<TokioExecutor> {
     http
 }
 
+impl Port for Site {
+    type Arrival = Greeted;
+
+    fn configure(stream: &TcpStream) -> io::Result<()> {
+        crate::dial::configure(stream)
+    }
+
+    fn admit_at_once(&self, new: NewConnection) -> Result<Greeted, NewConnection> {
+        if self.security.tls().is_none() { Ok(new.into_plain()) } else { Err(new) }
+    }
+
+    async fn identify(&self, new: NewConnection) -> io::Result<Greeted> {
+        new.greet(self.security.tls(), Audience::Anybody).await
+    }
+
+    fn reject(&self, reason: Rejection, text: &str) {
+        // A probe of the port may stay silent, which is worth no warning.
+        if reason != Rejection::Timeout {
+            lovebird_core::throttled!(warn, "{text}");
+        }
+    }
+}
+
 impl Site {
     async fn accept(self: &Arc<Self>, listener: TcpListener, connections: &mut JoinSet<()>) {
-        // While too many connections are in their handshake, further ones wait in the system's queue.
-        let handshakes = Arc::new(Semaphore::new(NEW_CONNECTIONS_MAX.min(files_max() / 8)));
-        while let Ok(handshake) = handshakes.clone().acquire_owned().await {
-            while connections.try_join_next().is_some() {}
-            match listener.accept().await {
-                Ok((stream, address)) => {
-                    connections.spawn(self.clone().serve(stream, address, handshake));
-                }
-                Err(error) => {
-                    lovebird_core::throttled!(warn, %error, "cannot accept a connection; trying again");
-                    runtime::sleep(ACCEPT_PAUSE).await;
-                }
+        let limits = Limits {
+            new_max: NEW_CONNECTIONS_MAX.min(files_max() / 8),
+            timeout: HANDSHAKE_TIMEOUT,
+            when_full: WhenFull::Wait,
+        };
+        let mut admission = Admission::new(listener, self.clone(), limits);
+        loop {
+            tokio::select! {
+                biased;
+                Some(_) = connections.join_next() => {}
+                greeted = admission.next(0) => drop(connections.spawn(self.clone().serve(greeted))),
             }
         }
     }
 
-    async fn identify(&self, stream: TcpStream, address: SocketAddr) -> io::Result<Visitor> {
-        crate::dial::configure(&stream)?;
-        let mut first = [0];
-        let tls = match self.security.tls() {
-            Some(tls) if stream.peek(&mut first).await? > 0 && first == [TLS_HANDSHAKE] => tls,
-            _ => {
-                return Ok(Visitor {
-                    socket: Box::new(stream),
-                    info: ConnectionInfo::new(address, None::<&[u8]>),
-                    is_node: false,
-                    is_stranger: matches!(self.security, Security::Tls(_)),
-                });
-            }
-        };
-        let (stream, certificate) = tls.accept_anybody(stream).await?;
-        let session = stream.get_ref().1;
-        let info = ConnectionInfo::new(address, session.peer_certificates().unwrap_or_default());
-        let socket: Box<dyn Socket> = match session.alpn_protocol() {
-            Some(ALPN) => Box::new(Gathering::new(stream)),
-            _ => Box::new(stream),
-        };
-        let is_node = certificate.caller().is_ok_and(|caller| caller.node().is_some());
-        Ok(Visitor { socket, info, is_node, is_stranger: false })
-    }
-
-    async fn serve(self: Arc<Self>, stream: TcpStream, address: SocketAddr, handshake: OwnedSemaphorePermit) {
-        let identified = tokio::select! {
-            biased;
-            () = self.ending.clone() => return,
-            identified = runtime::timeout(HANDSHAKE_TIMEOUT, self.identify(stream, address)) => identified,
-        };
-        let Visitor { socket, info, is_node, is_stranger } = match identified {
-            Ok(Ok(visitor)) => visitor,
-            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                lovebird_core::throttled!(warn, "the TLS handshake with {address} failed: {error}");
-                return;
-            }
-            // A probe of the port closes its connection, or stays silent.
-            _ => return,
-        };
-        drop(handshake);
+    async fn serve(self: Arc<Self>, greeted: Greeted) {
+        let is_node = greeted.caller(None).is_ok_and(|caller| caller.node().is_some());
+        let Greeted { mut socket, address, certificate, has_chosen_http2, .. } = greeted;
+        let is_stranger = certificate.is_none() && matches!(self.security, Security::Tls(_));
+        let info = ConnectionInfo::new(address, certificate.map_or_default(|certificate| certificate.chain));
+        if has_chosen_http2 {
+            socket = Box::new(Gathering::new(socket));
+        }
         let place = self.places.clone().try_acquire_owned();
         if place.is_err() && !is_node {
             lovebird_core::throttled!(
