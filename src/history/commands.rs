@@ -57,7 +57,7 @@ pub(super) fn run(debugger: &Debugger, arguments: Arguments, out: &mut dyn Write
         }
         Command::Retry { record } => super::retry::run(&session.origin, &record, session.out),
         Command::Diff { from, to } => session.diff(existing(from)?, existing(to)?),
-        Command::Step { first, last } => session.step(existing(first)?, existing(last)?),
+        Command::Step { first, last } => session.step(existing(first)?, existing(last.unwrap_or(first))?),
         Command::Blame { query, last } => session.blame(&session.encode(&query)?, existing(last)?),
     }
 }

@@ -150,8 +150,10 @@ fn run_untyped(debugger: Debugger, arguments: Vec<String>) -> u8 {
     }
     let task = match Task::parse(arguments) {
         Ok(task) => task,
-        Err(reason) => {
-            eprintln!("history: {reason}\n\n{}", USAGE.trim_end());
+        Err(mut error) => {
+            error.remove(clap::error::ContextKind::Usage);
+            let reason = error.to_string();
+            eprintln!("history: {}\n\n{}", reason.trim_prefix("error: ").trim_end(), USAGE.trim_end());
             return 2;
         }
     };

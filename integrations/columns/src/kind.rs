@@ -1,5 +1,8 @@
 //! The types of columns, and which values they hold. A database would round or reinterpret many others without an error.
 
+use time::macros::format_description;
+use time::{Date, Time, UtcOffset};
+
 use crate::value::Value;
 
 /// With an exponent of four digits, a decimal of this length is still within the limits of PostgreSQL's `numeric`.
@@ -198,33 +201,26 @@ fn is_decimal(text: &str) -> bool {
 }
 
 /// A day of the years 1 to 9999. PostgreSQL writes other years differently than ISO 8601.
-fn date(text: &str) -> Option<time::Date> {
-    if !has_form(text, "9999-99-99") || text.starts_with("0000") {
-        return None;
-    }
-    let month = text[5..7].parse::<u8>().ok()?.try_into().ok()?;
-    time::Date::from_calendar_date(text[..4].parse().ok()?, month, text[8..].parse().ok()?).ok()
+fn date(text: &str) -> Option<Date> {
+    let date = Date::parse(text, format_description!("[year]-[month]-[day]")).ok()?;
+    (date.year() >= 1 && !text.starts_with('+')).then_some(date)
 }
 
 /// Reads RFC 3339. PostgreSQL keeps microseconds and no offset, and refuses an offset of 16 hours.
+///
+/// The parser `Rfc3339` would also take a leap second, and other spellings of `T` and `Z`. A column would not give those back.
 fn timestamp(text: &str, kind: Kind) -> Option<Fit> {
-    let (seconds, rest) = text.split_at_checked(19)?;
-    let (day, clock) = seconds.split_once('T')?;
+    let zone_begins = if kind == Kind::Timestamp { text.rfind(['Z', '+', '-'])? } else { text.len() };
+    let (local, zone) = text.split_at(zone_begins);
+    let (day, clock) = local.split_once('T')?;
     date(day)?;
-    let digits = rest.strip_prefix('.').map_or(0, |rest| rest.bytes().take_while(u8::is_ascii_digit).count());
-    let (fraction, zone) = rest.split_at(if digits > 0 { 1 + digits } else { 0 });
-    let is_clock =
-        has_form(clock, "99:99:99") && &clock[..2] < "24" && &clock[3..5] < "60" && &clock[6..] < "60";
-    let is_offset = |offset: &str| has_form(offset, "99:99") && &offset[..2] < "16" && &offset[3..] < "60";
-    let is_zone = match kind {
-        Kind::Timestamp => zone == "Z" || zone.strip_prefix(['+', '-']).is_some_and(is_offset),
-        _ => zone.is_empty(),
-    };
-    if !is_clock || !is_zone {
-        return None;
+    Time::parse(clock, format_description!("[hour]:[minute]:[second][optional [.[subsecond]]]")).ok()?;
+    if !matches!(zone, "" | "Z") {
+        let offset = UtcOffset::parse(zone, format_description!("[offset_hour]:[offset_minute]"));
+        offset.ok().filter(|offset| offset.whole_hours().abs() < 16)?;
     }
-    let (micros, nanos) = fraction.split_at(fraction.len().min(".999999".len()));
-    let cell = Cell::Text([seconds, micros, zone].concat());
+    let (micros, nanos) = local.split_at(local.len().min("9999-99-99T99:99:99.999999".len()));
+    let cell = Cell::Text([micros, zone].concat());
     let is_exact = nanos.bytes().all(|digit| digit == b'0') && matches!(zone, "" | "Z" | "+00:00");
     Some(if is_exact { Fit::Exact(cell) } else { Fit::Rounded { cell, exact: Value::Text(text.to_owned()) } })
 }

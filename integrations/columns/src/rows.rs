@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use lovebird_feeds::{Batch, ItemId};
+use time::UtcDateTime;
+use time::macros::format_description;
 
 use crate::kind::{Fit, Kind};
 use crate::layout::Parts;
@@ -82,9 +84,8 @@ pub(crate) fn last_of_each_key<I>(items: Vec<(I, Item)>) -> Result<Vec<(I, Recor
 }
 
 pub(crate) fn rfc_3339(time: SystemTime) -> String {
-    let time = time::OffsetDateTime::from(time);
-    let (hour, minute, second, micros) = time.to_hms_micro();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z", time.date())
+    let form = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]Z");
+    UtcDateTime::from(time).format(form).expect("a time has all these parts")
 }
 
 pub(crate) struct Builder<'a> {

@@ -3,7 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use lovebird_core::ports::runtime;
-use time::OffsetDateTime;
+use time::UtcDateTime;
+use time::macros::format_description;
 
 pub(crate) const NANOS_PER_MILLI: u64 = 1_000_000;
 
@@ -34,8 +35,7 @@ pub(crate) fn unix_nanos(time: SystemTime) -> u64 {
 
 /// A time in UTC with milliseconds, such as `2026-12-31T08:59:18.042Z`.
 pub fn rfc3339(time: SystemTime) -> String {
-    let utc = OffsetDateTime::UNIX_EPOCH + Duration::from_nanos(unix_nanos(time));
-    let (year, month, day) = utc.to_calendar_date();
-    let (hour, minute, second, milli) = utc.to_hms_milli();
-    format!("{year}-{:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z", u8::from(month))
+    let form = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
+    let utc = UtcDateTime::UNIX_EPOCH + Duration::from_nanos(unix_nanos(time));
+    utc.format(form).expect("a time has all these parts")
 }

@@ -5,5 +5,3 @@ mod undamaged;
 mod running_node;
 mod support;
 mod read_only;
-#[path = "../../src/bin/lovebird-log/time.rs"]
-mod time;

@@ -3,13 +3,20 @@
 //! A time follows RFC 3339, or one of the similar forms that `history`, `date` and PostgreSQL print. It must
 //! name its zone, because a wrong guess would restore a state that is hours off.
 
-use std::str::FromStr;
 use std::time::SystemTime;
 
 use lovebird_backup::Until;
-use time::{Date, Month, Time, UtcOffset};
+use time::OffsetDateTime;
+use time::format_description::BorrowedFormatItem;
+use time::macros::format_description;
 
-const NANOSECOND_DIGITS: usize = 9;
+/// The separators are optional, because the names of backups have none.
+const FORM: &[BorrowedFormatItem<'_>] = format_description!(
+    version = 2,
+    "[year][optional [-]][month][optional [-]][day][first [T] [ ]]\
+     [hour][optional [:]][minute][optional [[optional [:]][second][optional [[first [.] [,]][subsecond]]]]]\
+     [optional [ ]][offset_hour sign:mandatory][optional [[optional [:]][offset_minute]]]"
+);
 
 pub(super) fn parse(text: &str) -> Result<Until, &'static str> {
     let text = text.trim().to_ascii_uppercase();
@@ -27,48 +34,11 @@ pub(super) fn parse(text: &str) -> Result<Until, &'static str> {
 }
 
 fn instant(text: &str) -> Option<SystemTime> {
-    let (day, rest) = text.split_once(['T', ' '])?;
-    let (clock, zone) = rest.split_at(rest.find(['Z', 'U', '+', '-', ' '])?);
-    Some(date(day)?.with_time(time_of_day(clock)?).assume_offset(offset(zone.trim())?).into())
-}
-
-fn date(text: &str) -> Option<Date> {
-    let (year, rest) = field(text, 4, '-')?;
-    let (month, day) = field(rest, 2, '-')?;
-    let month = Month::try_from(digits::<u8>(month, 2)?).ok()?;
-    Date::from_calendar_date(digits(year, 4)?, month, digits(day, 2)?).ok()
-}
-
-fn time_of_day(text: &str) -> Option<Time> {
-    let (hour, rest) = field(text, 2, ':')?;
-    let (minute, rest) = field(rest, 2, ':')?;
-    let rest = if rest.is_empty() { "00" } else { rest };
-    let (second, fraction) = rest.split_once(['.', ',']).unwrap_or((rest, ""));
-    let nanosecond = digits(&format!("{fraction:0<NANOSECOND_DIGITS$}"), NANOSECOND_DIGITS)?;
-    Time::from_hms_nano(digits(hour, 2)?, digits(minute, 2)?, digits(second, 2)?, nanosecond).ok()
-}
-
-fn offset(text: &str) -> Option<UtcOffset> {
-    let (sign, rest) = match text.split_at_checked(1)? {
-        _ if ["Z", "UTC"].contains(&text) => return Some(UtcOffset::UTC),
-        ("+", rest) => (1, rest),
-        ("-", rest) => (-1, rest),
-        _ => return None,
+    let text = match text.strip_suffix('Z').or(text.strip_suffix("UTC")) {
+        Some(local) => &format!("{local}+00"),
+        None => text,
     };
-    let (hours, minutes) = field(rest, 2, ':')?;
-    let minutes: i8 = if minutes.is_empty() { 0 } else { digits(minutes, 2)? };
-    UtcOffset::from_hms(sign * digits::<i8>(hours, 2)?, sign * minutes, 0).ok()
-}
-
-/// Splits off `width` characters. The separator is optional, because the names of backups have none.
-fn field(text: &str, width: usize, separator: char) -> Option<(&str, &str)> {
-    let (field, rest) = text.split_at_checked(width)?;
-    Some((field, rest.strip_prefix(separator).unwrap_or(rest)))
-}
-
-/// Reads a number with exactly `count` digits.
-fn digits<T: FromStr>(text: &str, count: usize) -> Option<T> {
-    text.parse().ok().filter(|_| text.len() == count && text.bytes().all(|byte| byte.is_ascii_digit()))
+    OffsetDateTime::parse(text, FORM).ok().map(SystemTime::from)
 }
 
 #[cfg(test)]

@@ -18,7 +18,6 @@ use crate::outcome::{Failure, Outcome};
 use crate::output::{Output, print_error};
 use crate::render;
 use crate::target::Target;
-use crate::time;
 use crate::truncations::{EntryStatus, Truncations};
 
 const HEADING: &str = "group log-index term entry time session sequence bytes payload";
@@ -184,7 +183,8 @@ impl Printer<'_> {
         let is_wake = header.kind == EntryKind::Wake;
         let text = || {
             let index = render::or_dash(view.log_index);
-            let (term, raft_index, time) = (header.term, header.raft_index, time::render(header.time));
+            let Header { term, raft_index, .. } = header;
+            let time = render::time(header.time);
             let (Number { session, sequence, .. }, bytes) = (record.number, record.payload.len());
             let payload = if is_wake { Some("(wake)") } else { payload.as_deref() };
             let payload = payload.map_or(String::new(), |payload| format!(" {payload}"));

@@ -24,7 +24,6 @@ mod verify;
 
 // Output.
 mod render;
-mod time;
 mod output;
 mod outcome;
 

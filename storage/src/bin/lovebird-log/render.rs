@@ -1,6 +1,7 @@
 //! Converts data for the output: to JSON values, and to text.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use lovebird_core::format::entry::{EntryId, EntryKind};
 use lovebird_core::format::identity::Identity;
@@ -8,6 +9,17 @@ use lovebird_core::ports::log_store::{LogState, Vote};
 use lovebird_storage::log::inspect::{GroupReport, Seal};
 use lovebird_storage::snapshot::inspect::{SnapshotView, State};
 use serde_json::{Value, json};
+use time::UtcDateTime;
+use time::macros::format_description;
+
+/// Formats nanoseconds since the Unix epoch as in RFC 3339. The entries that consensus creates have the time 0, which becomes `-`.
+pub(crate) fn time(nanos: u64) -> String {
+    if nanos == 0 {
+        return "-".to_owned();
+    }
+    let form = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:9]Z");
+    (UtcDateTime::UNIX_EPOCH + Duration::from_nanos(nanos)).format(form).expect("a time has all these parts")
+}
 
 pub(crate) fn entry(id: EntryId) -> Value {
     json!({ "term": id.term, "number": id.raft_index })

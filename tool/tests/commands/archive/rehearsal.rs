@@ -185,12 +185,12 @@ fn files_that_are_wrong_or_damaged_never_pass_and_never_blame_the_build() {
         (format!("{archive} --write-digests {}", snapshot.display()), "holds something other than digests"),
         (format!("{archive} --digests {archive}/none"), "cannot read"),
         (format!("{archive} --group orders"), "no group `orders`"),
-        (format!("{archive} --each-state 1..5"), "needs --write-digests"),
-        (format!("{archive} --digests a --write-digests b"), "only one of"),
+        (format!("{archive} --each-state 1..5"), "not provided:\n  --write-digests"),
+        (format!("{archive} --digests a --write-digests b"), "cannot be used with"),
         (format!("{archive}/none"), "does not exist"),
         (data, "is a data directory"),
         ("s3://bucket/archive".to_owned(), "copy the archive"),
-        (String::new(), "needs the path"),
+        (String::new(), "not provided:\n  <BACKUP>"),
     ];
     for (arguments, words) in table {
         assert_says(&savings("deployed", &arguments), 2, &[words]);
