@@ -1,4 +1,5 @@
 //! One process uses rustls's default provider, sqlx, Diesel, and a node with TLS and SQLite.
+//! With the feature `ring`, it has both of rustls's providers.
 
 use diesel::{Connection as _, RunQueryDsl};
 use lovebird::tables::{DiskTable, TableClient};
@@ -10,6 +11,10 @@ type Rows = DiskTable<String, i64, SqliteStore>;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    // With two providers, tonic chooses one by itself, but rustls does not.
+    tonic::transport::Endpoint::from_static("https://localhost")
+        .tls_config(tonic::transport::ClientTlsConfig::new())?;
+    #[cfg(feature = "ring")]
     rustls::crypto::aws_lc_rs::default_provider().install_default().expect("no provider is installed yet");
     #[allow(deprecated, reason = "many crates still call this, which panics unless one provider is chosen")]
     let _ = rustls::ClientConfig::builder();

@@ -113,6 +113,8 @@ ACCEPTED_LEAVES = {
     + leaf("$host extendedKeyUsage=clientAuth,serverAuth nsCertType=server"),
     "Ed25519": root(before="key='-algorithm ED25519'") + leaf(before="key='-algorithm ED25519'"),
     "P-384": root(before="key='-algorithm EC -pkeyopt group:P-384'") + leaf(before="options=-sha384"),
+    "ECDSA with SHA-512": root() + leaf(before="options=-sha512"),
+    "P-521": root() + leaf(before="key='-algorithm EC -pkeyopt group:P-521'"),
     "RSA-PSS": root(before="key=$rsa") + leaf(before='options="$pss:digest"'),
 }
 REFUSED_LEAVES = {
@@ -161,8 +163,6 @@ MALFORMED = {
 }
 # psql accepts these.
 STRICTER = {
-    "ECDSA with SHA-512": root() + leaf(before="options=-sha512"),
-    "P-521": root() + leaf(before="key='-algorithm EC -pkeyopt group:P-521'"),
     "Ed448": root(before="key='-algorithm ED448'") + leaf(),
     "RSA-PSS with a long salt": root(before="key=$rsa") + leaf(before='options="$pss:max"'),
     "a name with a long identifier": root() + leaf(f"'subjectAltName=DNS:{NAME},RID:{UUID}'"),

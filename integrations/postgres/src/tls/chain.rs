@@ -2,6 +2,10 @@
 //!
 //! Unlike the web's rules, they allow X.509 version 1 and a server that calls itself an authority. They also check the
 //! root like any other authority. Whatever is not implemented here refuses the chain.
+//!
+//! rustls-webpki cannot do this work. It refuses both kinds of certificate that PostgreSQL's manual makes: those of version 1, and a
+//! server's that is an authority. Nor can it do the other chains alone, because it checks neither the validity nor the purpose of a
+//! root, nor the key usage of a leaf. The crate `openssl` needs the system's library, or Perl to build its own.
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};

@@ -72,7 +72,7 @@ fn identity(chain: &Path, key: &Path) -> Result<SingleCertAndKey, SinkError> {
 /// What to do about a failed handshake.
 pub(crate) fn remedy(error: &Error) -> Option<String> {
     if *error == Error::AlertReceived(AlertDescription::HandshakeFailure) {
-        return Some("Check that the key of the server is RSA, P-256, P-384 or Ed25519".to_owned());
+        return Some("Check that the key of the server is RSA, P-256, P-384, P-521 or Ed25519".to_owned());
     }
     let Error::InvalidCertificate(error) = error else { return None };
     let remedy = match error {

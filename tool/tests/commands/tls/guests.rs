@@ -17,7 +17,7 @@ use lovebird_tests::harness::soak::setting;
 use lovebird_tests::in_memory::{LONG, until};
 use lovebird_tests::services::shop::{Shop, sell};
 use lovebird_tool::certificates::Authority;
-use lovebird_transport::read_certificates;
+use lovebird_transport::{crypto_provider, read_certificates};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -200,7 +200,11 @@ impl Site {
     async fn connect(&self, id: usize) -> TlsStream<TcpStream> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(read_certificates(&self.file("ca.pem")).unwrap());
-        let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let config = ClientConfig::builder_with_provider(crypto_provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
         let socket = TcpStream::connect(&self.addresses[id - 1]).await.unwrap();
         TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), socket).await.unwrap()
     }

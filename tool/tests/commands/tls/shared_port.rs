@@ -11,7 +11,7 @@ use lovebird::{Action, Health, Limits, NodeBuilder, Read, Role};
 use lovebird_core::ports::budget::BUSY;
 use lovebird_core::ports::transport::{Endpoint, QueryOpen, Transport, TransportError};
 use lovebird_tests::in_memory::{LONG, until};
-use lovebird_transport::{GrpcTransport, Security, read_certificates, read_key};
+use lovebird_transport::{GrpcTransport, Security, crypto_provider, read_certificates, read_key};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -140,8 +140,13 @@ impl Site {
     fn acceptor(&self, certificate: &str, key: &str) -> TlsAcceptor {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(read_certificates(&self.path("both.pem")).unwrap());
-        let verifier = WebPkiClientVerifier::builder(roots.into()).allow_unauthenticated().build().unwrap();
-        let mut config = ServerConfig::builder()
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), crypto_provider())
+            .allow_unauthenticated()
+            .build()
+            .unwrap();
+        let mut config = ServerConfig::builder_with_provider(crypto_provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
             .with_client_cert_verifier(verifier)
             .with_single_cert(
                 read_certificates(&self.path(certificate)).unwrap(),
