@@ -1,4 +1,4 @@
 """Runs other people's programs against Lovebird's.
 
-Needs Debian's packages chromium, curl, kcat, nginx and npm.
+Needs Node.js 26, and Debian's packages chromium, curl, kcat and nginx.
 """

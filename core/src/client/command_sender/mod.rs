@@ -519,9 +519,8 @@ impl Stream {
 
 /// Takes the outcome of the next command.
 fn take_delivery(pieces: &mut Pieces) -> Delivery {
-    let short = pieces.take_reply(SHORT_REPLY_BYTES_MAX, |index, reply| {
-        Delivery::Short(index, SmallVec::from(reply))
-    });
+    let short = pieces
+        .take_reply(SHORT_REPLY_BYTES_MAX, |index, reply| Delivery::Short(index, SmallVec::from(reply)));
     short.unwrap_or_else(|| Delivery::Outcome(pieces.take(1)))
 }
 
