@@ -10,7 +10,6 @@ use lovebird_core::ports::metadata_store::MetadataStore;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Transport;
 use lovebird_storage::joining::{end_init_request, is_init_requested, is_unfinished, set_aside};
-use lovebird_storage::repair::was_emptied;
 use lovebird_storage::{DataDirectory, Origin};
 
 use super::PAUSE;
