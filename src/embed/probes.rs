@@ -140,7 +140,7 @@ fn groups(report: &GroupsReport, name: &str) -> Vec<Value> {
             "activity": match &replica.activity {
                 ReplicaActivity::Awake => "awake".to_owned(),
                 ReplicaActivity::Asleep => "asleep".to_owned(),
-                ReplicaActivity::Stopped(reason) => format!("stopped: {reason}"),
+                idle => format!("stopped: {}", idle.why_not_running().unwrap_or_default()),
             },
         })
     };

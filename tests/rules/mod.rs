@@ -3,8 +3,8 @@
 mod determinism;
 mod features;
 mod layers;
-mod open_types;
 mod source;
+mod texts;
 mod times;
 
 fn none(faults: &[String]) {

@@ -1,7 +1,10 @@
 //! A test takes the place of a node: the test receives the messages to this node and chooses the answers.
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
+use lovebird_core::format::directory::Arrangement;
+use lovebird_core::format::entry::EntryId;
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::transport::*;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
@@ -43,6 +46,16 @@ pub trait FakeHandler: Send + Sync + 'static {
         unsupported()
     }
 
+    /// Called for each named call.
+    async fn call(&self, _name: String, _request: Bytes) -> TransportResult<Replies<Bytes>> {
+        unsupported()
+    }
+
+    /// Called when somebody asks for the status.
+    async fn status(&self, _group: u32) -> TransportResult<Status> {
+        unsupported()
+    }
+
     /// Called when a node begins to watch this one.
     async fn pulses(&self, _: Route) -> TransportResult<Replies<Pulse>> {
         unsupported()
@@ -55,7 +68,7 @@ pub trait FakeHandler: Send + Sync + 'static {
 }
 
 fn unsupported<T>() -> TransportResult<T> {
-    Err(TransportError::Refused("the fake node does not support this call".to_owned()))
+    Err(TransportError::refusal("the fake node does not support this call"))
 }
 
 /// An endpoint that passes every call to `P`, which the test defines.
@@ -124,8 +137,8 @@ impl<P: FakeHandler> Endpoint for FakeNode<P> {
         unsupported()
     }
 
-    async fn status(&self, _: u32) -> TransportResult<Status> {
-        unsupported()
+    async fn status(&self, group: u32) -> TransportResult<Status> {
+        self.0.status(group).await
     }
 
     async fn change(&self, _: ChangeRequest) -> TransportResult<Replies<ChangeReply>> {
@@ -134,6 +147,38 @@ impl<P: FakeHandler> Endpoint for FakeNode<P> {
 
     async fn hand_over(&self, _: HandOverRequest) -> TransportResult<HandOverReply> {
         unsupported()
+    }
+
+    async fn fetch_snapshot(&self, _: Route, _: EntryId) -> TransportResult<Replies<SnapshotPiece>> {
+        unsupported()
+    }
+
+    async fn read_rounds(
+        &self,
+        _: Route,
+        _: BoxStream<'static, RoundRequest>,
+    ) -> TransportResult<Replies<RoundReply>> {
+        unsupported()
+    }
+
+    async fn history(&self, _: HistoryRequest) -> TransportResult<Replies<HistoryReply>> {
+        unsupported()
+    }
+
+    async fn groups(&self, _: GroupsRequest) -> TransportResult<GroupsReport> {
+        unsupported()
+    }
+
+    async fn arrange(&self, _: Arrangement) -> TransportResult<ArrangeReply> {
+        unsupported()
+    }
+
+    async fn report(&self, _: u32) -> TransportResult<Report> {
+        unsupported()
+    }
+
+    async fn call(&self, name: String, request: Bytes) -> TransportResult<Replies<Bytes>> {
+        self.0.call(name, request).await
     }
 
     async fn take_snapshot(&self, _: u32) -> TransportResult<u64> {

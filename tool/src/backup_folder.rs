@@ -33,10 +33,10 @@ const MANIFEST: &str = "backup.json";
 const BASE: &str = "base";
 
 /// What an export has written into a folder.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Contents {
-    /// The instant of all groups. Older nodes have none.
-    pub(crate) cut: Option<SystemTime>,
+    /// The instant of all groups.
+    pub(crate) cut: SystemTime,
     pub(crate) groups: Vec<Group>,
     pub(crate) lost: Vec<String>,
     pub(crate) records_left_out: BTreeSet<String>,
@@ -53,7 +53,7 @@ impl From<Backup> for Contents {
     fn from(backup: Backup) -> Contents {
         let groups = backup.groups.into_iter();
         Contents {
-            cut: Some(backup.time),
+            cut: backup.time,
             groups: groups
                 .map(|group| Group { id: group.id, label: group.label, index: group.index })
                 .collect(),
@@ -163,13 +163,6 @@ impl BackupFolder {
         let _ = fs::remove_dir(&self.path);
     }
 
-    /// Deletes all files of this attempt.
-    pub(crate) fn clear(&self) -> Result<(), Failure> {
-        entries(&self.path)?
-            .values()
-            .try_for_each(|path| fs::remove_file(path).map_err(failed("delete", path)))
-    }
-
     fn describe(&self, group: &Group, cluster: ClusterId) -> Result<GroupFile, Failure> {
         let path = &self.file(group.id);
         let file = inspect_file(&ReadOnlyDisk, path, Depth::Ends).map_err(failed("read", path))?;
@@ -217,7 +210,7 @@ impl BackupFolder {
         let manifest = Manifest {
             files: files.collect::<Result<_, _>>()?,
             lost: contents.lost.clone(),
-            cut_ms: contents.cut.map(unix_ms),
+            cut_ms: Some(unix_ms(contents.cut)),
         };
         let mut name = self.path.with_extension("").into_os_string();
         name.push(format!("-{number}{EXTENSION}"));

@@ -97,7 +97,7 @@ pub const RESETS_MAX: usize = 1 << 13;
 pub(crate) fn check_size(message: &Message) -> TransportResult<()> {
     let bytes = message.encoded_len();
     if bytes > MESSAGE_BYTES_MAX {
-        return Err(TransportError::Refused(format!(
+        return Err(TransportError::refusal(format!(
             "the message has {bytes} bytes; at most {MESSAGE_BYTES_MAX} are allowed: send smaller messages"
         )));
     }

@@ -206,7 +206,10 @@ mod tests {
         let mut replies = end_with_error(out.error_slot, out.cancel, stream::iter([Ok(1)]));
         assert_eq!(replies.next().now_or_never().unwrap(), Some(Ok(1)));
         let error = replies.next().now_or_never().unwrap().unwrap().unwrap_err();
-        assert!(matches!(&error, TransportError::Refused(text) if text.contains("at most")), "{error}");
+        assert!(
+            matches!(&error, TransportError::Refused(refusal) if refusal.reason.contains("at most")),
+            "{error}"
+        );
         assert_eq!(replies.next().now_or_never().unwrap(), None);
     }
 

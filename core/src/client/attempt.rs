@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::command::{Command, Content, Numbering};
 use super::payload::Payload;
 use super::ticket::Ticket;
-use super::{Client, Committed, refused};
+use super::unencodable;
+use super::{Client, Committed};
 use crate::error::ProposeError;
 use crate::ports::queue::Queue;
 use crate::ports::runtime::Instant;
@@ -71,7 +72,7 @@ impl<S: Service> Attempt<S> {
         let deadline = Instant::now() + self.client.timeout;
         let (encoding, turn) = self.client.turn::<S>().await;
         if Values::<S>::SWITCHES && self.pending.is_none() {
-            let proposal = Values::<S>::decode(self.payload.as_slice()).map_err(|error| refused(error.0))?;
+            let proposal = Values::<S>::decode(self.payload.as_slice()).map_err(unencodable)?;
             self.payload = Payload::of::<S>(encoding, &proposal)?;
         }
         let pending = self.pending.get_or_insert_with(|| {

@@ -8,6 +8,7 @@ use super::outcomes::decode_reply;
 use super::payload::Payload;
 use super::switch::Turn;
 use super::ticket::Ticket;
+use super::unencodable;
 use super::{Client, Committed, refused};
 use crate::error::ProposeError;
 use crate::format::codec::Encoding;
@@ -18,7 +19,7 @@ use crate::ports::queue::Queue;
 use crate::ports::runtime::Instant;
 use crate::ports::transport::Outcome;
 use crate::ports::transport::outcome::Pieces;
-use crate::ports::transport::refusal::{self, Code};
+use crate::ports::transport::refusal::Code;
 use crate::service::Service;
 use crate::service::encoding::Values;
 
@@ -107,17 +108,17 @@ impl<S: Service> Client<S> {
             }
             let mut pending = self.send(Numbering::None, batch, deadline, None);
             break match pending.outcome(deadline).await {
-                Delivery::Outcome(Outcome::NotCommitted { reason, .. })
-                    if version > 1 && Code::of(&reason) == Code::VersionNotInForce =>
+                Delivery::Outcome(Outcome::NotCommitted(refusal))
+                    if version > 1 && refusal.code == Code::VersionNotInForce =>
                 {
-                    refusals.push((version, refusal::text(&reason)));
+                    refusals.push((version, refusal.reason));
                     continue;
                 }
                 Delivery::Outcome(outcome) => {
                     self.read_outcomes(Pieces::new(outcome, count), count, &pending)
                 }
-                Delivery::UnknownForGood(reason) => (0..count)
-                    .map(|_| self.read_outcome(Delivery::UnknownForGood(reason.clone()), &pending))
+                Delivery::UnknownForGood(refusal) => (0..count)
+                    .map(|_| self.read_outcome(Delivery::UnknownForGood(refusal.clone()), &pending))
                     .collect(),
                 // Only a batch of one command gets a short reply.
                 short @ Delivery::Short(..) => vec![self.read_outcome(short, &pending)],
@@ -202,7 +203,7 @@ fn encode_batch<S: Service>(
         let bytes = push_plain_record(&mut batch, |out| {
             Values::<S>::write_proposal(encoding, proposal, out.writer())
         })
-        .map_err(|error| refused(format!("a command cannot be encoded: {error}")))?;
+        .map_err(|error| unencodable(error.within("a command cannot be encoded")))?;
         if bytes > PAYLOAD_BYTES_MAX {
             return Err(refused(format!(
                 "a command has {bytes} bytes, at most {PAYLOAD_BYTES_MAX} are allowed"

@@ -9,7 +9,7 @@ use std::task::Waker;
 
 use smallvec::SmallVec;
 
-use crate::ports::transport::Outcome;
+use crate::ports::transport::{Outcome, Refusal};
 
 /// Maximum length of a reply that a slot stores inline, with the reply's header.
 pub(super) const SHORT_REPLY_BYTES_MAX: usize = 32;
@@ -20,7 +20,7 @@ pub(super) enum Delivery {
     /// The log index and the short reply of a committed command. A copy is cheaper than a counted reference to the message.
     Short(u64, SmallVec<u8, SHORT_REPLY_BYTES_MAX>),
     /// The outcome is unknown for this reason, and neither waiting nor a retry can change that.
-    UnknownForGood(String),
+    UnknownForGood(Refusal),
     /// Any other outcome.
     Outcome(Outcome),
 }

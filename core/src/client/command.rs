@@ -7,14 +7,13 @@ use bytes::BytesMut;
 
 use crate::client::callers::{CallerId, Callers, Delivery};
 use crate::client::payload::Payload;
-use crate::format::drain;
 use crate::format::record::{Number, RECORD_HEADER_BYTES, push_record};
 use crate::monitoring::spans::ProposeSpan;
 use crate::planted::{self, Bug};
 use crate::ports::queue::{Queue, Queued, too_late};
 use crate::ports::runtime::Instant;
 use crate::ports::transport::outcome::{not_committed, unknown};
-use crate::ports::transport::refusal::{Code, NO_KEYS_YET};
+use crate::ports::transport::refusal::{Code, Refusal};
 use crate::ports::transport::{Outcome, ProposalKind};
 
 /// Says who chooses the sequence number of a command: the client, the caller, or nobody.
@@ -50,7 +49,7 @@ pub(crate) struct Command {
     /// Whether the command was already queued when the client last asked for the version in force.
     pub(crate) precedes_question: bool,
     /// The reason why the client's last attempt failed.
-    pub(crate) failure: Option<Arc<str>>,
+    pub(crate) failure: Option<Arc<Refusal>>,
     pub(crate) span: Option<Box<ProposeSpan>>,
 }
 
@@ -61,16 +60,16 @@ impl Command {
     }
 
     /// Keeps the reason of a refusal that may outlast the deadline, so that the caller learns it then.
-    pub(crate) fn note_refusal(&mut self, reason: &str) {
-        if drain::is_named_in(reason) || reason.ends_with(NO_KEYS_YET) {
-            self.failure = Some(reason.into());
+    pub(crate) fn note_refusal(&mut self, refusal: &Refusal) {
+        if matches!(refusal.code, Code::Drained | Code::NoKeysYet) {
+            self.failure = Some(Arc::new(refusal.clone()));
         }
     }
 
     /// Keeps the reason why a node could not be asked. A group's first key waits for just such a node, so the
     /// leader's refusal of that key says more, and stays.
-    pub(crate) fn note_failure(&mut self, failure: &Arc<str>) {
-        if !self.failure.as_ref().is_some_and(|known| known.ends_with(NO_KEYS_YET)) {
+    pub(crate) fn note_failure(&mut self, failure: &Arc<Refusal>) {
+        if self.failure.as_ref().is_none_or(|known| known.code != Code::NoKeysYet) {
             self.failure = Some(failure.clone());
         }
     }
@@ -85,17 +84,10 @@ impl Command {
     pub(super) fn into_delivery(self, delivery: Delivery) -> (CallerId, Delivery) {
         match delivery {
             // This attempt certainly failed. But an earlier attempt may have put the command into the log, so the outcome is unknown.
-            Delivery::Outcome(Outcome::NotCommitted { reason, retry }) if self.in_doubt => {
-                let may_pass = retry || Code::of(&reason).is_overload();
-                (
-                    self.caller,
-                    if may_pass {
-                        Delivery::Outcome(unknown(reason))
-                    } else {
-                        Delivery::UnknownForGood(reason)
-                    },
-                )
-            }
+            Delivery::Outcome(Outcome::NotCommitted(refusal)) if self.in_doubt => match refusal.may_pass() {
+                true => (self.caller, Delivery::Outcome(unknown(refusal.reason))),
+                false => (self.caller, Delivery::UnknownForGood(refusal)),
+            },
             delivery => (self.caller, delivery),
         }
     }
@@ -182,7 +174,9 @@ impl Queued for Command {
 
     fn expire(self, queue: &Queue<Self>) {
         let outcome = match &self.failure {
-            Some(reason) => not_committed(format!("no node took the command before its deadline: {reason}")),
+            Some(failure) => {
+                Outcome::NotCommitted(failure.within("no node took the command before its deadline"))
+            }
             None => too_late(),
         };
         self.finish(queue, outcome);
@@ -297,8 +291,7 @@ pub(super) mod tests {
         let waiting = Queue::default();
         let mut ticket = push_own(&waiting);
         let command = Command { in_doubt: true, ..waiting.take(1 << 20, 100).remove(0) };
-        command
-            .finish(&waiting, Outcome::NotCommitted { reason: "needs version 2".to_owned(), retry: false });
+        command.finish(&waiting, Outcome::NotCommitted(Refusal::permanent("needs version 2")));
         for _ in 0..2 {
             let delivery = ticket.poll_outcome(&mut Context::from_waker(Waker::noop()));
             assert!(matches!(delivery, Poll::Ready(Delivery::UnknownForGood(_))), "{delivery:?}");

@@ -11,7 +11,8 @@ use crate::format::position::Position;
 use crate::format::record::push_record;
 use crate::ports::extension::Backlog;
 use crate::ports::runtime::Instant;
-use crate::ports::transport::{Outcome, Status, calls, refusal};
+use crate::ports::transport::refusal::Refusal;
+use crate::ports::transport::{Outcome, Status, calls};
 use crate::service::Service;
 
 #[doc(hidden)]
@@ -86,7 +87,7 @@ impl<S: Service> Client<S> {
         match self.send(Numbering::None, content, deadline, None).outcome(deadline).await {
             Delivery::Short(..) => Ok(cursor),
             Delivery::Outcome(outcome) => is_in_log(&outcome).map(|()| cursor),
-            Delivery::UnknownForGood(reason) => Err(reason),
+            Delivery::UnknownForGood(refusal) => Err(refusal.reason),
         }
     }
 }
@@ -95,7 +96,7 @@ impl<S: Service> Client<S> {
 fn is_in_log(outcome: &Outcome) -> Result<(), String> {
     match outcome {
         Outcome::Committed { .. } | Outcome::ReplyGone { .. } => Ok(()),
-        Outcome::NotCommitted { reason, .. } | Outcome::Unknown { reason } => Err(refusal::text(reason)),
+        Outcome::NotCommitted(Refusal { reason, .. }) | Outcome::Unknown { reason } => Err(reason.clone()),
         Outcome::Expired => Err("the leader runs a release without links: upgrade it".to_owned()),
         Outcome::Parts(parts) => parts.iter().try_for_each(|part| is_in_log(&part.outcome)),
     }

@@ -166,11 +166,14 @@ pub(super) async fn query_as_of(
     timeout: Duration,
 ) -> Result<Bytes, QueryError> {
     let unavailable = |Unanswered { reason, cause }| QueryError::Unavailable { reason, cause, applied: None };
-    let unfit = || QueryError::Codec { reason: "the node has answered another question".to_owned() };
+    let unfit = || QueryError::Codec {
+        reason: "the node has answered another question".to_owned(),
+        is_too_large: false,
+    };
     match ask_as_client(nodes, Question::Query { index, query }, timeout).await.map_err(unavailable)? {
         HistoryReply::Answer(batch) => match replies(batch).next().ok_or_else(unfit)? {
             Reply::Reply(answer) => Ok(answer),
-            Reply::Undecodable(reason) => Err(QueryError::Codec { reason }),
+            Reply::Undecodable(reason) => Err(QueryError::Codec { reason, is_too_large: false }),
         },
         HistoryReply::NotKept { first, elsewhere } => Err(QueryError::NotKept { index, first, elsewhere }),
         HistoryReply::Panicked(index) => Err(QueryError::Panicked { index }),

@@ -13,7 +13,7 @@ use crate::format::record::{Number, SEQUENCE_MAX};
 use crate::ports::queue::Queue;
 use crate::ports::runtime::Instant;
 use crate::ports::runtime::lock;
-use crate::ports::transport::refusal::{self, Code};
+use crate::ports::transport::refusal::{Code, Refusal};
 use crate::ports::transport::{Outcome, ProposalKind};
 use crate::service::Service;
 use crate::session::{Opened, Opening, Order};
@@ -140,15 +140,15 @@ impl<S: Service> Client<S> {
         let fallback = fallback.map(|number| (number, payload.clone()));
         let mut pending = self.send(Numbering::Given(number), Content::One(payload), deadline, None);
         let mut outcome = pending.outcome(deadline).await;
-        if let Delivery::Outcome(Outcome::NotCommitted { reason, .. }) | Delivery::UnknownForGood(reason) =
+        if let Delivery::Outcome(Outcome::NotCommitted(refusal)) | Delivery::UnknownForGood(refusal) =
             &outcome
-            && Code::of(reason) == Code::KeyReused
+            && refusal.code == Code::KeyReused
             && let Some((number, payload)) = fallback
         {
             pending = self.send(Numbering::Given(number), Content::One(payload), deadline, None);
             match pending.outcome(deadline).await {
                 // A second refusal removes no doubt about the first attempt.
-                Delivery::Outcome(Outcome::NotCommitted { retry: false, .. })
+                Delivery::Outcome(Outcome::NotCommitted(Refusal { retry: false, .. }))
                     if matches!(outcome, Delivery::UnknownForGood(_)) => {}
                 second => outcome = second,
             }
@@ -165,29 +165,27 @@ impl<S: Service> Client<S> {
         match &outcome {
             // The leader looks for the key before it looks for room, and a committed entry has confirmed its answer.
             // So no attempt has taken effect. If this call had sent another copy, the outcome would be `Unknown`.
-            Delivery::Outcome(Outcome::NotCommitted { reason, retry: false })
-                if Code::of(reason) == Code::SessionsFull => {}
-            Delivery::Outcome(Outcome::NotCommitted { reason, .. })
-                if Code::of(reason) == Code::KeyReused =>
-            {
-                return Err(ProposeError::NotCommitted {
-                    reason: refusal::text(reason),
-                    cause: Cause::KeyReused,
-                });
+            Delivery::Outcome(Outcome::NotCommitted(Refusal {
+                code: Code::SessionsFull,
+                retry: false,
+                ..
+            })) => {}
+            Delivery::Outcome(Outcome::NotCommitted(Refusal { code: Code::KeyReused, reason, .. })) => {
+                return Err(ProposeError::NotCommitted { reason: reason.clone(), cause: Cause::KeyReused });
             }
             // Even if this attempt certainly failed, this caller or another caller may have proposed the same key earlier. So the outcome
             // is unknown.
             Delivery::Outcome(
-                failure @ (Outcome::NotCommitted { reason, .. } | Outcome::Unknown { reason }),
+                failure @ (Outcome::NotCommitted(Refusal { reason, .. }) | Outcome::Unknown { reason }),
             ) => {
                 let cause = self.cause(failure, ticket);
                 return Err(ProposeError::Unknown {
-                    reason: self.explain(reason, cause),
+                    reason: self.explain(reason, failure.code(), cause),
                     cause,
                     has_key: true,
                 });
             }
-            Delivery::UnknownForGood(reason) => {
+            Delivery::UnknownForGood(Refusal { reason, .. }) => {
                 return Err(ProposeError::Unknown {
                     reason: reason.clone(),
                     cause: Cause::Refused,
@@ -254,12 +252,13 @@ impl<S: Service> Client<S> {
         let outcome = match pending.outcome(deadline).await {
             Delivery::Outcome(outcome) => outcome,
             // No command was sent yet, so it does not matter whether the opening is in the log.
-            Delivery::UnknownForGood(reason) => Outcome::NotCommitted { reason, retry: false },
+            Delivery::UnknownForGood(refusal) => Outcome::NotCommitted(refusal),
             Delivery::Short(first_index, reply) => {
                 Outcome::Committed { first_index, replies: reply.into_vec().into() }
             }
         };
-        let cause = self.cause(&outcome, &pending);
+        let code = outcome.code();
+        let cause = if code == Code::KeyReused { Cause::KeyReused } else { self.cause(&outcome, &pending) };
         let reason = match outcome {
             Outcome::Committed { replies, .. } => match read_opened(replies) {
                 Some(Opened::Session(session)) => return Ok(session),
@@ -267,11 +266,10 @@ impl<S: Service> Client<S> {
                 Some(Opened::Full) => NAMES_FULL.to_owned(),
                 None => "the reply to the opening of the session arrived incomplete".to_owned(),
             },
-            Outcome::NotCommitted { reason, .. } | Outcome::Unknown { reason } => reason,
+            Outcome::NotCommitted(Refusal { reason, .. }) | Outcome::Unknown { reason } => reason,
             other => format!("opening the session returned {other:?}"),
         };
-        let cause = if Code::of(&reason) == Code::KeyReused { Cause::KeyReused } else { cause };
-        Err(NotOpened::Failed { reason: self.explain(&reason, cause), cause })
+        Err(NotOpened::Failed { reason: self.explain(&reason, code, cause), cause })
     }
 
     fn names(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, u64>> {

@@ -27,6 +27,7 @@ use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::Outcome;
 use crate::ports::transport::outcome::{Pieces, unknown};
 use crate::ports::transport::refusal::Code;
+use crate::ports::transport::refusal::Refusal;
 use crate::service::Service;
 use crate::session::scope::KeyScope;
 use crate::session::{EXPIRY_MS_MAX, batch_name};
@@ -141,7 +142,7 @@ impl<S: Service> Client<S> {
             let mut ticket = self.send(Numbering::Given(first.number), content, deadline, None);
             let whole = match ticket.outcome(deadline).await {
                 Delivery::Outcome(outcome) => outcome,
-                Delivery::UnknownForGood(reason) => Outcome::NotCommitted { reason, retry: false },
+                Delivery::UnknownForGood(refusal) => Outcome::NotCommitted(refusal),
                 Delivery::Short(first_index, reply) => {
                     Outcome::Committed { first_index, replies: reply.into_vec().into() }
                 }
@@ -156,15 +157,14 @@ impl<S: Service> Client<S> {
                     return false;
                 }
                 let (outcome, goes_again) = match pieces.take(1) {
-                    outcome @ (Outcome::NotCommitted { retry: true, .. } | Outcome::Unknown { .. }) => {
-                        (outcome, has_parts)
-                    }
-                    Outcome::NotCommitted { reason, retry } => match Code::of(&reason) {
+                    outcome @ (Outcome::NotCommitted(Refusal { retry: true, .. })
+                    | Outcome::Unknown { .. }) => (outcome, has_parts),
+                    Outcome::NotCommitted(refusal) => match refusal.code {
                         // An earlier copy of the message may still arrive.
                         Code::SessionsFull => (unknown(NAMES_FULL), false),
                         // The client has refused the whole message for its newest commands.
                         code => (
-                            Outcome::NotCommitted { reason, retry },
+                            Outcome::NotCommitted(refusal),
                             code == Code::VersionNotInForce && command.payload.version < version,
                         ),
                     },

@@ -74,14 +74,14 @@ use crate::client::subscription::reader::Reader;
 use crate::client::subscription::{Outputs, Subscription};
 use crate::error::{Cause, ProposeError};
 use crate::format::codec::{Bincode, Codec, Data};
-use crate::format::drain;
+use crate::format::codec::{CodecError, Fault};
 use crate::format::identity::GroupId;
 use crate::format::position::Position;
 use crate::format::reply::{Reply, replies};
 use crate::planted::{self, Bug};
 use crate::ports::queue::Queue;
 use crate::ports::runtime::Instant;
-use crate::ports::transport::refusal::{self, Code};
+use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{Outcome, ProposalKind, Transport};
 use crate::service::Service;
 use crate::service::encoding::Values;
@@ -325,21 +325,19 @@ impl<S: Service> Client<S> {
     fn cause(&self, outcome: &Outcome, ticket: &Ticket<impl Deref<Target = Queue<Command>>>) -> Cause {
         match outcome {
             _ if ticket.is_denied() => Cause::Denied,
-            Outcome::NotCommitted { reason, retry: false } if !Code::of(reason).is_overload() => {
-                Cause::Refused
-            }
+            Outcome::NotCommitted(refusal) if refusal.code == Code::UnfitType => Cause::UnfitType,
+            Outcome::NotCommitted(refusal) if !refusal.may_pass() => Cause::Refused,
             _ => self.core.temporary_or_closed(),
         }
     }
 
     /// The reason of a command's failure, for its caller. A node's own client adds those troubles of the node that can delay a command.
-    fn explain(&self, reason: &str, cause: Cause) -> String {
-        let (nodes, text) = (self.core.nodes(), refusal::text(reason));
-        let is_explained =
-            cause != Cause::Temporary || drain::is_named_in(reason) || Code::of(reason) != Code::Other;
+    fn explain(&self, reason: &str, code: Code, cause: Cause) -> String {
+        let nodes = self.core.nodes();
+        let is_explained = cause != Cause::Temporary || !matches!(code, Code::Other | Code::NoKeysYet);
         match nodes.home.get() {
-            Some(home) if !is_explained => (home.troubles)(nodes.group).explain(&text),
-            _ => text,
+            Some(home) if !is_explained => (home.troubles)(nodes.group).explain(reason),
+            _ => reason.to_owned(),
         }
     }
 
@@ -355,7 +353,7 @@ impl<S: Service> Client<S> {
                 self.observe(index);
                 return decode_reply::<S>(index, &reply);
             }
-            Delivery::UnknownForGood(reason) => return Err(unknown(&reason, Cause::Refused)),
+            Delivery::UnknownForGood(refusal) => return Err(unknown(&refusal.reason, Cause::Refused)),
             Delivery::Outcome(outcome) => outcome,
         };
         match outcome {
@@ -363,13 +361,16 @@ impl<S: Service> Client<S> {
                 self.observe(first_index);
                 decode_reply::<S>(first_index, &replies)
             }
-            Outcome::NotCommitted { ref reason, .. } => {
+            Outcome::NotCommitted(ref refusal) => {
                 let cause = self.cause(&outcome, ticket);
-                Err(ProposeError::NotCommitted { reason: self.explain(reason, cause), cause })
+                Err(ProposeError::NotCommitted {
+                    reason: self.explain(&refusal.reason, refusal.code, cause),
+                    cause,
+                })
             }
             Outcome::Unknown { ref reason } => {
                 let cause = self.cause(&outcome, ticket);
-                Err(unknown(&self.explain(reason, cause), cause))
+                Err(unknown(&self.explain(reason, Code::Other, cause), cause))
             }
             Outcome::Expired => Err(ProposeError::Expired {
                 reason: "the command may have taken effect before that, but never will from now on"
@@ -445,6 +446,11 @@ fn millis(duration: Duration) -> u64 {
 /// The error for a command that the client itself refuses to send.
 fn refused(reason: String) -> ProposeError {
     ProposeError::NotCommitted { reason, cause: Cause::Refused }
+}
+
+fn unencodable(CodecError(reason, fault): CodecError) -> ProposeError {
+    let cause = if fault == Fault::UnfitType { Cause::UnfitType } else { Cause::Refused };
+    ProposeError::NotCommitted { reason, cause }
 }
 
 fn read_opened(batch: Bytes) -> Option<Opened> {

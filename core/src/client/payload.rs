@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use serde::Serialize;
 
 use super::refused;
+use super::unencodable;
 use crate::error::ProposeError;
 use crate::format::codec::{Bincode, CodecError, Encoding};
 use crate::format::record::PAYLOAD_BYTES_MAX;
@@ -59,7 +60,7 @@ impl Payload {
     ) -> Result<Payload, ProposeError> {
         let mut payload = Payload { buffer: Buffer::default(), version };
         write(&mut payload.buffer)
-            .map_err(|error| refused(format!("the command cannot be encoded: {error}")))?;
+            .map_err(|error| unencodable(error.within("the command cannot be encoded")))?;
         let bytes = payload.as_slice().len();
         if bytes > PAYLOAD_BYTES_MAX {
             return Err(refused(format!(

@@ -11,6 +11,7 @@ use crate::ports::queue::{Queue, Queued};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::ProposalKind;
 use crate::ports::transport::outcome::{not_committed, unknown};
+use crate::ports::transport::refusal::Refusal;
 
 /// A queued or sent command whose caller waits for the outcome. Dropping the ticket does not cancel the command.
 ///
@@ -105,9 +106,9 @@ impl<Q: Deref<Target = Queue<Command>>> Ticket<Q> {
                 delivery
             }
             State::Refused(reason) => Delivery::Outcome(not_committed(std::mem::take(reason))),
-            State::Finished => {
-                Delivery::UnknownForGood("an earlier call has already returned the outcome".to_owned())
-            }
+            State::Finished => Delivery::UnknownForGood(Refusal::permanent(
+                "an earlier call has already returned the outcome",
+            )),
         };
         self.state = State::Finished;
         Poll::Ready(delivery)

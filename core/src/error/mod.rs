@@ -38,6 +38,8 @@ pub enum Cause {
     /// The replicas could not apply the command, and have [skipped](crate::node::FailedRecords) it. It has a log index, but
     /// no effect. A retry with the same key gets this error again.
     Skipped,
+    /// The service's encoding cannot hold the type of the command. The program must change, and the error's text says how.
+    UnfitType,
 }
 
 /// A proposal failed, or its outcome is unknown.
@@ -110,11 +112,13 @@ pub enum QueryError {
         /// The last log index that the replica had applied; `None` if no replica replied.
         applied: Option<u64>,
     },
-    /// Client and replica use different types.
+    /// Client and replica use different types, or the query is too large.
     #[error("client and replica use different types: {reason}")]
     Codec {
         /// The reason, as a sentence.
         reason: String,
+        /// Whether the query is beyond the size limit.
+        is_too_large: bool,
     },
     /// The state machine panicked on this query. The node continues, and other queries still work. The same query panics again until the
     /// state machine is fixed.

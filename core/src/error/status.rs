@@ -4,7 +4,6 @@
 //! no effect.
 
 use super::{Cause, ProposeError, QueryError, SubscribeError};
-use crate::format::codec::REMEDY;
 
 /// An HTTP status and a gRPC code with the same meaning.
 #[derive(Clone, Copy)]
@@ -32,6 +31,7 @@ impl Codes {
             Cause::Temporary | Cause::Closed => Codes::UNAVAILABLE,
             Cause::Refused => Codes::INVALID,
             Cause::Denied => Codes::DENIED,
+            Cause::UnfitType => Codes::INTERNAL,
             Cause::KeyReused | Cause::Skipped => Codes { http: 422, ..Codes::INVALID },
         }
     }
@@ -46,7 +46,7 @@ impl ProposeError {
     /// | `NotCommitted`, [`Cause::Temporary`] | yes | 503 | `UNAVAILABLE` |
     /// | `NotCommitted`, [`Cause::Closed`] | no, but another client may succeed | 503 | `UNAVAILABLE` |
     /// | `NotCommitted`, [`Cause::Refused`] | no | 400 | `INVALID_ARGUMENT` |
-    /// | the same, because the service's encoding cannot hold its type | no | 500 | `INTERNAL` |
+    /// | `NotCommitted`, [`Cause::UnfitType`] | no | 500 | `INTERNAL` |
     /// | `NotCommitted`, [`Cause::KeyReused`] or [`Cause::Skipped`] | no | 422 | `INVALID_ARGUMENT` |
     /// | `NotCommitted`, [`Cause::Denied`] | no | 403 | `PERMISSION_DENIED` |
     /// | `Unknown`, [`Cause::Temporary`] | only under a key, and with the same key | 504 | `DEADLINE_EXCEEDED` |
@@ -78,12 +78,11 @@ impl ProposeError {
 
     fn codes(&self) -> Codes {
         match self {
-            ProposeError::NotCommitted { reason, .. } if reason.ends_with(REMEDY) => Codes::INTERNAL,
             ProposeError::NotCommitted { cause, .. } => Codes::without_effect(*cause),
             ProposeError::Unknown { cause: Cause::Temporary | Cause::Closed, .. } => Codes::TIMEOUT,
             // This call was refused, but an earlier one may have taken effect.
             ProposeError::Unknown {
-                cause: Cause::Refused | Cause::Denied | Cause::KeyReused | Cause::Skipped,
+                cause: Cause::Refused | Cause::Denied | Cause::KeyReused | Cause::Skipped | Cause::UnfitType,
                 ..
             } => Codes::UNKNOWN,
             ProposeError::Expired { .. } | ProposeError::KeyTooOld => Codes::GONE,
@@ -94,9 +93,6 @@ impl ProposeError {
 }
 
 impl QueryError {
-    /// The reason for a query beyond the limit begins with this. The released variant has no field for a cause.
-    pub(crate) const TOO_LARGE: &str = "the query has ";
-
     /// Whether the same query may succeed if you ask again, after a pause.
     ///
     /// | error | retryable | HTTP | gRPC |
@@ -127,9 +123,7 @@ impl QueryError {
             QueryError::Unavailable { cause: Cause::Refused, .. } => Codes::INTERNAL,
             QueryError::NotKept { .. } => Codes::OUT_OF_RANGE,
             QueryError::Unavailable { cause, .. } => Codes::without_effect(*cause),
-            QueryError::Codec { reason } if reason.starts_with(QueryError::TOO_LARGE) => {
-                Codes { http: 413, ..Codes::INVALID }
-            }
+            QueryError::Codec { is_too_large: true, .. } => Codes { http: 413, ..Codes::INVALID },
             QueryError::Codec { .. } | QueryError::Panicked { .. } => Codes::INTERNAL,
         }
     }

@@ -67,11 +67,6 @@ pub(crate) const DRAINED: &str = "the service has stopped for a reshape: try aga
 pub(crate) const RETIRED: &str =
     "a reshape has replaced this cluster: its nodes must restart on the new data";
 
-/// Whether a reason ends with the refusal of a stopped or a retired group.
-pub(crate) fn is_named_in(reason: &str) -> bool {
-    reason.ends_with(DRAINED) || reason.ends_with(RETIRED)
-}
-
 impl Drain {
     /// The stage of the group in this cluster.
     pub fn stage_in(&self, cluster: ClusterId) -> Stage {

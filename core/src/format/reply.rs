@@ -29,7 +29,7 @@ impl Reply {
     ) -> Result<T, CodecError> {
         match self {
             Reply::Reply(bytes) => decode(&bytes),
-            Reply::Undecodable(reason) => Err(CodecError(reason)),
+            Reply::Undecodable(reason) => Err(CodecError::new(reason)),
         }
     }
 }

@@ -6,8 +6,7 @@ use crate::format::identity::{NodeId, RaftId};
 use crate::format::model::Model;
 use crate::instance::Instance;
 use crate::ports::runtime::join_all;
-use crate::ports::transport::refusal::Code;
-use crate::ports::transport::{TransportError, calls};
+use crate::ports::transport::calls;
 
 /// The number of groups and of replicas, and the model.
 pub(super) type Lasting = (u32, Option<u32>, Model);
@@ -38,7 +37,6 @@ pub(super) async fn all_agree(
                 return false;
             }
             Ok(Ok(_)) => {}
-            Ok(Err(TransportError::Refused(reason))) if Code::of(&reason) == Code::UnknownCall => {}
             Ok(Err(_)) | Err(_) => return false,
         }
     }

@@ -13,8 +13,8 @@ use crate::format::directory::{
 };
 use crate::format::identity::{GroupId, NodeId, RaftId, Standing};
 use crate::ports::runtime::join_all;
+use crate::ports::transport::refusal::Refusal;
 use crate::ports::transport::{ArrangeReply, Status, calls};
-use crate::raft::Refusal;
 
 impl Groups {
     /// Changes the directory for an operator.
@@ -32,18 +32,10 @@ impl Groups {
         let Some((leader, node)) = instance.changer.other_leader()? else {
             return self.write_limits(name, change).await;
         };
-        let asking = async {
-            match calls::write_limits(&*node, instance.peers.route(leader), name.clone(), change).await {
-                Err(error) if calls::is_unknown(&error) => Ok(Ok(None)),
-                answer => answer.map(|written| written.map(Some)),
-            }
-        };
-        let written = instance.changer.ask_leader(leader, asking).await?;
-        match written {
-            Some(index) => Ok(index),
-            // The leader runs an older release.
-            None => self.propose(self.command_for_limits(name, change).await?).await,
-        }
+        instance
+            .changer
+            .ask_leader(leader, calls::write_limits(&*node, instance.peers.route(leader), name, change))
+            .await
     }
 
     /// The leader's part of [`Groups::change_limits`]. A later leader must not take this command, because it may have

@@ -18,8 +18,8 @@ use super::{Groups, SharedParts};
 use crate::format::directory::Directory;
 use crate::format::identity::RaftId;
 use crate::format::versions::DELETION_VERSION;
+use crate::ports::transport::refusal::Refusal;
 use crate::ports::transport::{GroupsRequest, Pulse, calls};
-use crate::raft::Refusal;
 
 /// A release that can delete names lists this text among the state machines in its pulses. It is no valid name. Nodes remember each other's
 /// last pulse, so a member that is down does not hold up a deletion.

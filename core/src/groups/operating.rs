@@ -30,11 +30,11 @@ use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
 use crate::format::versions::DELETION_VERSION;
 use crate::members::changer::to_reply;
 use crate::ports::runtime::{self, Instant, lock};
+use crate::ports::transport::refusal::Refusal;
 use crate::ports::transport::{
     Change, ChangeReply, ChangeRequest, FollowerProgress, GroupsRequest, MembershipVersion, Replies, Role,
     Standing, TransportResult,
 };
-use crate::raft::Refusal;
 
 /// Timeout for the answer of another node, and for catching up with a leader.
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -208,7 +208,7 @@ impl Groups {
             match replies.next().await {
                 Some(Ok(ChangeReply::Done { version })) => return Ok(version),
                 Some(Ok(ChangeReply::Refused { reason, retry })) => {
-                    return Err(Refusal { reason, retry, in_doubt: false });
+                    return Err(Refusal::new(reason, retry));
                 }
                 Some(Ok(ChangeReply::Unknown { reason })) => return Err(Refusal::unknown(reason)),
                 // If the caller reads too slowly, some reports are dropped.
@@ -236,19 +236,6 @@ impl Groups {
         let machines =
             match self.first().peers.patience().timeout(REPLY_TIMEOUT, endpoint.groups(request)).await {
                 Ok(Ok(report)) => report.machines,
-                // An older build answers this call, but not the one above.
-                Ok(Err(_))
-                    if matches!(
-                        self.first().peers.patience().timeout(REPLY_TIMEOUT, endpoint.status(0)).await,
-                        Ok(Ok(_))
-                    ) =>
-                {
-                    match self.first().peers.patience().timeout(REPLY_TIMEOUT, endpoint.groups(request)).await
-                    {
-                        Ok(Ok(report)) => report.machines,
-                        _ => Vec::new(),
-                    }
-                }
                 // The first group refuses a node that does not answer, and says why.
                 _ => return Ok(()),
             };

@@ -211,12 +211,8 @@ impl Groups {
         let (first, election) = (self.first(), self.parts.options.election);
         let endpoint = first.peers.endpoint_of(disk, &first.consensus.membership());
         let request = GroupsRequest { newer_than: u64::MAX, ..GroupsRequest::default() };
-        let lacks_groups = match first.peers.in_time(disk, election, endpoint.groups(request)).await {
-            Ok(Ok(report)) => report.machines.is_empty(),
-            // An older build of the library does not know this call.
-            Ok(Err(TransportError::Broken { .. })) => true,
-            _ => false,
-        };
-        lacks_groups && first.peers.status(disk, &first.consensus.membership(), election).await.is_some()
+        let report = first.peers.in_time(disk, election, endpoint.groups(request)).await;
+        matches!(report, Ok(Ok(report)) if report.machines.is_empty())
+            && first.peers.status(disk, &first.consensus.membership(), election).await.is_some()
     }
 }

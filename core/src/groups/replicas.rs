@@ -30,6 +30,7 @@ use crate::instance::{Servers, spawn_critical};
 use crate::monitoring::metrics;
 use crate::ports::medium::ADVICE;
 use crate::ports::runtime::{self, Task, lock};
+use crate::ports::transport::refusal_wire::STARTING;
 use crate::repair::Mend;
 use crate::replica::stop::Stop;
 use crate::service::panics::contain;
@@ -40,8 +41,6 @@ const GROUPS_AT_ONCE: usize = 32;
 
 /// A node that shuts down waits this long for the state machines of its further groups.
 const END_TIMEOUT: Duration = Duration::from_secs(3);
-
-pub(super) const STARTING: &str = crate::ports::transport::ReplicaActivity::STARTING;
 
 /// The replicas of a node's further groups.
 pub(crate) struct Replicas {

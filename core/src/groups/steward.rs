@@ -28,7 +28,7 @@ use crate::format::identity::{ClusterId, NodeId, RaftId};
 use crate::members::replace_lost_disk::is_replacing;
 use crate::ports::runtime;
 use crate::ports::transport::Role;
-use crate::raft::Refusal;
+use crate::ports::transport::refusal::Refusal;
 
 /// Shortest time between two decisions.
 const PAUSE: Duration = Duration::from_millis(5);

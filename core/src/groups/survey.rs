@@ -9,7 +9,6 @@ use super::Groups;
 use super::hosted::Hosted;
 use super::leading::keep_state_limit;
 use super::readiness::Readiness;
-use super::replicas::STARTING;
 use crate::collections::{CollectMap, SmallMap};
 use crate::format::directory::{Directory, Name, tombstone};
 use crate::format::identity::GroupId;
@@ -134,7 +133,7 @@ impl Groups {
 
     fn statuses(&self) -> BTreeMap<GroupId, ReplicaStatus> {
         let unopened = self.replicas.unopened().into_iter().map(|(group, failure)| {
-            let activity = ReplicaActivity::Stopped(failure.unwrap_or_else(|| STARTING.to_owned()));
+            let activity = failure.map_or(ReplicaActivity::Starting, ReplicaActivity::Stopped);
             ReplicaStatus { group, role: Role::Follower, term: 0, leader: None, applied: 0, activity }
         });
         let statuses = self.replicas.all().into_iter().map(|hosted| status(&hosted.instance)).chain(unopened);
@@ -221,7 +220,7 @@ fn status(instance: &Instance) -> ReplicaStatus {
 /// The value of the label `state`.
 fn state(status: &ReplicaStatus) -> &'static str {
     match status {
-        ReplicaStatus { activity: ReplicaActivity::Stopped(_), .. } => "stopped",
+        ReplicaStatus { activity: ReplicaActivity::Starting | ReplicaActivity::Stopped(_), .. } => "stopped",
         ReplicaStatus { leader: None, .. } => "no_leader",
         ReplicaStatus { role: Role::Leader, .. } => "leader",
         ReplicaStatus { .. } => "follower",

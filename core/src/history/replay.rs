@@ -17,7 +17,8 @@ use crate::format::output::RawOutput;
 use crate::format::skip::RecordId;
 use crate::planted::{self, Bug};
 use crate::ports::past::{Base, Past};
-use crate::ports::transport::refusal::{Code, NO_REPLAY_FREE};
+use crate::ports::transport::TransportError;
+use crate::ports::transport::refusal::{Code, Refusal};
 use crate::replica::interpreter::{Effect, Fault, Interpreter, check_versions};
 use crate::service::context::Context;
 use crate::service::events::Events;
@@ -48,7 +49,7 @@ pub(crate) enum ReplayError {
     #[error("the history has changed during the replay")]
     Interrupted,
     /// Other jobs occupy the replays. Another node may be free.
-    #[error("{}", Code::NoReplayFree.mark(NO_REPLAY_FREE))]
+    #[error("no replay is free")]
     Busy,
     /// A retry would fail again. The cause may name files or contain user data, so callers on other machines see only the summary.
     #[error("{summary}{}", cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default())]
@@ -56,6 +57,12 @@ pub(crate) enum ReplayError {
 }
 
 impl ReplayError {
+    /// The refusal of a call whose replay may succeed later, or on another node.
+    pub(crate) fn refusal(&self) -> TransportError {
+        let code = if *self == ReplayError::Busy { Code::NoReplayFree } else { Code::Other };
+        TransportError::Refused(Refusal::temporary(self.to_string()).with_code(code))
+    }
+
     pub(crate) fn failed(summary: impl Into<String>) -> Self {
         ReplayError::Failed { summary: summary.into(), cause: None }
     }

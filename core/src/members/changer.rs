@@ -13,6 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::catch_up::{LearnerProgress, Rounds, remaining};
 use super::goal::{Goal, Step, goal, next};
 use super::hand_over::HandOver;
+use super::requests::forward;
 use super::version_upgrade::{UPGRADE_DESCRIPTION, VersionChange, VersionUpgrade};
 use crate::format::drain::Stage;
 use crate::format::identity::{Membership, RaftId};
@@ -21,11 +22,12 @@ use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
+use crate::ports::transport::calls;
+use crate::ports::transport::refusal::Refusal;
 use crate::ports::transport::{
     Change, ChangeReply, ChangeRequest, FollowerProgress, MembershipVersion, Replies, Role, Standing,
     TransportError, TransportResult,
 };
-use crate::raft::Refusal;
 use crate::raft::{Consensus, MembershipFailure, STOPPED};
 use crate::replica::Replica;
 use crate::replica::migration::Migrations;
@@ -101,31 +103,13 @@ impl Changer {
                 "the node that was asked to change the members does not lead",
             ));
         }
-        // The log entry that added the leader may not have reached this node yet. Then this node does not know the leader as a member and
-        // cannot forward the request.
-        let membership = self.consensus.membership();
-        let may_be_asked =
-            |leader: &RaftId| *leader != self.peers.local() && membership.members.contains_key(leader);
-        let leader = match now.leader.filter(may_be_asked) {
-            Some(leader) => leader,
-            None => return refused(Refusal::temporary("no leader is known: the members cannot change now")),
+        let Ok(Some((leader, node))) = self.other_leader() else {
+            return refused(Refusal::temporary("no leader is known: the members cannot change now"));
         };
         crate::sometimes!("a change of the members is passed on to the leader");
-        let endpoint = self.peers.endpoint_of(leader, &membership);
-        let forwarded =
-            endpoint.change(ChangeRequest { forwarded: true, incarnation: leader.incarnation, ..request });
-        match self.peers.patience().timeout(REPLY_TIMEOUT, forwarded).await {
-            Ok(Ok(replies)) => replies,
-            Ok(Err(error)) => {
-                self.peers.report_failure(leader);
-                let reason = format!("the request to the leader, node {}, failed: {error}", leader.node);
-                refused(Refusal {
-                    in_doubt: matches!(error, TransportError::Broken { .. }),
-                    ..Refusal::temporary(reason)
-                })
-            }
-            Err(_) => refused(Refusal::unknown(format!("the leader, node {}, does not answer", leader.node))),
-        }
+        let asking =
+            node.change(ChangeRequest { forwarded: true, incarnation: leader.incarnation, ..request });
+        forward(&self.peers, leader, REPLY_TIMEOUT, asking).await.unwrap_or_else(refused)
     }
 
     fn begin(self: &Arc<Self>, request: ChangeRequest) -> Replies<ChangeReply> {
@@ -377,6 +361,11 @@ impl Changer {
                 hello.id.node
             )));
         }
+        if let Ok(checked) =
+            self.peers.patience().timeout(REPLY_TIMEOUT, calls::check_release(node, &*endpoint)).await
+        {
+            checked?;
+        }
         self.check_versions(node, hello.versions).await?;
         Ok(Some(hello.id))
     }
@@ -482,6 +471,6 @@ impl Changer {
     }
 }
 
-pub(crate) fn to_reply(Refusal { reason, retry, in_doubt }: Refusal) -> ChangeReply {
+pub(crate) fn to_reply(Refusal { reason, retry, in_doubt, .. }: Refusal) -> ChangeReply {
     if in_doubt { ChangeReply::Unknown { reason } } else { ChangeReply::Refused { reason, retry } }
 }

@@ -6,7 +6,7 @@ use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::drain::Order;
 use crate::format::versions::DRAIN_VERSION;
 use crate::ports::transport::calls;
-use crate::raft::Refusal;
+use crate::ports::transport::refusal::Refusal;
 
 impl Changer {
     /// Writes the order if this node leads. Otherwise asks the leader. Returns the order that is in force afterwards.

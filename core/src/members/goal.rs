@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::collections::CollectMap;
 use crate::format::identity::{Membership, NodeId, RaftId};
+use crate::ports::transport::refusal::Refusal;
 use crate::ports::transport::{Change, Standing};
-use crate::raft::Refusal;
 
 /// The final membership of a change: one set of voters, and all members.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,14 +19,15 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use super::catch_up::{LearnerProgress, Rounds};
+use super::requests::{forward, other_leader};
 use crate::format::identity::{NodeId, RaftId};
 use crate::peers::Peers;
 use crate::peers::preference::Preference;
 use crate::peers::shortage::Shortage;
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime::{self, Instant, join_all, lock};
+use crate::ports::transport::refusal::Refusal;
 use crate::ports::transport::{Confirm, HandOverReply, HandOverRequest, Role, Standing};
-use crate::raft::Refusal;
 use crate::raft::{Consensus, STOPPED};
 
 /// Interval for checking how much of the log the successor holds.
@@ -159,32 +160,13 @@ impl HandOver {
         if request.forwarded {
             return Err(Refusal::temporary("the node that was asked to hand over does not lead"));
         }
-        // The log entry that added the leader may not have reached this node yet. Then this node does not know the leader as a member and
-        // cannot forward the request.
-        let membership = self.consensus.membership();
-        let may_be_asked =
-            |leader: &RaftId| *leader != self.peers.local() && membership.members.contains_key(leader);
-        let leader = now.leader.filter(may_be_asked);
-        let leader = leader.ok_or_else(|| Refusal::temporary("no leader is known"))?;
-        let endpoint = self.peers.endpoint_of(leader, &membership);
-        let asked = endpoint.hand_over(HandOverRequest {
-            forwarded: true,
-            incarnation: leader.incarnation,
-            ..request
-        });
-        match runtime::timeout(FORWARD_TIMEOUT, asked).await {
-            Ok(Ok(HandOverReply::Done { leader })) => Ok(leader),
-            Ok(Ok(HandOverReply::Refused { reason, retry })) => {
-                Err(Refusal { reason, retry, in_doubt: false })
-            }
-            Ok(Err(error)) => {
-                self.peers.report_failure(leader);
-                Err(Refusal::temporary(format!(
-                    "the request to the leader, node {}, failed: {error}",
-                    leader.node
-                )))
-            }
-            Err(_) => Err(Refusal::temporary(format!("the leader, node {}, does not answer", leader.node))),
+        let (leader, node) = other_leader(&self.consensus, &self.peers)?
+            .ok_or_else(|| Refusal::temporary("no leader is known"))?;
+        let asking =
+            node.hand_over(HandOverRequest { forwarded: true, incarnation: leader.incarnation, ..request });
+        match forward(&self.peers, leader, FORWARD_TIMEOUT, asking).await? {
+            HandOverReply::Done { leader } => Ok(leader),
+            HandOverReply::Refused { reason, retry } => Err(Refusal::new(reason, retry)),
         }
     }
 

@@ -4,7 +4,7 @@ use super::changer::Changer;
 use super::version_upgrade::VersionChange;
 use crate::format::versions::SURVIVAL_VERSION;
 use crate::ports::transport::calls;
-use crate::raft::Refusal;
+use crate::ports::transport::refusal::Refusal;
 use crate::session::KeyBudgets;
 
 impl Changer {

@@ -11,7 +11,7 @@ use crate::collections::CollectMap;
 use crate::format::identity::{Membership, RaftId};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::Confirm;
-use crate::raft::Refusal;
+use crate::ports::transport::refusal::Refusal;
 
 /// Interval for asking a new replica how far it has applied the log.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

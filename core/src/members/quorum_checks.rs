@@ -9,7 +9,7 @@ use super::changer::Changer;
 use super::goal::Goal;
 use crate::format::identity::{Membership, NodeId, RaftId};
 use crate::ports::runtime::{self, Instant, join_all};
-use crate::raft::Refusal;
+use crate::ports::transport::refusal::Refusal;
 
 /// Pause before the voters are checked again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);

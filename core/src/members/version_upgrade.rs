@@ -13,8 +13,8 @@ use crate::format::identity::Membership;
 use crate::format::versions::{DELETION_VERSION, Versions, unsupported_reason};
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{join_all, lock};
+use crate::ports::transport::refusal::Refusal;
 use crate::ports::transport::{Confirm, Role};
-use crate::raft::Refusal;
 use crate::session::KeyBudgets;
 
 /// Timeout for a member to say which versions it supports.

@@ -24,9 +24,11 @@ use crate::ports::access::Action;
 use crate::ports::extension::{Backlog, Extension};
 use crate::ports::runtime::{self, lock};
 use crate::ports::transport::backups::{BackupHold, Cut, End, Entries, Life, NodeEnds, Round};
-use crate::ports::transport::calls::{LogEnd, Retained, ZoneWish, encode, unknown_call};
+use crate::ports::transport::calls::{LogEnd, Retained, ZoneWish, encode, lacking, unknown_call};
 use crate::ports::transport::skips::{FailedRecord, Inquiry, Testimony};
-use crate::ports::transport::{Health, Probe, Replies, Route, TransportError, TransportResult};
+use crate::ports::transport::{
+    Health, NO_GROUPS, Probe, Refusal, Replies, Route, TransportError, TransportResult,
+};
 use crate::session::{KeyBudgets, KeyUsage};
 
 /// Time in which a replica must catch up for a call.
@@ -40,7 +42,7 @@ impl Handler {
     async fn backlog(&self, _: GroupId, after: u64, is_fresh: bool) -> TransportResult<Backlog> {
         self.running()?;
         if is_fresh {
-            self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::Refused)?;
+            self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::refusal)?;
         }
         Ok(self.instance.backlog(after))
     }
@@ -64,7 +66,7 @@ impl Handler {
 
     async fn version_in_force(&self, _: GroupId) -> TransportResult<u32> {
         self.running()?;
-        self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::Refused)?;
+        self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::refusal)?;
         Ok(self.instance.replica.version_entry().versions.service)
     }
 
@@ -74,7 +76,7 @@ impl Handler {
 
     async fn key_usage(&self, _: GroupId) -> TransportResult<KeyUsage> {
         self.running()?;
-        self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::Refused)?;
+        self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::refusal)?;
         let usage = self.instance.replica.key_usage();
         // A replica that has ended meanwhile has forgotten its keys.
         self.serving().map(|()| usage)
@@ -84,32 +86,22 @@ impl Handler {
         &self,
         _: GroupId,
         wish: KeyBudgets,
-    ) -> TransportResult<Result<KeyBudgets, (String, bool)>> {
+    ) -> TransportResult<Result<KeyBudgets, Refusal>> {
         self.running()?;
-        Ok(self
-            .instance
-            .changer
-            .raise_key_budgets(wish)
-            .await
-            .map_err(|refusal| (refusal.reason, refusal.retry)))
+        Ok(self.instance.changer.raise_key_budgets(wish).await)
     }
 
     async fn write_key_budgets(
         &self,
         _: Route,
         wish: KeyBudgets,
-    ) -> TransportResult<Result<KeyBudgets, (String, bool)>> {
-        Ok(self
-            .instance
-            .changer
-            .write_key_budgets(wish)
-            .await
-            .map_err(|refusal| (refusal.reason, refusal.retry)))
+    ) -> TransportResult<Result<KeyBudgets, Refusal>> {
+        Ok(self.instance.changer.write_key_budgets(wish).await)
     }
 
     async fn drain_status(&self, _: GroupId) -> TransportResult<(Drain, u64)> {
         self.running()?;
-        self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::Refused)?;
+        self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::refusal)?;
         Ok((self.instance.replica.drain(), self.instance.replica.applied_index()))
     }
 
@@ -117,13 +109,13 @@ impl Handler {
         Ok(self.instance.troubles().is_ready())
     }
 
-    async fn drain(&self, _: GroupId, order: Order) -> TransportResult<Result<Order, (String, bool)>> {
+    async fn drain(&self, _: GroupId, order: Order) -> TransportResult<Result<Order, Refusal>> {
         self.running()?;
-        Ok(self.instance.changer.drain(order).await.map_err(|refusal| (refusal.reason, refusal.retry)))
+        Ok(self.instance.changer.drain(order).await)
     }
 
-    async fn write_drain(&self, _: Route, order: Order) -> TransportResult<Result<Order, (String, bool)>> {
-        Ok(self.instance.changer.write_drain(order).await.map_err(|refusal| (refusal.reason, refusal.retry)))
+    async fn write_drain(&self, _: Route, order: Order) -> TransportResult<Result<Order, Refusal>> {
+        Ok(self.instance.changer.write_drain(order).await)
     }
 
     async fn zone(&self, _: Route) -> TransportResult<Option<String>> {
@@ -133,7 +125,7 @@ impl Handler {
     async fn zones(&self, first: GroupId) -> TransportResult<Vec<(NodeId, String)>> {
         self.running()?;
         if first != 0 {
-            return Err(TransportError::Refused("only group 0 knows the zones".to_owned()));
+            return Err(TransportError::refusal("only group 0 knows the zones"));
         }
         let (zones, membership) = (&self.instance.history.node.zones, self.instance.consensus.membership());
         let groups = self.groups.upgrade();
@@ -157,22 +149,18 @@ impl Handler {
 
     async fn link_cursor(&self, _: GroupId, link: LinkId) -> TransportResult<LinkCursor> {
         self.running()?;
-        self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::Refused)?;
+        self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::refusal)?;
         let cursor = self.instance.replica.link_cursor(link);
         // A replica that has ended meanwhile has forgotten its cursors.
         self.serving().map(|()| cursor)
     }
 
     async fn ask_feeds(&self, _: GroupId, question: Bytes) -> TransportResult<Bytes> {
-        self.extension()?.ask(question).await.map_err(TransportError::Refused)
+        self.extension()?.ask(question).await.map_err(TransportError::refusal)
     }
 
     async fn change_feeds(&self, _: GroupId, change: Bytes) -> TransportResult<Bytes> {
-        self.extension()?.change(change).await.map_err(TransportError::Refused)
-    }
-
-    async fn export_feeds(&self, _: GroupId, request: Bytes) -> TransportResult<Bytes> {
-        self.extension()?.export(request).await.map_err(TransportError::Refused)
+        self.extension()?.change(change).await.map_err(TransportError::refusal)
     }
 
     async fn export_records(&self, _: GroupId, from: u64, last: u64) -> TransportResult<Retained> {
@@ -183,7 +171,11 @@ impl Handler {
     }
 
     async fn lend_entry(&self, _: Route, group: GroupId, raft_index: u64) -> TransportResult<Option<Bytes>> {
-        let upkeep = self.instance.upkeep.as_ref().ok_or_else(unknown_call)?;
+        let upkeep = self
+            .instance
+            .upkeep
+            .as_ref()
+            .ok_or_else(|| lacking("this node has storage of its program's own, and lends no entries"))?;
         Ok(upkeep.on_disk(move |medium| medium.entry(group, raft_index)).await.map(|entry| {
             let mut bytes = BytesMut::new();
             entry.encode(&mut bytes);
@@ -211,8 +203,8 @@ impl Handler {
         gone: RaftId,
         term: u64,
     ) -> TransportResult<()> {
-        let groups = self.groups.upgrade().ok_or_else(unknown_call)?;
-        groups.continue_alone(group, last, gone, term).await.map_err(TransportError::Refused)
+        let groups = self.groups.upgrade().ok_or_else(|| lacking(NO_GROUPS))?;
+        groups.continue_alone(group, last, gone, term).await.map_err(TransportError::refusal)
     }
 
     async fn repair(
@@ -267,23 +259,23 @@ impl Handler {
         Ok(clock_jumps::catch_up(&self.instance, &self.groups, Duration::MAX).await)
     }
 
-    async fn delete_groups(&self, _: GroupId, name: String) -> TransportResult<Result<(), (String, bool)>> {
+    async fn delete_groups(&self, _: GroupId, name: String) -> TransportResult<Result<(), Refusal>> {
         self.running()?;
         Ok(match self.groups.upgrade() {
-            Some(groups) => groups.delete(name).await.map_err(|refusal| (refusal.reason, refusal.retry)),
-            None => Err(("the cluster has only one group, and no names".to_owned(), false)),
+            Some(groups) => groups.delete(name).await,
+            None => Err(Refusal::permanent("the cluster has only one group, and no names")),
         })
     }
 
     async fn allow_deletion(&self, route: Route) -> TransportResult<()> {
         if route.group != DIRECTORY_GROUP {
-            return Err(TransportError::Refused("only the directory's group deletes names".to_owned()));
+            return Err(TransportError::refusal("only the directory's group deletes names"));
         }
         self.instance
             .changer
             .allow_deletion()
             .await
-            .map_err(|refusal| TransportError::Refused(refusal.reason))
+            .map_err(|refusal| TransportError::refusal(refusal.reason))
     }
 
     async fn change_limits(
@@ -291,10 +283,10 @@ impl Handler {
         _: GroupId,
         name: String,
         change: LimitChange,
-    ) -> TransportResult<Result<u64, (String, bool)>> {
+    ) -> TransportResult<Result<u64, Refusal>> {
         self.running()?;
-        let groups = self.groups.upgrade().ok_or_else(unknown_call)?;
-        Ok(groups.change_limits(name, change).await.map_err(|refusal| (refusal.reason, refusal.retry)))
+        let groups = self.groups.upgrade().ok_or_else(|| lacking(NO_GROUPS))?;
+        Ok(groups.change_limits(name, change).await)
     }
 
     async fn write_limits(
@@ -302,9 +294,9 @@ impl Handler {
         _: Route,
         name: String,
         change: LimitChange,
-    ) -> TransportResult<Result<u64, (String, bool)>> {
-        let groups = self.groups.upgrade().ok_or_else(unknown_call)?;
-        Ok(groups.write_limits(name, change).await.map_err(|refusal| (refusal.reason, refusal.retry)))
+    ) -> TransportResult<Result<u64, Refusal>> {
+        let groups = self.groups.upgrade().ok_or_else(|| lacking(NO_GROUPS))?;
+        Ok(groups.write_limits(name, change).await)
     }
 
     async fn kafka_port(&self, _: Route) -> TransportResult<Option<(String, u16, bool)>> {
@@ -323,7 +315,12 @@ impl Handler {
 
     fn extension(&self) -> TransportResult<Arc<dyn Extension>> {
         self.running()?;
-        self.instance.history.node.extension.clone().ok_or_else(unknown_call)
+        self.instance
+            .history
+            .node
+            .extension
+            .clone()
+            .ok_or_else(|| lacking("this node has no feeds, jobs or sources"))
     }
 }
 

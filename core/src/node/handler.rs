@@ -93,7 +93,7 @@ impl Handler {
         self.instance
             .formation
             .check_route(&self.instance.consensus, route)
-            .map_err(TransportError::Refused)?;
+            .map_err(TransportError::refusal)?;
         // The sender claims to be another node of this cluster. Its account gets no limit, because votes and entries must not wait for
         // memory.
         self.account.trust();
@@ -103,8 +103,8 @@ impl Handler {
     pub(super) fn check_takes_part(&self) -> TransportResult<()> {
         if !self.instance.formation.takes_part() {
             crate::sometimes!("a request arrives before a starting node has asked its peers");
-            return Err(TransportError::Refused(
-                "this node has just started and must first ask the other nodes: try again".to_owned(),
+            return Err(TransportError::refusal(
+                "this node has just started and must first ask the other nodes: try again",
             ));
         }
         Ok(())
@@ -116,12 +116,12 @@ impl Handler {
         check_candidate(route, request.vote)?;
         self.check_not_suspect(route)?;
         self.check_takes_part()?;
-        self.instance.peers.check_runs(route.from, &request.runs).map_err(TransportError::Refused)
+        self.instance.peers.check_runs(route.from, &request.runs).map_err(TransportError::refusal)
     }
 
     pub(super) fn check_group(&self, group: GroupId) -> TransportResult<()> {
         if group != self.instance.group {
-            return Err(TransportError::Refused(format!("this node does not host group {group}")));
+            return Err(TransportError::refusal(format!("this node does not host group {group}")));
         }
         Ok(())
     }
@@ -129,7 +129,7 @@ impl Handler {
     pub(super) fn check_cluster(&self, meant: ClusterName) -> TransportResult<()> {
         let name = &self.instance.identity.cluster_name;
         if !meant.includes(name) {
-            return Err(TransportError::Refused(format!(
+            return Err(TransportError::refusal(format!(
                 "this node belongs to the cluster {name:?}, not to the client's cluster: correct the name or the address"
             )));
         }
@@ -139,8 +139,8 @@ impl Handler {
     pub(super) fn check_incarnation(&self, incarnation: u64) -> TransportResult<()> {
         if incarnation != 0 && incarnation != self.instance.identity.id.incarnation {
             crate::sometimes!("a forwarded request reaches the wrong node");
-            return Err(TransportError::Refused(
-                "the message is meant for another node, not for the one at this address".to_owned(),
+            return Err(TransportError::refusal(
+                "the message is meant for another node, not for the one at this address",
             ));
         }
         Ok(())
@@ -148,7 +148,7 @@ impl Handler {
 
     pub(super) fn running(&self) -> TransportResult<()> {
         match self.instance.stop.get() {
-            Some(reason) => Err(TransportError::Refused(self.instance.stop.summary(&reason))),
+            Some(reason) => Err(TransportError::refusal(self.instance.stop.summary(&reason))),
             None => Ok(()),
         }
     }
@@ -156,7 +156,7 @@ impl Handler {
     /// Like [`Handler::running`], for a call that shows the state.
     pub(super) fn serving(&self) -> TransportResult<()> {
         let stop = &self.instance.stop;
-        stop.refusal().map_or(Ok(()), |reason| Err(TransportError::Refused(stop.summary(&reason))))
+        stop.refusal().map_or(Ok(()), |reason| Err(TransportError::refusal(stop.summary(&reason))))
     }
 
     pub(crate) fn health(&self) -> Health {
@@ -259,11 +259,11 @@ impl Handler {
         self.admit(&route)?;
         // A replica that has only warned of its difference serves, but must not spread it.
         if self.servers.audit.is_outvoted() && !self.instance.replica.is_suspended() {
-            return Err(TransportError::Refused("the audit has outvoted this replica".to_owned()));
+            return Err(TransportError::refusal("the audit has outvoted this replica"));
         }
         tokio::select! {
             biased;
-            reason = self.instance.stop.until_refusal() => Err(TransportError::Refused(self.instance.stop.summary(&reason))),
+            reason = self.instance.stop.until_refusal() => Err(TransportError::refusal(self.instance.stop.summary(&reason))),
             pieces = self.instance.snapshots.send_to_member(route, last, &self.account) => pieces,
         }
     }
@@ -301,7 +301,7 @@ impl Handler {
             .rounds
             .read_index_for(route.from, confirm, 0, &self.servers.query_server.reads)
             .await;
-        Ok(ReadIndex { raft_index: found.map_err(TransportError::Refused)? })
+        Ok(ReadIndex { raft_index: found.map_err(TransportError::refusal)? })
     }
 
     async fn read_rounds(
@@ -407,7 +407,7 @@ impl Handler {
     }
 
     async fn pulses(&self, _route: Route) -> TransportResult<Replies<Pulse>> {
-        Err(TransportError::Refused(NO_GROUPS.to_owned()))
+        Err(TransportError::refusal(NO_GROUPS))
     }
 
     async fn arrange(&self, _arrangement: Arrangement) -> TransportResult<ArrangeReply> {
@@ -451,7 +451,7 @@ impl Handler {
         self.serving()?;
         self.check_group(group)?;
         let held = self.account.hold(snapshots::EXPORT_BYTES);
-        let held = held.ok_or_else(|| TransportError::Refused(self.account.refuse()))?;
+        let held = held.ok_or_else(|| TransportError::refusal(self.account.refuse()))?;
         Ok(snapshots::export(self.instance.snapshots.backup().await?, held))
     }
 }

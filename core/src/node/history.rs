@@ -82,7 +82,7 @@ impl Handler {
         if route.to != self.instance.identity.id
             || self.instance.peers.cluster().excludes(route.cluster, route.cluster_key)
         {
-            return Err(TransportError::Refused("the message is meant for another node".to_owned()));
+            return Err(TransportError::refusal("the message is meant for another node"));
         }
         let has_entry = comparisons.iter().any(|comparison| matches!(comparison.probe, Probe::Entry(_)));
         if comparisons.len() > if has_entry { 1 } else { COMPARISONS_MAX } {

@@ -106,8 +106,10 @@ impl<S> LocalState<S> {
     {
         let Positioned { answer, position } =
             self.read_any(read, |state, context| Some(look(state.downcast_ref()?, context))).await?;
-        let other_type =
-            || QueryError::Codec { reason: format!("the state is not a {}", type_name::<S::State>()) };
+        let other_type = || QueryError::Codec {
+            reason: format!("the state is not a {}", type_name::<S::State>()),
+            is_too_large: false,
+        };
         Ok(Positioned { answer: answer.ok_or_else(other_type)?, position })
     }
 

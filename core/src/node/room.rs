@@ -38,7 +38,8 @@ impl<S> Node<S> {
     }
 
     /// The [available bytes](Room::available_bytes) that a majority of the voters has. Check this before a series of commands that needs
-    /// much room on every node, such as an import. `None` if no majority answers. A node of an older release counts as having any room.
+    /// much room on every node, such as an import. `None` if no majority answers.
+
     pub async fn available_bytes_of_majority(&self) -> Option<u64> {
         available_bytes_of_majority(&self.inner.first).boxed().await
     }
@@ -88,7 +89,7 @@ impl Handler {
         tell_others(&self.instance).await;
         match self.instance.peers.shortages.as_follower() {
             Shortage::None => Ok(()),
-            _ => Err(TransportError::Refused("the reserve is spent".to_owned())),
+            _ => Err(TransportError::refusal("the reserve is spent")),
         }
     }
 
@@ -127,14 +128,8 @@ async fn available_bytes_of_majority(first: &Instance) -> Option<u64> {
             return Some((id, available_bytes(first).await));
         }
         let endpoint = peers.endpoint_of(id, membership);
-        match peers
-            .in_time(id, INTERVAL * 2, calls::available_bytes(&*endpoint, peers.route(id)))
-            .await
-            .ok()?
-        {
-            Ok(bytes) => Some((id, bytes)),
-            Err(error) => calls::is_unknown(&error).then_some((id, u64::MAX)),
-        }
+        let asking = calls::available_bytes(&*endpoint, peers.route(id));
+        Some((id, peers.in_time(id, INTERVAL * 2, asking).await.ok()?.ok()?))
     });
     let asked: Vec<_> = asked.collect();
     let answers: SmallMap<RaftId, u64> = join_all(asked).await.into_iter().flatten().collect();
@@ -187,7 +182,8 @@ async fn tell_others(first: &Instance) {
     let others = membership.members.keys().copied().filter(|id| *id != peers.local());
     let told = others.map(|id| async move {
         let endpoint = peers.endpoint_of(id, membership);
-        // The next report makes up for a lost one. A leader of an older release only sees a follower that lags.
+        // The next report makes up for a lost one.
+
         let _ =
             runtime::timeout(INTERVAL, calls::report_shortage(&*endpoint, peers.route(id), shortage as u8))
                 .await;

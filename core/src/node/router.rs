@@ -47,7 +47,7 @@ impl Router {
         if group == 0 {
             return Ok(self.first.clone());
         }
-        let servers = self.groups.replicas.servers_of(group).map_err(TransportError::Refused)?;
+        let servers = self.groups.replicas.servers_of(group).map_err(TransportError::refusal)?;
         let mut handler = Handler { instance: servers.instance.clone(), servers, ..self.first.clone() };
         handler.permissions.serves_nodes = group != DIRECTORY_GROUP;
         if handler.permissions.tenant_rules().is_some() {
@@ -61,7 +61,7 @@ impl Router {
             Some((name, _)) => Ok(name.clone()),
             None if group == DIRECTORY_GROUP => Ok("lovebird.directory".to_owned()),
             None => {
-                Err(TransportError::Refused(format!("this node does not know the name of group {group} yet")))
+                Err(TransportError::refusal(format!("this node does not know the name of group {group} yet")))
             }
         }
     }
@@ -74,7 +74,7 @@ impl Router {
             && !handler.instance.formation.is_formed()
             && !self.first.instance.consensus.membership().members.contains_key(&route.from)
         {
-            return Err(TransportError::Refused(format!(
+            return Err(TransportError::refusal(format!(
                 "this node does not know {} as a member",
                 route.from
             )));
@@ -224,7 +224,7 @@ impl Router {
             + report.directory.as_ref().map_or(0, |directory| directory.placements.len());
         match self.first.account.hold(items * REPORT_ITEM_BYTES) {
             Some(_) => Ok(report),
-            None => Err(TransportError::Refused(self.first.account.refuse())),
+            None => Err(TransportError::refusal(self.first.account.refuse())),
         }
     }
 

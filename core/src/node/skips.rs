@@ -8,6 +8,7 @@ use crate::error::Stopped;
 use crate::format::identity::GroupId;
 use crate::format::skip::{RecordId, Verdict, Verdicts};
 use crate::ports::runtime;
+use crate::ports::transport::refusal::Refusal;
 use crate::ports::transport::skips::{FailedRecord, Inquiry, Testimony};
 use crate::ports::transport::{Route, TransportError, TransportResult};
 use crate::replica::guard::Objection;
@@ -52,9 +53,9 @@ impl Handler {
         _: GroupId,
         index: u64,
         accepts_risk: bool,
-    ) -> TransportResult<Result<(), (String, bool)>> {
+    ) -> TransportResult<Result<(), Refusal>> {
         self.running()?;
-        Ok(self.instance.skip(index, accepts_risk).await.map_err(|refusal| (refusal.reason, refusal.retry)))
+        Ok(self.instance.skip(index, accepts_risk).await)
     }
 
     pub(super) async fn failed_records(&self, _: GroupId) -> TransportResult<Vec<FailedRecord>> {
@@ -99,5 +100,5 @@ impl Handler {
 }
 
 fn refused(reason: &str) -> TransportError {
-    TransportError::Refused(reason.to_owned())
+    TransportError::refusal(reason)
 }

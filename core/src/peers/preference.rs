@@ -2,7 +2,8 @@
 //!
 //! # Why leaders do not flap
 //!
-//! 1. The preference is in force only while no member is known to have another one, or none. An older release has none.
+//! 1. The preference is in force only while no member is known to have another one, or none.
+
 //! 2. It moves a leadership only from a node outside the zone to a node that says itself that it is in the zone which it prefers. Such a
 //!    node never passes the leadership on for the preference, whatever it knows of the others.
 //! 3. That node must be *steady*: it has answered for [`STEADY_ELECTIONS`] without a trouble, a restart or a handover of its own.
@@ -135,8 +136,6 @@ impl Preference {
         let telling = calls::choose_leader(&*node, peers.route(chosen), group, term);
         match peers.in_time(chosen, REPLY_TIMEOUT, telling).await {
             Ok(Ok(())) => Ok(()),
-            // An older release keeps the preference out of force anyway.
-            Ok(Err(error)) if calls::is_unknown(&error) => Ok(()),
             _ => Err(format!("node {} does not answer, and so cannot lead", chosen.node)),
         }
     }
@@ -155,10 +154,7 @@ impl Preference {
                 return Some(Some(self.wish(peers, false)));
             }
             let node = is_asked.then(|| peers.endpoint_of(id, membership))?;
-            match peers.in_time(id, REPLY_TIMEOUT, calls::zone_wish(&*node, peers.route(id))).await.ok()? {
-                Ok(wish) => Some(wish),
-                Err(error) => calls::is_unknown(&error).then_some(None),
-            }
+            peers.in_time(id, REPLY_TIMEOUT, calls::zone_wish(&*node, peers.route(id))).await.ok()?.ok()
         };
         let members: Vec<_> = membership.members.keys().map(|id| (*id, may_answer(*id))).collect();
         let answers = join_all(members.iter().copied().map(ask)).await;
@@ -221,8 +217,8 @@ impl Preference {
             members.iter().filter(|(_, heard)| !self.agrees(heard)).map(|(id, _)| id.node).collect();
         if !others.is_empty() {
             return Some(format!(
-                "the preferred zone {preferred} has no effect, because the nodes {:?} prefer another zone or none, or run an \
-                 older release: give all nodes the same --leader-zone",
+                "the preferred zone {preferred} has no effect, because the nodes {:?} prefer another zone or none: \
+                 give all nodes the same --leader-zone",
                 Vec::from_iter(others)
             ));
         }

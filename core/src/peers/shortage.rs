@@ -1,7 +1,7 @@
 //! The verdict on the [room](crate::ports::room) of this node's disk, and what the other nodes have reported of theirs. All groups of a
 //! node share it. The admission of commands, the handover, the metric and the status all read this one verdict.
 //!
-//! A node that lacks room keeps telling the others. Any other node says nothing, and neither does an older release.
+//! A node that lacks room keeps telling the others. Any other node says nothing.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};

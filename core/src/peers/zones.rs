@@ -9,8 +9,7 @@ use std::time::Duration;
 use super::Peers;
 use crate::format::identity::{Membership, NodeId, RaftId};
 use crate::ports::runtime::{join_all, lock};
-use crate::ports::transport::refusal::Code;
-use crate::ports::transport::{TransportError, calls};
+use crate::ports::transport::calls;
 
 /// Timeout for the answer of another member.
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -48,13 +47,9 @@ impl Zones {
                 return Some((id.node, self.own()));
             }
             let node = peers.endpoint_of(id, membership);
-            match peers.in_time(id, REPLY_TIMEOUT, calls::zone(&*node, peers.route(id))).await.ok()? {
-                Ok(zone) => Some((id.node, zone)),
-                Err(TransportError::Refused(reason)) if Code::of(&reason) == Code::UnknownCall => {
-                    Some((id.node, None))
-                }
-                Err(_) => None,
-            }
+            let zone =
+                peers.in_time(id, REPLY_TIMEOUT, calls::zone(&*node, peers.route(id))).await.ok()?.ok()?;
+            Some((id.node, zone))
         };
         let asked: Vec<RaftId> = membership.members.keys().copied().filter(|id| may_answer(*id)).collect();
         let answers = join_all(asked.into_iter().map(ask)).await;

@@ -18,17 +18,11 @@ pub trait Extension: Send + Sync + 'static {
     /// from its start on, before each purge. Must not block.
     fn holds(&self, label: &str) -> Vec<(Holder, Hold)>;
 
-    /// Ends those holds that only a backup needs, because the disk is nearly full. Must not block.
-    fn end_backup_holds(&self) {}
-
     /// Answers an operator's question. The error is a sentence.
     async fn ask(&self, question: Bytes) -> Result<Bytes, String>;
 
     /// Makes an operator's change. The error is a sentence.
     async fn change(&self, change: Bytes) -> Result<Bytes, String>;
-
-    /// Answers a request of a backup. The error is a sentence.
-    async fn export(&self, request: Bytes) -> Result<Bytes, String>;
 
     /// Says why the groups of this name must not be deleted, if the extension still uses them. An error means
     /// that it cannot tell now. Both texts are sentences.

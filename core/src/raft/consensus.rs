@@ -430,7 +430,7 @@ impl Consensus {
     ) -> TransportResult<()> {
         terms::check(self.leadership().term, vote, entries).map_err(|reason| {
             crate::throttled!(warn, node = vote.node.node, reason, "refused a message");
-            TransportError::Refused(reason)
+            TransportError::refusal(reason)
         })
     }
 
@@ -466,7 +466,7 @@ impl Consensus {
         );
         match on_clock(self.patience.clone(), self.raft.handle_transfer_leader(request)).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(TransportError::Refused(error.to_string())),
+            Ok(Err(error)) => Err(TransportError::refusal(error.to_string())),
             Err(fatal) => Err(stopped(fatal)),
         }
     }
@@ -475,7 +475,7 @@ impl Consensus {
 pub(super) fn stopped(error: impl std::fmt::Display) -> TransportError {
     // The node itself logs the reason when it stops.
     tracing::debug!(%error, "refuses a call");
-    TransportError::Refused(STOPPED.to_owned())
+    TransportError::refusal(STOPPED)
 }
 
 fn to_raft_append(mut request: AppendRequest) -> AppendEntriesRequest<Types> {

@@ -15,35 +15,7 @@ use super::types::{
 use crate::collections::CollectMap;
 use crate::format::entry::EntryId;
 use crate::format::identity::{Membership, RaftId};
-use crate::ports::transport::{Acknowledged, MembershipVersion};
-
-/// The reason why a request was refused, and whether a retry may help.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refusal {
-    /// The reason, as a sentence.
-    pub(crate) reason: String,
-    /// Whether a retry may help. For example, another node may lead already, or may lead soon.
-    pub(crate) retry: bool,
-    /// Whether the request may take effect after all.
-    pub(crate) in_doubt: bool,
-}
-
-impl Refusal {
-    /// Creates a refusal that tells the caller that a retry is useless.
-    pub(crate) fn permanent(reason: impl Into<String>) -> Self {
-        Refusal { reason: reason.into(), retry: false, in_doubt: false }
-    }
-
-    /// Creates a refusal after which a retry may help.
-    pub(crate) fn temporary(reason: impl Into<String>) -> Self {
-        Refusal { reason: reason.into(), retry: true, in_doubt: false }
-    }
-
-    /// Creates the answer to a request that may take effect after all.
-    pub(crate) fn unknown(reason: impl Into<String>) -> Self {
-        Refusal { in_doubt: true, ..Refusal::temporary(reason) }
-    }
-}
+use crate::ports::transport::{Acknowledged, MembershipVersion, Refusal};
 
 /// The replication progress of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

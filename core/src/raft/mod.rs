@@ -64,7 +64,7 @@ pub(crate) use consensus::{Consensus, ConsensusConfig, ProposeFailure, STOPPED};
 pub(crate) use first_entry::write_first_entry;
 pub(crate) use leadership::followers::COMMITS_AWAITED_FOR;
 pub(crate) use leadership::{Leadership, LeadershipWatch};
-pub(crate) use members::{MembershipFailure, Refusal, Replication};
+pub(crate) use members::{MembershipFailure, Replication};
 pub(crate) use message_checks::{check_candidate, check_entries, check_leader};
 pub(crate) use on_demand::OnDemand;
 

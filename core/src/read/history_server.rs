@@ -38,7 +38,7 @@ pub(crate) fn serve(
         _ => 0,
     };
     let mut held =
-        account.hold(REQUEST_BYTES + query_bytes).ok_or_else(|| TransportError::Refused(account.refuse()))?;
+        account.hold(REQUEST_BYTES + query_bytes).ok_or_else(|| TransportError::refusal(account.refuse()))?;
     let (replies, outgoing) = mpsc::channel(1);
     runtime::spawn(async move {
         let reached = AtomicU64::new(0);
@@ -49,7 +49,7 @@ pub(crate) fn serve(
                 biased;
                 () = replies.closed() => return,
                 reply = &mut answered => {
-                    let timed_out = |_| Err(TransportError::Refused("the replay has timed out".to_owned()));
+                    let timed_out = |_| Err(TransportError::refusal("the replay has timed out"));
                     break reply.unwrap_or_else(timed_out);
                 }
                 // If the channel is full, the caller has an unread report.
@@ -62,7 +62,7 @@ pub(crate) fn serve(
         held.shrink(usize::MAX);
         let bytes = reply.as_ref().map_or(0, bytes_of);
         let fits = held.grow(bytes) || held.grow_beyond_share(bytes);
-        let reply = if fits { reply } else { Err(TransportError::Refused(account.refuse())) };
+        let reply = if fits { reply } else { Err(TransportError::refusal(account.refuse())) };
         // An error means that the caller has disconnected.
         let _ = replies.send((reply, Some(held))).await;
     });
@@ -96,7 +96,7 @@ async fn answer(
         (Some((needed, job)), question) => {
             if runtime::timeout(APPLY_TIMEOUT, replica.wait_index(*needed.end())).await.is_err() {
                 let (needed, applied) = (needed.end(), replica.applied_index());
-                return Err(TransportError::Refused(format!(
+                return Err(TransportError::refusal(format!(
                     "there is no record {needed} yet: the last one here is {applied}"
                 )));
             }
@@ -139,9 +139,7 @@ async fn answer(
             let first = history.first();
             Ok(HistoryReply::NotKept { first, elsewhere: others.with_history_before(first).await })
         }
-        Err(error @ (ReplayError::Interrupted | ReplayError::Busy)) => {
-            Err(TransportError::Refused(error.to_string()))
-        }
+        Err(error @ (ReplayError::Interrupted | ReplayError::Busy)) => Err(error.refusal()),
         Err(error) => Ok(HistoryReply::Failed(summary(&error))),
     }
 }

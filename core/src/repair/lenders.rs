@@ -161,6 +161,6 @@ impl Lenders {
                 Err(error) => reasons += &format!(" (node {}: {error})", lender.status.id),
             }
         }
-        Err(format!("no running node has sent a snapshot{reasons}. Nodes of an older release lend none"))
+        Err(format!("no running node has sent a snapshot{reasons}"))
     }
 }

@@ -13,7 +13,7 @@ use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{NodeId, RaftId};
 use crate::ports::medium::{ADVICE, Diagnosis, RefusedDirectory};
 use crate::ports::runtime::{self, Instant, join_all};
-use crate::ports::transport::{GroupsReport, GroupsRequest, ReplicaActivity, Role, Transport};
+use crate::ports::transport::{GroupsReport, GroupsRequest, Role, Transport};
 
 /// A node that could not start.
 pub struct RefusedNode {
@@ -161,8 +161,7 @@ fn check_groups(reports: &[GroupsReport], own: NodeId) -> Result<(), String> {
         let replicas = reports.iter().filter_map(|report| {
             let replica = &report.replicas
                 [report.replicas.binary_search_by_key(&group, |replica| replica.group).ok()?];
-            (!matches!(replica.activity, ReplicaActivity::Stopped(_)))
-                .then_some((report.node, replica.leader))
+            replica.activity.why_not_running().is_none().then_some((report.node, replica.leader))
         });
         replicas.clone().any(|(node, leader)| leader == Some(node))
             && 2 * replicas.filter(|(node, _)| voters.contains(node)).count() > voters.len()

@@ -125,7 +125,7 @@ fn check_replies(sessions: &SessionTable, machine: &dyn Machine) -> Result<(), S
     let check = machine.describer().check_reply;
     for reply in sessions.stored_replies().flat_map(replies) {
         let Reply::Reply(reply) = reply else { continue };
-        contain(|| check(&reply))?.map_err(|CodecError(error)| {
+        contain(|| check(&reply))?.map_err(|CodecError(error, ..)| {
             format!(
                 "the new service cannot read the stored reply to an earlier command, which a retry would get: {error}. \
                  Keep the type `Reply` and its encoding"

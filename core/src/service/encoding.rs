@@ -72,7 +72,7 @@ impl<S: Service> Values<S> {
         out: impl Write,
     ) -> Result<(), CodecError> {
         if Self::DESCRIBES && encoding == Encoding::SelfDescribing {
-            return cbor::write(1, value, out).map_err(|error| CodecError(error.to_string()));
+            return cbor::write(1, value, out).map_err(|error| CodecError::new(error.to_string()));
         }
         Bincode::encode_to(value, out)
     }
@@ -89,7 +89,8 @@ impl<S: Service> Values<S> {
             if Self::at(version) == Encoding::SelfDescribing
                 || Self::fitting(encoding, proposal) == Encoding::SelfDescribing
             {
-                return cbor::write(version, proposal, out).map_err(|error| CodecError(error.to_string()));
+                return cbor::write(version, proposal, out)
+                    .map_err(|error| CodecError::new(error.to_string()));
             }
         }
         Bincode::encode_to(proposal, out)
@@ -123,7 +124,7 @@ impl<S: Service> Values<S> {
     ) -> Result<Decoded<T>, CodecError> {
         let plain = || bincode(bytes).map(|value| Decoded { value, encoding: Encoding::Bincode, version: 1 });
         let differs = || {
-            CodecError("it was written with another `ENCODING` than this build has: only `ENCODING_SINCE` switches a running service".to_owned())
+            CodecError::new("it was written with another `ENCODING` than this build has: only `ENCODING_SINCE` switches a running service".to_owned())
         };
         if Self::DESCRIBES {
             match bytes.strip_prefix(&cbor::MARK).map(|marked| cbor::decode(marked, is_new)) {
@@ -136,7 +137,9 @@ impl<S: Service> Values<S> {
                 Some(Err(error)) => Err(error),
                 None if is_new && !Self::SWITCHES => Err(differs()),
                 None => plain().map_err(|error| {
-                    CodecError(format!("{error} (it is still in bincode, so its type must not change yet)"))
+                    CodecError::new(format!(
+                        "{error} (it is still in bincode, so its type must not change yet)"
+                    ))
                 }),
             }
         } else {

@@ -82,7 +82,9 @@ impl Events {
         }
         let encoded = if self.is_self_describing.load(Ordering::Relaxed) {
             let mut bytes = Vec::with_capacity(120);
-            cbor::write(1, event, &mut bytes).map(|()| bytes).map_err(|error| CodecError(error.to_string()))
+            cbor::write(1, event, &mut bytes)
+                .map(|()| bytes)
+                .map_err(|error| CodecError::new(error.to_string()))
         } else {
             Bincode::encode(event)
         };

@@ -454,7 +454,7 @@ fn choose_encoding<S: StateMachine>(context: &Context) {
 /// Checks whether a command that needs version `needed` may enter the log while version `in_force` is in force.
 pub(crate) fn check_version(needed: u32, in_force: u32) -> Result<(), CodecError> {
     if needed > in_force {
-        return Err(CodecError(format!(
+        return Err(CodecError::new(format!(
             "the command needs version {needed} of the service, and version {in_force} is in force until every member runs a build \
              that supports {needed}, and no hold keeps it back"
         )));
@@ -472,10 +472,10 @@ impl<S: PrimaryBackup> WorkingCopy for TypedCopy<S> {
         check_version(S::version_needed(&command), context.version())?;
         let mut payload = Vec::with_capacity(120);
         Values::<S>::write_proposal(request.encoding, &command, &mut payload)
-            .map_err(|error| CodecError(format!("its outcome cannot be encoded: {error}")))?;
+            .map_err(|error| error.within("its outcome cannot be encoded"))?;
         if payload.len() > PAYLOAD_BYTES_MAX {
             let bytes = payload.len();
-            return Err(CodecError(format!(
+            return Err(CodecError::new(format!(
                 "its outcome has {bytes} bytes, at most {PAYLOAD_BYTES_MAX} are allowed"
             )));
         }
@@ -487,8 +487,7 @@ impl<S: PrimaryBackup> WorkingCopy for TypedCopy<S> {
                 check_version(command.version, context.version()).map(|()| command.value)
             }),
         };
-        let command =
-            command.map_err(|error| CodecError(format!("its outcome cannot be decoded again: {error}")))?;
+        let command = command.map_err(|error| error.within("its outcome cannot be decoded again"))?;
         if !planted::is(Bug::CopyStandsStill) {
             self.0.apply(context, command);
         }

@@ -11,7 +11,7 @@ use ::metrics::Counter;
 use crate::format::directory::{FEEDS_NAME, GroupLimits};
 use crate::ports::runtime::{Instant, lock};
 use crate::ports::transport::Outcome;
-use crate::ports::transport::refusal::{Code, LIMIT_REACHED};
+use crate::ports::transport::refusal::{Code, Refusal};
 
 /// After refusing a command, a leader waits this long before it takes the next commands. An empty entry confirms each batch of
 /// refusals. Without the pause, callers that retry at once would flood the disk with these entries.
@@ -160,9 +160,8 @@ impl Allowance {
         let Some(limit) = limit else { return Ok(()) };
         crate::sometimes!("a leader refuses a command at a limit of its name");
         self.refusals += 1;
-        let reason =
-            Code::LimitReached.mark(format!("{} {LIMIT_REACHED} {limit} {unit}", self.door.quota.name));
-        Err(Outcome::NotCommitted { reason, retry: false })
+        let reason = format!("{} has reached its limit of {limit} {unit}", self.door.quota.name);
+        Err(Outcome::NotCommitted(Refusal::permanent(reason).with_code(Code::LimitReached)))
     }
 }
 

@@ -16,6 +16,7 @@ use crate::ports::limits::{IDLE_STREAM_TIMEOUT, TIMEOUT_MAX};
 use crate::ports::queue::Queue;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::{not_committed, unknown};
+use crate::ports::transport::refusal::Refusal;
 use crate::ports::transport::request_stream::{RequestStream, no_answer};
 use crate::ports::transport::{Endpoint, Outcome, ProposeOpen, ProposeReply, ProposeRequest, TransportError};
 use crate::write::proposal::{Batch, Proposal};
@@ -166,8 +167,8 @@ impl Forwarder {
         self.pipeline.measure(sent);
         // If all senders of a batch have timed out, the leader refuses the batch for this reason. The leader will still accept the next
         // batch, so the stream stays open.
-        let refused =
-            !batch.has_expired() && matches!(reply.outcome, Outcome::NotCommitted { retry: true, .. });
+        let refused = !batch.has_expired()
+            && matches!(reply.outcome, Outcome::NotCommitted(Refusal { retry: true, .. }));
         batch.finish(reply.outcome);
         !refused
     }

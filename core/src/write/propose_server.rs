@@ -16,6 +16,7 @@ use crate::ports::queue::Queue;
 use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::outcome::not_committed;
+use crate::ports::transport::refusal::Refusal;
 use crate::ports::transport::{Outcome, ProposeOpen, ProposeReply, ProposeRequest, Replies, Role};
 use crate::raft::Consensus;
 use crate::write::proposal::{Proposal, SHUTTING_DOWN, Sender, TERM_ENDED, UnreadReplies, reply_bytes};
@@ -111,13 +112,13 @@ impl ProposeServer {
         request::check(&request).map_err(|malformed| {
             let reason = malformed.to_string();
             self.telemetry.reject(Rejection::Malformed, 1, &reason);
-            Outcome::NotCommitted { reason, retry: false }
+            Outcome::NotCommitted(Refusal::permanent(reason))
         })?;
         // A tenant may use only its own sessions and keys.
         if let Some(tenant) = &self.tenant {
             request.batch = lock(tenant).batch_of(&request).map_err(|denied| {
                 self.telemetry.reject(Rejection::Denied, 1, &denied.to_string());
-                Outcome::NotCommitted { reason: denied.to_string(), retry: false }
+                Outcome::NotCommitted(Refusal::permanent(denied.to_string()))
             })?;
         }
         // Only the leader takes forwarded commands. A follower would forward the commands again, and the commands could travel in circles.

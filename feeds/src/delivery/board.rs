@@ -23,16 +23,8 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// A node that cannot read the registry at all keeps its whole logs for this time. After that, it keeps the default cap.
 const UNREAD_MAX: Duration = Duration::from_secs(600);
 
-/// A hold ends after this time, unless its backup renews it.
-const HOLD_TIME: Duration = Duration::from_secs(60);
-
-/// Maximum number of backups that hold the logs at the same time.
-const BACKUPS_MAX: usize = 16;
-
 #[derive(Default)]
 pub(crate) struct Board {
-    /// For each backup in progress, the end of its hold, and the registry at its beginning.
-    backups: Mutex<SmallMap<u64, (Instant, Arc<Registry>)>>,
     copy: Mutex<Known>,
     pub(super) plugins: Vec<Arc<dyn Plugin>>,
     /// The log that a group of this node can hold, whatever a feed asks for.
@@ -87,20 +79,6 @@ impl Board {
         lock(&self.complaints).get(feed).cloned()
     }
 
-    /// Begins, renews or ends a hold on all records that the feeds need now.
-    pub(crate) fn hold_for_backup(&self, backup: u64, holds: bool) {
-        let (mut backups, now) = (lock(&self.backups), Instant::now());
-        let registry = backups.remove(&backup).map_or_else(|| self.registry(), |(_, registry)| registry);
-        backups.retain(|_, (until, _)| *until > now);
-        if holds && backups.len() < BACKUPS_MAX {
-            backups.insert(backup, (now + HOLD_TIME, registry));
-        }
-    }
-
-    pub(crate) fn end_backup_holds(&self) {
-        lock(&self.backups).clear();
-    }
-
     /// The holds on the group with this label. `feeds` are those of this node's program.
     pub(crate) fn holds(&self, label: &str, feeds: &[Arc<Feed>], has_registry: bool) -> Vec<(Holder, Hold)> {
         let Some(group) = SourceGroup::of(label) else { return Vec::new() };
@@ -110,12 +88,9 @@ impl Board {
             Some(_) => Knowledge::Unconfirmed,
             None => Knowledge::Nothing,
         };
-        let backups = lock(&self.backups);
-        let running = backups.values().filter(|(until, _)| *until > Instant::now());
         let readers = Readers {
             knowledge,
             registry: &registry.unwrap_or_default(),
-            backups: running.map(|(_, registry)| &**registry).collect(),
             own: feeds.iter().map(|feed| (&**feed, self.terms(feed))).collect(),
         };
         readers.holds_on(group)

@@ -43,8 +43,6 @@ pub(super) enum Knowledge {
 pub(super) struct Readers<'a> {
     pub(super) knowledge: Knowledge,
     pub(super) registry: &'a Registry,
-    /// The registry at the beginning of each running backup.
-    pub(super) backups: Vec<&'a Registry>,
     /// The feeds of the node's program.
     pub(super) own: Vec<(&'a Feed, Terms)>,
 }
@@ -57,9 +55,6 @@ impl Readers<'_> {
             Knowledge::Unconfirmed => vec![(Holder::UnknownFeeds, Hold { after: 0, bytes: HOLD_BYTES })],
             Knowledge::Whole => Vec::new(),
         };
-        for registry in &self.backups {
-            holds.extend(registered(registry, group).map(|(_, hold)| (Holder::Backup, hold)));
-        }
         holds.extend(registered(self.registry, group).map(|(name, hold)| (Holder::Feed(name.clone()), hold)));
         // The program may have a new feed, a view, or a higher cap than the registry knows.
         for (feed, terms) in
@@ -103,12 +98,7 @@ mod tests {
     use crate::delivery::registry::tests::{delivered_up_to, feed, order};
 
     fn readers<'a>(registry: &'a Registry, own: &'a Feed) -> Readers<'a> {
-        Readers {
-            knowledge: Knowledge::Whole,
-            registry,
-            backups: Vec::new(),
-            own: vec![(own, Terms::of(own))],
-        }
+        Readers { knowledge: Knowledge::Whole, registry, own: vec![(own, Terms::of(own))] }
     }
 
     fn holds(readers: &Readers<'_>, label: &str) -> Vec<(u64, u64)> {
@@ -130,14 +120,10 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_feed_holds_nothing_but_an_earlier_backup_keeps_its_records() {
-        let earlier = delivered_up_to(3);
+    fn a_removed_feed_holds_nothing() {
         let mut registry = delivered_up_to(7);
         order(&mut registry, 1, Order::Remove).unwrap();
-        assert_eq!(
-            holds(&Readers { backups: vec![&earlier], ..readers(&registry, &feed()) }, "orders/0"),
-            [(3, 100)]
-        );
+        assert_eq!(holds(&readers(&registry, &feed()), "orders/0"), []);
     }
 
     #[test]

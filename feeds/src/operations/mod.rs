@@ -6,7 +6,6 @@
 //! | `live` | takes the feeds and sources that a program adds later |
 //! | `node`, `outside`, `offline` | run that within a node, in another process, or without a cluster for `lovebird::check` |
 //! | `operators` | their questions and orders |
-//! | `old_backups` | answers the tool of release 0.2.1 |
 //! | `reshape` | carries feeds and jobs into a reshaped cluster |
 
 pub(crate) mod plan;
@@ -17,6 +16,5 @@ mod outside;
 #[doc(hidden)]
 pub mod offline;
 pub(crate) mod operators;
-mod old_backups;
 #[doc(hidden)]
 pub mod reshape;

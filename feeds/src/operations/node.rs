@@ -162,10 +162,6 @@ impl Extension for Runner {
         }
     }
 
-    fn end_backup_holds(&self) {
-        self.board.end_backup_holds();
-    }
-
     async fn ask(&self, question: Bytes) -> Result<Bytes, String> {
         if question == job_operator::PREFIX {
             return job_operator::answer(self.host()?).await;
@@ -178,10 +174,6 @@ impl Extension for Runner {
             Some(request) => job_operator::obey(self.host()?, request).await,
             None => operators::obey(&*self.place()?, &self.plan.now(), &change).await,
         }
-    }
-
-    async fn export(&self, request: Bytes) -> Result<Bytes, String> {
-        super::old_backups::answer(&*self.place()?, &self.board, &request).await
     }
 
     async fn reason_to_keep(&self, name: &str) -> Result<Option<String>, String> {

@@ -47,7 +47,7 @@ pub struct Messages<T> {
 pub fn commands<S: Service>(name: impl Into<String>) -> Messages<S::Command> {
     let decode = |item| match item {
         Reply::Reply(bytes) => Values::<S>::decode(&bytes),
-        Reply::Undecodable(reason) => Err(CodecError(reason)),
+        Reply::Undecodable(reason) => Err(CodecError::new(reason)),
     };
     let groups = name.into();
     Messages {
@@ -158,7 +158,7 @@ impl<T: Data> Messages<T> {
         let render = move |item, message: &mut Message| {
             let value = decode(item)?;
             message.value.clear();
-            write(&value, message).map_err(|error| CodecError(error.to_string()))?;
+            write(&value, message).map_err(|error| CodecError::new(error.to_string()))?;
             if let Some(key) = &key {
                 let out = message.key.get_or_insert_default();
                 out.clear();

@@ -11,7 +11,7 @@ use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::transport::{GroupsReport, GroupsRequest, ReplicaActivity, Role, Transport};
+use lovebird_core::ports::transport::{GroupsReport, GroupsRequest, Role, Transport};
 
 use super::entrance::PATIENCE_MAX;
 use super::survey::{Answer, Survey, silence_max};
@@ -105,7 +105,7 @@ fn survives(reports: &[GroupsReport], group: GroupId, voters: &BTreeSet<NodeId>,
         let replica = &report.replicas[place];
         // Another empty node has a replica of the directory, too, but has never heard from a leader.
         let counts = replica.role != Role::Learner || replica.leader.is_some();
-        if counts && !matches!(replica.activity, ReplicaActivity::Stopped(_)) {
+        if counts && replica.activity.why_not_running().is_none() {
             running.insert(report.node);
             has_leader |= replica.leader == Some(report.node);
         }

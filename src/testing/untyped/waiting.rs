@@ -9,7 +9,7 @@ use lovebird_core::collections::SmallMap;
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::node::Node;
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::transport::{ReplicaActivity, Role};
+use lovebird_core::ports::transport::Role;
 
 use super::{POLL_INTERVAL, UntypedCluster};
 use crate::testing::TIMEOUT;
@@ -140,7 +140,7 @@ impl UntypedCluster {
                 continue;
             }
             for replica in node.groups_report().replicas {
-                if let ReplicaActivity::Stopped(reason) = replica.activity {
+                if let Some(reason) = replica.activity.why_not_running() {
                     message += &format!("; group {} has stopped on node {id}: {reason}", replica.group);
                 }
             }

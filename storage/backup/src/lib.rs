@@ -46,9 +46,6 @@ pub enum Error {
     /// The cluster denies access, or the archive has no such restore point.
     #[error("{0}")]
     Refused(String),
-    /// The nodes run a release that cannot make a cut.
-    #[error("{0}")]
-    OlderNodes(String),
     /// A place or a disk has failed, or its data is missing or damaged.
     #[error("{0}")]
     Files(String),

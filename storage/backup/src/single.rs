@@ -139,9 +139,6 @@ impl Job<'_> {
 
     async fn attempt(&mut self, progress: &mut impl FnMut(usize, usize)) -> Result<Backup, Error> {
         let look = self.cluster.look(Some(self.hold.clone())).await?;
-        if let Err(error @ Error::OlderNodes(_)) = check_obstacle(&look) {
-            return Err(error);
-        }
         self.copy_states(&look, progress).await?;
         let cut = self.cluster.cut(Some(self.hold.clone())).await?;
         let time = cut.time;

@@ -51,7 +51,7 @@ fn committed(first_index: u64, reply: &impl serde::Serialize) -> Outcome {
 }
 
 fn refused(retry: bool) -> Outcome {
-    Outcome::NotCommitted { reason: "the test says so".to_owned(), retry }
+    Outcome::NotCommitted(Refusal::new("the test says so", retry))
 }
 
 /// Returns the sequence number and the command of each record. All records must belong to session 1.
@@ -343,35 +343,21 @@ async fn a_caller_fails_at_once_if_the_cluster_has_no_room_for_a_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_for_lack_of_memory_is_retryable() {
-    let (client, mut streams) = client();
-    let mut attempt = enqueue(&client, 10);
-    let mut stream = streams.recv().await.unwrap();
-    let (message, _) = stream.next().await;
-    let reason = "the memory for sessions is full; try again when clients have received earlier replies, or when sessions \
-                  have expired";
-    stream.answer(message, Outcome::NotCommitted { reason: reason.to_owned(), retry: false });
-    assert!(attempt.outcome().await.unwrap_err().is_retryable());
-}
-
-#[tokio::test]
 async fn the_code_of_a_refusal_decides_whether_its_cause_is_temporary() {
     use lovebird::Cause;
     use refusal::Code;
 
     let limit = "seats has reached its limit of 5 commands a second";
-    for (reason, expected) in [
-        (Code::SessionsFull.mark("a text of a later version"), Cause::Temporary),
-        (Code::LimitReached.mark("a text of a later version"), Cause::Temporary),
-        (Code::Other.mark(limit), Cause::Refused),
-        // An older node sends no code.
-        (limit.to_owned(), Cause::Temporary),
+    for (code, expected) in [
+        (Code::SessionsFull, Cause::Temporary),
+        (Code::LimitReached, Cause::Temporary),
+        (Code::Other, Cause::Refused),
     ] {
         let (client, mut streams) = client();
         let mut attempt = enqueue(&client, 10);
         let mut stream = streams.recv().await.unwrap();
         let (message, _) = stream.next().await;
-        stream.answer(message, Outcome::NotCommitted { reason, retry: false });
+        stream.answer(message, Outcome::NotCommitted(Refusal::permanent(limit).with_code(code)));
         let error = attempt.outcome().await.unwrap_err();
         assert!(matches!(error, ProposeError::NotCommitted { cause, .. } if cause == expected), "{error:?}");
     }

@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use lovebird::{Client, Options, Read, Role};
 use lovebird_core::format::record::{Number, push_record};
+use lovebird_core::ports::transport::refusal::Refusal;
 use lovebird_core::ports::transport::{Outcome, ProposalKind, ProposeOpen, ProposeRequest};
 use lovebird_tests::in_memory::{Cluster, Sum, on_machine, until};
 use lovebird_transport::GrpcTransport;
@@ -56,7 +57,9 @@ async fn a_request_that_is_too_large_for_an_entry_is_refused() {
     let endpoint = cluster.node(1).endpoint();
     let mut replies = endpoint.propose(ProposeOpen::default(), requests).await.unwrap();
     let reply = replies.next().await.unwrap().unwrap();
-    let Outcome::NotCommitted { reason, retry: false, .. } = reply.outcome else { panic!("{reply:?}") };
+    let Outcome::NotCommitted(Refusal { reason, retry: false, .. }) = reply.outcome else {
+        panic!("{reply:?}")
+    };
     assert!(reason.contains("at most 33554432 are allowed"), "{reason}");
     cluster.kill_all().await;
 }

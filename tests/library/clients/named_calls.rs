@@ -43,7 +43,7 @@ async fn a_named_call_between_members_gets_the_checks_of_a_vote() {
     assert!(matches!(error, Some(TransportError::Malformed(_))), "{error:?}");
     let error = member.call("of_a_later_version".to_owned(), Bytes::new()).await.err();
     assert!(
-        matches!(&error, Some(TransportError::Refused(reason)) if Code::of(reason) == Code::UnknownCall),
+        matches!(&error, Some(TransportError::Refused(refusal)) if refusal.code == Code::UnknownCall),
         "{error:?}"
     );
 }

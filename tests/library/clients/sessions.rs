@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use futures_util::{StreamExt, stream};
 use lovebird::{ClientOptions, KEYS_KEPT, Key, Options, ProposeError, Read, SubscribeError};
 use lovebird_core::format::record::{Number, push_record};
+use lovebird_core::ports::transport::refusal::Refusal;
 use lovebird_core::ports::transport::{Outcome, ProposalKind, ProposeOpen, ProposeRequest};
 use lovebird_tests::in_memory::{ALL, Cluster, LONG, List, quick, restart_all, steady, three_nodes, until};
 
@@ -294,7 +295,7 @@ async fn a_message_with_new_repeated_and_early_commands_gets_one_outcome_for_eac
     assert!(matches!(new.outcome, Outcome::Committed { first_index: 2, .. }), "{new:?}");
     assert!(matches!(old.outcome, Outcome::Committed { first_index: 1, .. }), "{old:?}");
     assert!(matches!(next.outcome, Outcome::Committed { first_index: 3, .. }), "{next:?}");
-    assert!(matches!(early.outcome, Outcome::NotCommitted { retry: true, .. }), "{early:?}");
+    assert!(matches!(early.outcome, Outcome::NotCommitted(Refusal { retry: true, .. })), "{early:?}");
     // With window 0, the client says that it no longer waits for any earlier reply. So the client will never use an earlier number again.
     let outcome = send(&cluster, leader, &[(own(7, 0), 7)]).await;
     assert!(matches!(outcome, Outcome::Committed { first_index: 4, .. }), "{outcome:?}");
@@ -305,7 +306,7 @@ async fn a_message_with_new_repeated_and_early_commands_gets_one_outcome_for_eac
     let outcome = send(&cluster, leader, &[(Number { session: 99, sequence: 1, window: 0 }, 9)]).await;
     assert_eq!(outcome, Outcome::Expired);
     let outcome = send(&cluster, leader, &[(own(8, 8), 9)]).await;
-    assert!(matches!(outcome, Outcome::NotCommitted { retry: false, .. }), "{outcome:?}");
+    assert!(matches!(outcome, Outcome::NotCommitted(Refusal { retry: false, .. })), "{outcome:?}");
     assert_eq!(list(&cluster, leader).await, [0, 2, 3, 7]);
     cluster.kill_all().await;
 }
@@ -348,7 +349,7 @@ async fn a_replaced_leader_that_still_believes_it_leads_gives_no_final_answer() 
     let of_session = Number { session: 1, sequence: 2, window: 0 };
     let verdict = tokio::time::timeout(Duration::from_secs(1), send(&cluster, old, &[(of_session, 2)])).await;
     let harmless = |outcome: &Outcome| {
-        matches!(outcome, Outcome::Unknown { .. } | Outcome::NotCommitted { retry: true, .. })
+        matches!(outcome, Outcome::Unknown { .. } | Outcome::NotCommitted(Refusal { retry: true, .. }))
     };
     assert!(verdict.as_ref().is_err() || verdict.as_ref().is_ok_and(harmless), "{verdict:?}");
     cluster.rejoin(old);

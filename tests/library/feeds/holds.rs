@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use lovebird::feeds::{FIRST, FeedOperator, Start};
 use lovebird::{Client, Options, Standing};
-use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::in_memory::{ALL, Cluster, quick, until};
 use tokio::time::sleep;
@@ -204,32 +203,6 @@ async fn a_new_build_raises_the_cap_of_a_paused_feed_and_an_impossible_reset_is_
     write(&cluster.client(), 150..151).await;
     cluster.feeds_delivered().await;
     assert_eq!(ledger.first(), Vec::from_iter(0..151));
-}
-
-#[tokio::test(start_paused = true)]
-#[ignore = "slow"]
-async fn an_older_tool_holds_the_log_and_gets_the_records_for_its_backup() {
-    let cluster =
-        purging(1).with_feed(|_| Ledger::new().at_least_once("report", sales(FIRST))).started().await;
-    sleep(Duration::from_secs(1)).await;
-    // These are the requests of release 0.2.1. The last one asks for the events of the first three records.
-    const HOLD: &[u8] = &[0, 7, 1];
-    const RELEASE: &[u8] = &[0, 7, 0];
-    const RECORDS: &[u8] = &[1, 0, 0, 1, 1, 0, 0, 3, 0];
-    type Piece = (Vec<(u64, u64, u64, Vec<u8>)>, lovebird::Position);
-
-    let operator = cluster.operator();
-    operator.announce_export(HOLD.into()).await;
-    write(&cluster.client(), 0..100).await;
-    sleep(Duration::from_secs(30)).await;
-    assert_eq!(cluster.node(1).status().first, 1);
-    let answer = operator.export_extension(RECORDS.into()).await.unwrap();
-    let (records, end) = Bincode::decode::<Result<Piece, String>>(&answer).unwrap().unwrap();
-    assert_eq!(Vec::from_iter(records.iter().map(|record| record.0)), [1, 2, 3]);
-    assert_eq!(end.index(), 3);
-    operator.announce_export(RELEASE.into()).await;
-    sleep(Duration::from_secs(3)).await;
-    assert!(cluster.node(1).status().first > 50);
 }
 
 #[tokio::test(start_paused = true)]

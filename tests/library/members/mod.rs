@@ -7,6 +7,7 @@ mod embedded;
 mod formation;
 mod forwarding;
 mod impostors;
+mod older_releases;
 mod lost_majority;
 mod older_copies;
 mod older_copy_races;

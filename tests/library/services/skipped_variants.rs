@@ -92,6 +92,9 @@ async fn a_query_or_an_answer_that_would_be_read_as_another_is_an_error() {
     let cluster = Cluster::start(1, Shop::default).await;
     for query in [Some(Step::Pay), None] {
         let paid = cluster.client().query(query, Read::Linearizable).await;
-        assert!(matches!(&paid, Err(QueryError::Codec { reason }) if reason.contains(ADVICE)), "{paid:?}");
+        assert!(
+            matches!(&paid, Err(QueryError::Codec { reason, .. }) if reason.contains(ADVICE)),
+            "{paid:?}"
+        );
     }
 }

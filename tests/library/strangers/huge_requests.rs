@@ -47,7 +47,11 @@ async fn a_million_tiny_commands_in_one_request_block_nobody() {
     let refused = tokio::spawn(async move {
         for _ in 0..3 {
             let reply = replies.next().await.unwrap().unwrap();
-            assert!(matches!(reply.outcome, Outcome::NotCommitted { retry: false, .. }), "{:?}", reply.id);
+            assert!(
+                matches!(reply.outcome, Outcome::NotCommitted(Refusal { retry: false, .. })),
+                "{:?}",
+                reply.id
+            );
         }
     });
     for _ in 0..20 {

@@ -26,7 +26,6 @@ use time::OffsetDateTime;
 use super::export::{self, SnapshotTimeout, TASK};
 use super::groups::GroupMap;
 use super::live::Poller;
-use super::older_nodes::OlderNodes;
 use super::{Cluster, until_interrupted};
 use crate::archive::{self, Location};
 use crate::backup_folder::{self, BackupFolder, Contents, Manifest};
@@ -193,14 +192,10 @@ impl Backups<'_> {
             let json = json!({ "groups_done": done, "groups": groups });
             output.progress(&Answer { text: format!("{done} of {groups} groups"), json });
         };
-        let Backups { cluster, snapshot_timeout, .. } = self;
+        let cluster = self.cluster;
         let source = cluster.for_backups(ready.to_vec());
         match lovebird_backup::back_up(&source, &archive::folder(folder.path()), &mut progress).await {
             Ok(backup) => Ok(backup.into()),
-            Err(Error::OlderNodes(_)) => {
-                folder.clear()?;
-                OlderNodes { cluster, ready, snapshot_timeout, folder }.back_up(progress).await
-            }
             Err(Error::Unavailable(reason)) if !folder.groups()?.is_empty() => {
                 let message = format!("cannot {TASK}: {} is incomplete: {reason}", folder.path().display());
                 Err(Failure::Unavailable { message, hint: cluster.command_line("groups") })
@@ -276,21 +271,13 @@ fn answer_of_folder(path: &Path, manifest: &Manifest, contents: &Contents, age: 
     let path = path.display().to_string();
     let bytes = manifest.bytes();
     let check = format!("lovebird backups {path}");
-    let time = contents.cut.map(rfc3339);
+    let time = rfc3339(contents.cut);
     let what = match files.len() as u64 {
         ..2 => "The state and its records".to_owned(),
         count => format!("Group 0, the directory and {}", render::count(count - 2, "further group")),
     };
     let mut lines = vec![format!("{what} are in {path} ({}, verified).", render::bytes(bytes))];
-    match &time {
-        Some(time) => lines.push(format!("The backup is the instant {time}.")),
-        None if files.len() == 1 => {}
-        None => lines.push(format!(
-            "WARNING: the backup is not one instant, because some nodes run an older release. Each group was \
-             captured at its own moment within the last {}.",
-            render::duration(age)
-        )),
-    }
+    lines.push(format!("The backup is the instant {time}."));
     if !lost.is_empty() {
         lines.push(format!(
             "The backup lacks the groups that the cluster has lost: {}.",

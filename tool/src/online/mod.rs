@@ -10,7 +10,6 @@ mod snapshot;
 mod export;
 mod records;
 mod backups;
-mod older_nodes;
 mod follow;
 mod groups;
 mod feeds;
@@ -121,11 +120,6 @@ impl Cluster {
                 hint: self.command_line("status"),
             },
             Error::Files(_) => Failure::File(format!("cannot {task}: {error}")),
-            Error::OlderNodes(_) => self.failure(
-                task,
-                OperatorError::Refused(format!("{error}: upgrade all nodes first")),
-                "versions",
-            ),
             Error::Refused(_) => self.failure(task, OperatorError::Refused(error.to_string()), "status"),
         }
     }

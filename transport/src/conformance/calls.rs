@@ -2,6 +2,7 @@
 
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{ClusterId, RaftId};
+use lovebird_core::ports::transport::refusal::Refusal;
 use lovebird_core::ports::transport::{
     Change, ChangeRequest, Confirm, Hello, ReadIndex, TransferRequest, TransportError, VoteReply,
 };
@@ -60,9 +61,9 @@ pub async fn every_call_arrives_and_its_reply_comes_back(fixture: &mut impl Fixt
 /// The caller gets `Refused` and `Malformed` errors with the node's own text.
 pub async fn a_refusal_arrives_with_its_text(fixture: &mut impl Fixture) {
     for error in [
-        TransportError::Refused("100 % sure:\nNein, „ungültig“ – \u{0} 鴛".to_owned()),
+        TransportError::refusal("100 % sure:\nNein, „ungültig“ – \u{0} 鴛"),
         TransportError::Malformed("no such codec: 200".to_owned()),
-        TransportError::Refused(String::new()),
+        TransportError::refusal(String::new()),
     ] {
         let (proxy, _events) = node(fixture, Behavior::Fail(error.clone())).await;
         assert_eq!(in_time("a refusal", proxy.vote(route(), vote_request(1))).await, Err(error.clone()));
@@ -72,9 +73,9 @@ pub async fn a_refusal_arrives_with_its_text(fixture: &mut impl Fixture) {
 
 /// A long error text is shortened. The connection stays open.
 pub async fn a_long_refusal_is_cut(fixture: &mut impl Fixture) {
-    let (proxy, _events) = node(fixture, Behavior::Fail(TransportError::Refused("ä".repeat(1 << 20)))).await;
+    let (proxy, _events) = node(fixture, Behavior::Fail(TransportError::refusal("ä".repeat(1 << 20)))).await;
     match in_time("a refusal", proxy.read_index(route(), Confirm::Quorum)).await {
-        Err(TransportError::Refused(text)) => {
+        Err(TransportError::Refused(Refusal { reason: text, .. })) => {
             assert!(text.len() <= TEXT_BYTES_MAX && text.starts_with("äää"), "{} bytes arrived", text.len());
         }
         other => panic!("a refusal was sent, {other:?} arrived"),
@@ -98,7 +99,7 @@ pub async fn a_request_over_the_limit_is_refused(fixture: &mut impl Fixture) {
     assert_calls_work(&*proxy).await;
     events.expect_request("vote", &(route(), vote_request(3))).await;
     match in_time("a refusal", proxy.change(large(MESSAGE_BYTES_MAX))).await {
-        Err(TransportError::Refused(text)) => {
+        Err(TransportError::Refused(Refusal { reason: text, .. })) => {
             assert!(text.contains(&MESSAGE_BYTES_MAX.to_string()), "{text}")
         }
         Err(error) => panic!("expected a refusal, got: {error}"),

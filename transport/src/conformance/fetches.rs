@@ -32,7 +32,7 @@ pub async fn a_fetched_snapshot_arrives_whole(fixture: &mut impl Fixture) {
 
 /// The leader gets the node's refusal, either from the call, or as the last item of the stream.
 pub async fn a_fetch_may_be_refused_at_once_or_later(fixture: &mut impl Fixture) {
-    let error = TransportError::Refused("this node follows another leader".to_owned());
+    let error = TransportError::refusal("this node follows another leader");
     let (proxy, _events) = node(fixture, Behavior::Fail(error.clone())).await;
     let refused = in_time("a refusal", proxy.fetch_snapshot(route(), last())).await.map(drop);
     assert_eq!(refused, Err(error.clone()));

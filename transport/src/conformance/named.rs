@@ -1,9 +1,9 @@
-//! Scenarios for named calls and for the codes of refusals. They are not part of the suite, because a transport may refuse named calls.
+//! Scenarios for named calls and for the codes of refusals.
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use lovebird_core::ports::transport::TransportError;
-use lovebird_core::ports::transport::refusal::Code;
+use lovebird_core::ports::transport::refusal::{Code, Refusal};
 
 use super::{Behavior, Fixture, in_time, node};
 use crate::limits::TEXT_BYTES_MAX;
@@ -22,7 +22,7 @@ pub(crate) async fn a_refusal_keeps_its_code_with_any_text(fixture: &mut impl Fi
         (Code::NoReplayFree, "x".repeat(2 * TEXT_BYTES_MAX)),
         (Code::Other, "no replay is free".to_owned()),
     ] {
-        let refusal = TransportError::Refused(code.mark(text));
+        let refusal = TransportError::Refused(Refusal::temporary(text).with_code(code));
         let (at_once, _events) = node(fixture, Behavior::Fail(refusal.clone())).await;
         let (later, _events) = node(fixture, Behavior::FailLater(refusal)).await;
         let mut pieces = in_time("an export", later.export(0)).await.unwrap().skip(1);
@@ -30,7 +30,7 @@ pub(crate) async fn a_refusal_keeps_its_code_with_any_text(fixture: &mut impl Fi
             in_time("a refusal", at_once.status(0)).await.unwrap_err(),
             in_time("a refusal", pieces.next()).await.unwrap().unwrap_err(),
         ] {
-            assert!(matches!(&error, TransportError::Refused(reason) if Code::of(reason) == code), "{error}");
+            assert!(matches!(&error, TransportError::Refused(refusal) if refusal.code == code), "{error}");
         }
     }
 }

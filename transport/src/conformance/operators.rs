@@ -120,7 +120,7 @@ pub async fn an_export_arrives_whole(fixture: &mut impl Fixture) {
 
 /// If the node refuses a request, the call returns the refusal with the node's own text.
 pub async fn operator_requests_may_be_refused(fixture: &mut impl Fixture) {
-    let error = TransportError::Refused("this node has no group 7".to_owned());
+    let error = TransportError::refusal("this node has no group 7");
     let (proxy, _events) = node(fixture, Behavior::Fail(error.clone())).await;
     let refused = in_time("a refusal", proxy.change(endless_change())).await.map(drop);
     assert_eq!(refused, Err(error.clone()));
@@ -133,7 +133,7 @@ pub async fn operator_requests_may_be_refused(fixture: &mut impl Fixture) {
 
 /// If the node fails after its first reply, the operator gets this reply, and then the error. The error ends the stream.
 pub async fn an_error_is_the_last_reply_to_an_operator(fixture: &mut impl Fixture) {
-    let error = TransportError::Refused("this node is shutting down".to_owned());
+    let error = TransportError::refusal("this node is shutting down");
     let (proxy, mut events) = node(fixture, Behavior::FailLater(error.clone())).await;
     let mut replies = change(&*proxy, &endless_change()).await;
     assert!(next(&mut replies).await.is_ok(), "the node answers once");

@@ -64,12 +64,12 @@ pub async fn queries_are_pipelined(fixture: &mut impl Fixture) {
 /// If the node refuses the stream, the call returns the refusal. If the node fails later, the error comes after the answers, and ends the
 /// stream.
 pub async fn queries_may_be_refused_at_once_or_later(fixture: &mut impl Fixture) {
-    let error = TransportError::Refused("this node has no group 7".to_owned());
+    let error = TransportError::refusal("this node has no group 7");
     let (proxy, _events) = node(fixture, Behavior::Fail(error.clone())).await;
     let refused = in_time("a refusal", proxy.query(OPEN, stream::pending().boxed())).await.map(drop);
     assert_eq!(refused, Err(error));
 
-    let error = TransportError::Refused("this node is shutting down".to_owned());
+    let error = TransportError::refusal("this node is shutting down");
     let (proxy, mut events) = node(fixture, Behavior::FailLater(error.clone())).await;
     let requests = stream::iter([request(1), request(2)]).chain(stream::pending()).boxed();
     let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node accepts it");

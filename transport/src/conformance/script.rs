@@ -6,15 +6,17 @@ use std::sync::{Arc, Mutex};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+use lovebird_core::format::directory::Arrangement;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{GroupId, RaftId};
 use lovebird_core::format::versions::Versions;
 use lovebird_core::ports::transport::{
-    AppendReply, AppendRequest, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece, HandOverReply,
-    HandOverRequest, Hello, HelloReply, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen, QueryReply,
-    QueryRequest, ReadIndex, Replies, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece, SnapshotReply,
-    Status, SubscribeReply, SubscribeRequest, TransferRequest, TransportError, TransportResult, VoteReply,
-    VoteRequest,
+    AppendReply, AppendRequest, ArrangeReply, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece,
+    GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Hello, HelloReply, HistoryReply,
+    HistoryRequest, ProposeOpen, ProposeReply, ProposeRequest, Pulse, QueryOpen, QueryReply, QueryRequest,
+    ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece,
+    SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest, TransportError,
+    TransportResult, VoteReply, VoteRequest,
 };
 use tokio::sync::mpsc;
 
@@ -358,6 +360,34 @@ impl Endpoint for ScriptedNode {
             Some(leader) => HandOverReply::Done { leader },
             None => HandOverReply::Refused { reason: NOT_LEADER.to_owned(), retry: request.forwarded },
         })
+    }
+
+    async fn read_rounds(
+        &self,
+        _: Route,
+        _: BoxStream<'static, RoundRequest>,
+    ) -> TransportResult<Replies<RoundReply>> {
+        Err(TransportError::refusal("the script lacks this call"))
+    }
+
+    async fn pulses(&self, _: Route) -> TransportResult<Replies<Pulse>> {
+        Err(TransportError::refusal("the script lacks this call"))
+    }
+
+    async fn history(&self, _: HistoryRequest) -> TransportResult<Replies<HistoryReply>> {
+        Err(TransportError::refusal("the script lacks this call"))
+    }
+
+    async fn groups(&self, _: GroupsRequest) -> TransportResult<GroupsReport> {
+        Err(TransportError::refusal("the script lacks this call"))
+    }
+
+    async fn arrange(&self, _: Arrangement) -> TransportResult<ArrangeReply> {
+        Err(TransportError::refusal("the script lacks this call"))
+    }
+
+    async fn report(&self, _: u32) -> TransportResult<Report> {
+        Err(TransportError::refusal("the script lacks this call"))
     }
 
     async fn take_snapshot(&self, group: GroupId) -> TransportResult<u64> {

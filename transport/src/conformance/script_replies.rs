@@ -6,6 +6,7 @@ use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{ClusterId, GroupId};
 use lovebird_core::format::versions::Versions;
 use lovebird_core::ports::snapshot_store::SnapshotId;
+use lovebird_core::ports::transport::refusal::Refusal;
 use lovebird_core::ports::transport::{
     Answers, Change, ChangeReply, ChangeRequest, ClockReading, ClusterInfo, ExportPiece, FollowerProgress,
     HistoryStatus, IfPurged, Member, MembershipVersion, Outcome, Part, ProposalKind, ProposeRequest,
@@ -38,7 +39,7 @@ pub(super) fn outcome(request: ProposeRequest) -> Outcome {
             let reason = NOT_LEADER.to_owned();
             let outcomes = [
                 committed,
-                Outcome::NotCommitted { reason: reason.clone(), retry: true },
+                Outcome::NotCommitted(Refusal::temporary(reason.clone())),
                 Outcome::Unknown { reason },
                 Outcome::Expired,
                 Outcome::ReplyGone { index: u64::MAX },

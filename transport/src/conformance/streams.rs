@@ -5,6 +5,7 @@ use futures_util::stream::{self, StreamExt};
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::ClusterName;
 use lovebird_core::ports::snapshot_store::SnapshotId;
+use lovebird_core::ports::transport::refusal::Refusal;
 use lovebird_core::ports::transport::{
     AppendReply, Outcome, Part, ProposalKind, ProposeOpen, ProposeRequest, Replies, SnapshotChunk,
     SnapshotOffer, SnapshotReply, TransportError, TransportResult,
@@ -140,7 +141,7 @@ pub async fn outcomes_come_in_parts(fixture: &mut impl Fixture) {
     let reason = "this node does not lead – ask 3".to_owned();
     let outcomes = [
         Outcome::Committed { first_index: 1009, replies: Bytes::from_static(b"run") },
-        Outcome::NotCommitted { reason: reason.clone(), retry: true },
+        Outcome::NotCommitted(Refusal::temporary(reason.clone())),
         Outcome::Unknown { reason },
         Outcome::Expired,
         Outcome::ReplyGone { index: u64::MAX },
@@ -166,7 +167,7 @@ pub async fn a_stream_ends_when_its_requests_do(fixture: &mut impl Fixture) {
 
 /// If the node refuses the stream, the call returns the refusal.
 pub async fn a_stream_may_be_refused(fixture: &mut impl Fixture) {
-    let error = TransportError::Refused("the intended receiver is 2#16, this is 2#17".to_owned());
+    let error = TransportError::refusal("the intended receiver is 2#16, this is 2#17");
     let (proxy, _events) = node(fixture, Behavior::Fail(error.clone())).await;
     let refused = in_time("a refusal", proxy.append(route(), stream::pending().boxed())).await.map(drop);
     assert_eq!(refused, Err(error.clone()));
@@ -181,7 +182,7 @@ pub async fn a_stream_may_be_refused(fixture: &mut impl Fixture) {
 
 /// If the node fails after its first reply, the caller gets this reply, and then the error. The error ends the stream.
 pub async fn an_error_is_the_last_reply(fixture: &mut impl Fixture) {
-    let error = TransportError::Refused("this node is shutting down".to_owned());
+    let error = TransportError::refusal("this node is shutting down");
     let (proxy, mut events) = node(fixture, Behavior::FailLater(error.clone())).await;
     let requests = stream::iter([append(1, Bytes::new())]).chain(stream::pending()).boxed();
     let mut replies =
@@ -204,7 +205,7 @@ pub async fn a_stream_ends_before_a_request_over_the_limit(fixture: &mut impl Fi
     assert_eq!(next(&mut replies).await, Ok(SnapshotReply::Received(5)));
     assert_eq!(next(&mut replies).await, Ok(SnapshotReply::Received(7)));
     match next(&mut replies).await {
-        Err(TransportError::Refused(text)) => {
+        Err(TransportError::Refused(Refusal { reason: text, .. })) => {
             assert!(text.contains(&MESSAGE_BYTES_MAX.to_string()), "{text}")
         }
         other => panic!("expected a refusal, got {other:?}"),

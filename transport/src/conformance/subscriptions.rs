@@ -53,7 +53,7 @@ pub async fn a_subscriber_gets_all_replies_in_order(fixture: &mut impl Fixture) 
 
 /// If the node refuses a subscription, the call returns the refusal.
 pub async fn a_subscription_may_be_refused(fixture: &mut impl Fixture) {
-    let error = TransportError::Refused("this node has no group 7".to_owned());
+    let error = TransportError::refusal("this node has no group 7");
     let (proxy, _events) = node(fixture, Behavior::Fail(error.clone())).await;
     let refused = in_time("a refusal", proxy.subscribe(request(IfPurged::Tell))).await.map(drop);
     assert_eq!(refused, Err(error));
@@ -61,7 +61,7 @@ pub async fn a_subscription_may_be_refused(fixture: &mut impl Fixture) {
 
 /// If the node fails after its first reply, the subscriber gets this reply, and then the error. The error ends the stream.
 pub async fn an_error_is_the_last_reply_to_a_subscription(fixture: &mut impl Fixture) {
-    let error = TransportError::Refused("this node is shutting down".to_owned());
+    let error = TransportError::refusal("this node is shutting down");
     let (proxy, mut events) = node(fixture, Behavior::FailLater(error.clone())).await;
     let mut replies = subscribe(&*proxy, IfPurged::Tell).await;
     assert!(next(&mut replies).await.is_ok(), "the node answers once");

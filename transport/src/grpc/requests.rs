@@ -70,7 +70,7 @@ impl Requests {
         let part = self.rest.split_to(self.rest.len().min(length - self.message.len()));
         let arrived = self.message.len() + part.len();
         if !self.held.resize(if arrived < length { arrived } else { 0 }) {
-            return Err(to_status(TransportError::Refused(self.account.refuse())));
+            return Err(to_status(TransportError::refusal(self.account.refuse())));
         }
         if arrived > self.message.capacity() {
             self.message.reserve_exact(length.min(arrived * GROWTH) - self.message.len());

@@ -77,7 +77,7 @@ fn admit(remote: &Arc<Remote>, action: Action) -> TransportResult<Arc<Call>> {
         return Err(TransportError::Denied(reason.clone()));
     }
     remote.endpoint.authorize(action)?;
-    remote.call().ok_or_else(|| TransportError::Refused(remote.account.refuse()))
+    remote.call().ok_or_else(|| TransportError::refusal(remote.account.refuse()))
 }
 
 #[cfg(test)]

@@ -17,7 +17,8 @@
 
 use std::error::Error;
 
-use lovebird_core::ports::transport::{TransportError, refusal};
+use lovebird_core::ports::transport::calls::WAY_FROM_OLDER_RELEASES;
+use lovebird_core::ports::transport::{TransportError, refusal_wire};
 use tonic::{Code, ConnectError, Status};
 
 use crate::limits::truncate_text;
@@ -37,9 +38,9 @@ pub(super) fn absent() -> Status {
 /// Converts an error of the node to the status that the server sends.
 pub(super) fn to_status(error: TransportError) -> Status {
     match error {
-        TransportError::Refused(reason) => {
-            let (text, code) = refusal::split(&reason);
-            let mut status = Status::failed_precondition(truncate_text(text.to_owned()));
+        TransportError::Refused(refusal) => {
+            let code = refusal_wire::name_of(refusal.code);
+            let mut status = Status::failed_precondition(truncate_text(refusal.reason));
             status.metadata_mut().insert(REFUSAL_KEY, code.parse().expect("the name of a code is ASCII"));
             status
         }
@@ -62,7 +63,11 @@ pub(super) fn from_status(address: &str, status: &Status) -> TransportError {
     match status.code() {
         Code::FailedPrecondition => {
             let code = status.metadata().get(REFUSAL_KEY).and_then(|code| code.to_str().ok());
-            TransportError::Refused(refusal::join(status.message().to_owned(), code.unwrap_or_default()))
+            TransportError::Refused(refusal_wire::read(
+                status.message().to_owned(),
+                code.unwrap_or_default(),
+                true,
+            ))
         }
         // tonic also uses this code for an error of HTTP/2. Such a status has a source.
         Code::PermissionDenied if status.source().is_none() => {
@@ -80,7 +85,9 @@ pub(super) fn from_status(address: &str, status: &Status) -> TransportError {
 fn with_hint(status: &Status) -> String {
     let reason = reason(status);
     if status.code() == Code::Unimplemented {
-        format!("{reason} (the node is too old for this call, or its server lacks `SharedPort::routes`)")
+        format!(
+            "{reason} (the node's server lacks `SharedPort::routes`. Or its release is older than 0.2.4: {WAY_FROM_OLDER_RELEASES})"
+        )
     } else if reason.contains("frame with invalid size") {
         format!("{reason} (the port may require TLS: connect with a certificate)")
     } else {
@@ -92,7 +99,7 @@ fn with_hint(status: &Status) -> String {
 pub(super) fn from_request_status(status: &Status) -> TransportError {
     match status.code() {
         // The message is over the size limit, and was not decoded.
-        Code::OutOfRange => TransportError::Refused(status.message().to_owned()),
+        Code::OutOfRange => TransportError::refusal(status.message()),
         _ => TransportError::Broken { address: "the sender".to_owned(), reason: reason(status) },
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, AbortHandle, StreamExt};
-use lovebird_core::ports::transport::{Replies, TransportError, refusal};
+use lovebird_core::ports::transport::{Replies, TransportError, refusal_wire};
 use tokio::sync::mpsc;
 
 use super::window::{Credit, Used};
@@ -182,10 +182,11 @@ impl Receiver {
 /// `Unreachable` becomes `Broken`, because the caller's request did arrive at this node.
 pub(super) fn error_for_caller(address: &str, error: TransportError) -> TransportError {
     match error {
-        TransportError::Refused(reason) => {
-            let (text, code) = refusal::split(&reason);
-            TransportError::Refused(refusal::join(truncate_text(text.to_owned()), code))
-        }
+        TransportError::Refused(refusal) => TransportError::Refused(refusal_wire::read(
+            truncate_text(refusal.reason),
+            refusal_wire::name_of(refusal.code),
+            true,
+        )),
         TransportError::Denied(text) => TransportError::Denied(truncate_text(text)),
         TransportError::Malformed(text) => TransportError::Malformed(truncate_text(text)),
         error => broken(address, error.to_string()),

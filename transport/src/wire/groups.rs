@@ -4,6 +4,7 @@ use lovebird_core::format::directory::Arrangement;
 use lovebird_core::format::identity::ClusterName;
 use lovebird_core::ports::transport::{
     ArrangeReply, GroupsReport, GroupsRequest, Pulse, ReplicaActivity, ReplicaStatus, TransportResult,
+    refusal_wire,
 };
 
 use super::clients::{read_role, write_role};
@@ -112,6 +113,7 @@ impl Wire for ReplicaStatus {
         let (is_asleep, stopped) = match activity {
             ReplicaActivity::Awake => (false, None),
             ReplicaActivity::Asleep => (true, None),
+            ReplicaActivity::Starting => (false, Some(refusal_wire::STARTING.to_owned())),
             ReplicaActivity::Stopped(reason) => (false, Some(reason)),
         };
         proto::ReplicaStatus { group, role: write_role(role), term, leader, applied, is_asleep, stopped }
@@ -120,7 +122,7 @@ impl Wire for ReplicaStatus {
     fn from_proto(proto: proto::ReplicaStatus) -> TransportResult<Self> {
         let proto::ReplicaStatus { group, role, term, leader, applied, is_asleep, stopped } = proto;
         let running = if is_asleep { ReplicaActivity::Asleep } else { ReplicaActivity::Awake };
-        let activity = stopped.map_or(running, ReplicaActivity::Stopped);
+        let activity = stopped.map_or(running, refusal_wire::read_stopped);
         Ok(ReplicaStatus { group, role: read_role(role)?, term, leader, applied, activity })
     }
 }

@@ -4,8 +4,9 @@
 //! outcome `parts`, so a part cannot contain parts. Both enums have all other outcomes. To write such an outcome into a reply, the code
 //! first converts it to the enum for parts, and then to the enum for replies. Reading does the same in the opposite direction.
 
+use lovebird_core::ports::transport::refusal::Refusal;
 use lovebird_core::ports::transport::{
-    Outcome, Part, ProposeReply, TransportError, TransportResult, refusal,
+    Outcome, Part, ProposeReply, TransportError, TransportResult, refusal_wire,
 };
 
 use super::{Wire, required};
@@ -70,12 +71,11 @@ fn write_one(outcome: Outcome) -> part::Outcome {
         Outcome::Committed { first_index, replies } => {
             part::Outcome::Committed(proto::Committed { first_index, replies })
         }
-        Outcome::NotCommitted { reason, retry } => {
-            let (text, code) = refusal::split(&reason);
+        Outcome::NotCommitted(Refusal { code, retry, reason, .. }) => {
             part::Outcome::NotCommitted(proto::NotCommitted {
-                reason: text.to_owned(),
+                reason,
                 retry,
-                code: code.to_owned(),
+                code: refusal_wire::name_of(code).to_owned(),
             })
         }
         Outcome::Unknown { reason } => part::Outcome::Unknown(proto::Unknown { reason }),
@@ -93,9 +93,11 @@ fn read_one(outcome: part::Outcome) -> Outcome {
             Outcome::Committed { first_index, replies }
         }
         part::Outcome::NotCommitted(proto::NotCommitted { reason, retry, code }) => {
-            Outcome::NotCommitted { reason: refusal::join(reason, &code), retry }
+            Outcome::NotCommitted(refusal_wire::read(reason, &code, retry))
         }
-        part::Outcome::Unknown(proto::Unknown { reason }) => Outcome::Unknown { reason },
+        part::Outcome::Unknown(proto::Unknown { reason }) => {
+            Outcome::Unknown { reason: refusal_wire::read_text(reason) }
+        }
         part::Outcome::Expired(proto::Expired {}) => Outcome::Expired,
         part::Outcome::ReplyGone(proto::ReplyGone { index }) => Outcome::ReplyGone { index },
     }

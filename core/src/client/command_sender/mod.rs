@@ -40,6 +40,7 @@ use crate::ports::limits::IDLE_STREAM_TIMEOUT;
 use crate::ports::queue::{Queue, Queued};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::{Pieces, not_committed, unknown};
+use crate::ports::transport::refusal::Refusal;
 use crate::ports::transport::request_stream::RequestStream;
 use crate::ports::transport::{
     Endpoint, Outcome, ProposalKind, ProposeOpen, ProposeReply, ProposeRequest, TransportResult,
@@ -204,10 +205,10 @@ impl CommandSender {
                 Ok(Ok(stream)) => return Ok(stream),
                 Ok(Err(error)) => {
                     tracing::debug!(%error, "a client tries another node");
-                    let failure: Arc<str> = error.to_string().into();
+                    let failure = Arc::new(Refusal::temporary(error.to_string()));
                     self.waiting.update_all(|command| command.note_failure(&failure));
                     if self.denials.are_final(&nodes, endpoint, &error) {
-                        self.waiting.deny_all(&failure);
+                        self.waiting.deny_all(&failure.reason);
                         self.drop_abandoned();
                     }
                     return Err(TryNextNode);
@@ -386,9 +387,8 @@ impl CommandSender {
 
     /// Handles the answer to [`CommandSender::open_session`].
     fn take_session(&mut self, stream: &mut Stream, outcome: Outcome) {
-        if let Outcome::NotCommitted { reason, retry: false } = &outcome {
-            let reason = format!("cannot open a session: {reason}");
-            return self.refuse_waiting(&Outcome::NotCommitted { reason, retry: false });
+        if let Outcome::NotCommitted(refusal @ Refusal { retry: false, .. }) = &outcome {
+            return self.refuse_waiting(&Outcome::NotCommitted(refusal.within("cannot open a session")));
         }
         match opened(outcome) {
             Some(Opened::Session(session)) => {
@@ -423,9 +423,9 @@ impl CommandSender {
         delivery: Delivery,
     ) -> Option<(CallerId, Delivery)> {
         match delivery {
-            Delivery::Outcome(Outcome::NotCommitted { retry: true, reason }) => {
+            Delivery::Outcome(Outcome::NotCommitted(refusal @ Refusal { retry: true, .. })) => {
                 if let Some(command) = self.in_flight.get_mut(sequence) {
-                    command.note_refusal(&reason);
+                    command.note_refusal(&refusal);
                 }
             }
             Delivery::Outcome(Outcome::Unknown { .. }) => {
@@ -454,8 +454,8 @@ impl CommandSender {
         delivery: Delivery,
     ) -> Option<(CallerId, Delivery)> {
         let again = match &delivery {
-            Delivery::Outcome(Outcome::NotCommitted { retry: true, reason }) => {
-                command.note_refusal(reason);
+            Delivery::Outcome(Outcome::NotCommitted(refusal @ Refusal { retry: true, .. })) => {
+                command.note_refusal(refusal);
                 true
             }
             Delivery::Outcome(Outcome::Unknown { .. }) if command.is_repeatable() => {
@@ -519,9 +519,8 @@ impl Stream {
 
 /// Takes the outcome of the next command.
 fn take_delivery(pieces: &mut Pieces) -> Delivery {
-    let short = pieces.take_reply(SHORT_REPLY_BYTES_MAX, |index, reply| {
-        Delivery::Short(index, SmallVec::from(reply))
-    });
+    let short = pieces
+        .take_reply(SHORT_REPLY_BYTES_MAX, |index, reply| Delivery::Short(index, SmallVec::from(reply)));
     short.unwrap_or_else(|| Delivery::Outcome(pieces.take(1)))
 }
 

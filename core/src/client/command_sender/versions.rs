@@ -21,7 +21,7 @@ use crate::planted::{self, Bug};
 use crate::ports::runtime;
 use crate::ports::transport::refusal::Code;
 use crate::ports::transport::request_stream::no_answer;
-use crate::ports::transport::{Endpoint, Outcome, TransportError, TransportResult, calls};
+use crate::ports::transport::{Endpoint, Outcome, Refusal, TransportError, TransportResult, calls};
 use crate::service::machine::check_version;
 
 /// What one stream knows about the version in force.
@@ -76,10 +76,11 @@ impl CommandSender {
     pub(super) fn take_version(&self, stream: &mut Stream, answer: TransportResult<u32>) {
         let in_force = match answer {
             Ok(version) => version,
-            // An older node tells the version only to a caller that may see the status. Only the leader checks then.
+            // This caller may not propose either, and learns that when it tries.
             Err(TransportError::Denied(_)) => u32::MAX,
             Err(error) => {
-                let failure: Arc<str> = format!("cannot learn the version in force: {error}").into();
+                let failure =
+                    Arc::new(Refusal::temporary(format!("cannot learn the version in force: {error}")));
                 self.waiting.update_all(|command| command.failure = Some(failure.clone()));
                 stream.failed = true;
                 return;
@@ -91,8 +92,8 @@ impl CommandSender {
             match check_version(command.content.version(), stream.version.at_least) {
                 // The caller of a later command may have seen a newer version than the answer has.
                 Err(error) if command.precedes_question => {
-                    let reason = Code::VersionNotInForce.mark(error.0);
-                    command.finish(&self.waiting, Outcome::NotCommitted { reason, retry: false });
+                    let refusal = Refusal::permanent(error.0).with_code(Code::VersionNotInForce);
+                    command.finish(&self.waiting, Outcome::NotCommitted(refusal));
                 }
                 _ => kept.push(command),
             }
@@ -104,19 +105,13 @@ impl CommandSender {
 /// Returns a version that is in force. If it is below `needed`, no later one was in force when the call began.
 async fn ask(node: Arc<dyn Endpoint>, group: GroupId, needed: u32) -> TransportResult<u32> {
     let status = match node.status(group).await {
-        Err(denied @ TransportError::Denied(_)) => {
-            let answer = calls::version_in_force(&*node, group).await;
-            return answer.map_err(|error| if calls::is_unknown(&error) { denied } else { error });
-        }
+        Err(TransportError::Denied(_)) => return calls::version_in_force(&*node, group).await,
         status => status?,
     };
     if status.versions.service >= needed {
         return Ok(status.versions.service);
     }
-    // The replica may only lag behind. This call lets it catch up, if its release and its transport know the call.
-    match calls::backlog(&*node, group, status.applied, true).await {
-        Err(TransportError::Refused(reason)) if Code::of(&reason) == Code::UnknownCall => {}
-        caught_up => _ = caught_up?,
-    }
+    // The replica may only lag behind. This call lets it catch up.
+    calls::backlog(&*node, group, status.applied, true).await?;
     Ok(node.status(group).await?.versions.service)
 }

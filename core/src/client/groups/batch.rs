@@ -80,7 +80,7 @@ async fn propose_in_pieces<S: Service>(client: Client<S>, proposals: &[&S::Propo
 fn error_of_rest(error: &ProposeError) -> Option<ProposeError> {
     match error {
         ProposeError::NotCommitted { reason, cause } | ProposeError::Unknown { reason, cause, .. }
-            if *cause != Cause::Refused =>
+            if !matches!(cause, Cause::Refused | Cause::UnfitType) =>
         {
             let reason = format!("it was not sent, because an earlier command to its group failed: {reason}");
             Some(ProposeError::NotCommitted { reason, cause: *cause })

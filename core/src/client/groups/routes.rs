@@ -24,8 +24,7 @@ use crate::format::identity::{ClusterId, GroupId, NodeId};
 use crate::peers::pipeline::BusyGroups;
 use crate::ports::runtime::{self, Instant, Spawner, join_all, lock};
 use crate::ports::transport::{
-    Endpoint, GroupsReport, GroupsRequest, ReplicaActivity, ReplicaStatus, Role, Transport, TransportError,
-    TransportResult,
+    Endpoint, GroupsReport, GroupsRequest, ReplicaStatus, Role, Transport, TransportError, TransportResult,
 };
 
 /// Time within which a cluster must have created a name that its program declares.
@@ -228,8 +227,7 @@ impl Routes {
             let Ok(report) = self.nodes.open_timeout.limit(node.groups(request)).await else { return };
             let serves = |replica: &ReplicaStatus| {
                 let is_local = Some(report.node) == self.local && replica.leader.is_some();
-                (is_local || replica.role == Role::Leader)
-                    && !matches!(replica.activity, ReplicaActivity::Stopped(_))
+                (is_local || replica.role == Role::Leader) && replica.activity.why_not_running().is_none()
             };
             for replica in report.replicas.iter().filter(|at| groups.contains(&at.group) && serves(at)) {
                 used[&replica.group].redirect(self.route(replica.group));
@@ -266,7 +264,7 @@ impl NameCheck for Routes {
                 None if directory.is_deleted(&self.name) => {
                     Err(TransportError::Denied(deleted_reason(&self.name)))
                 }
-                None if directory.name_of(self.groups.start).is_none() => Err(TransportError::Refused(
+                None if directory.name_of(self.groups.start).is_none() => Err(TransportError::refusal(
                     format!("this node does not know the name {:?} yet", self.name),
                 )),
                 _ => Err(TransportError::Denied(format!(

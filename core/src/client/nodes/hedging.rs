@@ -10,7 +10,7 @@ use super::{KnownNode, Nodes};
 use crate::collections::{SharedSort, SmallMap};
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::request_stream::no_answer;
-use crate::ports::transport::{Endpoint, TransportResult, refusal};
+use crate::ports::transport::{Endpoint, TransportResult};
 
 /// Timeout for one node's answer. It is longer than the node waits for its leader.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(4);
@@ -59,9 +59,7 @@ impl Nodes {
             };
             match next {
                 Ok(Some((_, Ok(answer)))) => return Ok(answer),
-                Ok(Some((place, Err(error)))) => {
-                    drop(reasons.insert(place, refusal::text(&error.to_string())))
-                }
+                Ok(Some((place, Err(error)))) => drop(reasons.insert(place, error.to_string())),
                 // The later nodes may only say that they do not hold the group.
                 Ok(None) => return Err(reasons.into_values().next().unwrap_or_default()),
                 Err(_) => lock(&self.slow.0).extend(newest.zip(Some(Instant::now() + AVOIDED_FOR))),

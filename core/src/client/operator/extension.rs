@@ -23,15 +23,4 @@ impl Operator {
         let change = &change;
         self.insist(|node| async move { calls::change_feeds(node, 0, change.clone()).await.map(Ok) }).await
     }
-
-    /// Like [`Operator::ask_extension`], for a backup.
-    pub async fn export_extension(&self, request: Bytes) -> Result<Bytes, OperatorError> {
-        let request = &request;
-        self.insist(|node| async move { calls::export_feeds(node, 0, request.clone()).await.map(Ok) }).await
-    }
-
-    /// Sends a request of a backup to each node once, and ignores the answers.
-    pub async fn announce_export(&self, request: Bytes) {
-        self.ask_all(|node| calls::export_feeds(node, 0, request.clone())).await;
-    }
 }

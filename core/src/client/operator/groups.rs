@@ -2,7 +2,7 @@
 
 use super::{DenialCount, Operator, OperatorError};
 use crate::format::directory::{Arrangement, Directory, LimitChange, check_name};
-use crate::ports::transport::{ArrangeReply, GroupsReport, GroupsRequest, TransportError, calls};
+use crate::ports::transport::{ArrangeReply, GroupsReport, GroupsRequest, Refusal, TransportError, calls};
 
 impl Operator {
     /// Asks each given node for its replicas and its view of the directory. Asks all nodes at the same time, and waits 5 s at most.
@@ -47,19 +47,7 @@ impl Operator {
     /// Changes some limits of a name, and keeps the others. The results are those of [`Operator::arrange`].
     #[doc(hidden)]
     pub async fn change_limits(&self, name: &str, change: LimitChange) -> Result<u64, OperatorError> {
-        let changing = self.insist(|node| async move {
-            match calls::change_limits(node, 0, name.to_owned(), change).await {
-                Err(error) if calls::is_unknown(&error) => Ok(Ok(None)),
-                answer => answer.map(|changed| changed.map(Some)),
-            }
-        });
-        if let Some(index) = changing.await? {
-            return Ok(index);
-        }
-        // A node of an older release can only replace all limits. It refuses an unknown name.
-        let before = self.directory().await?.and_then(|directory| Some(directory.names.get(name)?.limits));
-        let limits = change.applied_to(before.unwrap_or_default());
-        self.arrange(Arrangement::Limit { name: name.to_owned(), limits }).await
+        self.insist(|node| calls::change_limits(node, 0, name.to_owned(), change)).await
     }
 
     /// Changes the directory. Returns its [index](Directory::index) after the change. The groups follow in the background.
@@ -72,7 +60,7 @@ impl Operator {
         self.insist(|node| async move {
             Ok(match node.arrange(arrangement.clone()).await? {
                 ArrangeReply::Done { index } => Ok(index),
-                ArrangeReply::Refused { reason, retry } => Err((reason, retry)),
+                ArrangeReply::Refused { reason, retry } => Err(Refusal::new(reason, retry)),
             })
         })
         .await

@@ -37,7 +37,7 @@ use crate::collections::SharedSort;
 use crate::error::Codes;
 use crate::format::identity::{GroupId, NodeId};
 use crate::ports::runtime::{self, Instant, join_all};
-use crate::ports::transport::refusal::{self, Code};
+use crate::ports::transport::refusal::{Code, Refusal};
 use crate::ports::transport::{
     Change, Endpoint, ExportPiece, FollowerProgress, HandOverReply, HandOverRequest, MembershipVersion,
     Replies, Report, Role, Status, Transport, TransportError, TransportResult, calls,
@@ -208,7 +208,7 @@ impl Operator {
         }
     }
 
-    /// A node that lacks the call, or refuses it, gets the benefit of the doubt.
+    /// A node that refuses the call gets the benefit of the doubt.
     async fn has_majority(&self, address: &str, node: &dyn Endpoint) -> bool {
         in_time(address, calls::has_majority(node, self.group)).await.unwrap_or(true)
     }
@@ -252,7 +252,7 @@ impl Operator {
         self.insist(|node| async move {
             Ok(match node.hand_over(request).await? {
                 HandOverReply::Done { leader } => Ok(leader),
-                HandOverReply::Refused { reason, retry } => Err((reason, retry)),
+                HandOverReply::Refused { reason, retry } => Err(Refusal::new(reason, retry)),
             })
         })
         .await
@@ -280,16 +280,12 @@ impl Operator {
     }
 
     /// Like [`Operator::export`], but the snapshot has every command that was acknowledged before this call. So the group needs a leader.
-    /// A node of release 0.2.0 cannot promise that, and sends what it has applied.
     ///
     /// # Errors
     /// As there.
     pub async fn export_acknowledged(&self) -> Result<Export, OperatorError> {
         let pieces = self.first_answer(|node| async move {
-            match calls::backlog(node, self.group, 0, true).await {
-                Err(TransportError::Refused(reason)) if Code::of(&reason) == Code::UnknownCall => {}
-                caught_up => _ = caught_up?,
-            }
+            calls::backlog(node, self.group, 0, true).await?;
             node.export(self.group).await
         });
         Ok(Export { pieces: pieces.await?, received: 0 })
@@ -323,8 +319,9 @@ impl Operator {
     }
 
     /// Makes a call at one node after the other, again and again, until it succeeds, is refused for good, or times out. The call must be
-    /// safe to repeat. A node's refusal is its reason, and whether a retry may help.
-    async fn insist<'a, T, F: Future<Output = TransportResult<Result<T, (String, bool)>>>>(
+    /// safe to repeat.
+
+    async fn insist<'a, T, F: Future<Output = TransportResult<Result<T, Refusal>>>>(
         &'a self,
         call: impl Fn(&'a dyn Endpoint) -> F,
     ) -> Result<T, OperatorError> {
@@ -335,8 +332,8 @@ impl Operator {
             for (address, node) in &self.nodes {
                 match within(SILENCE_MAX, address, call(&**node)).await {
                     Ok(Ok(done)) => return Ok(done),
-                    Ok(Err((refused, false))) => return Err(OperatorError::Refused(refused)),
-                    Ok(Err((again, true))) => reason = again,
+                    Ok(Err(refusal)) if refusal.retry => reason = refusal.reason,
+                    Ok(Err(refusal)) => return Err(OperatorError::Refused(refusal.reason)),
                     Err(error) => reason = denials.check(&error)?,
                 }
             }
@@ -405,10 +402,10 @@ impl DenialCount {
     /// Returns the text of a node's error. Fails once most nodes have denied access or lack the call, because a retry would not help.
     fn check(&mut self, error: &TransportError) -> Result<String, OperatorError> {
         self.denials += usize::from(match error {
-            TransportError::Refused(reason) => Code::of(reason) == Code::UnknownCall,
+            TransportError::Refused(refusal) => refusal.code == Code::UnknownCall,
             other => matches!(other, TransportError::Denied(_)),
         });
-        let text = refusal::text(&error.to_string());
+        let text = error.to_string();
         match 2 * self.denials > self.nodes {
             true => Err(OperatorError::Refused(text)),
             false => Ok(text),

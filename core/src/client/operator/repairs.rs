@@ -2,6 +2,7 @@
 
 use super::{Operator, OperatorError, in_time, within};
 use crate::format::identity::NodeId;
+use crate::ports::transport::refusal::Refusal;
 use crate::ports::transport::{Transport, TransportError, calls};
 
 impl Operator {
@@ -62,7 +63,7 @@ impl Operator {
     /// [`OperatorError::Refused`] for group 0, if the group still has a majority, or if another node does not answer.
     pub async fn revive(&self, lost: &[NodeId]) -> Result<String, OperatorError> {
         self.insist(|node| async move {
-            Ok(calls::revive(&*node, 0, self.group, lost.to_vec()).await?.map_err(|reason| (reason, false)))
+            Ok(calls::revive(&*node, 0, self.group, lost.to_vec()).await?.map_err(Refusal::permanent))
         })
         .await
     }
@@ -73,9 +74,9 @@ impl Operator {
     /// # Errors
     /// [`OperatorError::Refused`] if the clocks do not agree, or if a member does not answer. The other members have then moved.
     pub async fn correct_time(&self) -> Result<String, OperatorError> {
-        self.insist(|node| async move {
-            Ok(calls::correct_time(&*node, 0).await?.map_err(|reason| (reason, false)))
-        })
+        self.insist(
+            |node| async move { Ok(calls::correct_time(&*node, 0).await?.map_err(Refusal::permanent)) },
+        )
         .await
     }
 
@@ -85,9 +86,9 @@ impl Operator {
     /// # Errors
     /// [`OperatorError::Refused`] if no majority has a reserve left.
     pub async fn use_reserve(&self) -> Result<Vec<NodeId>, OperatorError> {
-        self.insist(|node| async move {
-            Ok(calls::use_reserve(&*node, 0).await?.map_err(|reason| (reason, false)))
-        })
+        self.insist(
+            |node| async move { Ok(calls::use_reserve(&*node, 0).await?.map_err(Refusal::permanent)) },
+        )
         .await
     }
 }

@@ -37,8 +37,8 @@ impl Operator {
         for (address, node) in &self.nodes {
             match within(self.timeout, address, calls::skip(&**node, self.group, index, accepts_risk)).await {
                 Ok(Ok(())) => return Ok(()),
-                Ok(Err((reason, false))) => return Err(OperatorError::Refused(reason)),
-                Ok(Err((reason, true))) => refusal = Some(reason),
+                Ok(Err(refused)) if refused.retry => refusal = Some(refused.reason),
+                Ok(Err(refused)) => return Err(OperatorError::Refused(refused.reason)),
                 Err(error @ (TransportError::Unreachable { .. } | TransportError::Broken { .. })) => {
                     silence = Some(error.to_string())
                 }

@@ -63,7 +63,7 @@ impl<S: Service> Client<S> {
 }
 
 fn disagree(reason: impl ToString) -> QueryError {
-    QueryError::Codec { reason: reason.to_string() }
+    QueryError::Codec { reason: reason.to_string(), is_too_large: false }
 }
 
 impl super::Core {
@@ -99,10 +99,8 @@ impl super::Core {
     ) -> Result<(u64, Bytes), QueryError> {
         if query.len() > QUERY_BYTES_MAX {
             let bytes = query.len();
-            return Err(disagree(format!(
-                "{}{bytes} bytes, at most {QUERY_BYTES_MAX} are allowed",
-                QueryError::TOO_LARGE
-            )));
+            let reason = format!("the query has {bytes} bytes, at most {QUERY_BYTES_MAX} are allowed");
+            return Err(QueryError::Codec { reason, is_too_large: true });
         }
         let (confirm, index) = match read {
             Read::Linearizable => (Some(Confirm::Quorum), 0),
@@ -176,7 +174,7 @@ impl PendingQuery {
     pub(super) fn answer(self, index: u64, reply: Reply) {
         self.finish(match reply {
             Reply::Reply(answer) => Ok((index, answer)),
-            Reply::Undecodable(reason) => Err(QueryError::Codec { reason }),
+            Reply::Undecodable(reason) => Err(QueryError::Codec { reason, is_too_large: false }),
         });
     }
 

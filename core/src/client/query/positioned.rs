@@ -16,7 +16,8 @@ impl<S: Service> Client<S> {
     /// Like [`Client::query`], for "list, then watch": pass the position to [`Client::outputs_after`] or [`Client::subscribe_after`],
     /// now or after storing it. The subscription then has exactly the changes that the answer lacks.
     ///
-    /// This takes two more round trips than a query. The nodes must run release 0.2.1 or later.
+    /// This takes two more round trips than a query.
+
     ///
     /// # Errors
     /// The errors of [`Client::query`].

@@ -102,7 +102,7 @@ impl<S: Service, E: Data> Outputs<S, E> {
             let reason = "the node has sent a state instead".to_owned();
             return Err(SubscribeError::Codec { index: self.reader.next, reason });
         };
-        let failed = |CodecError(reason)| SubscribeError::Codec { index, reason };
+        let failed = |CodecError(reason, ..)| SubscribeError::Codec { index, reason };
         let reply = replies(reply).next().map(Values::<S>::decode_reply).transpose().map_err(failed)?;
         let command = reply.as_ref().map(|_| Values::<S>::decode(&payload)).transpose().map_err(failed)?;
         let time = SystemTime::UNIX_EPOCH + Duration::from_nanos(time_ns);
@@ -143,8 +143,7 @@ impl Failures {
 
     /// Called when a node has ended its stream with an error. A node that is only busy does not count as unreachable.
     pub(super) fn note_refusal(&mut self, node: &Arc<dyn Endpoint>, error: &TransportError) {
-        let is_busy =
-            matches!(error, TransportError::Refused(reason) if Code::of(reason) == Code::NoReplayFree);
+        let is_busy = matches!(error, TransportError::Refused(refusal) if refusal.code == Code::NoReplayFree);
         if is_busy && !self.includes(node) {
             self.since = Instant::now();
         }

@@ -86,8 +86,8 @@ async fn any_has_quorum(nodes: &Nodes, timeout: Duration) -> bool {
 async fn has_quorum(node: Arc<dyn Endpoint>, group: GroupId, timeout: Duration) -> bool {
     match runtime::timeout(timeout, calls::has_majority(&*node, group)).await {
         Ok(Ok(has_majority)) => has_majority,
-        // A node that lacks the call, or denies it to this caller, gets the benefit of the doubt.
-        Ok(Err(error)) => calls::is_unknown(&error) || matches!(error, TransportError::Denied(_)),
+        // A node that denies the call to this caller, gets the benefit of the doubt.
+        Ok(Err(error)) => matches!(error, TransportError::Denied(_)),
         Err(_) => false,
     }
 }

@@ -20,7 +20,6 @@ use crate::format::record::{Record, records};
 use crate::format::skip::PLACEHOLDER;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant};
-use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{
     ClusterInfo, Endpoint, IfPurged, Replies, SubscribeReply, SubscribeRequest, TransportError,
     TransportResult, calls,
@@ -443,8 +442,6 @@ impl Reader {
                         || log.time_ns == Some(position.time_ns())
                         || (log.time_ns.is_some() && is_restored_at(node, self.nodes.group, position).await)
                 }
-                Ok(Err(TransportError::Refused(reason)))
-                    if Code::of(&reason) == Code::UnknownCall && met.key != 0 => {}
                 _ => return Ok(false),
             }
         }

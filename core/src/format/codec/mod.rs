@@ -55,7 +55,7 @@ pub enum Encoding {
     SelfDescribing,
 }
 
-/// Ends each error about a type that bincode cannot hold. Clients look for it, so never change it.
+/// Ends each error about a type that bincode cannot hold. Clients of release 0.2.4 look for it, so never change it.
 pub(crate) const REMEDY: &str = "add `const ENCODING: Encoding = Encoding::SelfDescribing;` to the service, and `ENCODING_SINCE` if it already runs";
 
 /// Says that bincode cannot read this type.
@@ -95,7 +95,28 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Data for T {}
 /// A value could not be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{0}")]
-pub struct CodecError(pub String);
+pub struct CodecError(pub String, pub Fault);
+
+/// Says who is to blame for a [`CodecError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// This value, or these bytes.
+    Value,
+    /// The type, which only a self-describing format can hold.
+    UnfitType,
+}
+
+impl CodecError {
+    /// Creates the error about a value.
+    pub fn new(reason: String) -> Self {
+        CodecError(reason, Fault::Value)
+    }
+
+    /// Puts `context` before the reason.
+    pub(crate) fn within(self, context: &str) -> Self {
+        CodecError(format!("{context}: {self}"), self.1)
+    }
+}
 
 /// Turns values into bytes and back.
 pub trait Codec {
@@ -176,7 +197,7 @@ impl Bincode {
         let limited: Configuration<LittleEndian, Varint, Limit<{ 16 << 20 }>> =
             config::standard().with_limit();
         let (value, used) = bincode::serde::decode_from_slice(bytes, limited)
-            .map_err(|error| CodecError(error.to_string()))?;
+            .map_err(|error| CodecError::new(error.to_string()))?;
         match bytes.len() - used {
             0 => Ok(value),
             left => Err(left_over(left)),
@@ -198,7 +219,7 @@ fn check_variants<T: Data>((value, read): (T, u64)) -> Result<T, CodecError> {
     // A type may turn an old variant into a newer one on purpose. Such a value stays the same in a second round.
     match Bincode::decode::<T>(&Bincode::encode(&value)?) {
         Ok(again) if sum(&again) == Some(written) => Ok(value),
-        _ => Err(CodecError(
+        _ => Err(CodecError::new(
             "an enum variant would be read as another one: put variants with `#[serde(skip)]` last"
                 .to_owned(),
         )),
@@ -209,11 +230,12 @@ fn check_variants<T: Data>((value, read): (T, u64)) -> Result<T, CodecError> {
 #[cold]
 fn naming(name: &str, error: String, is_unfit: bool) -> CodecError {
     let is_unnamed = is_unfit && !error.contains(name);
-    CodecError(if is_unnamed { format!("in `{name}`, {error}") } else { error })
+    let reason = if is_unnamed { format!("in `{name}`, {error}") } else { error };
+    CodecError(reason, if is_unfit { Fault::UnfitType } else { Fault::Value })
 }
 
 fn left_over(bytes: usize) -> CodecError {
-    CodecError(format!("{bytes} bytes are left over after the value"))
+    CodecError::new(format!("{bytes} bytes are left over after the value"))
 }
 
 impl Codec for Bincode {

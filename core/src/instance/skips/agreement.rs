@@ -13,8 +13,8 @@ use crate::format::versions::SURVIVAL_VERSION;
 use crate::instance::Instance;
 use crate::ports::runtime::{self, join_all};
 use crate::ports::transport::calls;
+use crate::ports::transport::refusal::Refusal;
 use crate::ports::transport::skips::{Demand, Inquiry, Testimony};
-use crate::raft::Refusal;
 use crate::replica::guard::Gate;
 
 impl Instance {

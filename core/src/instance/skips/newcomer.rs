@@ -9,8 +9,7 @@ use crate::format::identity::{Membership, RaftId};
 use crate::format::skip::Verdicts;
 use crate::instance::Instance;
 use crate::ports::runtime::{self, join_all};
-use crate::ports::transport::refusal::Code;
-use crate::ports::transport::{TransportError, calls};
+use crate::ports::transport::calls;
 use crate::replica::guard::Stall;
 
 /// Pause before the replica asks again.
@@ -65,10 +64,6 @@ async fn clearance_of(instance: &Instance, id: RaftId, members: &Membership) -> 
     let member = peers.endpoint_of(id, members);
     match peers.in_time(id, REPLY_TIMEOUT, calls::verdicts(&*member, peers.route(id))).await {
         Ok(Ok(clearance)) => Some(clearance),
-        // A member that lacks the call has taken part in no skip.
-        Ok(Err(TransportError::Refused(reason))) if Code::of(&reason) == Code::UnknownCall => {
-            Some((peers.status(id, members, REPLY_TIMEOUT).await?.applied, Verdicts::new()))
-        }
         _ => {
             peers.report_failure(id);
             None

@@ -8,8 +8,6 @@ use crate::ports::transport::backups::{NeededPast, NodeEnds, ReplicaEnd};
 pub(super) struct Answers {
     /// The nodes that have answered.
     pub(super) nodes: Vec<RaftId>,
-    /// A node that lacks the call.
-    pub(super) older_node: Option<NodeId>,
     pub(super) knows_directory: bool,
     groups: SmallMap<GroupId, Vec<ReplicaEnd>>,
 }

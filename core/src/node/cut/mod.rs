@@ -27,7 +27,6 @@ use crate::history::origin_of;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant, join_all};
 use crate::ports::transport::backups::{BackupHold, Cut, GroupEnd, Obstacle, Round};
-use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{TransportError, TransportResult, calls};
 use answers::Answers;
 
@@ -76,9 +75,9 @@ impl Handler {
     ) -> TransportResult<Cut> {
         self.serving()?;
         if first != 0 {
-            return Err(TransportError::Refused("only group 0 makes cuts".to_owned()));
+            return Err(TransportError::refusal("only group 0 makes cuts"));
         }
-        self.instance.catch_up(LOOK_TIMEOUT).await.map_err(TransportError::Refused)?;
+        self.instance.catch_up(LOOK_TIMEOUT).await.map_err(TransportError::refusal)?;
         let scope = self.scope();
         let began = Instant::now();
         let timeout = if scope.directory.is_some() { LOOK_TIMEOUT } else { LONE_TIMEOUT };
@@ -86,9 +85,7 @@ impl Handler {
         let mut look = self.ask_all(&scope, &nodes, Round::Look(hold), timeout).await;
         if scope.directory.is_none() && look.nodes.len() < nodes.len() {
             // The wait for a silent node has aged the answers, but the cut gets the present time.
-            let older_node = look.older_node;
             look = self.ask_all(&scope, &look.nodes, Round::Look(None), timeout).await;
-            look.older_node = older_node;
         }
         let delay = (DELAY_MIN + began.until(Instant::now()) * LOOKS_PER_DELAY).min(DELAY_MAX);
 
@@ -144,10 +141,7 @@ impl Handler {
         } else {
             return None;
         };
-        Some(match look.older_node {
-            Some(node) => Obstacle::OlderNodes(format!("node {node} runs an older release")),
-            None => Obstacle::Unavailable(reason),
-        })
+        Some(Obstacle::Unavailable(reason))
     }
 
     /// Delays new records until one round confirms the one before it. Returns that earlier round.
@@ -196,15 +190,9 @@ impl Handler {
         }
         let mut answers = Answers::default();
         for (disk, answer) in nodes.iter().zip(join_all(asking).await) {
-            match answer {
-                Ok(Ok(mut ends)) => {
-                    ends.replicas.retain(|end| scope.includes(end.group, end.replica));
-                    answers.add(*disk, ends);
-                }
-                Ok(Err(TransportError::Refused(reason))) if Code::of(&reason) == Code::UnknownCall => {
-                    answers.older_node = Some(disk.node);
-                }
-                _ => {}
+            if let Ok(Ok(mut ends)) = answer {
+                ends.replicas.retain(|end| scope.includes(end.group, end.replica));
+                answers.add(*disk, ends);
             }
         }
         answers

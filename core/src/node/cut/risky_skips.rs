@@ -8,7 +8,6 @@ use crate::format::skip::Verdicts;
 use crate::node::handler::Handler;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::join_all;
-use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{Route, TransportError, TransportResult, calls};
 
 impl Handler {
@@ -32,7 +31,7 @@ impl Handler {
             skips.extend(groups.into_iter().map(|(group, verdicts)| (disk.node, group, verdicts)));
         }
         match silent.first() {
-            Some(node) => Err(TransportError::Refused(format!("node {node} has stopped answering"))),
+            Some(node) => Err(TransportError::refusal(format!("node {node} has stopped answering"))),
             None => Ok(skips),
         }
     }
@@ -43,16 +42,7 @@ impl Handler {
             return self.own_risky_skips(peers.route(disk)).await.ok();
         }
         let node = peers.endpoint_of(disk, &self.instance.consensus.membership());
-        match peers
-            .in_time(disk, LOOK_TIMEOUT, calls::own_risky_skips(&*node, peers.route(disk)))
-            .await
-            .ok()?
-        {
-            Err(TransportError::Refused(reason)) if Code::of(&reason) == Code::UnknownCall => {
-                Some(Vec::new())
-            }
-            answer => answer.ok(),
-        }
+        peers.in_time(disk, LOOK_TIMEOUT, calls::own_risky_skips(&*node, peers.route(disk))).await.ok()?.ok()
     }
 
     pub(in crate::node) async fn own_risky_skips(

@@ -85,7 +85,7 @@ impl Handler {
     ) -> TransportResult<Option<End>> {
         self.check_life(life)?;
         let base = self.instance.history.past.bases().into_iter().rfind(|base| base.index <= after);
-        let gone = || TransportError::Refused(format!("the history up to record {after} is gone"));
+        let gone = || TransportError::refusal(format!("the history up to record {after} is gone"));
         let base = base.ok_or_else(gone)?;
         Ok(base.last.map(|EntryId { term, raft_index }| End { term, raft_index, index: base.index }))
     }
@@ -108,7 +108,7 @@ impl Handler {
         self.serving()?;
         match end_of(&self.instance, None) {
             Some(end) if end.life == life => Ok(()),
-            _ => Err(TransportError::Refused("this replica is behind, or has another log".to_owned())),
+            _ => Err(TransportError::refusal("this replica is behind, or has another log")),
         }
     }
 }

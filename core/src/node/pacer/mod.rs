@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
+use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
 
 use crate::collections::{SharedSort, SmallMap};
@@ -31,7 +32,6 @@ use crate::groups::Groups;
 use crate::instance::{Instance, Options};
 use crate::peers::Peers;
 use crate::ports::runtime::{self, Instant, lock};
-use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{Endpoint, Role, Route, TransportError, TransportResult, calls};
 use delay::{Delay, factor};
 
@@ -156,10 +156,17 @@ impl Pacer {
             let peer = *known.get(&node).unwrap_or(&new);
             let peer = Peer { is_voter: false, asked: peer.asked.or(Some(now)), ..peer };
             self.peers.entry(node).or_insert(peer).is_voter |= is_voter;
-            let probing = runtime::timeout(
-                self.election * PROBE_ELECTIONS,
-                probe(peers.clone(), node, endpoint, route),
-            );
+            // A node changes its release only while it is silent. One that is too old counts as silent, so each probe renews the alarm.
+            let may_have_restarted = self.fresh_answer(&peer, now).is_none();
+            let first = self.first.clone();
+            let timeout = self.election * PROBE_ELECTIONS;
+            let probing = runtime::timeout(timeout, async move {
+                let checking = async {
+                    !may_have_restarted || has_known_release(&first, node, &*endpoint, timeout).await
+                };
+                let (is_known, disk) = join(checking, probe(&first.peers, node, &*endpoint, route)).await;
+                disk.filter(|_| is_known)
+            });
             self.probes.push(Box::pin(async move { (node, now, probing.await.ok().flatten()) }));
         }
     }
@@ -243,15 +250,17 @@ impl Pacer {
     }
 }
 
+/// Raises an alarm for the time `lasts` if the node's release is too old.
+async fn has_known_release(first: &Instance, id: NodeId, node: &dyn Endpoint, lasts: Duration) -> bool {
+    let Err(refusal) = calls::check_release(id, node).await else { return true };
+    first.replica.telemetry().raise_alarm(&format!("release of node {id}"), refusal.reason, lasts);
+    false
+}
+
 /// Returns the delay of the node's disk, or zero if it does not tell.
-async fn probe(
-    peers: Arc<Peers>,
-    id: NodeId,
-    node: Arc<dyn Endpoint>,
-    route: Option<Route>,
-) -> Option<Duration> {
+async fn probe(peers: &Peers, id: NodeId, node: &dyn Endpoint, route: Option<Route>) -> Option<Duration> {
     let answer = match route {
-        Some(route) => ask_for_disk_delay(&peers, id, &*node, route).await,
+        Some(route) => ask_for_disk_delay(peers, id, node, route).await,
         None => node.status(0).await.map(|_| Duration::ZERO),
     };
     let mut denials = lock(&peers.pace.denials);
@@ -270,17 +279,9 @@ async fn ask_for_disk_delay(
     node: &dyn Endpoint,
     route: Route,
 ) -> TransportResult<Duration> {
-    match calls::disk_delay(node, route).await {
-        Ok(ms) => {
-            *lock(&peers.pace.answers_since_probed).entry(id).or_default() += 1;
-            Ok(Duration::from_millis(ms.into()))
-        }
-        Err(TransportError::Refused(reason)) if Code::of(&reason) == Code::UnknownCall => {
-            // A program's own transport may have refused without asking the node.
-            node.status(0).await.map(|_| Duration::ZERO)
-        }
-        Err(error) => Err(error),
-    }
+    let ms = calls::disk_delay(node, route).await?;
+    *lock(&peers.pace.answers_since_probed).entry(id).or_default() += 1;
+    Ok(Duration::from_millis(ms.into()))
 }
 
 impl Cause {

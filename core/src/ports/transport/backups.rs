@@ -12,7 +12,8 @@ use crate::format::position::key_in_term;
 use crate::format::skip::Verdicts;
 use crate::ports::snapshot_store::SnapshotMeta;
 
-/// A hold ends after this time, unless its backup renews it. The tool of release 0.2.2 does so only every 30 s.
+/// A hold ends after this time, unless its backup renews it.
+
 pub const HOLD_TIME: Duration = Duration::from_secs(60);
 
 /// Asks all nodes to keep the history that a backup has not copied yet.
@@ -98,7 +99,7 @@ pub struct Cut {
 /// The reason why there is no cut, as a sentence.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Obstacle {
-    /// Nodes of an older release take no part.
+    /// Only release 0.2.4 sends this, if a member runs a yet older one. The variant keeps the number of the next on the wire.
     OlderNodes(String),
     /// A later attempt may succeed.
     Unavailable(String),

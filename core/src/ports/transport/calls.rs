@@ -2,7 +2,7 @@
 //!
 //! The table has two parts:
 //!
-//! - **Methods** are the methods of [`Endpoint`], and of the gRPC services in `lovebird.proto`. Programs implement `Endpoint`, so this part
+//! - **Methods** are the methods of [`Endpoint`], and of the gRPC services in `lovebird.proto`. This part
 //!   never grows. `lovebird-transport` generates its proxy, its dispatch and its fuzzer's requests from it.
 //! - **Named calls** travel inside one method, [`Endpoint::call`], as a name and bytes. No transport knows their messages. Each row gives a
 //!   function in this module that makes the call, and an arm in the node that checks the caller and answers.
@@ -23,15 +23,15 @@
 //! | `group: GroupId` | an operator or a client | that the node holds the group, and that the caller is no node. The replica may have stopped |
 //!
 //! A row's name travels as text, and its arguments and its reply in bincode.
-//! So never change a released row or its types: add a row with another name. An older node
-//! refuses a name that it does not know, and so may a program's own transport. The refusal then has the code
-//! [`UnknownCall`](super::refusal::Code::UnknownCall), and each caller needs a way to continue.
+//! So never change a released row or its types: add a row with another name. A node refuses a name that it does not know, with the
+//! code [`UnknownCall`](super::refusal::Code::UnknownCall). Peers run release 0.2.4 or later, so a caller has no fallback. Use a newer
+//! row only once a library version that has it is in force. Keep answering each row that the last release calls.
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 
 use super::backups::{BackupHold, Cut, End, Entries, Life, NodeEnds, Round};
-use super::refusal::Code;
+use super::refusal::{Code, Refusal};
 use super::skips::{FailedRecord, Inquiry, Testimony};
 use super::{Endpoint, Probe, Route, TransportError, TransportResult};
 use crate::format::codec::{Bincode, Codec, Data};
@@ -115,7 +115,7 @@ macro_rules! table_of_calls {
                     "Operators/Arrange", ChangeMembers, REPEATABLE, "arrange";
             }
             named {
-                /// The release of Lovebird that a member runs, such as `0.2.1`. Older releases refuse the call.
+                /// The release of Lovebird that a member runs, such as `0.2.4`.
                 release(route: Route) -> Reply<String>,
                     Replicate, REPEATABLE, "release";
                 /// Describes the log after the record `after`. With `is_fresh`, the replica first catches up, which wakes its group.
@@ -133,9 +133,6 @@ macro_rules! table_of_calls {
                 /// Passes a change to the node's extension. A late `pause` could undo a `resume`.
                 change_feeds(group: GroupId, change: Bytes) -> Reply<Bytes>,
                     ChangeMembers, ONCE, "change feeds";
-                /// Passes a request of a backup to the node's extension. The reply may hold records.
-                export_feeds(group: GroupId, request: Bytes) -> Reply<Bytes>,
-                    Export, ONCE, "export feeds";
                 /// Whether the replica runs, and has lately heard from a leader or, as the leader, from a majority. Wakes no group.
                 has_majority(group: GroupId) -> Reply<bool>,
                     Status, REPEATABLE, "has majority";
@@ -145,11 +142,11 @@ macro_rules! table_of_calls {
                 /// The group's budgets for keys and their use, after all commands that were acknowledged before the call.
                 key_usage(group: GroupId) -> Reply<KeyUsage>,
                     Monitor, REPEATABLE, "key usage";
-                /// Raises these budgets, and returns them. The error is a sentence, and whether a later call may succeed.
-                raise_key_budgets(group: GroupId, wish: KeyBudgets) -> Reply<Result<KeyBudgets, (String, bool)>>,
+                /// Raises these budgets, and returns them.
+                raise_key_budgets(group: GroupId, wish: KeyBudgets) -> Reply<Result<KeyBudgets, Refusal>>,
                     ChangeMembers, REPEATABLE, "raise key budgets";
                 /// The same request, on its way from a member to the leader.
-                write_key_budgets(route: Route, wish: KeyBudgets) -> Reply<Result<KeyBudgets, (String, bool)>>,
+                write_key_budgets(route: Route, wish: KeyBudgets) -> Reply<Result<KeyBudgets, Refusal>>,
                     Replicate, REPEATABLE, "write key budgets";
                 /// The group's drain and its last log index, after all commands that were acknowledged before the call.
                 drain_status(group: GroupId) -> Reply<(Drain, u64)>,
@@ -157,12 +154,11 @@ macro_rules! table_of_calls {
                 /// Whether the replica's troubles allow clients to be sent to it. Asks no other node.
                 is_ready(group: GroupId) -> Reply<bool>,
                     Status, REPEATABLE, "is ready";
-                /// Gives the group an order, and returns the one that is in force then. The error is a sentence, and
-                /// whether a later call may succeed.
-                drain(group: GroupId, order: Order) -> Reply<Result<Order, (String, bool)>>,
+                /// Gives the group an order, and returns the one that is in force then.
+                drain(group: GroupId, order: Order) -> Reply<Result<Order, Refusal>>,
                     ChangeMembers, REPEATABLE, "drain";
                 /// The same request, on its way from a member to the leader.
-                write_drain(route: Route, order: Order) -> Reply<Result<Order, (String, bool)>>,
+                write_drain(route: Route, order: Order) -> Reply<Result<Order, Refusal>>,
                     Replicate, REPEATABLE, "write drain";
                 /// The zone of a member's node, if it has one.
                 zone(route: Route) -> Reply<Option<String>>,
@@ -213,8 +209,8 @@ macro_rules! table_of_calls {
                 /// A log index, and a list that has all skipped records up to there.
                 verdicts(route: Route) -> Reply<(u64, Verdicts)>,
                     Replicate, REPEATABLE, "verdicts";
-                /// Skips the record before which this replica waits. The error is a sentence, and whether another node may succeed.
-                skip(group: GroupId, index: u64, accepts_risk: bool) -> Reply<Result<(), (String, bool)>>,
+                /// Skips the record before which this replica waits.
+                skip(group: GroupId, index: u64, accepts_risk: bool) -> Reply<Result<(), Refusal>>,
                     ChangeMembers, ONCE, "skip";
                 /// The skipped records, and the record before which this replica waits.
                 failed_records(group: GroupId) -> Reply<Vec<FailedRecord>>,
@@ -256,7 +252,8 @@ macro_rules! table_of_calls {
                 /// One member's part of that.
                 replica_ends(route: Route, round: Round) -> Reply<NodeEnds>,
                     Replicate, REPEATABLE, "replica ends";
-                /// The records that an operator has skipped at a risk, as each of these nodes knows them. Older nodes are left out.
+                /// The records that an operator has skipped at a risk, as each of these nodes knows them.
+
                 risky_skips(first: GroupId, nodes: Vec<NodeId>) -> Reply<Vec<(NodeId, GroupId, Verdicts)>>,
                     Export, REPEATABLE, "risky skips";
                 /// One member's part of that.
@@ -283,18 +280,17 @@ macro_rules! table_of_calls {
                 /// The URL of a member's HTTP server, if it has one.
                 http_url(route: Route) -> Reply<Option<String>>,
                     Replicate, REPEATABLE, "http url";
-                /// Deletes a name. The error is a sentence, and whether a later call may succeed. A late call could hit a new name.
-                delete_groups(first: GroupId, name: String) -> Reply<Result<(), (String, bool)>>,
+                /// Deletes a name. A late call could hit a new name.
+                delete_groups(first: GroupId, name: String) -> Reply<Result<(), Refusal>>,
                     ChangeMembers, ONCE, "delete groups";
                 /// Asks the directory's leader to put the version for deletions into force.
                 allow_deletion(route: Route) -> Reply<()>,
                     Replicate, ONCE, "allow deletion";
-                /// Changes some limits of a name, and returns the directory's index. The error is a sentence, and
-                /// whether a later call may succeed.
-                change_limits(first: GroupId, name: String, change: LimitChange) -> Reply<Result<u64, (String, bool)>>,
+                /// Changes some limits of a name, and returns the directory's index.
+                change_limits(first: GroupId, name: String, change: LimitChange) -> Reply<Result<u64, Refusal>>,
                     ChangeMembers, ONCE, "change limits";
                 /// The same request, on its way from a member to the directory's leader.
-                write_limits(route: Route, name: String, change: LimitChange) -> Reply<Result<u64, (String, bool)>>,
+                write_limits(route: Route, name: String, change: LimitChange) -> Reply<Result<u64, Refusal>>,
                     Replicate, ONCE, "write limits";
                 /// Where the node's cluster comes from. A node of another cluster may ask, too.
                 ancestry(first: GroupId) -> Reply<Ancestry>,
@@ -455,14 +451,37 @@ impl Method {
     }
 }
 
-/// The refusal of a named call that this node, or the transport to it, does not know.
+/// Tells an operator how to upgrade nodes that cannot work with this release.
+pub const WAY_FROM_OLDER_RELEASES: &str =
+    "stop all nodes and upgrade them together, or go through release 0.2.4 first";
+
+/// The refusal of a named call that a node does not know.
 pub fn unknown_call() -> TransportError {
-    TransportError::Refused(Code::UnknownCall.mark("the node or its transport lacks this call: upgrade them"))
+    lacking(unknown_call_reason())
 }
 
-/// Whether this error is an [`unknown_call`].
-pub(crate) fn is_unknown(error: &TransportError) -> bool {
-    matches!(error, TransportError::Refused(reason) if Code::of(reason) == Code::UnknownCall)
+pub(super) fn unknown_call_reason() -> String {
+    format!("the node lacks this call. If it runs a release older than 0.2.4, {WAY_FROM_OLDER_RELEASES}")
+}
+
+/// The refusal of a named call for which a node's program lacks a part.
+pub(crate) fn lacking(reason: impl Into<String>) -> TransportError {
+    TransportError::Refused(Refusal::temporary(reason).with_code(Code::UnknownCall))
+}
+
+/// Refuses the node `id` if it runs a release older than 0.2.4. A node that does not answer passes.
+///
+/// Release 0.2.4 added `ancestry`, and answers it for every program and in every state. Unlike `release`, that call needs no route, so it
+/// also reaches a node that is no member yet.
+pub(crate) async fn check_release(id: NodeId, node: &dyn Endpoint) -> Result<(), Refusal> {
+    let is_unknown = matches!(ancestry(node, 0).await, Err(TransportError::Refused(refusal)) if refusal.code == Code::UnknownCall);
+    // A program's server that lacks the routes of its node knows no call at all.
+    if is_unknown && node.status(0).await.is_ok() {
+        return Err(Refusal::permanent(format!(
+            "node {id} runs a release older than 0.2.4: {WAY_FROM_OLDER_RELEASES}"
+        )));
+    }
+    Ok(())
 }
 
 /// Encodes the arguments or the reply of a named call.

@@ -6,6 +6,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use super::Confirm;
+use super::Refusal;
 use super::{ClusterInfo, HistoryStatus, Member, MembershipVersion, Standing};
 use crate::format::entry::Entry;
 use crate::format::identity::{ClusterName, GroupId, NodeId};
@@ -76,12 +77,7 @@ pub enum Outcome {
         replies: Bytes,
     },
     /// This attempt did not commit the records, and cannot commit them later.
-    NotCommitted {
-        /// The reason, as a sentence.
-        reason: String,
-        /// Whether a retry may succeed, at another node or later at this node.
-        retry: bool,
-    },
+    NotCommitted(Refusal),
     /// The records may be committed, now or later.
     Unknown {
         /// The reason, as a sentence.

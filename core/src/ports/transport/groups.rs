@@ -77,18 +77,22 @@ pub enum ReplicaActivity {
     Awake,
     /// The replica sends no messages and has no timers. The next request wakes it.
     Asleep,
+    /// The replica has not failed, but does not run yet.
+    Starting,
     /// The replica does not run, for this reason. The other groups of its node continue.
     Stopped(String),
 }
 
 impl ReplicaActivity {
-    /// The reason of a replica that has not failed, but does not run yet. Nodes of all releases send exactly this text.
-    pub(crate) const STARTING: &str = "the group is still starting on this node";
+    /// Why the replica does not run: it has failed, or is still starting. `None` if it runs.
+    pub fn why_not_running(&self) -> Option<&str> {
+        if *self == ReplicaActivity::Starting { Some(super::refusal_wire::STARTING) } else { self.failure() }
+    }
 
     /// Why the replica has failed. `None` if it runs, or is still starting.
     pub fn failure(&self) -> Option<&str> {
         match self {
-            ReplicaActivity::Stopped(reason) if reason != Self::STARTING => Some(reason),
+            ReplicaActivity::Stopped(reason) => Some(reason),
             _ => None,
         }
     }

@@ -20,6 +20,8 @@ pub mod skips;
 pub mod backups;
 #[doc(hidden)]
 pub mod refusal;
+#[doc(hidden)]
+pub mod refusal_wire;
 mod clients;
 mod groups;
 mod history;
@@ -62,6 +64,7 @@ pub use operators::{
     Change, ChangeReply, ChangeRequest, ClusterInfo, ExportPiece, FollowerProgress, HandOverReply,
     HandOverRequest, Member, MembershipVersion, SnapshotProgress,
 };
+pub use refusal::Refusal;
 pub use report::{Health, Measurements, NodeEvent, Report, Timings};
 
 /// Names the sender, receiver, group and cluster of a message between members. Every message and every stream between members carries a
@@ -255,7 +258,7 @@ pub struct HelloReply {
     pub held: Option<Acknowledged>,
     /// The replying node's accepted claim. `None` if the request had no claim, or if the replying node takes no claims any more.
     pub claim: Option<Claim>,
-    /// The group to which this reply applies. An older build ignores [`Hello::group`], and always replies for group 0.
+    /// The group to which this reply applies.
     pub group: GroupId,
 }
 
@@ -331,7 +334,7 @@ pub enum TransportError {
     },
     /// The receiver refused the message and did nothing.
     #[error("refused: {0}")]
-    Refused(String),
+    Refused(Refusal),
     /// The caller may not make this call, or one side does not accept the other's certificate. The receiver did nothing.
     #[error("access denied: {0}")]
     Denied(String),
@@ -341,11 +344,16 @@ pub enum TransportError {
 }
 
 impl TransportError {
+    /// Creates a refusal that no caller treats specially. Another node, or a later call, may succeed.
+    pub fn refusal(reason: impl Into<String>) -> Self {
+        TransportError::Refused(Refusal::temporary(reason))
+    }
+
     /// Creates the error for a refused call. The caller gets only `sentence`. `error` may contain file names, so this node writes `error`
     /// only to its own log messages.
     pub(crate) fn refused(sentence: &str, error: &dyn std::fmt::Display) -> Self {
         crate::throttled!(warn, %error, "refuses a call: {sentence}");
-        TransportError::Refused(format!("{sentence}; the log of this node says why"))
+        TransportError::refusal(format!("{sentence}; the log of this node says why"))
     }
 }
 
@@ -401,9 +409,7 @@ pub trait Endpoint: Send + Sync + 'static {
 
     /// Sends the calling leader a snapshot that covers the entry `last`. If necessary, the node first takes one. If this call fails for
     /// all followers, the leader takes its own snapshot.
-    async fn fetch_snapshot(&self, _route: Route, _last: EntryId) -> TransportResult<Replies<SnapshotPiece>> {
-        Err(TransportError::Refused("this node sends no snapshots to its leader".to_owned()))
-    }
+    async fn fetch_snapshot(&self, route: Route, last: EntryId) -> TransportResult<Replies<SnapshotPiece>>;
 
     /// Asks a node to become the leader.
     async fn transfer(&self, route: Route, request: TransferRequest) -> TransportResult<()>;
@@ -418,16 +424,12 @@ pub trait Endpoint: Send + Sync + 'static {
     /// is slower.
     async fn read_rounds(
         &self,
-        _route: Route,
-        _requests: BoxStream<'static, RoundRequest>,
-    ) -> TransportResult<Replies<RoundReply>> {
-        Err(TransportError::Refused("this node has no stream for read rounds".to_owned()))
-    }
+        route: Route,
+        requests: BoxStream<'static, RoundRequest>,
+    ) -> TransportResult<Replies<RoundReply>>;
 
     /// Sends this node's pulses to another node, until that node drops the stream.
-    async fn pulses(&self, _route: Route) -> TransportResult<Replies<Pulse>> {
-        Err(TransportError::Refused(NO_GROUPS.to_owned()))
-    }
+    async fn pulses(&self, route: Route) -> TransportResult<Replies<Pulse>>;
 
     /// Proposes a client's commands. The node sends each reply as soon as the outcome is known. So the replies may arrive in a different
     /// order than the requests.
@@ -449,27 +451,19 @@ pub trait Endpoint: Send + Sync + 'static {
     async fn subscribe(&self, request: SubscribeRequest) -> TransportResult<Replies<SubscribeReply>>;
 
     /// Answers a question about the history. The last reply is the answer. Until then, the node reports its progress.
-    async fn history(&self, _request: HistoryRequest) -> TransportResult<Replies<HistoryReply>> {
-        Err(TransportError::Refused("this node has no history".to_owned()))
-    }
+    async fn history(&self, request: HistoryRequest) -> TransportResult<Replies<HistoryReply>>;
 
     /// Returns the status of the node.
     async fn status(&self, group: GroupId) -> TransportResult<Status>;
 
     /// Returns the node's view of the cluster's many groups.
-    async fn groups(&self, _request: GroupsRequest) -> TransportResult<GroupsReport> {
-        Err(TransportError::Refused(NO_GROUPS.to_owned()))
-    }
+    async fn groups(&self, request: GroupsRequest) -> TransportResult<GroupsReport>;
 
     /// Changes the directory of the groups for an operator.
-    async fn arrange(&self, _arrangement: Arrangement) -> TransportResult<ArrangeReply> {
-        Ok(ArrangeReply::Refused { reason: NO_GROUPS.to_owned(), retry: false })
-    }
+    async fn arrange(&self, arrangement: Arrangement) -> TransportResult<ArrangeReply>;
 
     /// Returns the node's health, measurements and latest events.
-    async fn report(&self, _group: GroupId) -> TransportResult<Report> {
-        Err(TransportError::Refused("this node makes no reports".to_owned()))
-    }
+    async fn report(&self, group: GroupId) -> TransportResult<Report>;
 
     /// Changes the members for an operator. The replies report the progress, and the last one reports the result.
     async fn change(&self, request: ChangeRequest) -> TransportResult<Replies<ChangeReply>>;
@@ -487,11 +481,7 @@ pub trait Endpoint: Send + Sync + 'static {
     /// Makes one of the calls that have no method of their own. Their names and messages are private to Lovebird, and later versions add
     /// more. A transport carries the name, the request and the replies unchanged. It authorizes [`Action::Status`], and the node checks
     /// the further permission that each name needs.
-    ///
-    /// A transport may keep the default, which refuses. The cluster then still works, but lacks the features that need these calls.
-    async fn call(&self, _name: String, _request: Bytes) -> TransportResult<Replies<Bytes>> {
-        Err(calls::unknown_call())
-    }
+    async fn call(&self, name: String, request: Bytes) -> TransportResult<Replies<Bytes>>;
 }
 
 /// Connects to nodes by address.

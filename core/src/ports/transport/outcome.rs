@@ -5,10 +5,18 @@ use std::collections::VecDeque;
 use bytes::Buf;
 
 use crate::format::reply::{end_of_reply, split_replies};
-use crate::ports::transport::{Outcome, Part};
+use crate::ports::transport::refusal::Code;
+use crate::ports::transport::{Outcome, Part, Refusal};
+
+impl Outcome {
+    /// The code of a refusal, and [`Code::Other`] for any other outcome.
+    pub(crate) fn code(&self) -> Code {
+        if let Outcome::NotCommitted(refusal) = self { refusal.code } else { Code::Other }
+    }
+}
 
 pub(crate) fn not_committed(reason: impl Into<String>) -> Outcome {
-    Outcome::NotCommitted { reason: reason.into(), retry: true }
+    Outcome::NotCommitted(Refusal::temporary(reason))
 }
 
 pub(crate) fn unknown(reason: impl Into<String>) -> Outcome {

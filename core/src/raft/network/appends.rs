@@ -177,7 +177,7 @@ impl AppendStream {
             };
             stream.ended = true;
             lock(&sent.in_flight).clear();
-            Some((Err(connection.error(TransportError::Refused(refusal))), stream))
+            Some((Err(connection.error(TransportError::refusal(refusal))), stream))
         })
         .boxed()
     }
@@ -256,7 +256,7 @@ impl AppendStream {
             // openraft must not get this reply. Otherwise openraft could commit entries that no majority has.
             _ => {
                 let text = format!("{target} has sent the reply {reply:?}, which does not fit the request");
-                return Err(connection.error(TransportError::Refused(text)));
+                return Err(connection.error(TransportError::refusal(text)));
             }
         }
         match reply {
@@ -275,7 +275,7 @@ impl AppendStream {
                      one. If that is lost, move the copy aside, and use --replace (`NodeBuilder::replace`)"
                 );
                 let text = format!("{target} lacks the entry {at}, which it has acknowledged");
-                return Err(connection.error(TransportError::Refused(text)));
+                return Err(connection.error(TransportError::refusal(text)));
             }
             AppendReply::HigherVote(vote) => {
                 return connection.check_term(term, vote).map(AppendReply::HigherVote);

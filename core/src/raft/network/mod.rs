@@ -173,7 +173,7 @@ impl Connection {
     fn check_term(&self, own: u64, vote: Vote) -> Result<Vote, RPCError<Types>> {
         terms::check_reply(own, vote).map_err(|reason| {
             crate::throttled!(warn, node = self.target.node, reason, "refused a reply");
-            self.error(TransportError::Refused(reason))
+            self.error(TransportError::refusal(reason))
         })?;
         // After a false request in this node's name, the peer has a later vote for this node. openraft would adopt that vote, but would
         // not step down. So it gets only the term.
@@ -205,7 +205,7 @@ impl Connection {
         let reply = VoteReply { vote: self.check_term(asked.term, reply.vote)?, ..reply };
         self.peers.check_runs(self.target, &reply.runs).map_err(|reason| {
             crate::throttled!(error, reason, "did not count a vote");
-            self.error(TransportError::Refused(reason))
+            self.error(TransportError::refusal(reason))
         })?;
         Ok(to_vote_response(reply))
     }
@@ -270,7 +270,7 @@ impl Connection {
         }
         let now = runtime::Instant::now();
         if self.offered_at.is_some_and(|at| at.until(now) < self.stall) {
-            return Err(self.error(TransportError::Refused(format!("node {} has no room", self.target.node))));
+            return Err(self.error(TransportError::refusal(format!("node {} has no room", self.target.node))));
         }
         self.offered_at = Some(now);
         Ok(())
@@ -387,7 +387,7 @@ impl RaftNetworkV2<Types> for Connection {
         let route = self.peers.route(self.target);
         let asked = from_raft_vote(&request.vote);
         if self.succession.is_premature(asked.term.saturating_sub(1), self.peers.patience().now()).await {
-            return Err(self.error(TransportError::Refused("the leader may only have paused".to_owned())));
+            return Err(self.error(TransportError::refusal("the leader may only have paused")));
         }
         let endpoint = self.endpoint();
         let call = endpoint.pre_vote(route, self.to_vote_request(request));

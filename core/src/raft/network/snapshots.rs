@@ -25,7 +25,6 @@ use crate::ports::runtime::{self, Instant};
 use crate::ports::snapshot_store::SnapshotId;
 use crate::ports::transport::{
     Hello, Route, SnapshotChunk, SnapshotOffer, SnapshotProgress, SnapshotReply, TransportError, calls,
-    refusal,
 };
 use crate::raft::machine::SnapshotHandle;
 use crate::raft::snapshots::images::{Image, STREAMED};
@@ -128,7 +127,7 @@ impl Connection {
             (self.endpoint(), self.peers.route(self.target));
         let hello = Hello { cluster, cluster_key, from, group, model: replica.model(), ..Hello::default() };
         if self.call(RPCTypes::InstallSnapshot, self.stall, endpoint.hello(hello)).await?.id != to {
-            return Err(self.error(TransportError::Refused("another incarnation answers".to_owned())));
+            return Err(self.error(TransportError::refusal("another incarnation answers")));
         }
         let index = checkpoint.meta().numbering.last_index;
         let image = self.machine.images.of(replica.clone(), checkpoint);
@@ -165,8 +164,7 @@ impl Connection {
     async fn pause_after_refusal(&self, image: SnapshotHandle, error: &TransportError) {
         let (node, mib) = (self.target.node, (image.id().length + image.content_bytes()).div_ceil(1 << 20));
         let text = format!(
-            "node {node} refuses the copy of a store, for which it needs about {mib} MiB of room: {}",
-            refusal::text(&error.to_string())
+            "node {node} refuses the copy of a store, for which it needs about {mib} MiB of room: {error}"
         );
         self.raise_alarm(text);
         if runtime::blocking(move || io::copy(&mut image.open()?, &mut io::sink())).await.is_err() {
@@ -183,7 +181,7 @@ impl Connection {
     ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
         // openraft would treat this rejection as a success, because the vote is not higher than its own.
         if vote.term == own.term && vote.node != own.node {
-            return Err(self.error(TransportError::Refused("it follows another leader".to_owned())));
+            return Err(self.error(TransportError::refusal("it follows another leader")));
         }
         Ok(SnapshotResponse::new(to_raft_vote(self.check_term(own.term, vote)?)))
     }
@@ -215,7 +213,7 @@ impl Connection {
                 .permits(self.target, base.index, history.keeper.better_than(base, log_time))
                 .await
         {
-            return Err(self.error(TransportError::Refused("the snapshot falls short".to_owned())));
+            return Err(self.error(TransportError::refusal("the snapshot falls short")));
         }
         let turn = self.peers.shares().transfer_turn(self.target.node).await;
         // If newer snapshots have replaced the file meanwhile, consensus tries again with the newest.
@@ -241,14 +239,10 @@ impl Connection {
         self.to_snapshot_response(own, vote)
     }
 
+    /// Fails while the follower is down or takes no part yet. A stream would fail then, and cost the follower a file.
     async fn takes_streamed_image(&self) -> Result<bool, RPCError<Types>> {
         let endpoint = self.endpoint();
-        let asking = async {
-            match calls::takes_streamed_image(&*endpoint, self.peers.route(self.target)).await {
-                Err(error) if calls::is_unknown(&error) => Ok(false),
-                answer => answer,
-            }
-        };
+        let asking = calls::takes_streamed_image(&*endpoint, self.peers.route(self.target));
         self.call(RPCTypes::InstallSnapshot, self.stall, asking).await
     }
 

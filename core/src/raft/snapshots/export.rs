@@ -27,7 +27,7 @@ pub(crate) fn export(file: Arc<dyn SnapshotFile>, held: Reservation) -> Replies<
         Some(match runtime::blocking(move || reader.read_raw(offset, PIECE_BYTES)).await {
             Ok(bytes) if bytes.is_empty() => {
                 let text = format!("the snapshot file ends at byte {offset} of {length}");
-                (Err(TransportError::Refused(text)), None)
+                (Err(TransportError::refusal(text)), None)
             }
             Ok(bytes) => {
                 let next = offset + bytes.len() as u64;

@@ -148,7 +148,7 @@ impl SnapshotManager {
                     self.report(&error, next);
                     for request in requests.drain(..) {
                         let refusal = "no snapshot could be taken; the log of this node says why".to_owned();
-                        let _ = request.done.send(Err(TransportError::Refused(refusal)));
+                        let _ = request.done.send(Err(TransportError::refusal(refusal)));
                     }
                     requests.extend(self.wait_to_retry(next, disk).await);
                 }
@@ -358,7 +358,7 @@ impl SnapshotManagerHandle {
         let newest = runtime::blocking(move || snapshots.latest()).await;
         newest
             .map_err(|error| TransportError::refused("the snapshot cannot be read", &error))?
-            .ok_or_else(|| TransportError::Refused("there is no snapshot".to_owned()))
+            .ok_or_else(|| TransportError::refusal("there is no snapshot"))
     }
 
     /// Checks the newest snapshot file, and replaces a damaged file with a new snapshot. Call this function when the snapshot could not be
@@ -383,5 +383,5 @@ fn no_image(error: io::Error) -> TransportError {
 }
 
 fn refused(reason: &str) -> TransportError {
-    TransportError::Refused(reason.to_owned())
+    TransportError::refusal(reason)
 }

@@ -58,7 +58,7 @@ impl From<TransportError> for Failure {
 
 impl Failure {
     fn refused(reason: &str) -> Failure {
-        Failure::Transfer(TransportError::Refused(reason.to_owned()))
+        Failure::Transfer(TransportError::refusal(reason))
     }
 
     fn is_lack_of_room(&self) -> bool {
@@ -142,10 +142,10 @@ impl SnapshotInstaller {
         if let Some(store) = self.provenance.replica.store().cloned()
             && let Some(earlier) = runtime::blocking(move || store.uninstalled_checkpoint()).await
         {
-            consensus.install(offer.vote, earlier).await.map_err(TransportError::Refused)?;
+            consensus.install(offer.vote, earlier).await.map_err(TransportError::refusal)?;
         }
         if let Some(own) = self.in_place_of(offer).await {
-            let vote = consensus.install(offer.vote, own).await.map_err(TransportError::Refused)?;
+            let vote = consensus.install(offer.vote, own).await.map_err(TransportError::refusal)?;
             return send_done(replies, vote).await;
         }
         if let Some(store) = self.provenance.replica.store().filter(|_| offer.id.length == STREAMED) {
@@ -241,7 +241,7 @@ impl SnapshotInstaller {
 
 async fn install(consensus: &Consensus, vote: Vote, file: Arc<dyn SnapshotFile>) -> Result<Vote, Failure> {
     crate::sometimes!("a received snapshot is durable, but not installed yet");
-    let own = consensus.install(vote, file).await.map_err(TransportError::Refused)?;
+    let own = consensus.install(vote, file).await.map_err(TransportError::refusal)?;
     crate::sometimes!("a snapshot is installed from a leader");
     Ok(own)
 }
@@ -289,7 +289,7 @@ fn check_offset(chunk: &SnapshotChunk, expected: u64) -> TransportResult<()> {
 }
 
 async fn send_reply(replies: &ReplySender, reply: SnapshotReply) -> TransportResult<()> {
-    let gone = |_| TransportError::Refused("the sender has closed the stream".to_owned());
+    let gone = |_| TransportError::refusal("the sender has closed the stream");
     replies.send(Ok(reply)).await.map_err(gone)
 }
 

@@ -7,7 +7,7 @@ use crate::error::{Cause, QueryError};
 use crate::history::{History, ReplayError, jobs};
 use crate::ports::budget::Account;
 use crate::ports::runtime::{self, Instant};
-use crate::ports::transport::{Read, refusal};
+use crate::ports::transport::Read;
 use crate::replica::{JobSize, Readable};
 use crate::service::allowance::Allowance;
 use crate::service::context::Context;
@@ -93,11 +93,7 @@ impl QueryServer {
     }
 
     pub(crate) fn unavailable(&self, reason: &str, cause: Cause) -> QueryError {
-        QueryError::Unavailable {
-            reason: refusal::text(reason),
-            cause,
-            applied: Some(self.replica.reached()),
-        }
+        QueryError::Unavailable { reason: reason.to_owned(), cause, applied: Some(self.replica.reached()) }
     }
 }
 

@@ -132,8 +132,7 @@ impl QueryServer {
         };
         // A stopped node applies no more entries. The error tells the client to ask another node.
         let refusal = stream::iter([()]).filter_map(move |()| {
-            let refusal =
-                reason.refusal().map(|reason| Err(TransportError::Refused(reason.summary().to_owned())));
+            let refusal = reason.refusal().map(|reason| Err(TransportError::refusal(reason.summary())));
             std::future::ready(refusal)
         });
         held_until_sent(outgoing).take_until(stopped).chain(refusal).boxed()

@@ -229,7 +229,7 @@ async fn node_that_stops_tells_waiting_clients() {
     client.expect_silence().await;
     server.stop.set(crate::error::Stopped::Shutdown);
     let error = client.replies.next().await.unwrap().unwrap_err();
-    assert_eq!(error, TransportError::Refused("the node was shut down".to_owned()));
+    assert_eq!(error, TransportError::refusal("the node was shut down"));
     assert!(client.replies.next().await.is_none());
 }
 

@@ -117,7 +117,7 @@ impl Source {
         tokio::select! {
             biased;
             () = self.replica.wait_index(index) => Ok(()),
-            reason = failure => Err(TransportError::Refused(reason)),
+            reason = failure => Err(TransportError::refusal(reason)),
         }
     }
 }
@@ -344,7 +344,7 @@ impl Feed {
             && !self.is_pinned
             && self.subscriber.wait(self.source.replica.is_blocked(BLOCKED_MAX)).await?
         {
-            return Err(TransportError::Refused("this node's service is blocked".to_owned()).into());
+            return Err(TransportError::refusal("this node's service is blocked").into());
         }
         let file = self.subscriber.wait(self.source.snapshots.snapshot_with(self.next)).await??;
         let (index, version) = (file.meta().numbering.last_index, file.meta().service_version());

@@ -12,7 +12,7 @@ use super::{End, Feed, MESSAGE_BYTES_MAX, RETRY_INTERVAL};
 use crate::format::output::{messages, take_output};
 use crate::history::{ReplayError, jobs};
 use crate::ports::runtime::{self, Instant};
-use crate::ports::transport::{IfPurged, SubscribeReply, TransportError};
+use crate::ports::transport::{IfPurged, SubscribeReply};
 use crate::read::history_server::summary;
 use crate::replica::tap::OpenTap;
 
@@ -40,7 +40,7 @@ impl Feed {
                 // Any other failure may concern a record that this subscriber does not need.
                 let backfill = self.source.backfill(tap, &self.subscriber.account, self.next);
                 if let Err(error @ ReplayError::Busy) = self.subscriber.wait(backfill).await? {
-                    return Err(TransportError::Refused(error.to_string()).into());
+                    return Err(error.refusal().into());
                 }
             } else {
                 match self.send_replayed(tap, room).await? {
@@ -49,7 +49,7 @@ impl Feed {
                         runtime::sleep(RETRY_INTERVAL).await
                     }
                     Err(error @ ReplayError::Busy) => {
-                        return Err(TransportError::Refused(error.to_string()).into());
+                        return Err(error.refusal().into());
                     }
                     Err(error) => {
                         return self.subscriber.send_reply(SubscribeReply::Failed(summary(&error))).await;

@@ -19,7 +19,7 @@ impl Feed {
     /// Called when this log has purged the next record to send. `first` is the first log index that this log still has. Sends the missing
     /// records from the log of another node. If no other node has the missing records, `if_purged` decides what the subscriber gets.
     pub(super) async fn fill_gap(&mut self, mut first: u64, if_purged: IfPurged) -> Result<(), End> {
-        let refuse = |reason: &str| Err(TransportError::Refused(reason.to_owned()).into());
+        let refuse = |reason: &str| Err(TransportError::refusal(reason).into());
         self.entry = None;
         // Log indexes begin at 1. A subscriber that asks for 0 wants the state.
         if self.next > 0 {
@@ -87,10 +87,7 @@ impl Feed {
                 Ok(Some(Ok(SubscribeReply::Idle))) => {}
                 // Another holder would send the record's first pieces again.
                 _ if is_within_record => {
-                    return Err(TransportError::Refused(
-                        "the other node has failed within a record".to_owned(),
-                    )
-                    .into());
+                    return Err(TransportError::refusal("the other node has failed within a record").into());
                 }
                 Ok(Some(Ok(SubscribeReply::Failed(reason)))) => return Ok(Some(reason)),
                 // The other node has failed, or has also purged the next record.

@@ -13,7 +13,8 @@ use crate::ports::limits::BATCH_BYTES_MAX;
 use crate::ports::runtime::Instant;
 use crate::ports::transport::Outcome;
 use crate::ports::transport::outcome::not_committed;
-use crate::ports::transport::refusal::{Code, NO_KEYS_YET, SESSIONS_FULL};
+use crate::ports::transport::refusal::{Code, Refusal};
+use crate::ports::transport::refusal_wire::NO_KEYS_YET;
 use crate::service::machine::check_version;
 use crate::service::panics::contain;
 use crate::session::Admission;
@@ -25,6 +26,9 @@ use crate::write::planner::ExecutionTimer;
 /// message. Without this limit, small requests with large outcomes could make an entry too large for a message. Such an entry would be
 /// appended, but could never be replicated.
 const OUTCOME_BYTES_MAX: usize = BATCH_BYTES_MAX - PAYLOAD_BYTES_MAX - RECORD_HEADER_BYTES;
+
+const SESSIONS_FULL: &str = "the memory for sessions is full; try again when clients have received earlier replies, or when \
+                             sessions have expired";
 
 const KEYS_FULL: &str =
     "the budget for plain and timed keys is full: try again later, or raise it with `lovebird keys`";
@@ -49,7 +53,8 @@ impl LeaderState {
         let admitted = self.admit(number);
         // The session may only say "not yet", because an earlier command is missing. Then the checks below still run:
         // if they refuse this command for good, its client need not send it again to learn that.
-        let must_wait = matches!(admitted, Err(Decision::Refused(Outcome::NotCommitted { retry: true, .. })));
+        let must_wait =
+            matches!(admitted, Err(Decision::Refused(Outcome::NotCommitted(Refusal { retry: true, .. }))));
         if admitted.is_err() && !must_wait {
             return admitted;
         }
@@ -147,10 +152,9 @@ impl LeaderState {
             }
             Admission::Full => {
                 crate::sometimes!("a command is refused since there is no memory for its reply");
-                Decision::Refused(Outcome::NotCommitted {
-                    reason: Code::SessionsFull.mark(SESSIONS_FULL),
-                    retry: false,
-                })
+                Decision::Refused(Outcome::NotCommitted(
+                    Refusal::permanent(SESSIONS_FULL).with_code(Code::SessionsFull),
+                ))
             }
             Admission::Expired => {
                 crate::sometimes!("a command comes in a session that is not known any more");
@@ -162,10 +166,14 @@ impl LeaderState {
     fn admit_key(&self, key: Once, number: Number) -> Result<(), Decision> {
         if !self.version_entry.versions.allow_once_keys() {
             if self.version_entry.hold.is_some() {
-                return Err(Decision::Refused(final_refusal(NO_KEYS_YET)));
+                return Err(Decision::Refused(Outcome::NotCommitted(
+                    Refusal::permanent(NO_KEYS_YET).with_code(Code::NoKeysYet),
+                )));
             }
             self.need.urge(KEYS_VERSION);
-            return Err(Decision::Refused(not_committed(NO_KEYS_YET)));
+            return Err(Decision::Refused(Outcome::NotCommitted(
+                Refusal::temporary(NO_KEYS_YET).with_code(Code::NoKeysYet),
+            )));
         }
         if let Some(stored) = self.sessions.once.other_form(key.id) {
             return Err(match Once::is_bound(key.id) && Once::is_bound(stored) {
@@ -180,7 +188,7 @@ impl LeaderState {
             Admission::Expired | Admission::Settled => Outcome::ReplyGone { index: 0 },
             Admission::Early => final_refusal("a key can be remembered for at most 366 days"),
             Admission::Full => {
-                Outcome::NotCommitted { reason: Code::SessionsFull.mark(KEYS_FULL), retry: false }
+                Outcome::NotCommitted(Refusal::permanent(KEYS_FULL).with_code(Code::SessionsFull))
             }
         }))
     }
@@ -189,12 +197,14 @@ impl LeaderState {
     fn validate(&self, payload: &[u8]) -> Result<(), Decision> {
         let needed = contain(|| (self.validator)(payload)).unwrap_or_else(|panic| {
             crate::throttled!(error, %panic, "the service panicked while it decoded a command; the command is refused");
-            Err(CodecError("the service panicked while it decoded it; see the leader's log".to_owned()))
+            Err(CodecError::new("the service panicked while it decoded it; see the leader's log".to_owned()))
         });
         needed.and_then(|needed| check_version(needed, self.version_entry.versions.service)).map_err(
             |error| {
                 crate::sometimes!("a command that replicas could not apply is refused");
-                Decision::Refused(final_refusal(&format!("the leader refused the command: {error}")))
+                Decision::Refused(Outcome::NotCommitted(
+                    error.within("the leader refused the command").into(),
+                ))
             },
         )
     }

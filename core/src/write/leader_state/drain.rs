@@ -9,7 +9,8 @@ use crate::format::entry::EntryKind;
 use crate::format::identity::ClusterId;
 use crate::format::link::LinkId;
 use crate::format::record::{Number, push_record};
-use crate::ports::transport::outcome::not_committed;
+use crate::ports::transport::Outcome;
+use crate::ports::transport::refusal::{Code, Refusal};
 
 impl LeaderState {
     /// Makes the leader follow the orders for this cluster.
@@ -33,12 +34,13 @@ impl LeaderState {
     /// Checks that the stage admits a new command. A client tries again by itself, so a short stop only delays it.
     pub(super) fn check_drain(&self, number: Number) -> Result<(), Decision> {
         let drain = &self.sessions.drain;
+        let drained = |reason| Outcome::NotCommitted(Refusal::temporary(reason).with_code(Code::Drained));
         Err(Decision::Refused(match drain.stage_in(self.cluster) {
             _ if drain.is_vacated => final_refusal(VACATED),
             Stage::Open => return Ok(()),
             Stage::Draining if LinkId::of(number).is_some() => return Ok(()),
-            Stage::Draining | Stage::Frozen => not_committed(DRAINED),
-            Stage::Retired => not_committed(RETIRED),
+            Stage::Draining | Stage::Frozen => drained(DRAINED),
+            Stage::Retired => drained(RETIRED),
         }))
     }
 }

@@ -25,7 +25,7 @@ use crate::format::record::{Number, RecordRef, push_record, records_in};
 use crate::format::versions::{FORK_VERSION, KEYS_VERSION, VersionEntry};
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;
-use crate::ports::transport::refusal::Code;
+use crate::ports::transport::refusal::{Code, Refusal};
 use crate::ports::transport::{Outcome, ProposalKind};
 use crate::replica::LeaderStart;
 use crate::replica::need::Need;
@@ -88,7 +88,9 @@ impl Decision {
         match self {
             Decision::Enter(_) | Decision::Duplicate(_) => false,
             Decision::Refused(_) if planted::is(Bug::UnconfirmedVerdict) => false,
-            Decision::Refused(outcome) => !matches!(outcome, Outcome::NotCommitted { retry: true, .. }),
+            Decision::Refused(outcome) => {
+                !matches!(outcome, Outcome::NotCommitted(Refusal { retry: true, .. }))
+            }
         }
     }
 }
@@ -176,8 +178,8 @@ impl LeaderState {
 
     /// Plans a batch of which nothing may enter the log. Each record that is certainly new gets `refusal`, and a
     /// duplicate gets its reply. The plan has no entry, so the caller must confirm the leadership in another way.
-    pub(super) fn refuse_all(&self, batch: Batch, refusal: &str) -> Plan {
-        let refused = |retry| Decision::Refused(Outcome::NotCommitted { reason: refusal.to_owned(), retry });
+    pub(super) fn refuse_all(&self, batch: Batch, refusal: &Refusal) -> Plan {
+        let refused = |retry| Decision::Refused(Outcome::NotCommitted(Refusal { retry, ..refusal.clone() }));
         let decide = |record: RecordRef<'_>| match batch.kind {
             // The session of a known name may have committed the command for which its client opens it again.
             ProposalKind::Openings => {
@@ -185,7 +187,9 @@ impl LeaderState {
                 refused(opening.is_ok_and(|opening| self.sessions.knows_name(&opening.name)))
             }
             ProposalKind::Commands => match self.admit(record.number) {
-                Ok(()) | Err(Decision::Refused(Outcome::NotCommitted { retry: true, .. })) => refused(false),
+                Ok(()) | Err(Decision::Refused(Outcome::NotCommitted(Refusal { retry: true, .. }))) => {
+                    refused(false)
+                }
                 Err(Decision::Duplicate(number)) => Decision::Duplicate(number),
                 // Any other verdict, such as an expiry, may depend on a log time that no entry has recorded yet.
                 Err(_) => refused(true),
@@ -403,13 +407,12 @@ fn entering_records(batch: &[u8], decisions: &[Decision]) -> Bytes {
 }
 
 fn key_reused() -> Outcome {
-    let reason = Code::KeyReused.mark("the key was used for another request: choose a new key");
-    Outcome::NotCommitted { reason, retry: false }
+    let refusal = Refusal::permanent("the key was used for another request: choose a new key");
+    Outcome::NotCommitted(refusal.with_code(Code::KeyReused))
 }
 
 fn final_refusal(reason: &str) -> Outcome {
-    // The reason may quote the service, whose words must not choose the code.
-    Outcome::NotCommitted { reason: Code::Other.mark(reason), retry: false }
+    Outcome::NotCommitted(Refusal::permanent(reason))
 }
 
 #[cfg(all(test, not(madsim)))]

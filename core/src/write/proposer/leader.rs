@@ -20,6 +20,7 @@ use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::Confirm;
 use crate::ports::transport::outcome::not_committed;
+use crate::ports::transport::{Outcome, Refusal};
 use crate::raft::{LeadershipWatch, ProposeFailure, STOPPED};
 use crate::replica::AppliedEntry;
 use crate::service::Model;
@@ -184,7 +185,7 @@ impl Leader<'_> {
         // The entry needs room on this disk, and on those of a majority.
         match self.proposer.room_for(batch.kind, batch.batch.len()).await {
             Verdict::Propose => {}
-            Verdict::Refuse(reason) => return self.refuse(batch, &reason).await,
+            Verdict::Refuse(refusal) => return self.refuse(batch, refusal).await,
             Verdict::AwaitHandOver => {
                 batch.finish(not_committed("the leader has no room on its disk, and is about to hand over"));
                 return Ok(());
@@ -208,16 +209,16 @@ impl Leader<'_> {
     }
 
     /// Refuses the new commands of a batch for good, without writing anything.
-    async fn refuse(&mut self, batch: Batch, reason: &str) -> Result<(), Ended> {
+    async fn refuse(&mut self, batch: Batch, refusal: Refusal) -> Result<(), Ended> {
         // A later leader may have committed an earlier attempt. So a majority must confirm that there is none.
         let consensus = &self.proposer.consensus;
         let confirming = consensus.read_index(Confirm::Quorum);
         let confirmed = self.proposer.while_leading(self.term, self.watch, confirming).await;
         if !matches!(confirmed, Some(Ok(_))) || !leads(consensus.leadership(), self.term) {
-            batch.finish(not_committed(reason));
+            batch.finish(Outcome::NotCommitted(refusal));
             return confirmed.map(drop).ok_or(Ended);
         }
-        let plan = self.working()?.refuse_all(batch, reason);
+        let plan = self.working()?.refuse_all(batch, &refusal);
         self.finish((plan, None))
     }
 

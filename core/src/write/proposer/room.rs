@@ -7,13 +7,13 @@ use crate::peers::shortage::Shortage;
 use crate::ports::extension::Holder;
 use crate::ports::runtime::lock;
 use crate::ports::transport::ProposalKind;
-use crate::ports::transport::refusal::Code;
+use crate::ports::transport::refusal::{Code, Refusal};
 
 /// What the leader does with a batch.
 pub(super) enum Verdict {
     Propose,
     /// New commands are not committed, for this reason.
-    Refuse(String),
+    Refuse(Refusal),
     /// Only the leader lacks room. The clients try again, and then find another leader.
     AwaitHandOver,
 }
@@ -64,7 +64,7 @@ impl Proposer {
         if !kinds.is_empty() {
             reason += &format!(". The log is held by {}, as `lovebird status` shows", kinds.join(" and "));
         }
-        Verdict::Refuse(Code::LimitReached.mark(reason))
+        Verdict::Refuse(Refusal::temporary(reason).with_code(Code::LimitReached))
     }
 
     fn answers(&self, id: RaftId) -> bool {

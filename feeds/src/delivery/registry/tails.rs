@@ -1,4 +1,4 @@
-//! The records that a backup has carried. They stay in the restored registry until their feeds have delivered them.
+//! The records that a backup of release 0.2.1 has carried. They stay in the restored registry until their feeds have delivered them.
 //!
 //! **These types are a data format.**
 
@@ -56,13 +56,6 @@ pub(crate) struct NextCarried {
 }
 
 impl Carried {
-    pub(crate) fn of(
-        RawRecord { index, term, time_ns, payload, events, .. }: RawRecord,
-        reads_events: bool,
-    ) -> Carried {
-        Carried { index, term, time_ns, items: if reads_events { events } else { payload } }
-    }
-
     pub(crate) fn into_record(self) -> RawRecord {
         let Carried { index, term, time_ns, items } = self;
         let (kind, payload, reply) = (EntryKind::Commands, items.clone(), Bytes::new());

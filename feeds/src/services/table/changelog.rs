@@ -160,7 +160,7 @@ impl<K: TableKey, V: Data> GroupReader<K, V> {
         };
         let (mut changes, mut bytes) = (Vec::new(), 0);
         while let Some(record) = next {
-            let failed = |CodecError(reason)| {
+            let failed = |CodecError(reason, ..)| {
                 ChangelogError::Subscribe(SubscribeError::Codec { index: record.index, reason })
             };
             bytes += record.events.len();

@@ -42,8 +42,8 @@ impl<T: AnyTable> From<GroupClient<T>> for TableClient<T::Key, T::Value> {
     }
 }
 
-pub(super) fn other_types(CodecError(reason): CodecError) -> QueryError {
-    QueryError::Codec { reason }
+pub(super) fn other_types(CodecError(reason, ..): CodecError) -> QueryError {
+    QueryError::Codec { reason, is_too_large: false }
 }
 
 impl<K: TableKey, V: Data> TableClient<K, V> {

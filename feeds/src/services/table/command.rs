@@ -203,7 +203,7 @@ impl<K: TableKey, V: Data> Step<K, V> {
         ];
         match limits.into_iter().find(|(size, limit, _)| size > limit) {
             Some((size, limit, what)) => {
-                Err(CodecError(format!("a table allows {limit} {what}, not {size}")))
+                Err(CodecError::new(format!("a table allows {limit} {what}, not {size}")))
             }
             None => self.error.clone().map_or(Ok(()), Err),
         }

@@ -146,6 +146,6 @@ pub fn encode_query<Q: Data>(query: &Q) -> Result<Bytes, CodecError> {
 pub fn decode_answer<A: Data>(bytes: &[u8]) -> Result<A, CodecError> {
     match unpack(bytes)? {
         Answer::Value(answer) => Ok(answer),
-        _ => Err(CodecError("the job has not passed the query on".to_owned())),
+        _ => Err(CodecError::new("the job has not passed the query on".to_owned())),
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::backups::{BackupHold, HOLD_TIME, Obstacle};
-use lovebird_core::ports::transport::refusal::{self, Code};
+use lovebird_core::ports::transport::refusal::Code;
 use lovebird_core::ports::transport::{Endpoint, Transport, TransportError, TransportResult, calls};
 
 use crate::clock::{CLOCKS_APART_MAX, nanos, rounded_up};
@@ -136,10 +136,7 @@ impl Cluster {
         // This question follows the cut, so its answer has each skip on which the cut's ends are built.
         let holders: BTreeSet<_> = cut.groups.values().flat_map(|group| &group.holders).copied().collect();
         let asking = calls::risky_skips(&*node, 0, Vec::from_iter(holders));
-        let risky_skips = match self.call(address, CUT_TIMEOUT, asking).await {
-            Err(Error::OlderNodes(_)) => Vec::new(),
-            answer => answer?,
-        };
+        let risky_skips = self.call(address, CUT_TIMEOUT, asking).await?;
         *lock(&self.members) = cut.addresses.values().cloned().collect();
         // The obstacle may be in the view of this node alone.
         match cut.obstacle {
@@ -212,16 +209,18 @@ impl Cluster {
     ) -> Result<T, Error> {
         let reason = match runtime::timeout(timeout, call).await {
             Ok(Ok(answer)) => return Ok(answer),
-            Ok(Err(TransportError::Refused(reason))) if Code::of(&reason) == Code::UnknownCall => {
-                return Err(Error::OlderNodes(format!("the node at {address} runs an older release")));
-            }
-            Ok(Err(TransportError::Refused(reason))) => {
-                return Err(Error::Unavailable(format!("{address} says: {}", refusal::text(&reason))));
+            Ok(Err(TransportError::Refused(refusal))) => {
+                let reason = format!("{address} says: {refusal}");
+                return Err(if refusal.code == Code::UnknownCall {
+                    Error::Refused(reason)
+                } else {
+                    Error::Unavailable(reason)
+                });
             }
             Ok(Err(error @ TransportError::Denied(_))) => {
                 // The next connection may have a renewed certificate.
                 self.suspect(address);
-                return Err(Error::Refused(refusal::text(&error.to_string())));
+                return Err(Error::Refused(error.to_string()));
             }
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("{address} does not answer within {timeout:?}"),
@@ -234,7 +233,9 @@ impl Cluster {
 pub(crate) fn check_obstacle(cut: &Cut) -> Result<(), Error> {
     match cut.obstacle.clone() {
         None => Ok(()),
-        Some(Obstacle::OlderNodes(reason)) => Err(Error::OlderNodes(reason)),
+        Some(Obstacle::OlderNodes(reason)) => {
+            Err(Error::Refused(format!("{reason}: {}", calls::WAY_FROM_OLDER_RELEASES)))
+        }
         Some(Obstacle::Unavailable(reason)) => Err(Error::Unavailable(reason)),
     }
 }

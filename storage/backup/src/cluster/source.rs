@@ -4,12 +4,12 @@ use std::io;
 use std::time::Duration;
 
 use lovebird_core::client::operator::{Operator, OperatorError};
-use lovebird_core::format::directory::deleted_reason;
 use lovebird_core::format::entry::decode_entries;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::backups::{End, Entries, GroupEnd, Life};
 use lovebird_core::ports::transport::calls;
+use lovebird_core::ports::transport::refusal_wire::denies_deleted_name;
 use lovebird_storage::snapshot::inspect::{Depth, FileView, inspect_file};
 
 use super::{Cluster, Cut, TIMEOUT_MIN, most_telling};
@@ -88,13 +88,11 @@ impl<'a> Source<'a> {
         self.cluster.patience.max(TIMEOUT_MIN)
     }
 
-    /// One node of an older release is no reason to give up, because the cut has found enough others.
-    fn failed(&self, mut errors: Vec<Error>) -> Error {
-        errors.retain(|error| !matches!(error, Error::OlderNodes(_)));
+    fn failed(&self, errors: Vec<Error>) -> Error {
         let name = self.group.label.split('/').next().unwrap_or_default();
         match most_telling(errors) {
             // The next cut lacks a deleted group, so another attempt succeeds.
-            Error::Refused(reason) if reason.contains(&deleted_reason(name)) => {
+            Error::Refused(reason) if denies_deleted_name(&reason, name) => {
                 Error::Unavailable(format!("{name} was deleted during the copy"))
             }
             Error::Unavailable(reason) => {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use lovebird::directory::DIRECTORY_GROUP;
-use lovebird::{Divergence, GroupId, NodeId, Operator, OperatorError, ReplicaActivity};
+use lovebird::{Divergence, GroupId, NodeId, Operator, OperatorError};
 use lovebird_core::ports::transport::{HistoryReply, Question};
 
 use super::Cluster;
@@ -34,9 +34,7 @@ const STOPPED_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(cluster: &Cluster, is_one_group: bool, output: &mut Output) -> Result<(), Failure> {
     let failed = |error| cluster.failure(TASK, error, "status");
-    let Holders { mut running, mut silent } = Holders::find(cluster, TASK).await?;
-    // An older build knows no audit.
-    silent.extend(running.extract_if(.., |_, (status, _)| status.history.is_none()).map(|(id, _)| id));
+    let Holders { running, silent } = Holders::find(cluster, TASK).await?;
     let mut known = Vec::new();
     for (_, node) in running.values() {
         known.extend(divergences_of(node).await.map_err(failed)?);
@@ -83,7 +81,7 @@ async fn groups_that_differ(cluster: &Cluster, map: &GroupMap) -> Result<Vec<Str
         .map(async |(group, node, replica)| {
             let node = cluster.node(&map.nodes[&node].address).for_group(group);
             // A replica that has not started cannot answer, however long the tool waits.
-            let is_stopped = matches!(replica.activity, ReplicaActivity::Stopped(_));
+            let is_stopped = replica.activity.why_not_running().is_some();
             let timeout = if is_stopped { cluster.timeout.min(STOPPED_TIMEOUT) } else { cluster.timeout };
             match divergences_of(&node.with_timeout(timeout)).await {
                 Err(_) if is_stopped => Ok(None),

@@ -80,7 +80,7 @@ impl Report {
         };
         if !self.silent.is_empty() {
             let nodes = render::nodes(self.silent.iter().copied());
-            parts.push(format!("Not compared, for lack of an answer or with an older build: {nodes}."));
+            parts.push(format!("Not compared, for lack of an answer: {nodes}."));
         }
         parts.extend(self.groups.as_ref().map(|groups| match groups.first() {
             Some(first) => format!(

@@ -92,7 +92,7 @@ async fn observe(
             cluster.reload_certificate().unwrap_or_else(|failure| journal.warn(&failure));
         }
         match event {
-            Event::Failed(error @ (Error::Refused(_) | Error::OlderNodes(_))) if !journal.has_worked() => {
+            Event::Failed(error @ Error::Refused(_)) if !journal.has_worked() => {
                 return Err(cluster.backup_failure(TASK, error));
             }
             Event::Failed(error) => journal.fail(&cluster.backup_failure(TASK, error)),

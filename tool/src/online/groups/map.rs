@@ -185,9 +185,8 @@ impl GroupMap {
     /// Describes the directory's own group, or a group of a name.
     pub(crate) fn row(&self, id: GroupId) -> GroupRow {
         let (placement, leader) = (self.directory.placements.get(&id), self.leader(id));
-        let reason = |(node, replica): (NodeId, &ReplicaStatus)| match &replica.activity {
-            ReplicaActivity::Stopped(reason) => Some((node, reason.clone())),
-            ReplicaActivity::Awake | ReplicaActivity::Asleep => None,
+        let reason = |(node, replica): (NodeId, &ReplicaStatus)| {
+            Some((node, replica.activity.why_not_running()?.to_owned()))
         };
         let stopped: BTreeMap<NodeId, String> = self.replicas(id).filter_map(reason).collect();
         let state = match (placement, leader) {
@@ -248,18 +247,8 @@ async fn ask(cluster: &Cluster, addresses: &[String]) -> Vec<NodeAnswer> {
     join_all(addresses.iter().map(ask_one)).await
 }
 
-/// Asks one node. An older release has no groups: it answers a request for its status, but breaks this call each time.
 async fn report_of(cluster: &Cluster, address: &str) -> Result<GroupsReport, TransportError> {
-    let node = cluster.node(address);
-    match node.groups().await.remove(0).1 {
-        Err(TransportError::Broken { .. }) => {}
-        answer => return answer,
-    }
-    let status = node.statuses().await.remove(0).1?;
-    match node.groups().await.remove(0).1 {
-        Err(TransportError::Broken { .. }) => Ok(GroupsReport { node: status.id, ..GroupsReport::default() }),
-        answer => answer,
-    }
+    cluster.node(address).groups().await.remove(0).1
 }
 
 /// Builds the map for the cluster of the first node that has a directory. Returns `None` only if a node's program has no groups of its own,

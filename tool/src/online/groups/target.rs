@@ -47,7 +47,7 @@ impl Target {
         let is_asleep = leader.is_some_and(|(_, replica)| replica.activity == ReplicaActivity::Asleep);
         let sleepers = map
             .replicas(group)
-            .filter(|(_, replica)| is_asleep && !matches!(replica.activity, ReplicaActivity::Stopped(_)))
+            .filter(|(_, replica)| is_asleep && replica.activity.why_not_running().is_none())
             .map(|(node, _)| node);
         let addresses = holders.into_iter().map(|(_, address)| address.clone()).collect();
         Ok(Target { group, label, addresses, sleepers: sleepers.collect() })

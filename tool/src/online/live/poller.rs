@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lovebird::{
-    Health, Member, NodeId, Operator, OperatorError, Report, Role, Standing, Status, TransportError,
-};
+use lovebird::{Health, NodeId, Operator, OperatorError, Report, Status, TransportError};
 use lovebird_core::ports::runtime;
 
 use crate::failure::Failure;
@@ -150,25 +148,6 @@ impl<'a> Poller<'a> {
     }
 }
 
-/// Asks for a report. Older releases send none, so this function estimates their health from their status.
 async fn report_of(node: &Operator) -> Result<Report, TransportError> {
-    match node.reports().await.remove(0).1 {
-        Err(TransportError::Broken { .. }) => {}
-        answer => return answer,
-    }
-    let status = node.statuses().await.remove(0).1?;
-    let answers = |member: &&Member| {
-        member.standing != Standing::Learner
-            && member.following.and_then(|progress| progress.silent_ms).is_some_and(|ms| ms < 2000)
-    };
-    let has_majority = 2 * (1 + status.members.iter().filter(answers).count()) > status.voters().len();
-    let health = match (status.role, status.leader) {
-        (Role::Leader, _) if has_majority => Health::Ready,
-        (Role::Leader, _) | (_, None) => Health::NoLeader,
-        // Nothing shows whether a follower is up to date.
-        (_, Some(_)) => Health::CatchingUp,
-    };
-    let troubles =
-        vec!["this node sends no report, so its health is a guess: it may run an older release".to_owned()];
-    Ok(Report { status, health, measurements: Default::default(), troubles, events: Vec::new() })
+    node.reports().await.remove(0).1
 }

@@ -9,6 +9,7 @@ use lovebird::{Key, OnceKey, Primary, Read, Tls};
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::link::{LinkCursor, LinkId};
 use lovebird_core::format::record::{Number, push_record};
+use lovebird_core::ports::transport::refusal::Refusal;
 use lovebird_core::ports::transport::{Outcome, ProposalKind, ProposeOpen, ProposeRequest, Transport};
 use lovebird_core::session::{Opened, Opening, Order};
 use lovebird_tests::harness::WAIT_TIMEOUT;
@@ -126,7 +127,10 @@ async fn send_record(tls: Tls, node: &str, kind: ProposalKind, number: Number, p
         let requests = stream::iter([request.clone()]).chain(stream::pending()).boxed();
         let reply = endpoint.propose(open, requests).await.unwrap().next().await.unwrap().unwrap();
         assert_eq!(reply.id, 7);
-        if !matches!(reply.outcome, Outcome::Unknown { .. } | Outcome::NotCommitted { retry: true, .. }) {
+        if !matches!(
+            reply.outcome,
+            Outcome::Unknown { .. } | Outcome::NotCommitted(Refusal { retry: true, .. })
+        ) {
             return reply.outcome;
         }
     }

@@ -1,10 +1,10 @@
-//! Release 0.2.0 has neither named calls nor codes of refusals. These tests play its side with plain gRPC.
+//! Refusals on the wire, and a node of release 0.2.0, which has no named calls. These tests play the other side with plain gRPC.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
 use std::task::{Context, Poll};
 
-use lovebird_core::ports::transport::refusal::Code;
+use lovebird_core::ports::transport::refusal::{Code, Refusal};
 use lovebird_core::ports::transport::{Outcome, ProposeReply};
 use tonic::Status;
 use tonic::body::Body;
@@ -13,7 +13,6 @@ use tonic::codegen::{Service, http};
 use super::*;
 use crate::wire::Wire;
 
-/// A node whose replays are all in use.
 #[derive(Clone)]
 struct OlderNode;
 
@@ -26,29 +25,24 @@ impl Service<http::Request<Body>> for OlderNode {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let status = match request.uri().path() {
-            "/lovebird.v1.Clients/Status" => Status::failed_precondition("no replay is free"),
-            _ => Status::unimplemented("unknown method"),
-        };
-        ready(Ok(status.into_http()))
+    fn call(&mut self, _: http::Request<Body>) -> Self::Future {
+        ready(Ok(Status::unimplemented("unknown method").into_http()))
     }
 }
 
 #[tokio::test]
-async fn the_refusals_of_an_older_node_get_their_codes() {
+async fn a_call_that_an_older_node_lacks_names_the_way_on() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxy = GrpcTransport::new().endpoint(&listener.local_addr().unwrap().to_string());
     let connections = tonic::transport::server::TcpIncoming::from(listener);
     tokio::spawn(tonic::transport::Server::builder().serve_with_incoming(OlderNode, connections));
-    for (error, code) in [
-        (in_time(proxy.status(0)).await.err(), Code::NoReplayFree),
-        (in_time(proxy.call("any".to_owned(), Default::default())).await.err(), Code::UnknownCall),
-    ] {
-        assert!(
-            matches!(&error, Some(TransportError::Refused(reason)) if Code::of(reason) == code),
-            "{error:?}"
-        );
+    let named = in_time(proxy.call("any".to_owned(), Default::default())).await.err().unwrap();
+    assert!(
+        matches!(&named, TransportError::Refused(refusal) if refusal.code == Code::UnknownCall),
+        "{named}"
+    );
+    for error in [named, in_time(proxy.report(0)).await.unwrap_err()] {
+        assert!(error.to_string().contains("or go through release 0.2.4 first"), "{error}");
     }
 }
 
@@ -56,7 +50,7 @@ async fn the_refusals_of_an_older_node_get_their_codes() {
 async fn the_text_on_the_wire_has_no_tag_and_the_code_travels_beside_it() {
     for text in ["no replay is free", "all replays are busy"] {
         let mut sockets = Sockets::new();
-        let refusal = TransportError::Refused(Code::NoReplayFree.mark(text));
+        let refusal = TransportError::Refused(Refusal::temporary(text).with_code(Code::NoReplayFree));
         let address = sockets.start(ScriptedNode::new(Behavior::Fail(refusal)).0).await;
         let channel =
             tonic::transport::Endpoint::from_shared(format!("http://{address}")).unwrap().connect_lazy();
@@ -68,13 +62,11 @@ async fn the_text_on_the_wire_has_no_tag_and_the_code_travels_beside_it() {
 }
 
 #[test]
-fn an_outcome_is_read_by_its_code_and_without_one_by_its_sentence() {
+fn an_outcome_is_read_by_its_code() {
     let limit = "seats has reached its limit of 5 commands a second";
-    for (text, sent, code) in [
-        (limit, "", Code::LimitReached),
-        (limit, "other", Code::Other),
-        ("too many seats", "limit-reached", Code::LimitReached),
-    ] {
+    for (text, sent, code) in
+        [(limit, "other", Code::Other), ("too many seats", "limit-reached", Code::LimitReached)]
+    {
         let on_wire = |code: &str| {
             let refusal =
                 proto::NotCommitted { reason: text.to_owned(), retry: false, code: code.to_owned() };
@@ -82,10 +74,10 @@ fn an_outcome_is_read_by_its_code_and_without_one_by_its_sentence() {
         };
         let reply = ProposeReply::from_proto(on_wire(sent)).unwrap();
         assert!(
-            matches!(&reply.outcome, Outcome::NotCommitted { reason, .. } if Code::of(reason) == code),
+            matches!(&reply.outcome, Outcome::NotCommitted(refusal) if refusal.code == code),
             "{reply:?}"
         );
         // A follower passes the outcome on.
-        assert_eq!(reply.into_proto(), on_wire(if sent.is_empty() { "limit-reached" } else { sent }));
+        assert_eq!(reply.into_proto(), on_wire(sent));
     }
 }

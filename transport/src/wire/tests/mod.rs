@@ -14,6 +14,7 @@ use lovebird_core::format::versions::Versions;
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::metadata_store::{Claim, Run};
 use lovebird_core::ports::snapshot_store::SnapshotId;
+use lovebird_core::ports::transport::refusal::Refusal;
 use lovebird_core::ports::transport::*;
 use lovebird_core::service::Model;
 use proptest::option;
@@ -225,7 +226,8 @@ fn one_outcome() -> impl Strategy<Value = Outcome> {
     prop_oneof![
         (any::<u64>(), bytes())
             .prop_map(|(first_index, replies)| Outcome::Committed { first_index, replies }),
-        any::<(String, bool)>().prop_map(|(reason, retry)| Outcome::NotCommitted { reason, retry }),
+        any::<(String, bool)>()
+            .prop_map(|(reason, retry)| Outcome::NotCommitted(Refusal::new(reason, retry))),
         any::<String>().prop_map(|reason| Outcome::Unknown { reason }),
         Just(Outcome::Expired),
         any::<u64>().prop_map(|index| Outcome::ReplyGone { index }),

@@ -5,14 +5,14 @@ use super::*;
 /// Encodes a value.
 pub fn to_cbor(value: &impl Serialize) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::new();
-    value.serialize(&mut Encoder::new(&mut bytes)).map_err(|error| CodecError(error.to_string()))?;
+    value.serialize(&mut Encoder::new(&mut bytes)).map_err(|error| CodecError::new(error.to_string()))?;
     Ok(bytes)
 }
 
 /// Decodes a value, within the limits for new values.
 pub fn from_cbor<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let mut decoder = Decoder::new(bytes, None, DEPTH_MAX, MEMORY_MAX);
-    let value = T::deserialize(&mut decoder).map_err(|error| CodecError(error.0))?;
+    let value = T::deserialize(&mut decoder).map_err(|error| CodecError::new(error.0))?;
     match decoder.left() {
         0 => Ok(value),
         left => Err(left_over(left)),

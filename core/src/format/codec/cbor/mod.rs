@@ -84,5 +84,5 @@ pub(crate) fn read<T: DeserializeOwned>(input: &mut dyn Read) -> io::Result<T> {
 
 fn both<T: DeserializeOwned>(decoder: &mut Decoder<'_>) -> Result<(u32, T), CodecError> {
     let both = u32::deserialize(&mut *decoder).and_then(|version| Ok((version, T::deserialize(decoder)?)));
-    both.map_err(|error| CodecError(error.0))
+    both.map_err(|error| CodecError::new(error.0))
 }

@@ -192,7 +192,6 @@ impl Purger {
                 "the log is kept for a follower that is catching up"
             );
             if yields && row.holder == Holder::Backup {
-                self.holds.history.node.extension.iter().for_each(|extension| extension.end_backup_holds());
                 let text = "a backup or an archive has fallen behind, and the disk has no room to keep the log for it: check `lovebird export`";
                 let telemetry = self.holds.past().replica.telemetry();
                 // The program's `tracing` subscriber may panic. The monitor reports that.
