@@ -13,14 +13,12 @@ const MESSAGES: [&str; 9] =
 const SEARCHES: [&str; 5] = ["contains(", "starts_with(", "ends_with(", "strip_prefix(", "strip_suffix("];
 
 /// The files that may search a message, and why.
-const ALLOWED: [(&str, &str); 7] = [
+const ALLOWED: [(&str, &str); 5] = [
     ("core/src/ports/transport/refusal_wire.rs", "reads the wire of release 0.2.4"),
     ("core/src/format/codec/mod.rs", "adds the name of a type to a text that lacks it"),
     ("transport/src/grpc/status.rs", "adds a hint to a text of hyper"),
     ("integrations/postgres/src/connect.rs", "reads a text of the driver"),
     ("src/schemas/compare/records.rs", "searches JSON"),
-    ("src/check/engine/reshape.rs", "gets only a text from a detached replica"),
-    ("src/history/rehearsal/group.rs", "gets only a text from a detached replica"),
 ];
 
 /// The lines on which `code` searches a message.

@@ -275,8 +275,6 @@ pub(crate) struct Auditor {
     metadata: Arc<NodeMetadata>,
     mode: Audit,
     election: Duration,
-    /// For each other node, whether its last answer was a testimony.
-    answers: Mutex<SmallMap<RaftId, bool>>,
 }
 
 /// The comparisons for one other node, each with this node's replica.
@@ -296,7 +294,7 @@ impl Auditor {
         labels.counter(metrics::AUDIT_MISMATCHES).increment(0);
         labels.counter(metrics::AUDITED_RECORDS).increment(0);
         labels.gauge(metrics::DIVERGED).set(0);
-        Auditor { first, peers, replicas, metadata, mode, election, answers: Mutex::default() }
+        Auditor { first, peers, replicas, metadata, mode, election }
     }
 
     /// Runs until the node stops.
@@ -438,20 +436,12 @@ impl Auditor {
     /// Returns the build of another node, and its testimonies.
     async fn ask(&self, disk: RaftId, comparisons: Vec<Comparison>) -> Option<(u64, Vec<Testimony>)> {
         let (peers, membership) = (&self.peers, self.first.consensus.membership());
-        // An older build would count the unknown call as that of a broken client, and warn.
-        if lock(&self.answers).get(&disk) != Some(&true) {
-            peers.status(disk, &membership, self.election).await?.history?;
-        }
         let question = Question::Compare { route: peers.route(disk), comparisons };
         let request = HistoryRequest { cluster: ClusterName::default(), group: self.first.group, question };
         let endpoint = peers.endpoint_of(disk, &membership);
-        let answer = match peers.in_time(disk, self.election, ask_node(&*endpoint, request, &|_| {})).await {
+        match peers.in_time(disk, self.election, ask_node(&*endpoint, request, &|_| {})).await {
             Ok(Ok(HistoryReply::Compared { build, testimonies })) => Some((build, testimonies)),
             _ => None,
-        };
-        let mut answers = lock(&self.answers);
-        answers.retain(|other, _| membership.members.contains_key(other));
-        answers.insert(disk, answer.is_some());
-        answer
+        }
     }
 }

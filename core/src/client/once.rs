@@ -84,7 +84,6 @@ impl OnceKey {
 
     /// Binds the key to one request, such as the body of an HTTP call. If the group remembers the key for another request, it refuses
     /// the command with [`Cause::KeyReused`]. The same key without a request counts as a repeat.
-    ///
     #[must_use]
     pub fn for_request(self, request: impl AsRef<[u8]>) -> OnceKey {
         OnceKey { fingerprint: Some(Sha256::digest(request).into()), ..self }

@@ -27,7 +27,7 @@ use crate::ports::past::{Base, Past};
 use crate::ports::transport::RecordText;
 use crate::replica::interpreter::{Effect, Interpreter};
 use crate::service::detached::{MakeScratch, as_text};
-pub use crate::service::on_disk::detached::STORE_FAILED;
+pub use crate::service::on_disk::detached::StoreFailure;
 use crate::service::on_disk::rehearsed::RehearsedStore;
 use crate::service::outline::digest::{chain, digest_of_bytes};
 use crate::service::outline::{Outline, recording_events, recording_parts};
@@ -50,6 +50,8 @@ pub struct Rehearsed {
     pub outline_reply: fn(&[u8]) -> Outline,
     /// Creates the folder of a store.
     pub scratch: MakeScratch,
+    /// Tells afterwards whether an error is that of the store.
+    pub store_failure: StoreFailure,
 }
 
 /// The digests of one record, and of what it has caused.
@@ -92,8 +94,9 @@ impl Rehearsal {
         seed: ClusterId,
         service: &Rehearsed,
     ) -> Result<Self, String> {
-        let Rehearsed { make, outline_reply, scratch } = service.clone();
-        let make: MakeService = Arc::new(move || RehearsedStore::around(make(), seed, scratch));
+        let Rehearsed { make, outline_reply, scratch, store_failure } = service.clone();
+        let make: MakeService =
+            Arc::new(move || RehearsedStore::around(make(), seed, scratch, store_failure.clone()));
         let source = Source { past, stamps: None, origin: seed, make: UserValue::new(make) };
         let mut replay = Replay::begin(&source, base).map_err(as_text)?;
         replay.commit().map_err(as_text)?;

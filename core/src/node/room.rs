@@ -39,7 +39,6 @@ impl<S> Node<S> {
 
     /// The [available bytes](Room::available_bytes) that a majority of the voters has. Check this before a series of commands that needs
     /// much room on every node, such as an import. `None` if no majority answers.
-
     pub async fn available_bytes_of_majority(&self) -> Option<u64> {
         available_bytes_of_majority(&self.inner.first).boxed().await
     }
@@ -183,7 +182,6 @@ async fn tell_others(first: &Instance) {
     let told = others.map(|id| async move {
         let endpoint = peers.endpoint_of(id, membership);
         // The next report makes up for a lost one.
-
         let _ =
             runtime::timeout(INTERVAL, calls::report_shortage(&*endpoint, peers.route(id), shortage as u8))
                 .await;

@@ -3,7 +3,6 @@
 //! # Why leaders do not flap
 //!
 //! 1. The preference is in force only while no member is known to have another one, or none.
-
 //! 2. It moves a leadership only from a node outside the zone to a node that says itself that it is in the zone which it prefers. Such a
 //!    node never passes the leadership on for the preference, whatever it knows of the others.
 //! 3. That node must be *steady*: it has answered for [`STEADY_ELECTIONS`] without a trouble, a restart or a handover of its own.

@@ -15,9 +15,9 @@ use super::Erased;
 use super::context::Context;
 use super::events::Events;
 use super::machine::{Capture, Machine, WorkingCopy, nanos_of};
-use super::on_disk::detached::DetachedStore;
+use super::on_disk::detached::{DetachedStore, StoreFailure};
 use super::outline::{Outline, recording_events, recording_parts};
-use super::reshaping::{MemorySnapshot, OwnedKeys};
+use super::reshaping::{CannotSplit, MemorySnapshot, OwnedKeys};
 use super::text::state_text;
 use crate::format::identity::ClusterId;
 use crate::format::reply::{Reply, replies};
@@ -145,7 +145,8 @@ impl Detached {
     /// Continue with [`Detached::begin`] or [`Detached::restore`].
     pub fn new(Erased(machine): Erased, scratch: MakeScratch) -> Detached {
         REPLICAS.set(REPLICAS.get() + 1);
-        let store = machine.store().map(|live| DetachedStore::new(live.clone(), scratch));
+        let store =
+            machine.store().map(|live| DetachedStore::new(live.clone(), scratch, StoreFailure::default()));
         Detached { machine, store, copy: None, place: Place::default(), events: Arc::default() }
     }
 
@@ -320,6 +321,14 @@ impl Detached {
                 self.machine.retain_keys(keys).map_err(|error| format!("`retain_keys` has failed: {error}"))
             }
             (None, None) => Ok(()),
+        }
+    }
+
+    /// Whether the service has no `retain_keys` of its own. If it has one, this calls it, so use the replica for nothing else.
+    pub fn lacks_retain_keys(&mut self, keys: &OwnedKeys) -> bool {
+        match &mut self.store {
+            Some(store) => store.lacks_retain_keys(&self.place.context(), keys),
+            None => CannotSplit::caused(&self.machine.retain_keys(keys)),
         }
     }
 }

@@ -77,8 +77,19 @@ impl fmt::Debug for MemorySnapshot<'_> {
     }
 }
 
+/// The error of a service that does not implement `retain_keys`.
+#[derive(Debug, thiserror::Error)]
+#[error("the service does not implement it, so each new group would have all the old data")]
+pub(crate) struct CannotSplit;
+
+impl CannotSplit {
+    pub(crate) fn caused(result: &Result<()>) -> bool {
+        result.as_ref().is_err_and(|error| error.is::<CannotSplit>())
+    }
+}
+
 pub(crate) fn cannot_split() -> Error {
-    "the service does not implement it, so each new group would have all the old data".into()
+    CannotSplit.into()
 }
 
 pub(crate) fn cannot_import() -> Error {

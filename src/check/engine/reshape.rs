@@ -38,9 +38,9 @@ impl Family {
         }
         let doubled = Family { count: 2 * self.count, ..self.clone() };
         let empty = Replica::begin(&Arc::new(self.clone()), &self.group(0), ClusterId::default());
-        let child = empty.and_then(|empty| empty.child(&Arc::new(doubled.clone()), 0));
-        // Only the message tells the trait's own `retain_keys` from one of the service.
-        match child.is_err_and(|finding| finding.to_string().contains("the service does not implement it")) {
+        let keys = OwnedKeys::new(0, doubled.count, self.count);
+        let lacks_it = |mut empty: Replica| catch(|| Ok(empty.detached.lacks_retain_keys(&keys))) == Ok(true);
+        match empty.is_ok_and(lacks_it) {
             true => Err("it does not implement `retain_keys`".to_owned()),
             false => Ok(doubled),
         }

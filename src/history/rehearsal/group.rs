@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
-use lovebird_core::history::rehearsal::{RecordDigest, Rehearsal, Rehearsed, STORE_FAILED};
+use lovebird_core::history::rehearsal::{RecordDigest, Rehearsal, Rehearsed};
 use lovebird_core::ports::past::{Base, Past};
 use lovebird_core::ports::runtime::Instant;
 use lovebird_storage::rescue::BackupPast;
@@ -300,7 +300,7 @@ impl<'a, 'r> GroupRun<'a, 'r> {
 fn restore(past: &Arc<BackupPast>, base: Base, service: &Rehearsed, label: &str) -> Result<Rehearsal, Stop> {
     Rehearsal::begin(past.clone(), base, past.seed(), service).map_err(|reason| {
         let hint = match label.split_once('/') {
-            Some((name, _)) if !reason.contains(STORE_FAILED) => {
+            Some((name, _)) if !service.store_failure.has_happened() => {
                 format!("If `{name}` has a service of its own, add it with `Debugger::groups`.\n")
             }
             _ => String::new(),

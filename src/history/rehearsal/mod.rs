@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use lovebird_core::format::directory::DIRECTORY_GROUP;
-use lovebird_core::history::rehearsal::{Rehearsed, STORE_FAILED};
+use lovebird_core::history::rehearsal::{Rehearsed, StoreFailure};
 use lovebird_core::node::groups::read_directory;
 use lovebird_core::ports::past::Past;
 use lovebird_core::ports::store_folders::Scratch;
@@ -78,6 +78,7 @@ struct Run<'a> {
     report: Report,
     /// The log index up to which each group is replayed.
     reached: BTreeMap<GroupId, u64>,
+    store_failure: StoreFailure,
 }
 
 pub(super) fn run(debugger: &Debugger, request: &Request, out: &mut dyn Write) -> io::Result<Verdict> {
@@ -91,10 +92,18 @@ pub(super) fn run(debugger: &Debugger, request: &Request, out: &mut dyn Write) -
     for timeline in source.earlier_timelines() {
         report.note(format!("the archive {timeline} of an earlier cluster: name its folder to rehearse it"));
     }
-    let mut run = Run { debugger, request, digests, budget, report, reached: BTreeMap::new() };
+    let mut run = Run {
+        debugger,
+        request,
+        digests,
+        budget,
+        report,
+        reached: BTreeMap::new(),
+        store_failure: StoreFailure::default(),
+    };
     let finding = match run.replay(&mut source) {
         Ok(()) => None,
-        Err(Stop::Finding(text)) if text.contains(STORE_FAILED) => {
+        Err(Stop::Finding(text)) if run.store_failure.has_happened() => {
             return Err(io::Error::other(format!(
                 "{text}Check the room in {} (see TMPDIR).",
                 std::env::temp_dir().display()
@@ -169,7 +178,12 @@ impl Run<'_> {
             return None;
         }
         let (subject, make) = self.debugger.subject(directory, id, None);
-        (!is_topic(&make())).then_some(Rehearsed { make, outline_reply: subject.outline_reply, scratch })
+        (!is_topic(&make())).then_some(Rehearsed {
+            make,
+            outline_reply: subject.outline_reply,
+            scratch,
+            store_failure: self.store_failure.clone(),
+        })
     }
 }
 

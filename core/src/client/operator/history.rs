@@ -23,7 +23,6 @@ impl Operator {
 
     /// Asks each given node what keeps it from purging its logs: backups, feeds, retentions, the history and other members. An answer describes each
     /// holder to people, and has the bytes that it would take if it were the only one.
-
     pub async fn holds(&self) -> Vec<(String, Result<Vec<(String, u64)>, TransportError>)> {
         self.ask_all(|node| calls::holds(node, 0)).await
     }

@@ -320,7 +320,6 @@ impl Operator {
 
     /// Makes a call at one node after the other, again and again, until it succeeds, is refused for good, or times out. The call must be
     /// safe to repeat.
-
     async fn insist<'a, T, F: Future<Output = TransportResult<Result<T, Refusal>>>>(
         &'a self,
         call: impl Fn(&'a dyn Endpoint) -> F,

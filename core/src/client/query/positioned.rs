@@ -17,7 +17,6 @@ impl<S: Service> Client<S> {
     /// now or after storing it. The subscription then has exactly the changes that the answer lacks.
     ///
     /// This takes two more round trips than a query.
-
     ///
     /// # Errors
     /// The errors of [`Client::query`].

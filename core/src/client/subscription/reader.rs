@@ -110,8 +110,6 @@ pub struct Reader {
     heartbeats: u32,
     /// After this many of them, the reader leaves its node.
     heartbeats_max: u32,
-    /// The version in force when the stream was opened. An older node sends a state without its version, so this one is used instead.
-    node_version: u32,
     /// The log time of the record before `next`, or 0 if it is not known.
     time_ns: u64,
     /// The stored position at which the reader begins, until a node has confirmed that its log continues it.
@@ -155,7 +153,6 @@ impl Reader {
             state: BytesMut::new(),
             heartbeats: 0,
             heartbeats_max: STATE_PATIENCE,
-            node_version: 1,
             time_ns: 0,
             unconfirmed: None,
             incarnation: 0,
@@ -279,7 +276,6 @@ impl Reader {
                     self.heartbeats = 0;
                     if last {
                         self.after_state = self.stream.take();
-                        let version = if version == 0 { self.node_version } else { version };
                         return Ok(Item::State {
                             index,
                             version,
@@ -393,7 +389,6 @@ impl Reader {
                     self.try_next_node().await;
                     return Ok(());
                 }
-                self.node_version = status.versions.service;
                 (self.stream, self.node, self.last_reply) = (Some(stream), Some(endpoint), Instant::now());
             }
             Ok(Err(error)) => {

@@ -13,7 +13,6 @@ use crate::format::skip::Verdicts;
 use crate::ports::snapshot_store::SnapshotMeta;
 
 /// A hold ends after this time, unless its backup renews it.
-
 pub const HOLD_TIME: Duration = Duration::from_secs(60);
 
 /// Asks all nodes to keep the history that a backup has not copied yet.

@@ -253,7 +253,6 @@ macro_rules! table_of_calls {
                 replica_ends(route: Route, round: Round) -> Reply<NodeEnds>,
                     Replicate, REPEATABLE, "replica ends";
                 /// The records that an operator has skipped at a risk, as each of these nodes knows them.
-
                 risky_skips(first: GroupId, nodes: Vec<NodeId>) -> Reply<Vec<(NodeId, GroupId, Verdicts)>>,
                     Export, REPEATABLE, "risky skips";
                 /// One member's part of that.

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BytesMut;
 
@@ -21,15 +22,25 @@ use crate::service::detached::{MakeScratch, Place, as_text};
 use crate::service::machine::Capture;
 use crate::service::reshaping::{MemorySnapshot, OwnedKeys};
 
-/// Begins an error for which the service is not to blame.
-pub const STORE_FAILED: &str = "the temporary store has failed";
+/// Remembers that a temporary store has failed, for which the service is not to blame. The error itself reaches its reader as a text,
+/// often through a panic. Clones share their memory.
+#[derive(Clone, Default)]
+pub struct StoreFailure(Arc<AtomicBool>);
 
-fn of_store(error: impl Display) -> String {
-    format!("{STORE_FAILED}: {error}")
-}
+impl StoreFailure {
+    /// Whether a store has failed.
+    pub fn has_happened(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 
-fn explain(failure: Failure) -> String {
-    if let Failure::Store(error) = failure { of_store(error) } else { failure.into_text() }
+    fn note(&self, error: impl Display) -> String {
+        self.0.store(true, Ordering::Relaxed);
+        format!("the temporary store has failed: {error}")
+    }
+
+    fn explain(&self, failure: Failure) -> String {
+        if let Failure::Store(error) = failure { self.note(error) } else { failure.into_text() }
+    }
 }
 
 /// The fields are dropped in this order, as a store expects.
@@ -40,6 +51,7 @@ pub(in crate::service) struct DetachedStore {
     opened: Option<(Box<dyn AnyStore>, Scratch)>,
     live: Arc<LiveStore>,
     scratch: MakeScratch,
+    failure: StoreFailure,
 }
 
 /// The open transaction.
@@ -50,8 +62,15 @@ struct Pending {
 }
 
 impl DetachedStore {
-    pub(in crate::service) fn new(live: Arc<LiveStore>, scratch: MakeScratch) -> Self {
-        DetachedStore { shown: OnceCell::new(), pending: RefCell::new(None), opened: None, live, scratch }
+    pub(in crate::service) fn new(live: Arc<LiveStore>, scratch: MakeScratch, failure: StoreFailure) -> Self {
+        DetachedStore {
+            shown: OnceCell::new(),
+            pending: RefCell::new(None),
+            opened: None,
+            live,
+            scratch,
+            failure,
+        }
     }
 
     /// Replaces the store with an image, or with an empty one.
@@ -59,8 +78,9 @@ impl DetachedStore {
         self.shown.take();
         self.pending.take();
         let folder = (self.scratch)()
-            .map_err(|error| of_store(format_args!("cannot create a temporary folder: {error}")))?;
-        let store = (self.live.service.open)((*folder).as_ref(), image).map_err(of_store)?;
+            .map_err(|error| self.failure.note(format_args!("cannot create a temporary folder: {error}")))?;
+        let store =
+            (self.live.service.open)((*folder).as_ref(), image).map_err(|error| self.failure.note(error))?;
         self.opened = Some((store, folder));
         Ok(())
     }
@@ -69,7 +89,8 @@ impl DetachedStore {
     pub(in crate::service) fn migrate(&mut self, place: Place, version: u32) -> Result<(), String> {
         let mut head = Head { last: Stamp::of(&place.context()), version, ..Head::default() };
         let transaction = &mut *self.pending()?.transaction;
-        migrate(transaction, &mut head, place.origin, place.versions, None).map_err(explain)?;
+        migrate(transaction, &mut head, place.origin, place.versions, None)
+            .map_err(|failure| self.failure.explain(failure))?;
         self.commit()
     }
 
@@ -84,6 +105,10 @@ impl DetachedStore {
         self.commit()
     }
 
+    pub(in crate::service) fn lacks_retain_keys(&mut self, context: &Context, keys: &OwnedKeys) -> bool {
+        self.pending().is_ok_and(|pending| pending.transaction.lacks_retain_keys(context, keys))
+    }
+
     /// Applies a command, or a wake.
     pub(in crate::service) fn apply(
         &mut self,
@@ -92,6 +117,8 @@ impl DetachedStore {
         reply: &mut BytesMut,
     ) -> Result<(), String> {
         let call = command.map_or(Call::Wake, |command| Call::Command(command.to_vec()));
+        let store_failure = self.failure.clone();
+        let explain = |failure| store_failure.explain(failure);
         let pending = self.pending()?;
         if pending.transaction.call(context, &call, reply).map_err(explain)? == CallEnd::Kept {
             pending.calls.push((context.clone().without_events(), call));
@@ -108,7 +135,7 @@ impl DetachedStore {
     }
 
     pub(in crate::service) fn next_wake(&mut self, context: &Context) -> Result<Option<u64>, String> {
-        self.pending()?.transaction.next_wake(context).map_err(explain)
+        self.pending()?.transaction.next_wake(context).map_err(|failure| self.failure.explain(failure))
     }
 
     pub(in crate::service) fn query(
@@ -117,7 +144,7 @@ impl DetachedStore {
         query: &[u8],
         answers: &mut BytesMut,
     ) -> Result<(), String> {
-        self.view()?.query(context, query, answers).map_err(explain)
+        self.view()?.query(context, query, answers).map_err(|failure| self.failure.explain(failure))
     }
 
     /// The store's own view, as a query gets it.
@@ -142,7 +169,7 @@ impl DetachedStore {
     /// Commits, and lets the store clean up after its commits.
     pub(super) fn sync(&self) -> Result<(), String> {
         self.commit()?;
-        self.store().sync().map_err(of_store)
+        self.store().sync().map_err(|error| self.failure.note(error))
     }
 
     pub(super) fn folder(&self) -> PathBuf {
@@ -165,7 +192,9 @@ impl DetachedStore {
     }
 
     fn commit(&self) -> Result<(), String> {
-        self.pending.take().map_or(Ok(()), |pending| pending.transaction.commit().map_err(of_store))
+        self.pending
+            .take()
+            .map_or(Ok(()), |pending| pending.transaction.commit().map_err(|error| self.failure.note(error)))
     }
 
     fn view(&self) -> Result<Box<dyn AnyView>, String> {

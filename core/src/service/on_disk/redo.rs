@@ -20,6 +20,7 @@ use super::untyped::{AnyStore, AnyTransaction, AnyView, Call, Failure, ReshapeSt
 use crate::ports::runtime::{self, lock};
 use crate::service::context::Context;
 use crate::service::panics::contain;
+use crate::service::reshaping::OwnedKeys;
 
 /// A commit syncs the store if the kept steps take this much memory.
 const KEPT_BYTES_MAX: usize = 16 << 20;
@@ -259,6 +260,11 @@ impl AnyTransaction for Recording {
     fn reshape(&mut self, context: &Context, step: ReshapeStep<'_>) -> Result<CallEnd, Failure> {
         self.is_whole = false;
         self.inner.reshape(context, step)
+    }
+
+    fn lacks_retain_keys(&mut self, context: &Context, keys: &OwnedKeys) -> bool {
+        self.is_whole = false;
+        self.inner.lacks_retain_keys(context, keys)
     }
 
     fn put_note(&mut self, key: u64, note: &[u8]) -> io::Result<()> {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use super::NO_PAST;
-use super::detached::DetachedStore;
+use super::detached::{DetachedStore, StoreFailure};
 use super::live::LiveStore;
 use super::notes::{Head, Stamp};
 use crate::format::codec::CodecError;
@@ -53,10 +53,15 @@ fn or_stop<T>(result: Result<T, String>) -> T {
 
 impl RehearsedStore {
     /// Gives a service on disk a temporary store. Returns any other service as it is.
-    pub(crate) fn around(service: Erased, origin: ClusterId, scratch: MakeScratch) -> Erased {
+    pub(crate) fn around(
+        service: Erased,
+        origin: ClusterId,
+        scratch: MakeScratch,
+        failure: StoreFailure,
+    ) -> Erased {
         let Some(live) = service.0.store().cloned() else { return service };
         Erased(Box::new(RehearsedStore {
-            store: RefCell::new(DetachedStore::new(live.clone(), scratch)),
+            store: RefCell::new(DetachedStore::new(live.clone(), scratch, failure)),
             live,
             newest_version: service.0.version(),
             origin,

@@ -18,7 +18,7 @@ use crate::ports::disk::Disk;
 use crate::service::context::Context;
 use crate::service::encoding::Values;
 use crate::service::machine::{Describer, Validator, nanos_of, push_answer_of, push_reply_of, validate};
-use crate::service::reshaping::{MemorySnapshot, OwnedKeys};
+use crate::service::reshaping::{CannotSplit, MemorySnapshot, OwnedKeys};
 
 /// The reason why a call of the service has failed.
 pub(super) enum Failure {
@@ -102,6 +102,8 @@ pub(super) trait AnyTransaction: Send {
     fn call(&mut self, context: &Context, call: &Call, replies: &mut BytesMut) -> Result<CallEnd, Failure>;
     fn next_wake(&mut self, context: &Context) -> Result<Option<u64>, Failure>;
     fn reshape(&mut self, context: &Context, step: ReshapeStep<'_>) -> Result<CallEnd, Failure>;
+    /// Calls `retain_keys`, and returns whether the trait's own method has answered.
+    fn lacks_retain_keys(&mut self, context: &Context, keys: &OwnedKeys) -> bool;
     fn put_note(&mut self, key: u64, note: &[u8]) -> io::Result<()>;
     fn remove_notes(&mut self, keys: Range<u64>) -> io::Result<()>;
     fn commit_bytes(&self) -> Option<u64>;
@@ -300,6 +302,13 @@ impl<S: DiskStateMachine> AnyTransaction for Handle<S, <S::Store as Store>::Tran
             ReshapeStep::Retain(keys) => service.retain_keys(transaction, keys),
         })?;
         Ok(end)
+    }
+
+    fn lacks_retain_keys(&mut self, context: &Context, keys: &OwnedKeys) -> bool {
+        let asked = self.within_call(context, |service, transaction| {
+            Ok(CannotSplit::caused(&service.retain_keys(transaction, keys)))
+        });
+        matches!(asked, Ok((true, _)))
     }
 
     fn put_note(&mut self, key: u64, note: &[u8]) -> io::Result<()> {
