@@ -236,6 +236,15 @@ impl Groups {
         let machines =
             match self.first().peers.patience().timeout(REPLY_TIMEOUT, endpoint.groups(request)).await {
                 Ok(Ok(report)) => report.machines,
+                // The first group would accept a node that answers other calls, without this check.
+                Ok(Err(error))
+                    if matches!(
+                        peers.patience().timeout(REPLY_TIMEOUT, endpoint.status(0)).await,
+                        Ok(Ok(_))
+                    ) =>
+                {
+                    return Err(Refusal::temporary(format!("node {node} has not named its groups: {error}")));
+                }
                 // The first group refuses a node that does not answer, and says why.
                 _ => return Ok(()),
             };

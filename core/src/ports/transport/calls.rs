@@ -2,8 +2,8 @@
 //!
 //! The table has two parts:
 //!
-//! - **Methods** are the methods of [`Endpoint`], and of the gRPC services in `lovebird.proto`. This part
-//!   never grows. `lovebird-transport` generates its proxy, its dispatch and its fuzzer's requests from it.
+//! - **Methods** are the methods of [`Endpoint`], and of the gRPC services in `lovebird.proto`. This part never grows.
+//!   `lovebird-transport` generates its proxy, its dispatch and its fuzzer's requests from it.
 //! - **Named calls** travel inside one method, [`Endpoint::call`], as a name and bytes. No transport knows their messages. Each row gives a
 //!   function in this module that makes the call, and an arm in the node that checks the caller and answers.
 //!
