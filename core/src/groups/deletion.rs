@@ -17,7 +17,7 @@ use crate::format::directory::Directory;
 use crate::format::identity::RaftId;
 use crate::format::versions::DELETION_VERSION;
 use crate::ports::transport::GroupsRequest;
-use crate::raft::Refusal;
+use crate::ports::transport::refusal::Refusal;
 
 impl Groups {
     /// Returns when this node's replica of the directory shows the deletion. The nodes erase their replicas in the background.

@@ -11,8 +11,8 @@ use super::changer::Changer;
 use crate::format::drain::Order;
 use crate::format::versions::{VersionEntry, Versions, WAY_TO_VERSION, unsupported_reason};
 use crate::ports::runtime::lock;
+use crate::ports::transport::refusal::Refusal;
 use crate::ports::transport::{Confirm, Role};
-use crate::raft::Refusal;
 use crate::session::KeyBudgets;
 
 /// Maximum time to wait until a version entry is applied. After this time, the outcome is unknown.

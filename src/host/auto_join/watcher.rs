@@ -8,7 +8,7 @@ use lovebird_core::ports::transport::{Change, Health, Standing, Transport};
 use super::entrance::PATIENCE_MAX;
 use super::plan::{next_change, rival_cluster};
 use super::survey::{Answer, Survey, standings};
-use super::{AutoJoin, PAUSE, former_disk};
+use super::{PAUSE, former_disk};
 use crate::Operator;
 use crate::host::contacts::agree;
 use crate::host::{AutoJoin, AnyNode, Host};
